@@ -50,7 +50,7 @@ class Rate(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def rate_of(latencies_s: list[float], seconds: float) -> Rate:
-    """Return the statistics of the requests that completed within `seconds`. Sorts the list."""
+    """Return the rate and latency quantiles of a measurement that took `seconds`. Sorts `latencies_s` in place."""
     latencies_s.sort()
     count = len(latencies_s)
 

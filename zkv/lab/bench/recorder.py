@@ -44,7 +44,7 @@ class LatencyRecorder:
             self._count()
 
     def stop(self, now: float) -> None:
-        """End the measurement. Later values still count, because an open loop waits for the last replies."""
+        """Fix the duration and CPU time of the measurement. Latencies and errors that are added later still count."""
         self._count()
         self._seconds = now - self._started_at if self._started_at else self.end - self.begin
         self._cpu_s = time.process_time() - self._cpu_s

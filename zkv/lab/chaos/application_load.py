@@ -134,7 +134,10 @@ class ApplicationLoad:
             hold.is_abandoned = True
 
     async def _write_protected(self, hold: Hold) -> None:
-        """Write the token to a row of the other table, in a transaction that requires the lock."""
+        """Write the fencing token to the row that the lock protects, in a transaction that requires the lock.
+
+        `hold` records the replaced token, or the time at which the lock was found lost. Any other ZkvError is ignored.
+        """
         key, table = f"protected-by-{hold.lock}", next(name for name in self._tables if name != hold.lock)
 
         async def write(txn: AsyncTransaction) -> int:

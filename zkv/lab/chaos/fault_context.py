@@ -107,7 +107,10 @@ class FaultContext:
             time.sleep(min(left_s, _POLL_S))
 
     def check_processes(self) -> None:
-        """Raise ChaosFailed if a load or cluster process has ended unexpectedly. Also gives the listener a tick."""
+        """Raise ChaosFailed if a load or cluster process has ended unexpectedly.
+
+        It also reports to the listener of the event log that the run is still in progress.
+        """
         self._run_log.tick()
         self.load.check_processes()
         if self._cluster is not None:

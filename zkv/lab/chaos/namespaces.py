@@ -98,7 +98,10 @@ class Namespaces:
         self._set_neighbours({(one, other) for one in names for other in names if one != other}, lost=False)
 
     def _set_neighbours(self, links: Iterable[Link], *, lost: bool) -> None:
-        """Set the MAC addresses of the receivers in the senders' neighbour tables: the right one, or an unused one."""
+        """With `lost`, cut the links, and otherwise restore them.
+
+        Each sender's neighbour table gets an unused MAC address for the receiver, or the right one.
+        """
         lines: dict[str, list[str]] = {}
         for source, target in links:
             mac = _UNUSED_MAC if lost else self._mac(target)

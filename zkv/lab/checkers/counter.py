@@ -105,7 +105,10 @@ def _falls(key: str, seen: list[_Seen]) -> Evidence | None:
 
 
 def _unread(key: str, increments: list[Call], seen: list[_Seen]) -> Evidence | None:
-    """Return an UNKNOWN finding if acknowledged increments returned no sum and no later call shows it, else None."""
+    """Return an UNKNOWN finding if an acknowledged increment cannot be checked, and otherwise None.
+
+    That is so if it has returned no sum, and no call in `seen` began after its end.
+    """
     last = max((call.invoked_ns for call, _ in seen), default=-1)
     unread = [call for call in increments if call.effect == "done" and _value(call) is None and ended_ns(call) >= last]
     if not unread:

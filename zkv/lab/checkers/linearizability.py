@@ -175,7 +175,10 @@ class _Search:
         return [option for _, option in options]
 
     def _window(self, base: int, mask: int) -> tuple[list[int], float]:
-        """Return the known operations that can be next, and the earliest end of all unplaced ones."""
+        """Return the indexes in `known` of the operations that can be next, and the earliest end of all unplaced ones.
+
+        The operations before `base` are placed, and so are those with a bit in `mask`, whose bit 0 stands for `base`.
+        """
         known = self.known
         waiting: list[int] = []
         first_end = math.inf
@@ -260,7 +263,10 @@ def _placed(point: _Point, option: _Option) -> _Point:
 
 
 def _depends(step: Step, state: State) -> bool:
-    """Whether an unknown operation before this step can matter although the step is possible without it."""
+    """Whether the search must also try unknown operations before a step that is possible without them.
+
+    It must if `reveals_state` holds, and the state's version is only a lower bound or the step is an increment.
+    """
     return reveals_state(step) and (not state[2] or step.verb is Verb.INCREMENT)
 
 

@@ -129,7 +129,7 @@ def is_past(step: Step, state: State) -> bool:
 
 
 def may_leave(step: Step, value: str | None) -> bool:
-    """Whether there is a state in which the step leaves this value in the row."""
+    """Whether the write `step` can leave this value in the row. An increment can leave any 64-bit integer."""
     if step.verb is Verb.INCREMENT:
         return value is not None and _integer(value) is not None
     return step.value == value

@@ -74,7 +74,7 @@ def find_contradiction(key: str, known: list[Known]) -> Evidence | None:
 
 
 def _value_after(step: Step) -> str | None:
-    """The value of the row after the step."""
+    """The value of the row after the step. None means no row, or that the reply has not returned the value."""
     return step.seen if step.verb in (Verb.GET, Verb.INCREMENT) else step.value
 
 

@@ -22,7 +22,11 @@ class SmallCommits:
         self.divided: set[str] = set()
 
     def batch_of(self, commit: CommitRequest[None]) -> AtomicRequest[None] | None:
-        """Return the commit as one batch, or None if it needs a transaction. The batch can fail with SeveralShards."""
+        """Return the commit as one batch, or None if it is not worth a try. The batch can fail with SeveralShards.
+
+        The result is None for a large commit, several tables, an operation outside BATCH_OPERATIONS, or several hash
+        slots of a table in `divided`.
+        """
         if len(commit.items) > KEYS_MAX or commit.size > SMALL_WORK_BYTES:
             return None
         tables, operations = zip(*commit.items, strict=True)

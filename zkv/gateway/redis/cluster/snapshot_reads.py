@@ -20,7 +20,10 @@ async def keys_of_snapshot(
     keys: Sequence[bytes],
     elsewhere: Collection[RowAddress | None],
 ) -> RowsByAddress:
-    """Read keys and their pages from a snapshot. `elsewhere` has the prefixes of pages that lie in another slot."""
+    """Read the metadata rows with the row keys `keys`, and their pages, from a snapshot. Absent rows are left out.
+
+    `elsewhere` has the prefixes of pages that lie in another hash slot than their metadata row.
+    """
     rows: dict[RowAddress, StoredRow | None] = {}
     table, wanted, charge = table_name(database), set(keys), Charge()
     prefixes = {one.key for one in elsewhere if one is not None and one.database == database}

@@ -46,7 +46,10 @@ class TableDrops:
         self._client = client
 
     async def drop(self, databases: Sequence[int]) -> None:
-        """Drop the table of each database once, also a table that is created meanwhile. Raises ZkvError."""
+        """Drop the table of each database, at most once. Raises ZkvError.
+
+        A table that is missing at first is dropped too, if it is created while the others are being dropped.
+        """
         left, has_dropped = [table_name(database) for database in databases], False
         try:
             while tables := await self._present(left):
@@ -70,7 +73,10 @@ class TableDrops:
             raise Unavailable(what, effect="unknown") from error
 
     async def run(self) -> None:
-        """Finish the flushes whose row stays unchanged for FLUSH_CLAIM_S, until the task is cancelled."""
+        """Finish the flushes of several databases that gateways have left unfinished, until the task is cancelled.
+
+        A flush counts as unfinished if the row that names its tables stays unchanged for FLUSH_CLAIM_S.
+        """
         rows: list[tuple[bytes, int, bytes]] = []
         while True:
             await asyncio.sleep(limits.FLUSH_CLAIM_S)

@@ -247,7 +247,10 @@ def _move(c: Context, source: bytes, target: bytes, from_left: bool, to_left: bo
 
 
 def _lmpop(c: Context, words: Sequence[bytes]) -> tuple[Sequence[bytes], Reply]:
-    """Pop for LMPOP and BLMPOP. Returns the keys, and the reply or None if all lists are empty."""
+    """Pop from the first list that has elements, for LMPOP and BLMPOP.
+
+    Returns all keys that the command names, and the reply, which is None if all lists are empty.
+    """
     keys, options = numbered_keys(words)
     is_left, count = _is_left(options.value()), popped_count(options)
     for key in keys:

@@ -164,7 +164,10 @@ class Context(Keys):
         return len(one) == len(other) and self._working_set.digest(one) == self._working_set.digest(other)
 
     def shown(self, string: String | None) -> Reply:
-        """Return a string, or None, as a reply. A large string is loaded, or is streamed later."""
+        """Return a string, or None, as a reply. A large string is usually loaded now.
+
+        With `may_stream` and without `may_write`, it stays unloaded once the replies are large, and is streamed later.
+        """
         if not isinstance(string, LargeString):
             return string
         return self._working_set.shown(string, may_stream=self.may_stream and not self.may_write)
@@ -182,7 +185,10 @@ class Context(Keys):
         return Keys(self._working_set, database, self.rights)
 
     def publish(self, message: Message) -> int:
-        """Send a message after the commit. Returns the number of its subscribers. Raises RedisError."""
+        """Queue a message, which is sent after the commit, and return the number of its subscribers.
+
+        Raises RedisError if the client may not publish, or if the name of the channel is too long.
+        """
         if self.rights is not None:
             self.rights.require_channels(Right.WRITE)
         check_channel(message.channel)

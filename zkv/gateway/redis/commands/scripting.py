@@ -109,7 +109,11 @@ def _flags(source: bytes) -> list[bytes]:
 
 
 def named_scripts(name: str, arguments: Sequence[bytes]) -> Sequence[bytes] | None:
-    """Return the SHA-1s of the stored scripts that a command names, or None if it needs no known scripts at all."""
+    """Return the SHA-1s that EVALSHA, EVALSHA_RO or SCRIPT EXISTS names, in lower case.
+
+    The result is empty for EVAL, EVAL_RO and the other subcommands of SCRIPT. It is None for SCRIPT KILL and all other
+    commands, which do not need the stored scripts.
+    """
     if not name.startswith(("eval", "script|")) or name == "script|kill":
         return None
     count = len(arguments) if name == "script|exists" else name.startswith("evalsha")

@@ -33,7 +33,10 @@ def _scores(value: SetValue | SortedSet) -> dict[bytes, float]:
 
 
 def _needed_scores(values: Mapping[bytes, SetValue | SortedSet], how: str) -> dict[bytes, dict[bytes, float]]:
-    """Read the scores of each key. An intersection needs the smallest value's members, a difference the first's."""
+    """Return, by key, the scores of the members that the operation `how` needs, and perhaps of others.
+
+    A union needs all members, an intersection those of the smallest value, and a difference those of the first.
+    """
     if how == "union":
         return dict(zip(values, together(_scores, values.values()), strict=True))
     leading = next(iter(values.values())) if how == "diff" else min(values.values(), key=len)
@@ -82,7 +85,10 @@ def _combine(c: Context, name: str, words: Sequence[bytes]) -> tuple[list[tuple[
 
 
 def _aggregated(sets: Sequence[tuple[dict[bytes, float], float]], how: str, *, is_union: bool) -> dict[bytes, float]:
-    """Compute the union or intersection. The sets come smallest first, as in Redis: the order affects rounding."""
+    """Compute the union or intersection of (scores, weight) pairs. `how` is SUM, MIN or MAX.
+
+    The caller must pass the smallest set first, as Redis does, because the order affects rounding.
+    """
     (first, first_weight), *others = sets
     result = {member: _or_zero(score * first_weight) for member, score in each(first.items())}
     for other, weight in others:

@@ -155,7 +155,10 @@ def xgroup_delconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) -> 
 
 
 def _seen(c: Context, stream: StreamValue, group: Group, consumer: bytes, *, is_active: bool = False) -> None:
-    """Record the time of a consumer's request, and with `is_active` of its last delivery. A new one is created."""
+    """Set the time at which a consumer was last seen to now, and create the consumer if it is new.
+
+    With `is_active`, also set the time of its last delivery.
+    """
     _, active_ms = group[2].get(consumer, (0, -1))
     group[2][consumer] = [c.now_ms, c.now_ms if is_active else active_ms]
     _changed(stream)

@@ -188,7 +188,10 @@ def parse_trim(how: str, options: Options, earlier: Trim | None) -> Trim:
 
 
 def trim_stream(stream: StreamValue, trim: Trim) -> int:
-    """Remove the oldest entries as far as `trim` asks, and return their number. Pending entries stay."""
+    """Remove the oldest entries as far as `trim` asks, and return their number.
+
+    An entry that is pending in a consumer group is removed too, but the consumer group still lists it as pending.
+    """
     items = stream.lists[0]
     count = len(items) - trim.length if trim.lowest is None else _index_of(stream, trim.lowest)
     count = max(min(count, trim.limit or count), 0)

@@ -13,7 +13,10 @@ def check_string(length: int) -> None:
 
 
 def check_passes(steps: int, elements: int) -> None:
-    """Raise RedisError if a command that takes so many steps goes through its elements too often."""
+    """Raise RedisError if `steps`, a command's visits of elements, exceed PASSES_MAX times its `elements`.
+
+    Up to REPEATED_ELEMENTS_MAX steps are always allowed.
+    """
     if steps > max(elements * limits.PASSES_MAX, limits.REPEATED_ELEMENTS_MAX):
         raise above_limit("the work of the command", limits.PASSES_MAX, "passes through its elements")
 

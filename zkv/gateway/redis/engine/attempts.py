@@ -374,7 +374,10 @@ class Attempts(Generic[T]):
             raise error.with_effect("none") from None  # the client's commands have had no effect
 
     async def _expire_fields(self, working_set: WorkingSet) -> None:
-        """Record the expiry of fields before a reply hides them, in all hashes that were loaded."""
+        """Write to each loaded or assumed hash which of its fields have expired, before a reply hides them.
+
+        It discards the rows of this attempt, and counts a small conflict.
+        """
         self._release_keys()
         used, had_full_disk = self._used, self._used.has_full_disk
         used.fields_ms = working_set.fields_ms

@@ -99,7 +99,10 @@ class BlockedClients:
                 first.woken.set()
 
     def attempted(self, command: BlockedCommand) -> None:
-        """Let later commands go on after an attempt of a ready pop, unless the pop was woken again meanwhile."""
+        """After an attempt of a pop in `ready`, remove it from there, so that later commands on its keys can run.
+
+        If the pop was woken again meanwhile, it stays.
+        """
         if not command.woken.is_set() and command in self.ready:
             self.ready.pop(command).set()
 

@@ -465,5 +465,5 @@ def _refuse_all(batches: Sequence[CommandBatch], error: ZkvError) -> list[list[R
 
 
 def _is_blind(calls: Sequence[Call]) -> bool:
-    """Whether the only command replaces its keys, so that nothing has to be read before."""
+    """Whether there is exactly one command and it replaces its keys, so that usually nothing has to be read."""
     return len(calls) == 1 and bool(calls[0].command.flags & BLIND)

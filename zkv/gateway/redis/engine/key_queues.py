@@ -163,7 +163,7 @@ class ScriptLocks:
             self._timer.cancel()
 
     async def ended(self) -> None:
-        """If the keys were released while the scripts ran, take them again for the commit, and raise `hold_s`."""
+        """If the keys were released while the scripts ran, increase `hold_s`, and try to take them for the commit."""
         if len(self._locked) < len(self._keys):
             took_s = max(machine.monotonic_s() - self._began_s, self.hold_s)
             self.hold_s = min(2 * took_s, limits.SCRIPT_S_MAX + limits.SCRIPT_COMMANDS_S_MAX)

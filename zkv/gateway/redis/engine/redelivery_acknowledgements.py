@@ -116,7 +116,10 @@ class Deliveries:
         self.taken = []
 
     def acknowledge(self, received_bytes: int) -> None:
-        """Acknowledge the elements whose replies are within the `received_bytes` that the client's host has got."""
+        """Acknowledge the popped elements whose replies have reached the client's host.
+
+        `received_bytes` is how much of the connection's whole output has reached that host.
+        """
         while self.sent and self.sent[0].end <= received_bytes:
             self._redelivery.acknowledge(self.sent.popleft().held)
 

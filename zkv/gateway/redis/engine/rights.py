@@ -72,7 +72,10 @@ class Rights:
         self._require(need.right, (TABLES[database],) if need.tables is None else need.tables, command.name)
 
     def require_read(self, database: int) -> None:
-        """Check that the client may read a database. Each user may read the scripts. Raises RedisError."""
+        """Raise RedisError unless the client may read a database.
+
+        Each client that has logged in may read SYSTEM_DATABASE, which holds the scripts.
+        """
         if self.access.has_users and not (database == SYSTEM_DATABASE and self.is_admitted):
             self._require(Right.READ, (TABLES[database],))
 

@@ -63,7 +63,10 @@ def _place(following: int, last: int, mask: int) -> int:
 
 
 def _leaves(place: int, mask: int, next_number: int) -> Sequence[int]:
-    """Decode the leaf numbers of a cursor, the later leaf first. The result is empty if this value never had them."""
+    """Decode the one or two leaf numbers in the `place` of a cursor, the later leaf first.
+
+    The result is empty if a number is not below `next_number`. Numbers from LARGE_PAGE_NUMBERS on are not checked.
+    """
     if place >= _MASKED:
         return (place - _MASKED + LARGE_PAGE_NUMBERS,)
     plain = (place - mask) % _MASKED

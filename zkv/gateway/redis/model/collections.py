@@ -151,7 +151,7 @@ class HashValue(Collection):
             raise UnrecordedExpiry(())
 
     def is_live(self, item: Field) -> bool:
-        """Whether a field has not expired. Raises UnrecordedExpiry if it has, but the metadata row lacks that."""
+        """Whether a field has not expired. Raises UnrecordedExpiry if it has, but `times` does not record that yet."""
         if len(item) == 2:
             return True
         if self.times.expired_ms < item[2] <= self.now_ms:
@@ -173,7 +173,10 @@ class HashValue(Collection):
         return found[2] if found is not None and len(found) > 2 and self.is_live(found) else 0
 
     def put(self, field: bytes, value: String, expires_ms: int = 0) -> bool:
-        """Set a field and its expiry time, which must be after `times.expired_ms`. Returns whether it is new."""
+        """Set a field and its expiry time, which is 0 for none, or else must be after `times.expired_ms`.
+
+        Returns whether the field is new. A field that had expired counts as new.
+        """
         old = self.lists[0].put((field, value, expires_ms) if expires_ms else (field, value))
         is_new = old is None or (len(old) > 2 and not self._forget_expiry(old))
         if expires_ms:
@@ -187,7 +190,7 @@ class HashValue(Collection):
         return self.put(field, value)
 
     def remove(self, field: bytes) -> bool:
-        """Remove a field. Returns whether it was there."""
+        """Remove a field, also an expired one. Returns whether it existed and had not expired."""
         old = self.lists[0].remove(field)
         return old is not None and (len(old) == 2 or self._forget_expiry(old))
 

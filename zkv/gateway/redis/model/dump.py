@@ -76,7 +76,10 @@ def _payload(body: bytes, version: int) -> bytes:
 
 @contextmanager
 def _opened(payload: bytes) -> Iterator[tuple[Reader, int]]:
-    """Open a payload for a command: apply the limits, and convert the errors of reading it to RedisError."""
+    """Yield a reader of a DUMP payload, and its RDB version. Raises RedisError if it is invalid or too large.
+
+    Damaged, TooMuch and Unsupported from the `with` block also become RedisError.
+    """
     if len(payload) > _BATCHES * BATCH_BYTES_MAX:
         raise above_limit("the value", BATCH_BYTES_MAX)
     try:

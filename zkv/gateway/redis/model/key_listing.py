@@ -120,7 +120,7 @@ class KeyListing:
         return listed_keys(found)
 
     def reaches(self, row_key: bytes) -> bool:
-        """Whether the keys from this row key on are in `listed`, or are the next ones to be read."""
+        """Whether `row_key` lies in the range that was read so far, or is its `end`, where reading continues."""
         return self.start <= row_key and (self.end is None or row_key <= self.end)
 
     def listed_from(self, row_key: bytes, count: int) -> list[ListedKey]:

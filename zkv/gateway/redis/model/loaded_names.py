@@ -36,7 +36,10 @@ class LoadedNames:
         self._counts: list[int | None] = []
 
     def kinds(self, names: Names) -> Mapping[bytes, str]:
-        """Return the type of each key at one moment. The result has all keys of `names`, and perhaps others."""
+        """Return the type of each key at one moment. Raises MissingNames until the keys are loaded.
+
+        The result has all keys of `names`, and perhaps others.
+        """
         if names not in self._whole and (ALL_NAMES in self._whole or len(self._whole) == _LISTS_MAX):
             names = ALL_NAMES
         if names not in self._whole:
@@ -48,7 +51,10 @@ class LoadedNames:
         self.size += NAME_BYTES * len(found) + sum(map(len, found))
 
     def count(self) -> int | None:
-        """The number of keys that the leaders have counted. None: the database is small enough to be listed."""
+        """Return the number of keys that the leaders have counted, or None if the database is small enough to list.
+
+        Raises MissingNames until the count is loaded.
+        """
         if not self._counts:
             raise MissingNames(self._load_count)
         return self._counts[0]

@@ -129,7 +129,10 @@ class PageTree(Generic[T]):
         return cast(T, leaf.items[offset]) if is_found else None
 
     def first_key(self) -> Any:
-        """Return the lowest key of a list that has items. A key without a text is in the root, and needs no page."""
+        """Return the lowest sort key. The list must not be empty.
+
+        If the key is or ends with bytes, this can need a page. Any other key is taken from the root.
+        """
         first = self.root.separators[0]
         return first if text_of(first) is None else self._first_key(self.root, 0)
 

@@ -122,7 +122,7 @@ class NewKeys:
         return self._counts.get(command, 0) >= _ABSENT_MIN
 
     def found(self, command: CommandKind, *, is_new: bool) -> None:
-        """Record whether the unknown keys of a command have turned out to be new."""
+        """Count a load in which the unknown keys of a command did not exist. Without `is_new`, reset that count."""
         if len(self._counts) > _COMMANDS_MAX:
             self._counts.clear()
         self._counts[command] = self._counts.get(command, 0) + 1 if is_new else 0

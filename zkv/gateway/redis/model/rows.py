@@ -250,13 +250,13 @@ def encode_string(value: bytes, expires_ms: int = 0) -> bytes:
 
 
 def put_metadata(row_key: bytes, row: bytes, at_ms: int) -> Put | PutWithTtl:
-    """Return the write of a metadata row at this time. The cluster deletes the row after its key has expired."""
+    """Return the write of a metadata row. If its key expires, the write has the TTL that is left at `at_ms`."""
     left_ms = ttl_ms(row, at_ms)
     return PutWithTtl(row_key, row, left_ms) if left_ms else Put(row_key, row)
 
 
 def ttl_ms(row: bytes, at_ms: int) -> int:
-    """Return the TTL of a metadata row that is written at this time; 0: none."""
+    """Return the TTL for a write of a metadata row at `at_ms`: 0 without an expiry time, else 1 to TTL_MS_MAX."""
     expires_ms = expiry_of(row)
     return expires_ms and min(max(expires_ms - at_ms, 1), TTL_MS_MAX)
 

@@ -308,7 +308,10 @@ class WorkingSet:
         return names
 
     def count_keys(self, database: int) -> int:
-        """Return the number of keys with this run's changes. In a large database, it must read the overwritten keys."""
+        """Return the number of keys in a database as it is after this run's changes.
+
+        In a large database, it adjusts the leaders' count, and so must read the keys that the run has overwritten.
+        """
         count = None if database in self.flushed else self._used.names_of(database).count()
         if count is None:
             return len(self.names(database, ALL_NAMES))
@@ -327,7 +330,7 @@ class WorkingSet:
         return [*self.names(database, ALL_NAMES)]
 
     def scan(self, database: int, cursor: int, wanted: Names, count: int) -> KeyPage:
-        """Return about `count` keys from a cursor on, with this run's changes."""
+        """Return about `count` keys from a cursor on, as the database is after this run's changes."""
         loaded = self._used.names_of(database)
         place = loaded.place(cursor, wanted)
         start, needed = wanted.first_from(place.row_key), keys_needed(place, count)

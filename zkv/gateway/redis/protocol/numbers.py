@@ -56,7 +56,10 @@ def number(text: bytes, error: str = NOT_FLOAT) -> float:
 
 
 def limit(text: bytes, error: str) -> float:
-    """Return a limit of a range. Unlike `number`, this takes an empty text as 0, and rounds to 0 or infinity."""
+    """Parse a float that limits a range of scores. Raises RedisError for invalid text.
+
+    Unlike `number`, it takes an empty text as 0, and rounds a decimal outside the range of a double to 0 or infinity.
+    """
     if _FLOAT.fullmatch(text):
         return float(text)
     if _HEXADECIMAL.fullmatch(text):

@@ -222,7 +222,11 @@ def _have_lengths(words: Words, lines: Sequence[bytes], at: int) -> bool:
 
 
 def _length(data: bytes, at: int, count_max: int | None, kind: str) -> tuple[int, int]:
-    """Parse a line with a length. Returns the number and the position of the next line, or (0, 0) if incomplete."""
+    """Parse a line with a length. Returns the number and the position of the next line, or (0, 0) if incomplete.
+
+    Raises RedisError for an invalid line or a number above `count_max`. A negative number is an error only if
+    `count_max` is None.
+    """
     found = _LENGTH.match(data, at + 1)
     if found is None and len(data) - at < _LENGTH_BYTES_MAX and b"\n" not in data[at:]:
         return 0, 0

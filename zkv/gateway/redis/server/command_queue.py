@@ -123,7 +123,11 @@ class CommandQueue:
     def _shortcut_ended(
         self, replies: list[bytes] | None, tallies: Sequence[Tally], known: Mapping[int, bytes] | None = None
     ) -> None:
-        """Answer the commands and continue. Without replies, execute those that are not `known`. See `Done`."""
+        """Answer the commands that took the shortcut, and let the connection continue.
+
+        If `replies` is None, the commands stay pending for an execution. Those at the places in `known` already have
+        their reply there, and do not run again.
+        """
         count, self.in_shortcut = self.in_shortcut, 0
         if replies is None:
             self._to_execute = count

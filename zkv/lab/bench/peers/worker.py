@@ -31,7 +31,7 @@ class Worker:
             self._process.stdin.flush()
 
     def receive(self, kind: type[_T]) -> _T:
-        """Wait for the next line. Raises Unavailable if the process has ended."""
+        """Wait for the next line, and decode its JSON as `kind`. Raises Unavailable if the process has ended."""
         assert self._process.stdout is not None
         line = self._process.stdout.readline()
         if not line:

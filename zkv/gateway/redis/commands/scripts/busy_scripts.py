@@ -33,7 +33,7 @@ class RunningScripts:
         self._scripts: dict[Worker, Script] = {}
 
     def begin(self, worker: Worker, user: str, call: Sequence[bytes]) -> None:
-        """Record that a worker has begun a script, and start the timer after which the script is overdue."""
+        """Record that a worker has begun a script. It becomes overdue after `threshold_ms`, unless that is 0."""
         timer = None
         if self.threshold_ms:
             timer = asyncio.get_running_loop().call_later(self.threshold_ms / 1_000, self._exceed, worker)

@@ -101,7 +101,10 @@ class _State:
         return m.Loaded(functions, found[b"objection"])
 
     def shrink(self) -> bool:
-        """Collect garbage if there is much. Returns whether the state is small enough to be kept."""
+        """Return whether the Lua state is small enough to be kept.
+
+        A state above `state_bytes` first collects its garbage, and must then have at most half of that size.
+        """
         if self._lua.get_memory_used() <= self._settings.state_bytes:
             return True
         self._lua.gccollect()
@@ -112,7 +115,10 @@ def _asking(
     lua: Any, ask: m.Ask, question: Callable[[list[bytes], int], m.Question]
 ) -> Callable[..., tuple[bool, Any]]:
     def execute(version: int, words: Any) -> tuple[bool, Any]:
-        """Ask the gateway, and return whether the script must end, and the answer as a value of Lua."""
+        """Pass the command `words` of a script to the gateway. Returns whether the script must end, and the reply.
+
+        `version` is that of the Redis protocol. The reply is a value of Lua.
+        """
         texts = [word if type(word) is bytes else command_word(word) for word in words.values()]
         answer = ask(question(texts, version))
         value = answer.value

@@ -58,7 +58,10 @@ class Pool:
             self._waiting_bytes[job.user] -= size
 
     def give_back(self, worker: Worker) -> None:
-        """Return an idle or stopped worker to the pool, and start the waiting jobs that now have room."""
+        """Take a worker back after its job, and start the waiting jobs that now have room.
+
+        An unusable worker is dropped. If jobs are waiting, a new worker replaces it.
+        """
         job, _ = self._busy.pop(worker)
         if worker.is_usable:
             self._idle.append(worker)
@@ -88,7 +91,7 @@ class Pool:
         return is_fair and len(self._busy) < limits.SCRIPT_WORKERS_MAX
 
     def _next_job(self) -> Job | None:
-        """Return the next waiting job that may run. It skips only users and jobs that have workers, which are few."""
+        """Return the first waiting job that the limits on workers allow to run now, or None. The job stays queued."""
         if len(self._busy) >= limits.SCRIPT_WORKERS_MAX:
             return None
         running = Counter(job.user for job, _ in self._busy.values())

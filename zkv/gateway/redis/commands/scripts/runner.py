@@ -163,7 +163,11 @@ class Runner:
         return loaded
 
     async def _request(self, request: m.Request, calls: "_Calls", *, is_function: bool) -> Any:
-        """Send a request to a worker. Returns the result of `reply_of` for Run, and Loaded for Load."""
+        """Run a request on a worker, and return the result of `reply_of` for Run, or Loaded for Load.
+
+        Raises ScriptEnded if the script is killed, exceeds a limit or loses its worker, and RedisError if it does not
+        load. It also raises if too many scripts wait, or if `calls` was interrupted.
+        """
         _require_lupa()
         if self.ending is not None:
             raise self.ending

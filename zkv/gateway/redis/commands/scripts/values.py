@@ -47,7 +47,7 @@ class LuaValues:
 
 
 def reply_of(result: Returned) -> tuple[Reply, int]:
-    """The reply for the result of a script, and its size. Raises ValueError if no engine sends such a result."""
+    """Convert the result of a script to a reply and its size. Raises ValueError if it is malformed or too long."""
     size = ITEM_BYTES * len(result.values)
     if size > limits.SCRIPT_MESSAGE_BYTES_MAX:
         raise ValueError("too many items")

@@ -33,7 +33,7 @@ class _Timer:
         signal.setitimer(signal.ITIMER_PROF, seconds)
 
     def spare(self, since_s: float) -> None:
-        """Extend the limit by the CPU time that was used since `since_s`."""
+        """Extend the limit by the CPU time used since `since_s`. Small extensions wait until they add up to 10 ms."""
         now_s = machine.thread_cpu_s()
         self._spared_s += now_s - since_s
         if self._spared_s >= _EXTENSION_S:

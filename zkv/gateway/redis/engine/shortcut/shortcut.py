@@ -58,5 +58,5 @@ class Shortcut:
 
 
 def _is_served(mode: Mode, words: Words | RedisError) -> bool:
-    """Whether a command whose key is its second word needs no redirection."""
+    """Whether this gateway serves the command's second word as a key, without a redirection. False without one."""
     return isinstance(words, list) and len(words) > 1 and mode.serves(words[1])

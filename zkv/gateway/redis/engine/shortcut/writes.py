@@ -222,7 +222,10 @@ class Writes:
         groups.write(part, size).add_done_callback(partial(pass_outcome, ended))
 
     def _put(self, table: str, key: bytes, row: bytes, version: int, ended: Callable[[object], None]) -> None:
-        """Write one metadata row. `ended` gets its new version, a failed condition or a ZkvError."""
+        """Start the write of one metadata row, which requires `version` unless that is ANY_VERSION.
+
+        `ended` gets the new version, a failed condition or a ZkvError.
+        """
         ttl_ms = r.ttl_ms(row, r.now_ms()) if r.expiry_of(row) else 0
         write = put_operation(key, row, version=version, ttl_ms=ttl_ms)
         kind = AtomicRequest if ttl_ms else KeyRequest

@@ -85,7 +85,10 @@ class TrackedKeys:
                     await feed.has_begun.wait()
 
     def add(self, address: RowAddress, reader: Reader, began: int) -> None:
-        """Track a key whose read began at this serial. The reader learns of a change since then at once."""
+        """Track a key for a reader. `began` is the value that `serial` had when the read of the key began.
+
+        If the key may have changed since then, the reader gets an invalidation at once.
+        """
         self._readers.setdefault(address, {})[reader] = None
         if self.follow(address.database, reader).since > began:
             reader.invalidate(address)

@@ -23,7 +23,10 @@ _NODE_ENTRIES, _NODE_BYTES = 100, 4_096
 
 
 def read_stream(reader: Reader, form: int) -> Items:
-    """Read a stream in one of the forms above. Raises Damaged, Unsupported and TooMuch."""
+    """Read a stream from RDB data. Raises Damaged, Unsupported and TooMuch.
+
+    `form` is the version of its encoding: 1, COUNTERS, ACTIVITY, PRODUCERS or RELEASED.
+    """
     entries: list[Entry] = []
     for _ in reader.repeats():
         entries += _read_node(reader, reader.string(), read_listpack(reader.string()))
@@ -62,7 +65,10 @@ def _read_id(reader: Reader) -> list[int]:
 
 
 def _read_node(reader: Reader, key: bytes, elements: list[bytes]) -> list[Entry]:
-    """Decode the entries of one listpack. Their ids are relative to `key`, and they can share its first field names."""
+    """Decode the stream entries in the `elements` of one listpack, without the deleted ones. Raises Damaged.
+
+    Their ids are relative to the id in `key`. An entry can use the field names at the start of the listpack.
+    """
     entries: list[Entry] = []
     try:
         (ms, number), shared = _ID.unpack(key), _count(elements[2])

@@ -101,7 +101,7 @@ class Reader:
         return each(range(self.count()))
 
     def string(self) -> bytes:
-        """Read a string in any encoding. Raises TooMuch."""
+        """Read a string in any encoding. Raises Damaged, or TooMuch once compressed strings expand beyond `room`."""
         first = self.byte()
         if first < 64:
             return self.take(first)

@@ -81,7 +81,7 @@ async def _command_getkeys(session: Session, words: Words) -> Reply:
 
 
 def _names(words: Words) -> list[str]:
-    """The given names in lower case, or else those of all commands."""
+    """Return the words in lower case. Without words, return the names of all commands, without subcommands."""
     given = [word.decode("latin-1").lower() for word in words]
     return given or [*dict.fromkeys([name.partition("|")[0] for name in COMMANDS])]
 

@@ -198,7 +198,7 @@ async def _client_kill(session: Session, words: Words) -> Reply:
 
 
 def _matching(sessions: list[Session], name: bytes, value: bytes) -> list[Session]:
-    """Return the sessions that match one filter of CLIENT KILL."""
+    """Return the sessions that match the filter ID, ADDR or MAXAGE of CLIENT KILL. Another one raises RedisError."""
     if name == b"ID":
         return [one for one in sessions if value == b"%d" % one.number]
     if name == b"ADDR":

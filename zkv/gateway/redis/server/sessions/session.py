@@ -308,7 +308,10 @@ class Session:
         return bool(command.flags & PUBLISHES or not before & PUBLISHES)  # messages are sent after the commit
 
     async def handle_together(self, calls: Sequence[Call]) -> list[bytes]:
-        """Execute commands with one commit and return the bytes of their replies. Large replies can end it early."""
+        """Execute commands with one commit, and return the bytes of their replies.
+
+        It can end early, as after large replies. The commands without a reply have then had no effect.
+        """
         self.command = calls[-1].command.name
         replies = await self.execute(CommandBatch(calls, version=self.version, rights=self.rights))
         return await (self._streamed(replies) if self._is_streamed else computed(self._encoded, replies))

@@ -49,7 +49,10 @@ class ClusterMode(Mode):
             raise RedisError(f"MOVED {slot} {self.members[slot * len(self.members) // SLOTS]}")
 
     def serves(self, key: bytes) -> bool:
-        """Whether the key is executed here: this node owns it, the slots have just changed, or the list may be old."""
+        """Whether this gateway executes a command on the key, instead of redirecting it.
+
+        It does if it owns the key's slot, if the members have just changed, or if its list of members may be outdated.
+        """
         return self.owns(key) or self._now_s() - self._changed_s < limits.SLOTS_SETTLE_S or not self._is_current()
 
     def share(self, count: int) -> int:

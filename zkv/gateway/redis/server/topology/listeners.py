@@ -63,7 +63,7 @@ class Listeners:
             await members.start()
 
     async def stop(self) -> None:
-        """Tell the clients of each Sentinel of another master, and withdraw this gateway's announced addresses."""
+        """Publish a switch to another master, if there is one, at each Sentinel. Withdraw the announced addresses."""
         for mode in self._modes.values():
             if isinstance(mode, SentinelMode):
                 mode.hand_over()

@@ -31,7 +31,7 @@ def namespace_of(text: str) -> Namespace:
 
 
 def require_writable(client: zkv.Client, saved: Mapping[Namespace, SavedCollection]) -> None:
-    """Raise ZkvError if the cluster refuses to take these collections, for example for lack of a right.
+    """Raise ZkvError if the client cannot create these collections, for example for lack of a right.
 
     The check creates empty temporary collections and drops them. Their ids are then garbage, so no restore uses them.
     """

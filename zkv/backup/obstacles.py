@@ -6,6 +6,7 @@ one foreseeable cause of such a failure, and raises a ZkvError if it finds that 
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
+from typing import Final
 
 from zkv import limits
 from zkv.backup.format import ArchivedTable, Content, LargePart
@@ -14,8 +15,11 @@ from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES
 from zkv.core.shardmap.messages import MapSnapshot, NodeAdminState, NodeState
+from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.errors import NotPossible, QuotaExceeded, Unavailable
 from zkv.monitoring.process_status import NodeStatus
+
+_RAISE_QUOTA: Final = "raise the quota with `zkv table set NAME --max-bytes N`"
 
 
 @dataclass(slots=True)
@@ -47,7 +51,19 @@ def require_quotas(quotas: Iterable[Quota], sizes: Mapping[str, TableSize]) -> N
     for quota in quotas:
         if 0 < quota.max_bytes < (size := sizes[quota.name].rows):
             what = f"the table {quota.name} has a quota of {quota.max_bytes} bytes, and {size} bytes in the backup"
-            raise QuotaExceeded(what, advice="raise the quota with `zkv table set NAME --max-bytes N`")
+            raise QuotaExceeded(what, advice=_RAISE_QUOTA)
+
+
+def require_room_for_collections(quotas: Iterable[tuple[Quota, int]], size: int) -> None:
+    """Raise QuotaExceeded unless collections of `size` bytes fit into the quota of the table `documents`.
+
+    `quotas` has each quota with the present size of its table. A replaced collection stays until the restore ends, so
+    its bytes make no room.
+    """
+    for quota, used in quotas:
+        if quota.name == DOCUMENTS and 0 < quota.max_bytes < used + size:
+            what = f"the table {DOCUMENTS} has {used} of its {quota.max_bytes} bytes, and the collections need {size}"
+            raise QuotaExceeded(what, advice=_RAISE_QUOTA)
 
 
 def require_majorities(shard_map: MapSnapshot, dropped: Collection[str]) -> None:

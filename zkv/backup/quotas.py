@@ -13,7 +13,12 @@ _TIMEOUT_S = 5.0  # rows can be saved without a coordinator
 
 def present_quotas(client: zkv.Client, timeout_s: float) -> list[Quota]:
     """Ask the coordinators for the quotas that the cluster has now, and return all of them. Raises ZkvError."""
-    return [quota for quota, _ in client.ask(admin.quotas(), timeout_s=timeout_s).result().tables]
+    return [quota for quota, _ in quotas_with_sizes(client, timeout_s)]
+
+
+def quotas_with_sizes(client: zkv.Client, timeout_s: float) -> tuple[tuple[Quota, int], ...]:
+    """Return each present quota with the bytes that nodes have last reported for its table. Raises ZkvError."""
+    return client.ask(admin.quotas(), timeout_s=timeout_s).result().tables
 
 
 def archived_quotas(client: zkv.Client, tables: Container[str]) -> tuple[Quota, ...] | None:

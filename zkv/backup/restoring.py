@@ -16,7 +16,7 @@ from zkv.backup.gateway_reports import keeping_reports
 from zkv.backup.obstacles import TableSize
 from zkv.backup.page_order import PageOrder
 from zkv.backup.queues import RestoredQueues, saved_clocks
-from zkv.backup.quotas import present_quotas, restorable_quotas, restore_quotas
+from zkv.backup.quotas import present_quotas, quotas_with_sizes, restorable_quotas, restore_quotas
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.selection import Selection
 from zkv.backup.tables import create_table, raise_versions, require_admin, require_nodes, restored_version_floor
@@ -123,6 +123,9 @@ class Restore:
         obstacles.require_quotas([quota for quota in quotas if quota.name in kept], sizes)
         if not self._dropped:
             return
+        if self._checked.collections:
+            size = sum([saved.size for saved in self._checked.collections.values()])
+            obstacles.require_room_for_collections(quotas_with_sizes(client, self._timeout_s), size)
         answers, shard_map = client.status(), client.shard_map()
         nodes = [node.node for node in shard_map.nodes if node.accepts_replicas and answers.get(node.node) is not None]
         statuses: dict[str, NodeStatus] = {node: msgspec.convert(answers[node], NodeStatus) for node in nodes}
@@ -147,9 +150,9 @@ class Restore:
         replaced = [table for table in self._checked.tables.values() if table.name in self._dropped]
         for table in replaced:
             require_admin(self._client, table, self._timeout_s)
+        if replaced:
+            require_writable(self._client, self._checked.collections)
         with self.begun():
-            if replaced:
-                require_writable(self._client, self._checked.collections)
             for table in self._checked.tables.values():
                 if table.name not in self._dropped and table.name not in self._usable:
                     self._create(table)  # first, so that a refusal loses no rows

@@ -83,7 +83,7 @@ def restore_archive(
         job = Restore(client, checked, timeout_s, replace=replace)
         for name in job.skipped:
             note(f"zkv: the quota of {name} is not restored: the table has rows, and is not in the backup")
-        for saved, _ in checked.collections.values():
+        for saved in [one.collection for one in checked.collections.values()]:
             for name in [index.name for index in saved.indexes if not index.is_ready]:
                 note(f"zkv: the index {name} of {saved.namespace} is not restored: it was still being built")
         if replace and not yes:

@@ -5,6 +5,7 @@ It has no index definitions until all rows are there. So no client expires its d
 that.
 """
 
+from collections import Counter
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
@@ -40,10 +41,14 @@ _NAMES_SHOWN: Final = 20
 
 
 class SavedCollection(NamedTuple):
-    """A collection in a backup, with its indexes. `garbage` has the prefixes of its rows that are not restored."""
+    """A collection in a backup, with its indexes. `garbage` has the prefixes of its rows that are not restored.
+
+    `size` is the bytes of the rows of its documents, so the restored collection needs at least that much of a quota.
+    """
 
     collection: Collection
     garbage: tuple[bytes, ...]
+    size: int
 
 
 class SavedCatalogue:
@@ -53,16 +58,24 @@ class SavedCatalogue:
         self._names: dict[bytes, bytes] = {}
         self._indexes: dict[bytes, bytes] = {}
         self._garbage: list[bytes] = []
+        self._sizes: Counter[bytes] = Counter()  # by the id of the collection
 
     def add(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
-        """Take rows of the backup as (key, value), and keep those that define collections or mark garbage."""
+        """Take rows of the backup as (key, value). Keep those of definitions and garbage, and measure documents."""
         for key, value in rows:
             if key.startswith(k.CATALOGUE_NAMES):
                 self._names[key] = value
             elif key.startswith((k.CATALOGUE_GARBAGE, k.CATALOGUE_PIECES)):
                 self._garbage.append(key[len(k.CATALOGUE_GARBAGE) :])
-            elif key.find(k.SLASH) >= k.COLLECTION_ID_BYTES and key.partition(k.SLASH)[2] == k.INDEXES:
-                self._indexes[key[: k.COLLECTION_ID_BYTES]] = value
+            elif key.find(k.SLASH) >= k.COLLECTION_ID_BYTES:
+                self._add_row_of_collection(key, value)
+
+    def _add_row_of_collection(self, key: bytes, value: bytes) -> None:
+        collection_id = key[: k.COLLECTION_ID_BYTES]
+        if key.partition(k.SLASH)[2] == k.INDEXES:
+            self._indexes[collection_id] = value
+        elif k.kind_of(key) == k.DOCUMENT:
+            self._sizes[collection_id] += len(key) + len(value)
 
     def find(self, namespace: Namespace) -> SavedCollection:
         """Return the collection with this name in the backup.
@@ -81,7 +94,7 @@ class SavedCatalogue:
         if found.id not in self._indexes:
             raise InvalidRequest(f"the backup lacks rows of the collection {namespace}", advice="use another backup")
         garbage = tuple([prefix for prefix in self._garbage if prefix.startswith(found.id)])
-        return SavedCollection(with_indexes(found, self._indexes[found.id], ()), garbage)
+        return SavedCollection(with_indexes(found, self._indexes[found.id], ()), garbage, self._sizes[found.id])
 
 
 class CollectionRestore:

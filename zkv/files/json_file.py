@@ -219,8 +219,10 @@ class _Array:
         return (line, self._text[start:end].encode("utf-8", "surrogateescape")) if start < end else None
 
     def check_end(self) -> None:
-        """Raise InvalidRequest if the buffered text or the next chunk has anything but white space after the array."""
-        rest = self._text[self._position + 1 :] + self._stream.read(_CHUNK_CHARACTERS)
+        """Raise InvalidRequest if anything but white space follows the closing bracket of the array."""
+        rest = self._text[self._position + 1 :]
+        while not rest.strip() and (more := self._stream.read(_CHUNK_CHARACTERS)):
+            rest = more
         if rest.strip():
             raise InvalidRequest(f"there is more text after the array, which ends in line {self._line}", advice=_FIX)
 

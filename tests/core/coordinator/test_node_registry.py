@@ -38,6 +38,15 @@ def test_silent_node_is_down_until_next_heartbeat() -> None:
     assert list(map(is_warning, cluster.events[-2:])) == [True, False]
 
 
+def test_change_of_a_node_that_is_down_is_logged_as_that_change() -> None:
+    cluster = serving_cluster("n1", "n2", "n3", "n4")
+    cluster.kill("n2")
+    cluster.run(limits.NODE_DOWN_MS + 100)
+    cluster.ask(m.ChangeNode(70, NodeId("n2"), "drain"))
+    assert "node n2 is being drained" in cluster.events
+    assert sum("marked down" in line for line in cluster.events) == 1
+
+
 def test_slow_node_is_up_again_after_heartbeat() -> None:
     cluster = serving_cluster()
     cluster.kill("n2")

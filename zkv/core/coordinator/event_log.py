@@ -3,13 +3,13 @@
 from collections.abc import Callable
 from typing import Final
 
-from zkv.core.coordinator.nodes.registry import describe_node_change
+from zkv.core.coordinator.nodes.registry import describe_node_change, is_marked_down
 from zkv.core.coordinator.state.merge_plan import describe_merge
 from zkv.core.coordinator.state.replace_plan import describe_plan
 from zkv.core.coordinator.state.split_plan import describe_split
 from zkv.core.coordinator.state.state import CoordinatorState, MapCommand
 from zkv.core.log_lines import warning
-from zkv.core.shardmap.messages import NodeInfo, NodeState
+from zkv.core.shardmap.messages import NodeInfo
 
 EVENTS_MAX: Final = 1_000  # log lines kept until the caller drains them; the oldest are dropped first
 
@@ -42,12 +42,9 @@ class EventLog:
             return
         self._lines += [f"node {dropped} left the cluster" for dropped in command.delta.dropped_nodes]
         for node in command.delta.nodes:
-            reason = self._describe_unreachable(node) if node.state == NodeState.DOWN else ""
-            line = (
-                warning(f"{reason}, and is marked down")
-                if reason
-                else describe_node_change(self._nodes.get(node.node), node)
-            )
+            before = self._nodes.get(node.node)
+            reason = self._describe_unreachable(node) if is_marked_down(before, node) else ""
+            line = warning(f"{reason}, and is marked down") if reason else describe_node_change(before, node)
             self._lines.append(line)
             self._nodes[node.node] = node
         for plan in command.operators:

@@ -44,6 +44,11 @@ _DUTIES: Final = {
 Replies = list[tuple[bytes, Message]]
 
 
+def is_marked_down(before: NodeInfo | None, after: NodeInfo) -> bool:
+    """Whether this change marks the node as down. A later change of a node that is down does not."""
+    return after.state == NodeState.DOWN and (before is None or before.state != NodeState.DOWN)
+
+
 def describe_node_change(before: NodeInfo | None, after: NodeInfo) -> str:
     """Return the log line for a change of a node."""
     name = f"node {after.node}"
@@ -51,7 +56,7 @@ def describe_node_change(before: NodeInfo | None, after: NodeInfo) -> str:
         return f"{name} joined at {after.address}"
     if before.incarnation != after.incarnation:
         return warning(f"{name} came back with a new data directory; its replicas will be rebuilt")
-    if after.state == NodeState.DOWN:
+    if is_marked_down(before, after):
         return warning(f"{name} missed its heartbeats and is marked down")
     if before.admin_state != after.admin_state:
         return f"{name} {_DUTIES[after.admin_state]}"

@@ -3,7 +3,12 @@
 import pytest
 
 from tests.core.coordinator.fake_cluster import FakeCluster, serving_cluster, status_of
-from zkv.core.coordinator.operators.recovery import needs_recovery, order_for_recovery, recovery_reject_reason
+from zkv.core.coordinator.operators.recovery import (
+    needs_recovery,
+    order_for_recovery,
+    recovery_messages,
+    recovery_reject_reason,
+)
 from zkv.core.protocol.messages import ChangeMember, PromoteReplica, RecoverShard
 from zkv.ids import NodeId
 
@@ -48,3 +53,5 @@ def test_lost_majority_is_named_with_command_and_can_be_recovered(cluster: FakeC
     assert all(row["step"] == "blocked" and command in str(row["why"]) for row in rows)
     assert isinstance(request(cluster, "n1"), PromoteReplica)
     assert recovery_reject_reason(cluster.state.map, info, NodeId("n2")) == f"n2 has no copy of shard {info.shard}"
+    [(_, refusal)] = recovery_messages(b"client", RecoverShard(1, info.shard, NodeId("n1")), cluster.state.map, {})
+    assert "n1 is not connected to this coordinator" in repr(refusal)

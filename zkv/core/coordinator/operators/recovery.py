@@ -81,5 +81,6 @@ def recovery_messages(
     order = order_for_recovery(shard_map, request)
     connection = connections.get(request.node)
     if isinstance(order, str) or connection is None:
-        return [(source, AdminError(request.id, "NotPossible", str(order), EFFECT_NONE))]
+        reason = order if isinstance(order, str) else f"{request.node} is not connected to this coordinator: try again"
+        return [(source, AdminError(request.id, "NotPossible", reason, EFFECT_NONE))]
     return [(connection.source, order), (source, AdminOk(request.id, shard_map.version))]

@@ -90,28 +90,49 @@ def test_quota_that_outlasts_the_drop_is_refused(
         client.ask(admin.set_quota(["redis-1"], 0, WhenFull.REFUSE)).result()
 
 
-@pytest.mark.parametrize("is_full_already", [True, False])
+@pytest.mark.parametrize(
+    ("count", "size", "is_indexed", "max_bytes"),
+    [
+        (100, 2_000, False, 50_000),
+        (100, 2_000, False, 350_000),
+        (1, 2 * 10**6, False, 3 * 10**6),
+        (1_000, 200, True, 850_000),
+    ],
+    ids=["full already", "small documents", "large document", "index"],
+)
 def test_quota_without_room_for_a_collection_is_refused_before_a_table_is_dropped(
-    cluster: Cluster, client: zkv.Client, tmp_path: Path, capsys: pytest.CaptureFixture[str], is_full_already: bool
+    cluster: Cluster,
+    client: zkv.Client,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    count,
+    size,
+    is_indexed,
+    max_bytes,
 ) -> None:
     def quota_and_size() -> tuple[Quota, int]:
         return next(one for one in client.ask(admin.quotas()).result().tables if one[0].name == "documents")
 
     file, items = str(tmp_path / "b.zkv"), client.documents("shop").items
-    items.insert_many([{"_id": number, "content": os.urandom(2_000)} for number in range(100)])
+    items.insert_many([{"_id": number, "content": os.urandom(size)} for number in range(count)])
+    if is_indexed:
+        items.create_index("content")
     assert run(["backup", file, "--address", cluster.address]) == 0
     client.put("later", "row", table="east")
     words = ["restore", file, "--table", "east", "--collection", "shop.items", "--replace"]
     words += ["--address", cluster.address]
-    client.ask(admin.set_quota(["documents"], 50_000 if is_full_already else 350_000, WhenFull.REFUSE)).result()
+    client.ask(admin.set_quota(["documents"], max_bytes, WhenFull.REFUSE)).result()
     try:
-        wait_until(lambda: quota_and_size()[1] >= 200_000, "the coordinator knows the size of the documents")
+        wait_until(
+            lambda: quota_and_size()[1] >= count * size * (1 + is_indexed),
+            "the coordinator knows the size of the documents",
+        )
         assert run(words) != 0
         assert contents(client) == [{**OLD, b"later": b"row"}, OLD]
         assert "raise the quota" in capsys.readouterr().err
         client.ask(admin.set_quota(["documents"], 10**7, WhenFull.REFUSE)).result()
         assert run(words) == 0
-        assert (contents(client), items.count_documents({})) == ([OLD, OLD], 100)
+        assert (contents(client), items.count_documents({})) == ([OLD, OLD], count)
     finally:
         client.ask(admin.set_quota(["documents"], 0, WhenFull.REFUSE)).result()
         client.drop_table("documents")

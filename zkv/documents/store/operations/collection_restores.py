@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Put, PutIf
+from zkv.core.shard.key_layout import ROW_HEADER_BYTES
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.catalogue import index_rows, random_bytes
 from zkv.documents.store.catalogue.garbage import delete_some
@@ -43,7 +44,7 @@ _NAMES_SHOWN: Final = 20
 class SavedCollection(NamedTuple):
     """A collection in a backup, with its indexes. `garbage` has the prefixes of its rows that are not restored.
 
-    `size` is the bytes of the rows of its documents, so the restored collection needs at least that much of a quota.
+    `size` is the bytes that its documents and the entries of its ready indexes count for in a quota.
     """
 
     collection: Collection
@@ -58,10 +59,10 @@ class SavedCatalogue:
         self._names: dict[bytes, bytes] = {}
         self._indexes: dict[bytes, bytes] = {}
         self._garbage: list[bytes] = []
-        self._sizes: Counter[bytes] = Counter()  # by the id of the collection
+        self._sizes: Counter[bytes] = Counter()  # by the collection's id, followed for entries by their index's prefix
 
     def add(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
-        """Take rows of the backup as (key, value). Keep those of definitions and garbage, and measure documents."""
+        """Take rows of the backup as (key, value). Keep those of definitions and garbage, and measure the others."""
         for key, value in rows:
             if key.startswith(k.CATALOGUE_NAMES):
                 self._names[key] = value
@@ -71,11 +72,14 @@ class SavedCatalogue:
                 self._add_row_of_collection(key, value)
 
     def _add_row_of_collection(self, key: bytes, value: bytes) -> None:
-        collection_id = key[: k.COLLECTION_ID_BYTES]
-        if key.partition(k.SLASH)[2] == k.INDEXES:
+        collection_id, rest = key[: k.COLLECTION_ID_BYTES], key.partition(k.SLASH)[2]
+        size = len(key) + len(value) + ROW_HEADER_BYTES
+        if rest == k.INDEXES:
             self._indexes[collection_id] = value
-        elif k.kind_of(key) == k.DOCUMENT:
-            self._sizes[collection_id] += len(key) + len(value)
+        elif rest.startswith((k.ENTRY, k.UNIQUE_ENTRY)):
+            self._sizes[collection_id + rest[: 1 + k.INDEX_NUMBER_BYTES]] += size
+        elif rest.startswith((k.DOCUMENT, k.PIECE)) and not is_of_session(key):
+            self._sizes[collection_id] += size
 
     def find(self, namespace: Namespace) -> SavedCollection:
         """Return the collection with this name in the backup.
@@ -94,7 +98,9 @@ class SavedCatalogue:
         if found.id not in self._indexes:
             raise InvalidRequest(f"the backup lacks rows of the collection {namespace}", advice="use another backup")
         garbage = tuple([prefix for prefix in self._garbage if prefix.startswith(found.id)])
-        return SavedCollection(with_indexes(found, self._indexes[found.id], ()), garbage, self._sizes[found.id])
+        collection = with_indexes(found, self._indexes[found.id], ())
+        entries = sum([self._sizes[found.id + index.prefix] for index in collection.indexes if index.is_ready])
+        return SavedCollection(collection, garbage, self._sizes[found.id] + entries)
 
 
 class CollectionRestore:

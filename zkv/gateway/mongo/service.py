@@ -26,8 +26,8 @@ class MongoService:
 
     The options are:
 
-    - `advertised`: for each listener, the address at which drivers reach it. The default is the listener's own. Drivers
-      switch to these addresses, even if their URI has others.
+    - `advertised`: for each listener that is not in `mongos`, the address at which drivers reach it. The default is the
+      listener's own. Drivers switch to these addresses, even if their URI has others.
     - `mongos`: the listeners that answer as `mongos` routers instead of as members of the replica set.
     - `has_test_commands`: allows `configureFailPoint`.
     - `temporary_bytes`: the limit of all temporary files together.

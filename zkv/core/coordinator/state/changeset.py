@@ -267,7 +267,7 @@ class Changeset:
         return self._state.version_floor if self._version_floor is None else self._version_floor
 
     def put_version_floor(self, version: int) -> None:
-        """Replace the version floor."""
+        """Set the version floor: no dropped table has given a row a version above this one."""
         if version != self.version_floor:
             self._version_floor = version
 

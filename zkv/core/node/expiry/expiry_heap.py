@@ -1,4 +1,4 @@
-"""Partition keys in the order of their expiry times, within a limit of memory."""
+"""Partition keys in the order of their expiry times. The owner limits their memory by `shrink`."""
 
 from heapq import heappop, heappush
 from typing import Final

@@ -166,7 +166,11 @@ class MergeSource:
             self._size_checks.pop(shard, None)
 
     def on_fetch(self, request: FetchMergeChunk, sender: NodeId) -> bool:
-        """As the leader: freeze the shard, or send the next chunk. Returns whether the merge continues."""
+        """Handle the target's request for rows. Returns whether the caller must keep advancing this shard.
+
+        If the shard is frozen for this merge, send the next chunk. Otherwise check its size, and then freeze it or
+        reject the merge. Unless this node leads the shard, and no split or merge entry is unapplied, nothing begins.
+        """
         merge = request.merge
         hosted = self._host.hosted.get(merge.source)
         if hosted is None or hosted.machine is None or hosted.replica.role is not Role.LEADER:

@@ -1,4 +1,7 @@
-"""Decides transactions and waiting writes from the applied state of a shard, in the same way on every replica."""
+"""Finds the outcome of a transaction, aborts an undecided one, and says whether a write must wait for a lock.
+
+These functions use only the applied state of a shard, so every replica gets the same answer.
+"""
 
 from zkv.core.shard.atomic_batch import AtomicGroup
 from zkv.core.shard.commands import ConditionError, Failed

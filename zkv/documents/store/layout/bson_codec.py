@@ -97,7 +97,7 @@ def encode_exactly(document: Mapping[str, Any]) -> bytes:
 def element(name: str, value: Any, *, keeps_all: bool = True) -> bytes:
     """Encode one BSON field: its type byte, name and value. Raises DocumentError.
 
-    Without `keeps_all`, nested fields with `Repeated` names are left out as in `encode`.
+    Without `keeps_all`, a nested field with a `Repeated` name is kept only if a later field has the same ordinary name.
     """
     try:
         if isinstance(value, Verbatim):

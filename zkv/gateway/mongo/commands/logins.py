@@ -103,7 +103,7 @@ def _require_users(call: Call) -> None:
 
 @command("authenticate", right=Needs.NOTHING, fields={"mechanism": TEXT, "user": TEXT})
 async def other_mechanism(call: Call) -> Reply:
-    """Refuse a login with an X.509 certificate."""
+    """Refuse the command `authenticate`, which drivers send for X.509 logins. Only SCRAM is supported."""
     _require_users(call)
     raise DocumentError(f"the mechanism must be {MECHANISM}", Code.MechanismUnavailable)
 

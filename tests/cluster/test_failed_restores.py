@@ -21,9 +21,12 @@ from zkv.backup.format import ArchivedRow, ArchivedTable, Header, HeaderWithQuot
 from zkv.backup.restoring import Restore
 from zkv.backup.saving import write_archive
 from zkv.cli.main import run
+from zkv.client import documents
 from zkv.core.client import admin
 from zkv.core.protocol.quotas import Quota, WhenFull
+from zkv.core.shard.key_layout import ROW_HEADER_BYTES
 from zkv.core.shardmap.messages import NodeState, Partitioner
+from zkv.documents.store.layout.collection import Namespace
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
@@ -133,6 +136,26 @@ def test_quota_without_room_for_a_collection_is_refused_before_a_table_is_droppe
         client.ask(admin.set_quota(["documents"], 10**7, WhenFull.REFUSE)).result()
         assert run(words) == 0
         assert (contents(client), items.count_documents({})) == ([OLD, OLD], count)
+    finally:
+        client.ask(admin.set_quota(["documents"], 0, WhenFull.REFUSE)).result()
+        client.drop_table("documents")
+
+
+def test_size_of_a_capped_collection_includes_its_order(cluster: Cluster, client: zkv.Client, tmp_path: Path) -> None:
+    file, log = str(tmp_path / "b.zkv"), client.documents("shop").log
+    options = {"capped": True, "size": 10**6}
+    documents.run(client.ask, documents.new_store().create_collection(Namespace("shop", "log"), options))
+    log.insert_many([{"_id": number} for number in range(1_000)])
+    size = sum(len(key) + len(value) + ROW_HEADER_BYTES for key, value in client.scan(table="documents"))
+    assert run(["backup", file, "--address", cluster.address]) == 0
+    client.put("later", "row", table="east")
+    client.drop_table("documents")
+    client.documents("shop").other.insert_one({})
+    client.ask(admin.set_quota(["documents"], size * 2 // 3, WhenFull.REFUSE)).result()
+    try:
+        words = ["restore", file, "--table", "east", "--collection", "shop.log", "--replace"]
+        assert run([*words, "--address", cluster.address]) != 0
+        assert contents(client) == [{**OLD, b"later": b"row"}, OLD]
     finally:
         client.ask(admin.set_quota(["documents"], 0, WhenFull.REFUSE)).result()
         client.drop_table("documents")

@@ -44,7 +44,7 @@ _NAMES_SHOWN: Final = 20
 class SavedCollection(NamedTuple):
     """A collection in a backup, with its indexes. `garbage` has the prefixes of its rows that are not restored.
 
-    `size` is the bytes that its documents and the entries of its ready indexes count for in a quota.
+    `size` is the bytes that its restored rows count for in a quota. It also includes pieces that are garbage.
     """
 
     collection: Collection
@@ -78,7 +78,7 @@ class SavedCatalogue:
             self._indexes[collection_id] = value
         elif rest.startswith((k.ENTRY, k.UNIQUE_ENTRY)):
             self._sizes[collection_id + rest[: 1 + k.INDEX_NUMBER_BYTES]] += size
-        elif rest.startswith((k.DOCUMENT, k.PIECE)) and not is_of_session(key):
+        elif not rest.startswith(_LEFT_OUT) and not is_of_session(key):
             self._sizes[collection_id] += size
 
     def find(self, namespace: Namespace) -> SavedCollection:

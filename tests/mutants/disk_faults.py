@@ -3,6 +3,7 @@
 from tests.mutants.mutant import Edit, Mutant
 
 _TEST_DISK_LOG_DAMAGE = "tests/storage/test_disk_log_damage.py"
+_LOG_CACHE = "zkv/core/multiraft/log_cache.py"
 _MULTIRAFT = "zkv/core/multiraft/multiraft.py"
 _NODE = "zkv/core/node/node.py"
 _LIFECYCLE = "zkv/core/multiraft/replica_lifecycle.py"
@@ -57,7 +58,7 @@ FAULTS = (
         "a follower loses entries that it has acknowledged",
         (
             Edit(
-                _MULTIRAFT,
+                _LOG_CACHE,
                 "entries=replica.suffix(start.index),",
                 "entries=tuple(one for one in replica.suffix(start.index) if one.index <= replica.committed),",
             ),
@@ -69,7 +70,7 @@ FAULTS = (
         "uncommitted entries are applied after a restart",
         (
             Edit(
-                _MULTIRAFT,
+                _LOG_CACHE,
                 "                    commit=replica.committed,\n",
                 "                    commit=replica.last.index,\n",
             ),

@@ -10,9 +10,9 @@ from collections.abc import Callable, Mapping
 from operator import attrgetter
 from typing import Generic
 
-from zkv import limits
 from zkv.core.multiraft.group_commit import GroupCommit
 from zkv.core.multiraft.interfaces import RecoveredReplica
+from zkv.core.multiraft.log_cache import LogCache
 from zkv.core.multiraft.monotonic_clock import MonotonicClock
 from zkv.core.multiraft.replica_lifecycle import FIRST, INITIAL_HARD_STATE, ReplicaLifecycle
 from zkv.core.multiraft.restart import LostStateError, load_replicas, resume_split_child
@@ -43,7 +43,6 @@ _MEMBERSHIP = int(EntryKind.MEMBERSHIP)
 _SPLIT = int(EntryKind.SPLIT)
 _MERGING = frozenset({int(EntryKind.ABSORB), int(EntryKind.MERGE)})
 _term_of = attrgetter("term")
-_SPLIT_KEPT_MS = 600_000  # how long a split entry is kept for voters that may lack it
 _IDLE_MS = 1_000
 _DEFERRED_CHECK_MS = 5
 _SCAN_MS = 20  # minimum time between two checks of all replicas for due timers
@@ -87,6 +86,7 @@ class MultiRaft(Generic[M]):
             rows=rows, rng=rng, timing=timing, make_machine=make_machine, turn=self._turn, pipeline=self.pipeline
         )
         self.hosted = self.lifecycle.hosted
+        self.log_cache = LogCache(self.lifecycle)
         self.activate = self._turn.activate
         self.has_changes = True  # a replica's term, leader, role or members have changed since the node last looked
         self.rolled_back: list[tuple[Member, ReplicaRolledBack]] = []  # found by local leaders, for the node to send
@@ -97,11 +97,9 @@ class MultiRaft(Generic[M]):
         self._deferred_until_ms = FOREVER_MS
         self._log_cache_grew = True  # the log cache may have grown since the last check
         self._log_cache_checked_ms = 0
-        self._flush_points: dict[ReplicaId, EntryId] = {}  # the applied indexes of the checkpoint in progress
         self._needed_snapshots: list[tuple[LocalReplica[M], Member]] = []
         self._senders: dict[ReplicaId, NodeId] = {}
         self.split_shards: list[tuple[ShardId, ShardDescriptor]] = []  # old and new shard; the owner clears it
-        self._split_at: dict[ReplicaId, tuple[int, int]] = {}  # index of the last split entry, and how long it is kept
         self._apply = apply
 
     def load(self, recovered: Mapping[ReplicaId, RecoveredReplica], now_ms: int) -> None:
@@ -112,7 +110,7 @@ class MultiRaft(Generic[M]):
         for hosted in self.hosted.values():
             for entry in hosted.replica.suffix(0):
                 if entry.kind == _SPLIT:
-                    self._split_at[hosted.replica.id] = (entry.index, self.now_ms + _SPLIT_KEPT_MS)
+                    self.log_cache.keep_split(hosted.replica.id, entry.index)
 
     # The turn ---------------------------------------------------------------------------------------------------
 
@@ -174,7 +172,7 @@ class MultiRaft(Generic[M]):
                 self._scan_by(due_ms)
         if self._log_cache_grew and now_ms - self._log_cache_checked_ms >= _LOG_CACHE_CHECK_MS:
             self._log_cache_checked_ms = now_ms
-            self._trim_log_cache()
+            self._log_cache_grew = self.log_cache.trim(self.catch_up_floor)
 
     def _activate_deferred(self) -> None:
         """Activate the leaders with deferred appends that are due. Most have no deferred appends any more."""
@@ -356,7 +354,7 @@ class MultiRaft(Generic[M]):
             self._apply(hosted, entry, effects.changes)
             members_changed = members_changed or entry.kind == _MEMBERSHIP
             if entry.kind == _SPLIT:
-                self._split_at[replica.id] = (entry.index, self.now_ms + _SPLIT_KEPT_MS)
+                self.log_cache.keep_split(replica.id, entry.index)
                 self._create_split_child(hosted, machine)
             elif entry.kind in _MERGING:
                 effects.delete_later += machine.after_merge_entry(self.lifecycle.new_space)
@@ -412,36 +410,6 @@ class MultiRaft(Generic[M]):
         else:
             origin = ReplicaOrigin.SPLIT_LEADER if hosted.replica.role is Role.LEADER else ReplicaOrigin.SPLIT
             lifecycle.log_creation(replica, hard_state, origin)
-
-    def _trim_log_cache(self) -> None:
-        """Drop applied entries from memory above the limit. A follower that still needs them gets a snapshot."""
-        total = sum(hosted.replica.tail_bytes for hosted in self.hosted.values())
-        self._log_cache_grew = total > limits.LOG_CACHE_BYTES_PER_NODE_MAX
-        if not self._log_cache_grew:
-            return
-        for hosted in self.hosted.values():
-            replica = hosted.replica
-            free = self._flush_points.get(replica.id, replica.start).index if self._flush_points else replica.applied
-            if total <= limits.CATCH_UP_LOG_BYTES_MAX:
-                free = min(free, self.catch_up_floor.get(replica.id, free), self._last_droppable(replica, free))
-            # Proportional to its size: a follower of a busy shard lags by more bytes.
-            share = replica.tail_bytes * (limits.LOG_CACHE_BYTES_PER_NODE_MAX // 2) // total
-            while replica.tail_bytes > share and replica.start.index < free:
-                replica.compact((3 * replica.start.index + free + 3) // 4)
-
-    def _last_droppable(self, replica: Replica, index: int) -> int:
-        """Return the last index up to `index` that may be dropped: a split entry is kept while a voter may lack it.
-
-        It is kept for at most _SPLIT_KEPT_MS. With a snapshot instead of the split, the voter would not create its
-        replica of the new shard. The new shard could then lose its majority with the next failure.
-        """
-        split, until_ms = self._split_at.get(replica.id, (0, 0))
-        matches = [match for _, match in replica.progress()]
-        is_everywhere = bool(matches) and min(matches) >= split
-        if is_everywhere or split <= replica.start.index or self.now_ms >= until_ms:
-            self._split_at.pop(replica.id, None)
-            return index
-        return min(index, split - 1)
 
     # Shortcut turns: each method does the usual case, or returns None and changes nothing -----------------------------
 
@@ -511,44 +479,9 @@ class MultiRaft(Generic[M]):
         self.lifecycle.engine_flushed()
 
     def checkpoint_points(self) -> dict[ReplicaId, EntryId]:
-        """Return the last applied entry of each replica, before the engine is flushed for a checkpoint (rule 5).
-
-        Later entries stay in memory until `checkpoint`.
-        """
-        self._flush_points = {
-            hosted.replica.id: hosted.machine.applied for hosted in self.hosted.values() if hosted.machine is not None
-        }
-        return self._flush_points
+        """Begin a checkpoint; see `LogCache.checkpoint_points`."""
+        return self.log_cache.checkpoint_points()
 
     def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch:
-        """Return the first record of a new log file: each replica's term, vote and entries after its point.
-
-        The engine must have flushed all entries up to `points`. An earlier split entry is kept too while a voter may
-        lack it, within a limit of bytes.
-        """
-        items = []
-        self._flush_points = {}
-        # The next batch may still have entries of a replica that is being deleted. They must follow earlier ones.
-        for hosted in (*self.hosted.values(), *self.lifecycle.deleting.values()):
-            replica = hosted.replica
-            # A replica that was created or got a snapshot since then flushed the engine itself, up to its log's start.
-            start = max(points.get(replica.id, replica.start), replica.start)
-            kept = self._last_droppable(replica, start.index)
-            term, size = replica.term_at(kept), replica.log_bytes_between(kept, start.index)
-            if term is not None and size is not None and size <= limits.SPLIT_LOG_BYTES_MAX:
-                start = EntryId(kept, term)
-            items.append(
-                LogItem(
-                    replica.id,
-                    start=start,
-                    hard_state=replica.hard_state,
-                    entries=replica.suffix(start.index),
-                    commit=replica.committed,
-                )
-            )
-        for own, log in self.lifecycle.pending_split_children.values():
-            start = EntryId(*log.start)
-            items.append(
-                LogItem(own, start=start, hard_state=log.hard_state, entries=tuple(log.entries), commit=log.commit)
-            )
-        return LogBatch(tuple(items))
+        """Return the first record of a new log file; see `LogCache.checkpoint`."""
+        return self.log_cache.checkpoint(points)

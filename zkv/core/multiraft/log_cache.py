@@ -1,0 +1,104 @@
+"""Which log entries the replicas of one process keep in memory, and which of them a checkpoint rewrites (rule 5)."""
+
+from collections.abc import Mapping
+from typing import Generic
+
+from zkv import limits
+from zkv.core.multiraft.replica_lifecycle import ReplicaLifecycle
+from zkv.core.multiraft.turn_state import M
+from zkv.core.raft.messages import LogBatch, LogItem
+from zkv.core.raft.ready import EntryId
+from zkv.core.raft.replica import Replica
+from zkv.ids import ReplicaId
+
+_SPLIT_KEPT_MS = 600_000  # how long a split entry is kept for voters that may lack it
+
+
+class LogCache(Generic[M]):
+    """Bounds the entries in memory for all replicas together, and builds the checkpoints from them."""
+
+    def __init__(self, lifecycle: ReplicaLifecycle[M]) -> None:
+        self.lifecycle = lifecycle
+        self.hosted = lifecycle.hosted
+        self._flush_points: dict[ReplicaId, EntryId] = {}  # the applied indexes of the checkpoint in progress
+        self._split_at: dict[ReplicaId, tuple[int, int]] = {}  # index of the last split entry, and how long it is kept
+
+    def keep_split(self, replica: ReplicaId, index: int) -> None:
+        """Keep the replica's split entry at `index` for the voters that may lack it."""
+        self._split_at[replica] = (index, self.lifecycle.turn.now_ms + _SPLIT_KEPT_MS)
+
+    def trim(self, floors: Mapping[ReplicaId, int]) -> bool:
+        """Drop applied entries from memory above the limit, and return whether the limit was exceeded.
+
+        `floors` has the index after which a leader's entries are kept for its learners.
+        """
+        total = sum(hosted.replica.tail_bytes for hosted in self.hosted.values())
+        if total <= limits.LOG_CACHE_BYTES_PER_NODE_MAX:
+            return False
+        for hosted in self.hosted.values():
+            replica = hosted.replica
+            free = self._flush_points.get(replica.id, replica.start).index if self._flush_points else replica.applied
+            if total <= limits.CATCH_UP_LOG_BYTES_MAX:
+                free = min(free, floors.get(replica.id, free), self._last_droppable(replica, free))
+            # Proportional to its size: a follower of a busy shard lags by more bytes.
+            share = replica.tail_bytes * (limits.LOG_CACHE_BYTES_PER_NODE_MAX // 2) // total
+            while replica.tail_bytes > share and replica.start.index < free:
+                replica.compact((3 * replica.start.index + free + 3) // 4)
+        return True
+
+    def _last_droppable(self, replica: Replica, index: int) -> int:
+        """Return the last index up to `index` that may be dropped: a split entry is kept while a voter may lack it.
+
+        It is kept for at most _SPLIT_KEPT_MS. With a snapshot instead of the split, the voter would not create its
+        replica of the new shard. The new shard could then lose its majority with the next failure.
+        """
+        split, until_ms = self._split_at.get(replica.id, (0, 0))
+        matches = [match for _, match in replica.progress()]
+        is_everywhere = bool(matches) and min(matches) >= split
+        if is_everywhere or split <= replica.start.index or self.lifecycle.turn.now_ms >= until_ms:
+            self._split_at.pop(replica.id, None)
+            return index
+        return min(index, split - 1)
+
+    def checkpoint_points(self) -> dict[ReplicaId, EntryId]:
+        """Return the last applied entry of each replica, before the engine is flushed for a checkpoint (rule 5).
+
+        Later entries stay in memory until `checkpoint`.
+        """
+        self._flush_points = {
+            hosted.replica.id: hosted.machine.applied for hosted in self.hosted.values() if hosted.machine is not None
+        }
+        return self._flush_points
+
+    def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch:
+        """Return the first record of a new log file: each replica's term, vote and entries after its point.
+
+        The engine must have flushed all entries up to `points`. An earlier split entry is kept too while a voter may
+        lack it, within a limit of bytes.
+        """
+        items = []
+        self._flush_points = {}
+        # The next batch may still have entries of a replica that is being deleted. They must follow earlier ones.
+        for hosted in (*self.hosted.values(), *self.lifecycle.deleting.values()):
+            replica = hosted.replica
+            # A replica that was created or got a snapshot since then flushed the engine itself, up to its log's start.
+            start = max(points.get(replica.id, replica.start), replica.start)
+            kept = self._last_droppable(replica, start.index)
+            term, size = replica.term_at(kept), replica.log_bytes_between(kept, start.index)
+            if term is not None and size is not None and size <= limits.SPLIT_LOG_BYTES_MAX:
+                start = EntryId(kept, term)
+            items.append(
+                LogItem(
+                    replica.id,
+                    start=start,
+                    hard_state=replica.hard_state,
+                    entries=replica.suffix(start.index),
+                    commit=replica.committed,
+                )
+            )
+        for own, log in self.lifecycle.pending_split_children.values():
+            start = EntryId(*log.start)
+            items.append(
+                LogItem(own, start=start, hard_state=log.hard_state, entries=tuple(log.entries), commit=log.commit)
+            )
+        return LogBatch(tuple(items))

@@ -69,6 +69,12 @@ def protocol_4(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
+def protocol_5(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The processes in memory speak protocol 5, so they accept peers of protocol 4."""
+    monkeypatch.setattr(versions, "PROTOCOL_VERSION", 5)
+
+
+@pytest.fixture
 def long_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients wait a minute before they repeat a request, so a late reply changes no count of requests."""
     for name in ("ATTEMPT_MS", "ATTEMPT_MS_MAX"):

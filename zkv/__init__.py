@@ -77,7 +77,7 @@ if TYPE_CHECKING:
     from zkv.documents.errors import DocumentError, UnsupportedArgument
     from zkv.documents.methods import DeleteResult, InsertManyResult, InsertOneResult, UpdateResult
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 __all__ = [
     "AccessDeniedError",

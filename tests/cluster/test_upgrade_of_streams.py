@@ -51,13 +51,12 @@ def test_each_gateway_continues_at_each_token_of_the_other(cluster: ReleasedClus
         cluster.upgrade(GATEWAYS[1])
         new = orders_of(cluster, GATEWAYS[1], stack)
         write(new, "new")
-        count = 5 + 7  # the release records no event for the message
+        count = 2 * 7
         of_old, of_new = after(old, start, count), after(new, start, count)
         assert states(of_old) == states(of_new)
         written = ["insert", "insert", "update", "delete", "update", "update", "delete"]
-        assert [event["operationType"] for event in of_new[5:]] == written
-        assert [of_old[place]["fullDocument"]["state"] for place in (7, 9)] == ["paid", "sent"]
-        assert of_old[10]["operationType"] == "replace"  # the release cannot say `truncatedArrays`
+        assert [event["operationType"] for event in of_new] == 2 * written
+        assert [of_old[place]["fullDocument"]["state"] for place in (9, 11)] == ["paid", "sent"]
         for events, other in ((of_old, new), (of_new, old)):
             for place, event in enumerate(events[:-1]):
                 assert states(after(other, event["_id"], count - place - 1)) == states(events[place + 1 :])

@@ -31,6 +31,7 @@ PASSWORD = "only for this test"
 DOUBLE = "return 2 * tonumber(ARGV[1])"
 LIBRARY = "#!lua name=numbers\nredis.register_function('triple', function(keys, args) return 3 * tonumber(args[1]) end)"
 AFTER_THE_CURSOR = b"after the cursor"
+IGNORING_CASE = {"locale": "en", "strength": 2}
 
 
 class Clients(NamedTuple):
@@ -94,7 +95,7 @@ def fill_redis(database: redis.Redis) -> None:
 
 def fill_documents(mongo: pymongo.MongoClient) -> None:
     shop = mongo.shop
-    shop.people.create_index("email", unique=True, collation={"locale": "en", "strength": 2})
+    shop.people.create_index("email", unique=True, collation=IGNORING_CASE)
     shop.people.create_index([("age", -1), ("tags", 1)])
     shop.people.create_index("seen", expireAfterSeconds=2_000_000_000)
     shop.command("collMod", "people", validator={"$jsonSchema": {"required": ["email"]}})
@@ -143,6 +144,24 @@ def fill_documents_of_format_4(mongo: pymongo.MongoClient) -> None:
     mongo.admin.command("shardCollection", "shop.orders", key={"customer": 1})
 
 
+def fill_format_5(client: zkv.Client, mongo: pymongo.MongoClient) -> None:
+    client.create_table("staging")
+    client.put("moved", "old", table="staging")
+    client.transact(lambda txn: (txn.delete("moved", table="staging"), txn.put("moved", "new", table="films")))
+    client.drop_table("staging")
+    client.create_table("staging")
+    client.put("again", "1", table="staging")
+    club = mongo.club
+    club.create_collection("members", changeStreamPreAndPostImages={"enabled": True})
+    club.members.create_index("name", unique=True, collation=IGNORING_CASE)
+    with club.members.watch(), mongo.start_session() as session, session.start_transaction():
+        names = ("Thủy", "Thụy", "Åsa", "Ольга", "さくら")
+        club.members.insert_many([{"_id": n, "name": name} for n, name in enumerate(names)], session=session)
+        club.members.update_one({"_id": 1}, {"$set": {"paid": True}}, session=session)
+    mongo.admin.command("shardCollection", "club.visits", key={"member": "hashed"})
+    club.visits.insert_many({"_id": n, "member": n % 5} for n in range(300))
+
+
 def point(longitude: float) -> dict[str, object]:
     return {"type": "Point", "coordinates": [longitude, 47]}
 
@@ -172,6 +191,7 @@ def redis_keys(database: redis.Redis) -> list[tuple[bytes, object, bool]]:
 def describe(clients: Clients, data_format: int) -> dict[str, str]:
     """A digest of each part of the data that the archive of this format has."""
     found = read_format_3(clients) | (read_format_4(clients) if data_format >= 4 else {})
+    found |= read_format_5(clients) if data_format >= 5 else {}
     return {name: hashlib.sha256(repr(value).encode()).hexdigest()[:16] for name, value in found.items()}
 
 
@@ -214,6 +234,19 @@ def read_format_4(clients: Clients) -> dict[str, object]:
     }
 
 
+def read_format_5(clients: Clients) -> dict[str, object]:
+    members, visits = clients.mongo.club.members, clients.mongo.club.visits
+    repeated_id = error_code(lambda: visits.insert_one({"_id": 77, "member": 0}))
+    return {
+        "recreated table": sorted(clients.native.scan(table="staging")),
+        "collated": list(members.find({"name": "THỤY"}, collation=IGNORING_CASE).hint("name_1")),
+        "collated, unique": error_code(lambda: members.insert_one({"name": "ольга"})),
+        "images": members.options().get("changeStreamPreAndPostImages"),
+        "by shard key": sorted(visit["_id"] for visit in visits.find({"member": 3})),
+        "by _id, sharded": (visits.find_one({"_id": 77}), repeated_id),
+    }
+
+
 def fill(cluster: Cluster, clients: Clients) -> str:
     """Returns the cursor of a changefeed."""
     cursor = fill_tables(clients.native)
@@ -224,6 +257,7 @@ def fill(cluster: Cluster, clients: Clients) -> str:
     fill_tables_of_format_4(cluster, clients.native)
     fill_redis_of_format_4(clients.databases[0])
     fill_documents_of_format_4(clients.mongo)
+    fill_format_5(clients.native, clients.mongo)
     return cursor
 
 

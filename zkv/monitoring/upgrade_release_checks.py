@@ -2,6 +2,7 @@
 
 import re
 
+from zkv.core.protocol import versions
 from zkv.errors import NotPossible, Unavailable
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.gateways import TABLE
@@ -42,7 +43,7 @@ def require_release(state: ClusterState, release: str) -> None:
         has_failed_gateway = any(not gateway.is_up for gateway in state.gateways or ())
         forget = "; `zkv gateways forget NAME` removes a gateway that is gone" if has_failed_gateway else ""
         raise NotPossible(f"not all processes run {newest}", advice=f"upgrade {older} first{forget}")
-    if state.unreachable and not state.coordinator.cluster_protocol:
+    if state.unreachable and state.coordinator.cluster_protocol < versions.PROTOCOL_VERSION:
         silent = ", ".join(state.unreachable)
         raise Unavailable(f"the release of {silent} is unknown", advice="start or remove it first")
     if state.gateways is None:

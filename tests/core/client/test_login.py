@@ -65,7 +65,7 @@ class Cluster:
         match message:
             case m.Hello():
                 role = "node" if address == NODE else "coordinator"
-                return [m.Welcome(message.id, 4, 9, address, role, 1)]
+                return [m.Welcome(message.id, 5, 9, address, role, 1)]
             case Login():
                 self.logins.append(address)
                 if address == OTHER or (address == LEADER and not self.leader):

@@ -33,13 +33,13 @@ class Nodes(FakeCluster):
 
 
 def test_first_read_of_client_has_remaining_time() -> None:
-    cluster = Nodes(4)
+    cluster = Nodes(5)
     assert cluster.result(ops.get_entry("k")) is None
     assert [type(group) for _, group in cluster.groups(ReadGroup)] == [GetWithTtl]
 
 
 def test_node_is_asked_again_for_its_protocol() -> None:
-    cluster = Nodes(4)
+    cluster = Nodes(5)
     cluster.lost_welcomes = 5  # more than one of each node
     assert cluster.result(ops.get_entry("k")) is None
     assert cluster.lost_welcomes == 0

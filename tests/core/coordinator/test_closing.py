@@ -212,6 +212,7 @@ def test_the_protocol_of_a_node_that_is_down_is_known_after_a_restart_of_the_coo
     assert group.is_closed
 
 
+@pytest.mark.usefixtures("protocol_5")
 def test_a_shard_with_an_older_member_gets_no_entry_that_it_cannot_apply() -> None:
     cluster = FakeCluster("n1", "n2")
     use_stated_protocols(cluster)
@@ -244,6 +245,7 @@ def test_no_command_has_fields_that_another_coordinator_may_not_know(stated: int
     assert cluster.state.protocol_needed <= 4
 
 
+@pytest.mark.usefixtures("protocol_5")
 def test_a_state_that_has_recorded_a_drop_needs_protocol_5_for_good() -> None:
     cluster = FakeCluster("n1", "n2")
     cluster.join("n3", protocol=4)

@@ -80,7 +80,7 @@ class LargeCluster:
     def register(self, name: NodeId) -> None:
         own = [(info, voter) for info in self.shards for voter in info.membership.voters if voter.node == name]
         reports = tuple(m.ShardReport(voter.replica, info, False, 1, -1, -1) for info, voter in own)
-        self.coordinator.receive(name.encode(), m.Register(name, 1, 5, f"{name}:1", "", 1.0, 4, reports))
+        self.coordinator.receive(name.encode(), m.Register(name, 1, 5, f"{name}:1", "", 1.0, 5, reports))
 
     def turn(self) -> list[tuple[bytes, Message]]:
         self.now_ms += 50

@@ -84,6 +84,7 @@ def test_a_node_of_another_cluster_gets_no_quotas_and_its_sizes_do_not_count() -
     assert cluster.coordinator.table_sizes.quotas()[0][1] == 9_000
 
 
+@pytest.mark.usefixtures("protocol_5")
 def test_a_reply_says_whether_all_nodes_are_upgraded() -> None:
     cluster = with_table()
     set_quota(cluster, "shop", 5_000)

@@ -317,7 +317,7 @@ def test_node_that_registers_during_removal_is_removed() -> None:
     node = cluster.join("n4")
     cluster.run(3_000)
     incarnation, name = node.incarnation, NodeId("n4")
-    register = m.Register(name, incarnation, node.cluster, node.address, "cellar", 1.0, 4, ())
+    register = m.Register(name, incarnation, node.cluster, node.address, "cellar", 1.0, 5, ())
     cluster.coordinator.receive(node.source, register)
     cluster.ask(m.ChangeNode(70, name, "remove"))
     assert isinstance(cluster.answer_to(70), m.AdminOk)

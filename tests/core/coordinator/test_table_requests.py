@@ -206,7 +206,7 @@ def test_late_register_does_not_recreate_shard() -> None:
     cluster.run(100)
     first = [info.shard for info in cluster.shards_of("t")]
     for node in (cluster.nodes["n1"], cluster.nodes["n2"]):
-        late = m.Register(NodeId(node.name), node.incarnation, node.cluster, node.address, "", 1.0, 4, ())
+        late = m.Register(NodeId(node.name), node.incarnation, node.cluster, node.address, "", 1.0, 5, ())
         cluster.ask(late, node.source)
     assert cluster.coordinator.node_registry.lost_replicas
     assert [info.shard for info in cluster.shards_of("t")] == first

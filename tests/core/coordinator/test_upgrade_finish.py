@@ -30,7 +30,7 @@ def test_a_cluster_is_upgraded_from_its_start_only_if_all_versions_are_known(pro
 
 def test_the_recorded_protocol_stands_for_a_node_that_is_down() -> None:
     cluster = serving_cluster()
-    assert status_of(cluster)["cluster_protocol"] == 5
+    assert status_of(cluster)["cluster_protocol"] == 6
     cluster.state.is_upgraded = False
     cluster.coordinator.requests.set_protocols(lambda: {"node n1": 0})
     assert isinstance(finish(cluster, 1), m.AdminOk)

@@ -28,7 +28,7 @@ def heartbeat(target: int) -> AppendRequest:
 
 
 def hear(trio: Trio, name: str, *messages: PeerMessage) -> None:
-    frame = PeerFrame(77, NodeId("n2"), trio.machines[name].incarnation, messages, protocol=4)
+    frame = PeerFrame(77, NodeId("n2"), trio.machines[name].incarnation, messages, protocol=5)
     trio.machines[name].node.from_peer(frame)
     trio.turn()
 

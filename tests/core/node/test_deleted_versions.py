@@ -16,7 +16,7 @@ PUTS = WriteGroup(1, SHARD, 1, 5_000, CLIENT_ID, 1, 1, -1, False, (Put(b"k", b"v
 RAISE = AtomicGroup(1, SHARD, 1, 5_000, CLIENT_ID, 1, -1, False, (AtomicBatch(1, (RaiseVersion(b"k", 1 << 45),)),))
 
 
-def messages_after_registration(trio: Trio, name: str, protocol: int = 4) -> list[Message]:
+def messages_after_registration(trio: Trio, name: str, protocol: int = 5) -> list[Message]:
     """The list to which the node's next messages to the coordinator are added."""
     sent: list[Message] = []
     trio.watch = lambda sender, turn: sent.extend(turn.coordinator if sender == name else ())
@@ -24,7 +24,7 @@ def messages_after_registration(trio: Trio, name: str, protocol: int = 4) -> lis
     return sent
 
 
-def drop(trio: Trio, name: str, protocol: int = 4) -> m.ReplicaDeleted:
+def drop(trio: Trio, name: str, protocol: int = 5) -> m.ReplicaDeleted:
     sent = messages_after_registration(trio, name, protocol)
     replica = next(voter.replica for voter in trio.info.membership.voters if voter.node == name)
     trio.machines[name].node.from_coordinator(m.DropShard(1, SHARD, replica))

@@ -327,12 +327,12 @@ def test_a_former_leader_votes_only_after_its_leases() -> None:
     trio.turn()
     newer = AppendReply(SHARD, rival.replica, replica.id, term, False, 0, 0, 0, 0, 0, False, False)
     request = VoteRequest(SHARD, rival.replica, replica.id, term + 1, *replica.last, False, False)
-    node.from_peer(PeerFrame(CLUSTER, rival.node, 1, (newer,), protocol=4))
+    node.from_peer(PeerFrame(CLUSTER, rival.node, 1, (newer,), protocol=5))
     assert replica.role is Role.FOLLOWER
     while replica.term == term:
         assert trio.now_ms < holder.promised_ms + limits.ELECTION_MS_MIN
         trio.turn(5)
-        node.from_peer(PeerFrame(CLUSTER, rival.node, 1, (request,), protocol=4))
+        node.from_peer(PeerFrame(CLUSTER, rival.node, 1, (request,), protocol=5))
     assert trio.now_ms >= holder.promised_ms
     assert ALL_KEYS in holder.invalidated()
     assert [(one.reason, one.effect) for one in holder.replies(Rejected)] == [(Reason.UNAVAILABLE, EFFECT_NONE)]

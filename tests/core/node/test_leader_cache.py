@@ -46,7 +46,7 @@ class Passing:
         self.node.tick(self.now_ms)
         nodes = tuple(NodeInfo(node, f"{node}:1", 1) for node in (ME, *OTHERS))
         shown = MapSnapshot(GROUP, 1, CLUSTER, (), (), (TableInfo(TableId(1), "t", 0, 3),), nodes, (known,))
-        self.node.from_coordinator(m.Registered(CLUSTER, shown, 4))
+        self.node.from_coordinator(m.Registered(CLUSTER, shown, 5))
         self.node.turn()
 
     def ask(self, *, after_ms: int = 1) -> NodeId:
@@ -59,7 +59,7 @@ class Passing:
         return asked
 
     def hear(self, sender: NodeId, *messages: PeerMessage) -> None:
-        self.node.from_peer(PeerFrame(CLUSTER, sender, 1, messages, protocol=4))
+        self.node.from_peer(PeerFrame(CLUSTER, sender, 1, messages, protocol=5))
 
     def refused(self, sender: NodeId, news: ShardDescriptor) -> None:
         refusal = Rejected(9, Reason.NOT_LEADER, EFFECT_NONE, "another leads", descriptor=news)
@@ -141,7 +141,7 @@ def test_leader_with_unknown_protocol_is_greeted_before_it_gets_newer_requests(g
     assert refused.reason is Reason.UNAVAILABLE
     assert refused.retry_ms > 0
     assert passing.node.turn().effects.messages == {(OTHERS[0], 1): [Forward(b"", 1, ())]}
-    passing.node.from_peer(PeerFrame(CLUSTER, OTHERS[0], 1, (), protocol=4))
+    passing.node.from_peer(PeerFrame(CLUSTER, OTHERS[0], 1, (), protocol=5))
     passing.node.from_client(CLIENT, newer)
     (sent,) = passing.node.turn().effects.messages.values()
     assert sent == [Forward(CLIENT, 1, newer.groups)]

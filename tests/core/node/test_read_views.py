@@ -207,6 +207,7 @@ def test_follower_refuses_a_pause(trio: Trio) -> None:
 
 
 @pytest.mark.parametrize(("protocol", "kind"), [(4, ChangesPinned), (5, ChangesAndClockPinned)])
+@pytest.mark.usefixtures("protocol_5")
 def test_forwarded_point_asks_for_the_clock_only_if_the_leader_knows_that(
     trio: Trio, protocol: int, kind: type[ChangesPinned]
 ) -> None:

@@ -50,6 +50,7 @@ def test_a_page_with_enough_keys_ends_where_a_slot_begins(trio: Trio, limit: int
 
 
 @pytest.mark.parametrize(("protocol", "value"), [(4, ROWS[b"0001/ha"]), (5, STRING)], ids=["4", "5"])
+@pytest.mark.usefixtures("protocol_5")
 def test_a_forwarded_scan_asks_only_for_keys_if_the_leader_knows_that(trio: Trio, protocol: int, value: bytes) -> None:
     leader = trio.leader()
     trio.machines[leader].protocol = protocol
@@ -58,6 +59,7 @@ def test_a_forwarded_scan_asks_only_for_keys_if_the_leader_knows_that(trio: Trio
 
 
 @pytest.mark.parametrize(("protocol", "value"), [(4, ROWS[b"0001/ha"]), (5, STRING)], ids=["4", "5"])
+@pytest.mark.usefixtures("protocol_5")
 def test_a_read_of_keys_cuts_only_strings_and_only_if_the_leader_knows_that(trio: Trio, protocol: int, value: bytes):
     leader, others = trio.leader(), {b"0001/hl": b"l" + bytes(50), b"0001/ps": STRING + b"a page"}
     trio.answer(leader, write(100, *[Put(key, row) for key, row in others.items()]))

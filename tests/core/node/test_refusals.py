@@ -22,7 +22,7 @@ def welcomed() -> Node:
     node = Node(NodeIdentity(ME, FOLDER, "n1:1", "", 1.0), CLUSTER, MemoryEngine(), random.Random(1), Timing())
     node.load({}, 0)
     node.tick(10)
-    node.from_coordinator(m.Registered(CLUSTER, map_of(1, NodeInfo(ME, "n1:1", FOLDER)), 4))
+    node.from_coordinator(m.Registered(CLUSTER, map_of(1, NodeInfo(ME, "n1:1", FOLDER)), 5))
     assert not node.turn().stop
     return node
 

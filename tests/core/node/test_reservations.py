@@ -220,6 +220,7 @@ def test_user_that_may_only_read_reserves_no_key_for_a_write(leader: Leader) -> 
 
 
 @pytest.mark.parametrize("protocol", [4, 5])
+@pytest.mark.usefixtures("protocol_5")
 def test_request_is_forwarded_only_to_a_leader_that_knows_it(leader: Leader, protocol: int) -> None:
     trio, follower = leader.trio, leader.trio.others(leader.name)[0]
     trio.machines[leader.name].protocol = protocol

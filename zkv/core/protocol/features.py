@@ -1,6 +1,6 @@
 """The table of features that depend on the versions of other processes, and the texts of their refusals.
 
-A process of this release works with peers of protocol 4 (release 0.3.0) to 6. Code that serves only release 0.3.0
+A process of this release works with peers of protocol 5 (release 0.4.0) to 7. Code that serves only release 0.3.0
 either reads a feature of protocol 5 from this table, or has `legacy` in its name.
 
 A comparison with OLDEST_PROTOCOL, or with a feature of that protocol, never detects an older peer that takes part in
@@ -12,7 +12,7 @@ Stored data is independent of this table: log entries, rows and backups of all e
 
 from typing import Final, NamedTuple
 
-OLDEST_PROTOCOL: Final = 4  # of a peer that this release accepts, see `versions.is_compatible`
+OLDEST_PROTOCOL: Final = 4  # that the code distinguishes; `versions.is_compatible` says which peers it accepts
 
 
 class Feature(NamedTuple):

@@ -11,12 +11,12 @@ from zkv.core.coordinator.admin.stated_protocols import of_coordinators
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.protocol import features
+from zkv.core.protocol import features, versions
 from zkv.ids import NodeId
 
 
 class ClusterProtocol:
-    """Records in `CoordinatorState.protocol` that all nodes and coordinators speak protocol 5 or a later one.
+    """Records in `CoordinatorState.protocol` the oldest protocol of all nodes and coordinators, from protocol 5 on.
 
     `stated` returns the protocol of each process, see `stated_protocols`.
     """
@@ -28,13 +28,14 @@ class ClusterProtocol:
 
     @property
     def can_begin(self) -> bool:
-        """Whether the state records no protocol yet, and all nodes and coordinators have stated protocol 5 or later."""
-        return not self._state.protocol and bool(self._wanted(self._state.map.nodes))
+        """Whether all nodes and coordinators have stated a later protocol than the state records."""
+        nodes = self._state.map.nodes
+        return self._state.protocol < versions.PROTOCOL_VERSION and self._state.protocol < self._wanted(nodes)
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Record protocol 5 in the changeset once all nodes and coordinators have stated it or a later one.
+        """Record a protocol in the changeset once all nodes and coordinators have stated it or a later one.
 
-        If an older node joins, the record is withdrawn until that node is upgraded.
+        If an older node joins, the record is lowered until that node is upgraded.
         """
         changeset.put_protocol(self._wanted([info.node for info in changeset.nodes()]))
 
@@ -49,4 +50,5 @@ class ClusterProtocol:
         if not nodes or any(protocol < features.CLUSTER_PROTOCOL.since for protocol in self.of_coordinators().values()):
             return self._state.protocol
         oldest = min([self._liveness.protocol_of(node, self._state.protocol) for node in nodes])
-        return features.CLUSTER_PROTOCOL.since if oldest >= features.CLUSTER_PROTOCOL.since else 0
+        oldest = min([oldest, versions.PROTOCOL_VERSION, *self.of_coordinators().values()])
+        return oldest if oldest >= features.CLUSTER_PROTOCOL.since else 0

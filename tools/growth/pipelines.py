@@ -8,7 +8,6 @@ import argparse
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice, zip_longest
-from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -16,6 +15,7 @@ import pymongo
 from pymongo.database import Database
 
 from tools.criteria import Criteria
+from tools.growth.usage import usage_of
 from zkv.testing import Cluster
 
 Document = dict[str, Any]
@@ -86,16 +86,6 @@ ROWS: dict[str, Callable[[Shop], tuple[Iterable[Document], Iterator[Document]]]]
 }
 
 
-def peak_mb(pid: int) -> float:
-    """The peak resident memory of a process."""
-    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) * 1024 / 10**6
-
-
-def cpu_s(pid: int) -> float:
-    """The CPU time of a process."""
-    return sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13])) / 100
-
-
 def main() -> int:
     """Run each row. Returns 0 if all criteria hold."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -105,15 +95,14 @@ def main() -> int:
     with Cluster(nodes=1, gateways=1) as cluster, pymongo.MongoClient(cluster.mongo_uri) as client:
         shop, gateway = Shop(client.shop, count), cluster.pid("gateway1")
         shop.fill()
-        criteria.log(f"{count:,} documents; the gateway's peak is {peak_mb(gateway):.0f} MB")
+        criteria.log(f"{count:,} documents; the gateway's peak is {usage_of(gateway).peak_bytes / 1e6:.0f} MB")
         for name, row in ROWS.items():
-            before_s = cpu_s(gateway)
+            before_s = usage_of(gateway).cpu_s
             wrong = sum(found != expected for found, expected in zip_longest(*row(shop)))
-            criteria.log(
-                f"{name}: {cpu_s(gateway) - before_s:.1f} s of the gateway's CPU, peak {peak_mb(gateway):.0f} MB"
-            )
+            used = usage_of(gateway)
+            criteria.log(f"{name}: {used.cpu_s - before_s:.1f} s of CPU, peak {used.peak_bytes / 1e6:.0f} MB")
             criteria.at_most(f"{name}: wrong or missing results", wrong, 0)
-        criteria.at_most("the gateway's peak memory in MB", peak_mb(gateway), _MEMORY_MB_MAX)
+        criteria.at_most("the gateway's peak memory in MB", usage_of(gateway).peak_bytes / 1e6, _MEMORY_MB_MAX)
     return criteria.status()
 
 

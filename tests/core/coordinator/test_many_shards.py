@@ -10,6 +10,7 @@ from collections.abc import Callable
 from types import FrameType
 from typing import TYPE_CHECKING
 
+import pytest
 from msgspec import structs
 
 from zkv import limits
@@ -19,6 +20,7 @@ from zkv.core.coordinator.placement_driver import PlacementDriver
 from zkv.core.coordinator.state.state import CoordinatorState, Counters, MapCommand, decode_command
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
+from zkv.core.protocol import versions
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import MapDelta, NodeInfo, Partitioner, TableInfo
@@ -80,7 +82,9 @@ class LargeCluster:
     def register(self, name: NodeId) -> None:
         own = [(info, voter) for info in self.shards for voter in info.membership.voters if voter.node == name]
         reports = tuple(m.ShardReport(voter.replica, info, False, 1, -1, -1) for info, voter in own)
-        self.coordinator.receive(name.encode(), m.Register(name, 1, 5, f"{name}:1", "", 1.0, 5, reports))
+        self.coordinator.receive(
+            name.encode(), m.Register(name, 1, 5, f"{name}:1", "", 1.0, versions.PROTOCOL_VERSION - 1, reports)
+        )
 
     def turn(self) -> list[tuple[bytes, Message]]:
         self.now_ms += 50
@@ -117,6 +121,7 @@ def test_leader_change_cost_is_independent_of_shard_count() -> None:
     assert spent < 2 * SHARDS, spent
 
 
+@pytest.mark.usefixtures("protocol_5")  # the nodes then have protocol 4, and need not close their shards first
 def test_deletions_of_a_large_table_are_ordered_in_portions() -> None:
     crowd = LargeCluster()
     crowd.coordinator.receive(b"client", m.DropTable(1, "t"))

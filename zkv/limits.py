@@ -68,6 +68,8 @@ EXPIRY_HEAP_KEYS = 100_000  # A node keeps this many of the earliest expiry time
 EXPIRY_SCAN_ROWS = 1_000  # The scan for expiry times reads this many rows in one turn.
 # While a leader first counts the keys of a Redis database, it reads this many rows for each request.
 COUNTED_ROWS = 2_000
+# About one row in so many bytes is sampled for the estimates of sizes. Stored samples depend on this number.
+SIZE_SAMPLE_BYTES = 128 * 1024
 # A background scan passes about this many deleted rows in one turn. Other scans pass 8 times as many.
 SCAN_TOMBSTONES = 4_000
 

@@ -1,0 +1,87 @@
+"""The engine keys of derived data, and how they follow from rows.
+
+    ks + space(8) + partition key   the size of a sampled row
+    ek + space(8) + partition key   the expiry time under which a row is indexed
+    et + space(8) + range version(8) + expiry time(8) + partition key
+                                    the same entries in the order of their times
+    kr + space(8) + name            a record of one replica, such as its counts
+    kb                              the rows of data format 5 that have no derived data yet
+
+The first two kinds have the space and the order of their rows, so splits and merges leave them in place. The next two
+have the space of the replica's sessions, which no other replica shares.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+from zlib import crc32
+
+from zkv import limits
+from zkv.core.shard.key_layout import (
+    FLAGS_AT,
+    HAS_EXPIRY,
+    ROW_HEADER_BYTES,
+    SPACE_BYTES,
+    TTL_BYTES,
+    WriteBatch,
+    prefixed_key,
+)
+
+SAMPLE: Final = b"ks"
+EXPIRY_BY_KEY: Final = b"ek"
+EXPIRY_BY_TIME: Final = b"et"
+BACKFILL_KEY: Final = b"kb"
+PREFIX_BYTES: Final = SPACE_BYTES + 1
+_RECORD: Final = b"kr"
+_DERIVED_KINDS: Final = ((b"r", b"s", (SAMPLE, EXPIRY_BY_KEY)), (b"s", b"t", (EXPIRY_BY_TIME, _RECORD)))
+_ROW_WEIGHT: Final = 256  # is added to each size, so that small rows beside large ones are sampled too
+_PRIME: Final = 1_000_003  # a CRC is linear, so its bits alone would sample similar keys unevenly
+
+
+def is_sampled(key: bytes, size: int) -> bool:
+    """Whether the sample has the row with this partition key. `size`: the bytes of that key and of the stored row."""
+    return crc32(key) % _PRIME * limits.SIZE_SAMPLE_BYTES < (size + _ROW_WEIGHT) * _PRIME
+
+
+def rows_per_sample(size: int) -> float:
+    """For how many rows a sampled row of this size stands."""
+    return max(limits.SIZE_SAMPLE_BYTES / (size + _ROW_WEIGHT), 1.0)
+
+
+def record_key(session_space: int, name: bytes) -> bytes:
+    """The engine key of a local record, which is deleted together with the replica's sessions."""
+    return prefixed_key(_RECORD, session_space) + name
+
+
+def derived_entries(rows: Iterable[tuple[bytes, bytes | None]], *, replaces: bool = False) -> WriteBatch:
+    """Return the derived entries for rows that fill a space which no replica serves yet, as in a snapshot or a merge.
+
+    `rows` has engine keys; those of other kinds than users' rows are ignored. With `replaces`, the space may have
+    earlier rows under these keys, so the result also deletes their entries.
+    """
+    entries: WriteBatch = {}
+    for engine_key, stored in rows:
+        if not engine_key.startswith(b"r"):
+            continue
+        if replaces:
+            entries[SAMPLE + engine_key[1:]] = entries[EXPIRY_BY_KEY + engine_key[1:]] = None
+        if stored is None or len(stored) < ROW_HEADER_BYTES:
+            continue
+        key = engine_key[SPACE_BYTES:]
+        size = len(key) + len(stored)
+        if is_sampled(key, size):
+            entries[SAMPLE + engine_key[1:]] = size.to_bytes(4, "big")
+        if stored[FLAGS_AT] & HAS_EXPIRY:
+            entries[EXPIRY_BY_KEY + engine_key[1:]] = stored[ROW_HEADER_BYTES : ROW_HEADER_BYTES + TTL_BYTES]
+    return entries
+
+
+def with_derived(ranges: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+    """Return these engine ranges, each after the ranges of the data that belongs to its rows and sessions."""
+    found: list[tuple[bytes, bytes]] = []
+    for start, end in ranges:
+        for first, after, kinds in _DERIVED_KINDS:
+            if start < after and first < end:
+                low, high = max(start, first)[1:], end[1:] if end < after else b"\xff"
+                found += [(kind + low, kind + high) for kind in kinds]
+        found.append((start, end))
+    return found

@@ -146,3 +146,13 @@ def test_wrong_file_is_refused_with_the_key(
     message = capsys.readouterr().err
     assert complaint in message
     assert "hunter2" not in message
+
+
+def test_block_cache_takes_a_size_with_a_unit(
+    started: list[NodeSettings | CoordinatorSettings], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, value in (NODE | {"ZKV_BLOCK_CACHE": "2GiB"}).items():
+        monkeypatch.setenv(name, value)
+    assert run(["node", "--block-cache", "512"]) != 0
+    assert run(["node"]) == 0
+    assert [settings.block_cache for settings in started if isinstance(settings, NodeSettings)] == [2 << 30]

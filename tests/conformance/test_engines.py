@@ -391,9 +391,10 @@ except StorageError as error:
 def test_missing_rocksdict_falls_back_to_sqlite(tmp_path: Path) -> None:
     open_engine(tmp_path / "old", "rocksdb").close()
     command = [sys.executable, "-c", WITHOUT_ROCKS, str(tmp_path)]
-    output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    ended = subprocess.run(command, capture_output=True, text=True, check=True)
+    assert ended.stderr.count("the rows are stored in SQLite") == 1
     what = "the rows are in RocksDB, but rocksdict is not installed"
-    assert output.startswith(f"SqliteEngine\n{what}; install zkv with Python 3.11 to 3.14")
+    assert ended.stdout.startswith(f"SqliteEngine\n{what}; install zkv with Python 3.11 to 3.14")
 
 
 def test_second_engine_on_same_directory_is_rejected(tmp_path: Path) -> None:

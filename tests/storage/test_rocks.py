@@ -11,9 +11,12 @@ from pathlib import Path
 import pytest
 import rocksdict
 
+from tests.cluster.waits import wait_until
 from zkv.errors import StorageError
+from zkv.storage.disk_reserve import Pressure
+from zkv.storage.engine import BLOCK_CACHE_BYTES
 from zkv.storage.errors import DiskFull, EngineWaits, OutOfFiles
-from zkv.storage.rocks import BLOCK_CACHE_BYTES, WRITE_BUFFER_BYTES, RocksEngine, storage_error
+from zkv.storage.rocks import WRITE_BUFFER_BYTES, RocksEngine, storage_error
 
 ROWS = 240_000
 VALUE = b"v" * 1_000
@@ -63,13 +66,39 @@ def test_lack_of_descriptors_is_not_corruption(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(not hasattr(os, "SCHED_IDLE"), reason="this system has no SCHED_IDLE")
-def test_compactions_run_at_idle_priority(tmp_path: Path) -> None:
+def test_compactions_have_the_priority_of_the_process(tmp_path: Path) -> None:
     with closing(RocksEngine(tmp_path / "rows")):
         compactions = [
             task for task in Path("/proc/self/task").iterdir() if (task / "comm").read_text() == "rocksdb:low\n"
         ]
         assert compactions, "no RocksDB thread has this name"
-        assert {os.sched_getscheduler(int(task.name)) for task in compactions} == {os.SCHED_IDLE}
+        assert {os.sched_getscheduler(int(task.name)) for task in compactions} == {os.sched_getscheduler(0)}
+        assert {os.getpriority(os.PRIO_PROCESS, int(task.name)) for task in compactions} == {os.nice(0)}
+
+
+def test_compactions_lag_until_they_have_merged_the_flushed_files(tmp_path: Path) -> None:
+    def lags(free: int) -> bool:
+        engine.space.adapt(free, Pressure.NONE)
+        return engine.space.backlog.lags
+
+    with closing(RocksEngine(tmp_path)) as engine:
+        engine._db.set_options({"disable_auto_compactions": "true"})
+        for _ in range(30):
+            assert not lags(1 << 40)
+            engine.apply({b"a": VALUE})
+            engine.flush()
+        assert lags(1 << 40)
+        assert engine.space.backlog.size > 0
+        assert not lags(0), "writers must not wait for compactions that have no space"
+        wait_until(lambda: not lags(1 << 40), "the compactions have caught up")
+
+
+def test_dense_tombstones_are_compacted_without_further_writes(tmp_path: Path) -> None:
+    with closing(RocksEngine(tmp_path)) as engine:
+        for value in (b"1", None):
+            engine.apply({b"%05d" % number: value for number in range(20_000)})
+            engine.flush()
+        wait_until(lambda: not engine._db.live_files(), "no file is left")
 
 
 def latest_log(directory: Path) -> str:

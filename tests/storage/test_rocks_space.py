@@ -8,6 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from tests.cluster.waits import wait_until
 from zkv.core.shard.key_layout import change_key, numbered_range, row_key
 from zkv.storage.disk_reserve import Pressure
 from zkv.storage.rocks import RocksEngine
@@ -54,7 +55,7 @@ def test_deleted_range_releases_its_files_although_no_job_may_begin(tmp_path: Pa
         assert replaced.exists()
         for _ in range(20):
             engine.space.adapt(0, Pressure.NONE)
-        assert not replaced.exists()
+        wait_until(lambda: not replaced.exists(), "a thread has deleted the file")
 
 
 def test_deleted_rows_free_their_space_after_a_crash_during_their_compaction(

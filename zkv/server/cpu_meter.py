@@ -23,10 +23,9 @@ class CpuMeter:
 
     def __init__(self, waited_s: Callable[[], float], root: Path = Path("/")) -> None:
         self._waited_s = waited_s
-        self._root = root
         self._stat = root / "proc/stat"
         self._boot = _text(root / "proc/sys/kernel/random/boot_id")
-        self._group = next((group for group in self._groups() if _limit(group)), None)
+        self._group = next((group for group in control_groups(root, "cpu") if _limit(group)), None)
         self._group_id = self._group.stat().st_ino if self._group is not None else 0  # the same in all namespaces
         self._counters = (0.0, 0.0)  # busy seconds of the cores and of the control group, at the last reading
         self._read_s = self._busy_s = 0.0
@@ -49,17 +48,6 @@ class CpuMeter:
         machine = blake2b(f"{self._boot} {cpus} {self._group_id}".encode(), digest_size=6).digest()
         return CpuTimes(int.from_bytes(machine), float(cores), self._busy_s, time.process_time(), self._waited_s())
 
-    def _groups(self) -> Iterator[Path]:
-        """Yield the directory of the process's CPU control group, and then those of its parents up to the root.
-
-        In a container, only the root's directory may exist.
-        """
-        for line in _text(self._root / "proc/self/cgroup").splitlines():
-            _, controllers, name = line.split(":", 2)
-            if not controllers or "cpu" in controllers.split(","):
-                own = Path(name.lstrip("/"))
-                yield from [self._root / "sys/fs/cgroup" / controllers / part for part in (own, *own.parents)]
-
     def _group_busy_s(self) -> float:
         if self._group is None:
             return 0.0
@@ -67,6 +55,18 @@ class CpuMeter:
         if "usage_usec" in words:
             return int(words[words.index("usage_usec") + 1]) / 1e6
         return int(_text(self._group / "cpuacct.usage") or 0) / 1e9
+
+
+def control_groups(root: Path, controller: str) -> Iterator[Path]:
+    """Yield the directory of the process's control group for a controller, and then those of its parents.
+
+    In a container, only the root's directory may exist.
+    """
+    for line in _text(root / "proc/self/cgroup").splitlines():
+        _, controllers, name = line.split(":", 2)
+        if not controllers or controller in controllers.split(","):
+            own = Path(name.lstrip("/"))
+            yield from [root / "sys/fs/cgroup" / controllers / part for part in (own, *own.parents)]
 
 
 def _limit(group: Path) -> float:

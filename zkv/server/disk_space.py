@@ -127,6 +127,8 @@ class DiskSpace:
             reserve, self.pressure, free=free, reusable=reusable, disk_bytes=disk_bytes, engine_bytes=engine_bytes
         )
         self._engine.adapt(free, self.pressure)
+        self.backlog = self._engine.backlog
+        self._rows.compactions_lag = self.backlog.lags
         if free + reusable >= _RETRY_BYTES_MIN:
             self._rows.try_again()
         if not self._has_spare and not self.is_full:

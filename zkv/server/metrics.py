@@ -58,6 +58,10 @@ class NodeMetrics:
         return process_gauges(self._store, self._began_s, self.restarts) | {
             "log_bytes": self._store.log.size_bytes,
             "engine_bytes": self._store.engine.size_bytes(),
+            "block_cache_bytes": self._store.cache_bytes,
+            "compaction_backlog_bytes": self._store.space.backlog.size,
+            "uncompacted_files": self._store.space.backlog.flushed_files,
+            "compactions_lag": self._store.engine.compactions_lag,
             "flushes": self._store.flushes,
             "flushed_bytes": self._store.log.position,
             "disk_full": self._store.full,

@@ -36,6 +36,7 @@ from zkv.net.connection_limit import Connections
 from zkv.net.poller import Poller, Source, has_message
 from zkv.net.send_buffer import ClientSendBuffers
 from zkv.server.audit import AuditLog
+from zkv.server.block_cache import default_cache_bytes
 from zkv.server.coordinator_link import CoordinatorLink
 from zkv.server.cpu_meter import CpuMeter
 from zkv.server.interruptions import Interruptions
@@ -96,13 +97,7 @@ class NodeProcess:
         self._connections = Connections(self.context, self._poller)
         self._connections.watch(self.router)
         self.receivers = ClientSendBuffers(self.router)
-        self.store = Store(
-            settings.data,
-            name=settings.id,
-            role="node",
-            engine=None if settings.engine == "auto" else settings.engine,
-            threaded=settings.flush == "thread",
-        )
+        self.store = _open_store(settings)
         data_dir = self.store.data_dir
         address = settings.advertise or settings.listen
         identity = NodeIdentity(NodeId(settings.id), data_dir.incarnation, address, settings.zone, settings.weight)
@@ -469,3 +464,14 @@ class NodeProcess:
         self.context.term()
         self._run_queue.close()
         self.store.close()
+
+
+def _open_store(settings: NodeSettings) -> Store:
+    return Store(
+        settings.data,
+        name=settings.id,
+        role="node",
+        engine=None if settings.engine == "auto" else settings.engine,
+        threaded=settings.flush == "thread",
+        cache_bytes=settings.block_cache or default_cache_bytes(),
+    )

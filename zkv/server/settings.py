@@ -17,6 +17,7 @@ from zkv.ids import NodeId
 EngineName = Literal["rocksdb", "sqlite", "auto"]
 FlushPlace = Literal["thread", "inline"]
 
+_BLOCK_CACHE_BYTES = range(1 << 20, (1 << 40) + 1)
 _NAME = re.compile(rf"[A-Za-z0-9_.\-]{{1,{limits.TABLE_NAME_CHARACTERS_MAX}}}")
 
 
@@ -34,6 +35,7 @@ VARIABLES: Final = {
         "zone",
         "weight",
         "engine",
+        "block_cache",
         "flush",
         "lease_reads",
         "metrics",
@@ -95,6 +97,8 @@ class NodeSettings:
     """The file for logins, refusals and administrative commands. None: they are not logged."""
     accept_plain: bool = False
     """With keys: also accept connections without, until `zkv keys enforce`."""
+    block_cache: int | None = None
+    """The bytes of the engine's block cache. None: a share of the memory of the machine or container."""
 
     def validate(self) -> None:
         """Raise StartError with a sentence for each fault, if there is one."""
@@ -115,6 +119,8 @@ class NodeSettings:
             )
         if not (isfinite(self.weight) and 0 < self.weight <= WEIGHT_MAX):
             faults.append(f"--weight {self.weight} is not above 0 and at most {WEIGHT_MAX:g}")
+        if self.block_cache is not None and self.block_cache not in _BLOCK_CACHE_BYTES:
+            faults.append(f"--block-cache {self.block_cache} is not between 1MiB and 1024GiB")
         _raise_faults(
             faults
             + _metrics_faults(self.metrics)

@@ -16,7 +16,7 @@ from zkv.server.flusher import INLINE_BELOW_S, Flush, Flusher, InlineFlusher
 from zkv.storage.data_dir import DataDir
 from zkv.storage.disk import Disk
 from zkv.storage.disk_reserve import file_sizes
-from zkv.storage.engine import Engine
+from zkv.storage.engine import BLOCK_CACHE_BYTES, Engine
 from zkv.storage.errors import DiskFull, EngineWaits, FlushFailed
 from zkv.storage.log import Log
 from zkv.storage.memtable import InlineExecutor, Memtable
@@ -54,7 +54,16 @@ class Store:
     with a message for the operator.
     """
 
-    def __init__(self, path: Path, *, name: str, role: str, engine: Kind | None, threaded: bool) -> None:
+    def __init__(
+        self,
+        path: Path,
+        *,
+        name: str,
+        role: str,
+        engine: Kind | None,
+        threaded: bool,
+        cache_bytes: int = BLOCK_CACHE_BYTES,
+    ) -> None:
         data_dir = when_space_allows(path, lambda: DataDir.open(path, name=name, role=role))
         self.data_dir = data_dir
         sizes, disk = file_sizes(data_dir.total_bytes()), Disk()
@@ -65,11 +74,12 @@ class Store:
         self._executor = _executor(kind)
         scale = _threshold_scale(data_dir.incarnation)
         self.checkpoint_bytes = int(sizes.checkpoint_bytes * scale)
-        rows = when_space_allows(path, lambda: open_engine(data_dir.rows_path, kind, sizes.level_bytes))
+        rows = when_space_allows(path, lambda: open_engine(data_dir.rows_path, kind, sizes.level_bytes, cache_bytes))
         self.engine = _with_memtable(rows, kind, self._executor, int(sizes.unflushed_bytes * scale))
         self.space = DiskSpace(data_dir, self.log, self.engine, rows.space, sizes)
         self.flusher: Flush = Flusher(self.log, inline_below_s=INLINE_BELOW_S) if threaded else InlineFlusher(self.log)
         self.flushes = 0
+        self.cache_bytes = cache_bytes
         self._in_flight: tuple[int, bytes] | None = None  # ticket and batch
         self._held_back: bytes | None = None  # a batch that waits for a checkpoint, until the turn ends
         self._found_full: bytes | None = None  # a batch to be written again when there is space

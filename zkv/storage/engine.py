@@ -5,12 +5,21 @@ The node replays later entries from its own log. Each batch contains the applied
 """
 
 from collections.abc import Callable, Iterator
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.storage.disk_reserve import Pressure
 
 PRIVATE_PREFIX: Final = b"\xff" * 16  # begins this package's own keys, which sort after all keys of the core
+BLOCK_CACHE_BYTES: Final = 32 * 1024 * 1024  # of a coordinator, and the smallest default of a node
+
+
+class CompactionBacklog(NamedTuple):
+    """The work that an engine's compactions have not done yet."""
+
+    size: int = 0  # an estimate of the bytes that they must rewrite
+    flushed_files: int = 0  # a read may have to look into each of these
+    lags: bool = False  # bulk writers should wait for the compactions
 
 
 class Engine(Protocol):
@@ -55,6 +64,7 @@ class EngineSpace(Protocol):
     """The disk space of an engine. Used by the engine's thread; only the jobs run in another one."""
 
     blocks_writes: bool  # the engine must not be written while a job runs
+    backlog: CompactionBacklog  # as of the last call of `adapt`
 
     def needed_bytes(self) -> int:
         """The free space that the engine needs to reorganize its files."""

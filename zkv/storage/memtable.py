@@ -83,6 +83,7 @@ class Memtable:
                 "the state rows are incomplete: the process ended while it recovered from a full disk"
             )
         self.writes_whole: bool = False  # each memtable is one batch, because the engine may flush at any time
+        self.compactions_lag: bool = False  # bulk writers should wait; set at each check of the disk
         self.lacks_space: bool = False  # the last write or flush of the engine found no space
         self._waits_for_space: bool = False  # until `try_again`
         self._job: Future[None] | None = None  # a running job during which the engine takes no writes

@@ -1,5 +1,6 @@
 """Selects the state engine of a data directory. Only this module handles a missing RocksDB."""
 
+import logging
 from collections.abc import Callable
 from importlib.util import find_spec
 from pathlib import Path
@@ -7,44 +8,53 @@ from typing import Literal
 
 from zkv.errors import StorageError
 from zkv.storage.disk_reserve import LEVEL_BYTES_MAX
-from zkv.storage.engine import DiskEngine
+from zkv.storage.engine import BLOCK_CACHE_BYTES, DiskEngine
 from zkv.storage.sqlite import FILE_NAME, SqliteEngine
+
+log = logging.getLogger("zkv.store")
 
 Kind = Literal["rocksdb", "sqlite"]
 
 if find_spec("rocksdict") is None:  # rocksdict has no wheel for this platform
-    _rocks: Callable[[Path, int], DiskEngine] | None = None
+    _rocks: Callable[[Path, int, int], DiskEngine] | None = None
 else:
     from zkv.storage.rocks import RocksEngine
 
     _rocks = RocksEngine
 
 
-def open_engine(directory: Path, kind: Kind | None = None, level_bytes: int = LEVEL_BYTES_MAX) -> DiskEngine:
+def open_engine(
+    directory: Path, kind: Kind | None = None, level_bytes: int = LEVEL_BYTES_MAX, cache_bytes: int = BLOCK_CACHE_BYTES
+) -> DiskEngine:
     """Open or create the engine in `directory`, of the kind that `select_kind` returns.
 
     Raises StorageError if the directory has another kind, RocksDB is not installed, or the engine cannot open its
     files.
     """
     if select_kind(directory, kind) == "sqlite":
-        return SqliteEngine(directory)
+        return SqliteEngine(directory, cache_bytes)
     if _rocks is None:
         raise StorageError(
             "the rows are in RocksDB, but rocksdict is not installed",
             advice="install zkv with Python 3.11 to 3.14, for which rocksdict has wheels; to change to SQLite, use "
             "`zkv backup` there, and `zkv restore` in a new cluster",
         )
-    return _rocks(directory, level_bytes)
+    return _rocks(directory, level_bytes, cache_bytes)
 
 
 def select_kind(directory: Path, kind: Kind | None = None) -> Kind:
     """Return the kind of engine to open: `kind`, or else the directory's, or else RocksDB if it is installed.
 
-    The last resort is SQLite. Raises StorageError if the directory has another engine than `kind`.
+    The last resort is SQLite, with a warning. Raises StorageError if the directory has another engine than `kind`.
     """
     existing = stored_kind(directory)
     if kind is not None and existing is not None and kind != existing:
         raise StorageError(f"{directory} holds a {existing} engine, not {kind}", advice=f"start it with {existing}")
+    if kind is None and _rocks is None and existing != "rocksdb":
+        log.warning(
+            "rocksdict is not installed, so the rows are stored in SQLite, which is slower and needs more space; "
+            "for gigabytes of rows, use Python 3.11 to 3.14; `--engine sqlite` turns this warning off"
+        )
     return kind or existing or ("sqlite" if _rocks is None else "rocksdb")
 
 

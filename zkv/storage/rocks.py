@@ -22,6 +22,7 @@ Measured (two cores, rows of 100 bytes): `flush` releases the GIL. It takes 2-3 
 
 import errno
 import os
+import resource
 import shutil
 import weakref
 from collections.abc import Generator, Iterator
@@ -34,15 +35,17 @@ from zkv.core.shard.key_layout import WriteBatch
 from zkv.errors import StorageError
 from zkv.storage import disk
 from zkv.storage.disk_reserve import LEVEL_BYTES_MAX
+from zkv.storage.engine import BLOCK_CACHE_BYTES
 from zkv.storage.errors import CorruptionError, DiskFull, EngineWaits, OutOfFiles
-from zkv.storage.rocks_space import LEVELS_PER_COMPACTION, RocksSpace, prioritize_compactions
+from zkv.storage.rocks_space import FLUSHES_PER_COMPACTION, LEVELS_PER_COMPACTION, RocksSpace
 
-BLOCK_CACHE_BYTES = 32 * 1024 * 1024
 WRITE_BUFFER_BYTES = 1024 * 1024 * 1024  # never full: the owner decides when to flush (`memtable`)
-OPEN_FILES_MAX = 256
+_OPEN_FILES_MAX = 65_536
 _RESUME_BYTES = 8 * 1024 * 1024  # with this much free space, RocksDB repeats a flush that found none
 _FILES_PER_LEVEL = 4  # in the first level
-_FLUSHES_PER_COMPACTION = 10  # each new replica needs a flush, and each compaction rewrites existing data
+_BLOCK_BYTES = 16 * 1024  # with LZ4, compactions take a fifth less CPU time than with 4 KiB and Snappy
+_MANIFEST_BYTES_MAX = 16 * 1024 * 1024
+_DENSE_TOMBSTONES = 16_384  # a file is compacted if it has so many among twice as many neighbouring keys
 _UNLIMITED_FILES = 1_000_000
 # RocksDB passes on the messages of the system, which depend on the C library.
 _DISK_FULL_TEXTS = tuple(map(os.strerror, sorted(disk.FULL)))
@@ -60,13 +63,15 @@ class RocksEngine:
     RocksDB also flushes for a job that frees space, and when it recovers from a full disk.
     """
 
-    def __init__(self, directory: Path, level_bytes: int = LEVEL_BYTES_MAX) -> None:
+    def __init__(
+        self, directory: Path, level_bytes: int = LEVEL_BYTES_MAX, cache_bytes: int = BLOCK_CACHE_BYTES
+    ) -> None:
         """Open or create the engine. `level_bytes`, the size of the first level, bounds the space for a compaction."""
         disk.Disk().make_directory(directory)
         self._write = rocksdict.WriteOptions()
         self._write.disable_wal = True  # type: ignore[method-assign, assignment]  # the stub calls this property a method
         try:
-            options = _options(level_bytes)
+            options = _options(level_bytes, cache_bytes)
             db = rocksdict.Rdict(str(directory), options, {"default": options})
         except Exception as error:  # rocksdict raises no narrower type, here and below
             raise storage_error(error) from error
@@ -79,8 +84,6 @@ class RocksEngine:
                 db.close()
             raise storage_error(error) from error
         self._db = db
-        if level_bytes == LEVEL_BYTES_MAX:  # a small disk has no room for compactions that lag
-            prioritize_compactions(is_urgent=False)
         self._scans: weakref.WeakSet[Scan] = weakref.WeakSet()
 
     def get(self, key: bytes) -> bytes | None:
@@ -199,9 +202,16 @@ def storage_error(error: Exception) -> StorageError:
     return CorruptionError(what) if "Corruption" in what else StorageError(what)
 
 
-def _options(level_bytes: int) -> rocksdict.Options:
+def _open_files_max() -> int:
+    """Return how many files stay open: a quarter of the process's limit, of which connections may take a half."""
+    files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return _OPEN_FILES_MAX if files == resource.RLIM_INFINITY else min(files // 4, _OPEN_FILES_MAX)
+
+
+def _options(level_bytes: int, cache_bytes: int = BLOCK_CACHE_BYTES) -> rocksdict.Options:
     blocks = rocksdict.BlockBasedOptions()
-    blocks.set_block_cache(rocksdict.Cache(BLOCK_CACHE_BYTES))
+    blocks.set_block_cache(rocksdict.Cache(cache_bytes))
+    blocks.set_block_size(_BLOCK_BYTES)
     blocks.set_cache_index_and_filter_blocks(True)  # otherwise they grow with the data, outside the bound of the cache
     # A monolithic index or filter outgrows the cache, which has 64 shards. Each get would then read megabytes, and take
     # 0.4 ms at 150,000 rows of 1 KB and 1.1 ms at 400,000. A partitioned index takes 14-26 us.
@@ -212,12 +222,7 @@ def _options(level_bytes: int) -> rocksdict.Options:
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(True)
     blocks.set_bloom_filter(10, False)
     blocks.set_format_version(6)  # RocksDB 11 writes 7 by default, which RocksDB 10 cannot read after a downgrade
-    env = rocksdict.Env()
-    if level_bytes == LEVEL_BYTES_MAX:
-        env.lower_thread_pool_cpu_priority()  # compactions use the time that requests and flushes leave
-        env.lower_thread_pool_io_priority()
     options = rocksdict.Options(raw_mode=True)
-    options.set_env(env)
     options.create_if_missing(True)
     options.set_block_based_table_factory(blocks)
     options.set_write_buffer_size(_RESUME_BYTES)
@@ -225,13 +230,18 @@ def _options(level_bytes: int) -> rocksdict.Options:
     options.set_max_bytes_for_level_base(level_bytes)
     options.set_target_file_size_base(level_bytes // _FILES_PER_LEVEL)
     options.set_max_compaction_bytes(LEVELS_PER_COMPACTION * level_bytes)
-    options.set_max_open_files(OPEN_FILES_MAX)
+    options.set_max_open_files(_open_files_max())
+    options.set_compression_type(rocksdict.DBCompressionType.lz4())
+    options.set_max_manifest_file_size(_MANIFEST_BYTES_MAX)
+    options.set_avoid_unnecessary_blocking_io(True)  # a thread deletes the files that a closed iterator has kept
+    options.add_compact_on_deletion_collector_factory(2 * _DENSE_TOMBSTONES, _DENSE_TOMBSTONES, 0.0)
+    # One thread flushes and one compacts, both at normal priority: without privileges, a lower one is permanent.
     options.set_max_background_jobs(2)
     # Spreads the writes of a new table, so that the next flush of the log does not wait for all of it. rocksdict 0.3.29
     # is built without sync_file_range and ignores it. Direct I/O is no substitute: the slowest flush of the log took as
     # long (40-65 ms), and gets after a flush took 200-300 us instead of 40-50.
     options.set_bytes_per_sync(1024 * 1024)
-    options.set_level_zero_file_num_compaction_trigger(_FLUSHES_PER_COMPACTION)
+    options.set_level_zero_file_num_compaction_trigger(FLUSHES_PER_COMPACTION)
     # Writes never wait for compactions. A blocked flush would prevent truncation of the log and stop the node.
     options.set_level_zero_slowdown_writes_trigger(_UNLIMITED_FILES)
     options.set_level_zero_stop_writes_trigger(_UNLIMITED_FILES)

@@ -3,21 +3,19 @@
 RocksDB compacts only when writes fill its levels. A full disk gets no writes, so deletions must ask for compactions.
 """
 
-import os
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from itertools import groupby
-from pathlib import Path
 from typing import Final
 
 import msgspec
 import rocksdict
 
 from zkv.core.shard.key_layout import SPACE_BYTES
-from zkv.storage.disk_reserve import LEVEL_BYTES_MAX, Pressure
-from zkv.storage.engine import PRIVATE_PREFIX
+from zkv.storage.disk_reserve import Pressure
+from zkv.storage.engine import PRIVATE_PREFIX, CompactionBacklog
 from zkv.storage.rocks_garbage import LARGE, Garbage, Span
 
 LEVELS_PER_COMPACTION: Final = 3  # a compaction below the first level reads at most this multiple of its size
@@ -34,7 +32,9 @@ _SAMPLES: Final = 8  # deleted rows of one space and batch that are measured if 
 _DECIDE_MS: Final = 2_000
 _QUIET_MS: Final = 20_000  # after this long without deletions, even a disk with room frees their space
 _RETRY_MS: Final = 15_000  # after a compaction that failed
-_COMPACTION_THREAD: Final = "rocksdb:low\n"  # RocksDB's name of the compaction threads
+FLUSHES_PER_COMPACTION: Final = 10  # each new replica needs a flush, and each compaction rewrites existing data
+_LAGGING_FILES: Final = 3 * FLUSHES_PER_COMPACTION
+_LAGGING_LEVELS: Final = 8  # a backlog below this multiple of the first level is normal
 
 
 class _DeletedRange:
@@ -80,6 +80,7 @@ class RocksSpace:
 
     def __init__(self, db: rocksdict.Rdict, write: rocksdict.WriteOptions, level_bytes: int) -> None:
         self.blocks_writes: bool = False
+        self.backlog = CompactionBacklog()
         self._db = db
         self._write = write
         self._level_bytes = level_bytes
@@ -171,9 +172,7 @@ class RocksSpace:
         if option:
             with suppress(Exception):  # the option holds, also if RocksDB finds no space for its file of options
                 self._db.set_options(option)
-        is_urgent = pressure is not Pressure.NONE
-        if self._level_bytes == LEVEL_BYTES_MAX and (is_urgent or self._pressure is not Pressure.NONE):
-            prioritize_compactions(is_urgent=is_urgent)
+        self.backlog = self._measure_backlog()
         self._pressure = pressure
         self._checks += 1
         while self._unmeasured and self._unmeasured[0].last_check <= self._checks:
@@ -205,6 +204,13 @@ class RocksSpace:
     def stop_job(self) -> None:
         self.is_stopped = True
         self._db.cancel_all_background(False)
+
+    def _measure_backlog(self) -> CompactionBacklog:
+        """Ask RocksDB for its backlog. Compactions that are turned off do not lag, because no wait would help them."""
+        size = self._db.property_int_value("rocksdb.estimate-pending-compaction-bytes") or 0
+        files = int(self._db.property_value("rocksdb.num-files-at-level0") or 0)
+        normal_bytes = max(_LAGGING_LEVELS * self._level_bytes, sum(self._level_sizes()))
+        return CompactionBacklog(size, files, self._may_compact and (files >= _LAGGING_FILES or size > normal_bytes))
 
     def _add(self, span: Span, *, is_drop: bool) -> None:
         self._garbage.add(span, is_drop=is_drop)
@@ -266,26 +272,3 @@ def _succeeds(call: Callable[[], object]) -> bool:
         call()
         return True
     return False
-
-
-def prioritize_compactions(*, is_urgent: bool) -> None:
-    """Run compactions only when no other thread needs the processor, unless they are urgent, if the system allows it.
-
-    RocksDB's own low priority (nice 19) is not enough. A thread that wakes still waits for the rest of the running time
-    slice (3 ms), and a put is a chain of wake-ups. A thread of class SCHED_IDLE is preempted at once. Only a process
-    with CAP_SYS_NICE or RLIMIT_NICE can raise the priority again.
-    """
-    if not hasattr(os, "SCHED_IDLE"):
-        return
-    with suppress(OSError):  # no descriptor is free
-        for thread in Path("/proc/self/task").iterdir():
-            _prioritize(thread, is_urgent=is_urgent)
-
-
-def _prioritize(thread: Path, *, is_urgent: bool) -> None:
-    with suppress(FileNotFoundError, ProcessLookupError, PermissionError):  # the thread may have ended
-        if (thread / "comm").read_text() != _COMPACTION_THREAD:
-            return
-        os.sched_setscheduler(int(thread.name), os.SCHED_OTHER if is_urgent else os.SCHED_IDLE, os.sched_param(0))
-        if is_urgent:
-            os.setpriority(os.PRIO_PROCESS, int(thread.name), os.getpriority(os.PRIO_PROCESS, 0))

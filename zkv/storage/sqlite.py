@@ -21,9 +21,10 @@ from zkv.core.shard.key_layout import WriteBatch
 from zkv.errors import StorageError
 from zkv.storage.disk import Disk
 from zkv.storage.disk_reserve import Pressure
+from zkv.storage.engine import BLOCK_CACHE_BYTES, CompactionBacklog
 from zkv.storage.errors import CorruptionError, EngineWaits
 
-CACHE_KIB = 32 * 1024
+_READER_CACHE_KIB = 2 * 1024  # of each connection but the one that writes and gets
 WAL_BYTES = 32 * 1024 * 1024  # the file of the write-ahead log is truncated to this size after a full checkpoint
 FILE_NAME = "rows.sqlite"
 _CRC_BYTES = 4
@@ -42,7 +43,7 @@ class SqliteEngine:
     One connection writes and gets. Each scan has its own connection and a read transaction, which pins its snapshot.
     """
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, cache_bytes: int = BLOCK_CACHE_BYTES) -> None:
         Disk().make_directory(directory)
         self._path = directory / FILE_NAME
         self._idle: list[sqlite3.Connection] = []
@@ -53,6 +54,7 @@ class SqliteEngine:
             self._writer.execute(
                 f"CREATE TABLE IF NOT EXISTS rows (key BLOB PRIMARY KEY, value BLOB NOT NULL) {_table_options()}"
             )
+            self._writer.execute(f"PRAGMA cache_size = -{cache_bytes // 1024}")
             self.space = SqliteSpace(self._writer, self._connect)
         except sqlite3.Error as error:
             raise _storage_error(error) from error
@@ -135,7 +137,7 @@ class SqliteEngine:
             "journal_mode = WAL",
             "secure_delete = FAST",  # some builds would write zeros to the log for each deleted page
             "synchronous = NORMAL",
-            f"cache_size = -{CACHE_KIB}",
+            f"cache_size = -{_READER_CACHE_KIB}",
             f"journal_size_limit = {WAL_BYTES}",
         ):
             connection.execute(f"PRAGMA {setting}")
@@ -163,6 +165,7 @@ class SqliteSpace:
     """Implements `zkv.storage.engine.EngineSpace`. Each job has its own connection, and releases the GIL."""
 
     blocks_writes = True
+    backlog = CompactionBacklog()
 
     def __init__(self, writer: sqlite3.Connection, connect: Callable[[], sqlite3.Connection]) -> None:
         self._writer = writer

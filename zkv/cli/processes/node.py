@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from zkv.cli.options import byte_count
 from zkv.cli.processes.process_options import (
     SLOW_MS,
     AuditOption,
@@ -26,6 +27,16 @@ from zkv.server.logs import begin_logging
 from zkv.server.reloads import reloading
 from zkv.server.settings import VARIABLES, NodeSettings
 from zkv.server.slow_log import SLOW_LOG
+
+BlockCacheOption = Annotated[
+    int | None,
+    typer.Option(
+        envvar=VARIABLES["block_cache"],
+        metavar="N",
+        parser=byte_count,
+        help="Size of the engine's cache, such as 1GiB. The default follows the memory of the machine or container.",
+    ),
+]
 
 
 def node(
@@ -50,6 +61,7 @@ def node(
     ] = "",
     weight: Annotated[float, typer.Option(envvar=VARIABLES["weight"], help="Relative share of the data.")] = 1.0,
     engine: EngineOption = "auto",
+    block_cache: BlockCacheOption = None,
     flush: FlushOption = "thread",
     lease_reads: Annotated[
         bool,
@@ -82,6 +94,7 @@ def node(
         zone=zone,
         weight=weight,
         engine=engine,
+        block_cache=block_cache,
         flush=flush,
         lease_reads=lease_reads,
         metrics=metrics,

@@ -24,7 +24,7 @@ from zkv.client.documents import environment, run
 from zkv.core.client import admin
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.collection import Namespace
-from zkv.limits import SPLIT_BYTES, SPLIT_BYTES_MIN
+from zkv.limits import EARLY_SPLIT_BYTES, SPLIT_BYTES_MIN
 from zkv.testing import Cluster
 
 _NODES: Final = 5
@@ -134,7 +134,7 @@ def main() -> int:
     options = parser.parse_args()
     count, inserts = options.megabytes * 10**6 // options.document_bytes, Inserts()
     with Cluster(_NODES, gateways=2) as cluster, cluster.client(timeout_s=30.0) as client:
-        split_bytes = SPLIT_BYTES * min(options.megabytes, 1_000) // 1_000
+        split_bytes = EARLY_SPLIT_BYTES * min(options.megabytes, 1_000) // 1_000
         client.ask(admin.set_split_size(max(split_bytes, SPLIT_BYTES_MIN))).result()
         client.ask(admin.set_gathering(is_on=False)).result()  # the nodes stand for separate machines
         mongo: pymongo.MongoClient[dict[str, Any]]

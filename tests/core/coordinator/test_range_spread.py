@@ -2,6 +2,8 @@
 
 from collections import Counter
 
+import pytest
+
 from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create
 from zkv import limits
 from zkv.core.coordinator.schedulers.merges import CHECK_MS
@@ -44,7 +46,7 @@ class FilledCluster(FakeCluster):
 
 
 def test_table_below_the_split_size_spreads_and_merges_only_when_it_is_nearly_empty() -> None:
-    cluster = FilledCluster(limits.SPLIT_BYTES * 3 // 4)
+    cluster = FilledCluster(limits.EARLY_SPLIT_BYTES * 3 // 4)
     cluster.advance(5_000)
     assert len(cluster.shards_of("t")) == 1, "each of three nodes has all rows anyway"
     cluster.grow()
@@ -59,14 +61,23 @@ def test_table_below_the_split_size_spreads_and_merges_only_when_it_is_nearly_em
 
 
 def test_splits_for_nodes_end_at_two_shards_for_each() -> None:
-    cluster = FilledCluster(3 * limits.SPLIT_BYTES)
+    cluster = FilledCluster(3 * limits.EARLY_SPLIT_BYTES)
     cluster.grow()
     cluster.advance(20_000)
     assert len(cluster.shards_of("t")) == 12
 
 
 def test_small_table_keeps_its_one_shard() -> None:
-    cluster = FilledCluster(limits.SPLIT_BYTES // 8)
+    cluster = FilledCluster(limits.EARLY_SPLIT_BYTES // 8)
     cluster.grow()
     cluster.advance(10_000)
     assert len(cluster.shards_of("t")) == 1
+
+
+@pytest.mark.parametrize(("mib", "setting_mib", "shards"), [(200, 0, 4), (16_000, 0, 24), (200, 512, 1), (900, 64, 16)])
+def test_shards_grow_with_their_table_unless_a_size_is_set(mib: int, setting_mib: int, shards: int) -> None:
+    cluster = FilledCluster(mib << 20)
+    if setting_mib:
+        cluster.ask(m.SetSplitThresholds(4, setting_mib << 20))
+    cluster.advance(30_000)
+    assert len(cluster.shards_of("t")) == shards

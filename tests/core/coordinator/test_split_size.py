@@ -3,12 +3,13 @@
 import pytest
 
 from tests.core.coordinator.builders import node, shard, snapshot, table
-from tests.core.coordinator.fake_cluster import FakeCluster
+from tests.core.coordinator.fake_cluster import FakeCluster, create
 from tests.core.coordinator.range_tables import ranges, with_range_table
 from zkv import limits
 from zkv.core.coordinator.schedulers.splits import split_size
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan
+from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId
@@ -64,6 +65,7 @@ def test_table_grows_beyond_the_shard_limit_of_a_new_table(monkeypatch: pytest.M
 )
 def test_a_move_for_balance_yields_to_the_split_of_a_growing_shard(cause: Cause, size: int, is_split: bool) -> None:
     cluster = with_range_table("n1", "n2", "n3", "n4")
+    cluster.ask(m.SetSplitThresholds(90, 64 * MIB))
     (info,) = cluster.shards_of("ordered")
     (free,) = {*cluster.nodes} - {voter.node for voter in info.membership.voters}
     cluster.on_order = lambda node, order: getattr(order, "action", "") != "promote"  # the copy never ends
@@ -79,3 +81,26 @@ def test_a_move_for_balance_yields_to_the_split_of_a_growing_shard(cause: Cause,
         if len(ranges(cluster)) == 1:
             splits_after_report(cluster, size * MIB, is_too_fast=False)
     assert (len(ranges(cluster)) > 1) == is_split
+
+
+def test_only_a_split_size_that_was_set_is_stored() -> None:
+    """So a cluster follows the default of its release until an operator chooses a size."""
+    cluster = with_range_table()
+    cluster.ask(m.SetSplitThresholds(90, -1, 5_000))
+    assert cluster.rows.get(b"cb") is None
+    cluster.ask(m.SetSplitThresholds(91, 64 * MIB))
+    assert CoordinatorState.load(cluster.rows).thresholds.split_bytes == 64 * MIB
+
+
+@pytest.mark.parametrize("shards", [6, 12, 13, 14, 16])
+def test_fourth_node_gets_its_share_of_few_shards(shards: int) -> None:
+    cluster = FakeCluster("n1", "n2", "n3")
+    cluster.run_until(lambda: cluster.serves("default"))
+    cluster.ask(m.DropTable(1, "default"))
+    cluster.ask(create(2, "t", shards=shards))
+    cluster.run_until(lambda: cluster.serves("t"))
+    cluster.join("n4")
+    for _ in range(200):
+        cluster.turn(300)
+    held = [voter.node for info in cluster.shards_of("t") for voter in info.membership.voters]
+    assert held.count(NodeId("n4")) >= 0.9 * len(held) / 4

@@ -10,12 +10,13 @@ A range table can split only where it has rows, so it gets these shards as its d
 from math import ceil
 from typing import Final
 
+from zkv import limits
 from zkv.core.shardmap.partitioner import HASH_SLOTS
 
 DEFAULT_SHARDS: Final = 6  # even over 1, 2, 3 and 6 nodes; each further one costs CPU (docs/operate/performance.md)
 SHARDS_PER_NODE: Final = 2
 NODE_SHARDS_MAX: Final = 384  # each table costs so many shards in a large cluster; size and load split it further
-SPREAD_PARTS: Final = 8  # a range table with too few shards splits at this fraction of the split size
+SPREAD_PARTS: Final = 8  # a range table with too few shards splits at this fraction of `early_size`
 
 
 def default_shards(nodes: int) -> int:
@@ -37,14 +38,27 @@ def slots_max(created: int, nodes: int) -> int:
     return ceil(HASH_SLOTS / _shards_min(nodes)) if created >= DEFAULT_SHARDS else HASH_SLOTS
 
 
-def spread_size(split_bytes: int, shards: int, nodes: int) -> int:
+def early_size(split_bytes: int) -> int:
+    """Return the size from which a shard may split to spread its rows, given the cluster's setting `split_bytes`.
+
+    The default is too large for that purpose. Any other size is an operator's choice, and applies unchanged.
+    """
+    return min(limits.EARLY_SPLIT_BYTES, split_bytes) if split_bytes == limits.SPLIT_BYTES else split_bytes
+
+
+def spread_size(early_bytes: int, split_bytes: int, shards: int, nodes: int) -> int:
     """Return the size above which a shard is split in a range table of `shards` shards. 0: splits by size are off.
 
-    That size is lower while the table has too few shards for the nodes. Up to three nodes, each has a replica of every
+    It doubles from `early_bytes` to `split_bytes` as the table gains shards. So no shard has most of the table, even if
+    keys are written in order.
+
+    It is lower still while the table has too few shards for the nodes. Up to three nodes, each has a replica of every
     shard, so smaller shards would spread no data.
     """
     wanted = _shards_min(nodes)
-    return split_bytes // SPREAD_PARTS if wanted > max(shards, DEFAULT_SHARDS) else split_bytes
+    if wanted > max(shards, DEFAULT_SHARDS):
+        return early_bytes // SPREAD_PARTS
+    return min(early_bytes << (max(shards, 0) // wanted), split_bytes)
 
 
 def _shards_min(nodes: int) -> int:

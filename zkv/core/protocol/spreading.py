@@ -27,7 +27,7 @@ class SpreadRequest(Message, tag=181, frozen=True, gc=False):
 class ShardSize(Message, frozen=True, gc=False):
     """The last reported size of a shard.
 
-    `oversized_group` says that the shard is above the split size, but cannot split because it has one key group.
+    `oversized_group` says that the shard is large enough to split, but cannot because it has one key group.
     """
 
     shard: ShardId

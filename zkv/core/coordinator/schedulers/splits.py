@@ -1,7 +1,7 @@
 """Splits shards that are too large or get too many requests.
 
-The split size doubles as the cluster gets more shards (`split_size`), so that the map stays small. A shard above the
-undoubled size is still split if it is written so fast that a copy of it could not catch up. A range table with
+The split size doubles as the cluster gets more shards (`split_size`), so that the map stays small. A shard above
+`early_size` is still split if it is written so fast that a copy of it could not catch up. A range table with
 few shards for the nodes splits at a smaller size (`spread_size`), unless balancing is off.
 
 A shard is hot if its request rate exceeds both `split_requests` and HOT_SHARE of the average rate of a node. It must be
@@ -30,7 +30,7 @@ from zkv.core.coordinator.state.indexed_map import IndexedMap, MapCursor
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.replace_plan import Cause, roll_back
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.placement.shard_counts import spread_size
+from zkv.core.placement.shard_counts import early_size, spread_size
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.protocol.spreading import ShardSize
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -59,6 +59,7 @@ class SplitScheduler:
         self._asked_sum = 0
         self._large: set[ShardId] = set()  # the shards of `latest` above `_split_size`
         self._split_size = 0
+        self._early_size = 0  # doubles with the cluster, like `_split_size`
         self._too_fast: set[ShardId] = set()
         self._spreading: set[ShardId] = set()  # above the `spread_size` of their table at their last report
         self._cursor = MapCursor()
@@ -91,7 +92,7 @@ class SplitScheduler:
         fast = [
             shard
             for shard in too_fast
-            if shard in received and 0 < state.thresholds.split_bytes < received[shard].bytes
+            if shard in received and 0 < early_size(state.thresholds.split_bytes) < received[shard].bytes
         ]
         self._too_fast.difference_update(received)
         self._too_fast.update(fast)
@@ -140,7 +141,7 @@ class SplitScheduler:
     def _wanted(self, changeset: Changeset) -> Iterator[tuple[ShardStats, bytes, str]]:
         """Yield the shards to split, the most urgent first, each with a key and the reason."""
         bounds, committed = changeset.bounds, changeset.committed
-        self._set_split_size(split_size(bounds.split_bytes, committed))
+        self._set_split_size(bounds.split_bytes, committed)
         for size in sorted(map(self.latest.__getitem__, self._large), key=lambda size: (-size.bytes, size.shard)):
             yield size, size.size_split_key, f"its size is {size.bytes} bytes, above {self._split_size}"
         for shard in sorted(self._too_fast) if bounds.split_bytes else ():
@@ -179,7 +180,8 @@ class SplitScheduler:
         shards = state.map.shards_of(table.table) if table is not None else ()
         sizes = [size for info in shards if (size := self.latest.get(info.shard)) is not None]
         return tuple(
-            ShardSize(size.shard, size.bytes, self._is_large(size) and _is_one_group(size, state.map)) for size in sizes
+            ShardSize(size.shard, size.bytes, 0 < self._early_size < size.bytes and _is_one_group(size, state.map))
+            for size in sizes
         )
 
     def kept_and_recomputed(self, state: CoordinatorState) -> tuple[dict[str, object], dict[str, object]]:
@@ -204,9 +206,10 @@ class SplitScheduler:
                 self._too_fast.discard(shard)
                 self._spreading.discard(shard)
                 self._asked_sum -= self._asked.pop(shard, 0)
-        self._set_split_size(split_size(state.thresholds.split_bytes, state.map))
+        self._set_split_size(state.thresholds.split_bytes, state.map)
 
-    def _set_split_size(self, size: int) -> None:
+    def _set_split_size(self, setting: int, shard_map: ShardMap) -> None:
+        size, self._early_size = split_size(setting, shard_map), split_size(early_size(setting), shard_map)
         if size != self._split_size:
             self._split_size = size
             self._large = {shard for shard, stats in self.latest.items() if self._is_large(stats)}
@@ -220,7 +223,7 @@ class SplitScheduler:
         if info is None or info.partitioner != Partitioner.RANGE:
             return False
         shards = _planned_shard_count(planned, info.table) if planned else shard_map.shard_count(info.table)
-        above = spread_size(self._split_size, shards, shard_map.accepting_nodes)
+        above = spread_size(self._early_size, self._split_size, shards, shard_map.accepting_nodes)
         return 0 < above < min(size.bytes, self._split_size)
 
     def _is_outdated(self, size: ShardStats) -> bool:

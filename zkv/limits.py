@@ -105,6 +105,13 @@ CLIENT_ID_AHEAD_MS_MAX = 100 * 365 * 86_400_000
 SESSIONS_PER_SHARD_MAX = 16_384
 # The results that a shard keeps for retried writes have at most this size.
 SESSION_BYTES_PER_SHARD_MAX = 8 * 1024 * 1024
+# If the results for retried writes need more memory on a node, its leaders evict the least recently used ones.
+SESSION_BYTES_PER_NODE_MAX = 96 * 1024 * 1024
+# A shard evicts the results of a client id after this time without use. A later retry ends with the effect `unknown`.
+SESSION_IDLE_MS = 240_000
+CLIENT_ID_MS = 60_000  # A client takes a new id for its writes after this time.
+# A node evicts no idle results for this time after it has met a client of release 0.4.0 or older, or with a slow clock.
+SESSIONS_KEPT_FOR_OLD_IDS_MS = 86_400_000
 
 # Replication.
 

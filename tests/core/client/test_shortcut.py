@@ -134,6 +134,16 @@ def test_evicted_session_is_replaced(cluster: Cluster) -> None:
     assert cluster.sent == []
 
 
+def test_an_old_id_is_replaced_before_a_floor_reaches_it(cluster: Cluster) -> None:
+    ids: list[bytes] = []
+    cluster.fault = lambda _, group: ids.append(group.client)
+    for count, pause_ms in enumerate((1, limits.CLIENT_ID_MS, 0), 1):
+        assert cluster.short(ops.increment(cluster.key)) == count
+        cluster.now_ms += pause_ms
+    assert ids[0] == ids[1]
+    assert int.from_bytes(ids[2][:6]) - int.from_bytes(ids[0][:6]) >= limits.CLIENT_ID_MS
+
+
 def test_wait_ends_with_the_attempt_or_its_route(cluster: Cluster) -> None:
     cluster.send(ops.get(cluster.key))
     cluster.set_leader(2, "n3")

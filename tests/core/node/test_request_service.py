@@ -12,13 +12,11 @@ from zkv.core.client.write_sessions import timestamp_above
 from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import ReplyFrame
-from zkv.core.raft.messages import AppendRequest, EntryKind
-from zkv.core.shard import records
+from zkv.core.raft.messages import AppendRequest
 from zkv.core.shard.commands import (
     EFFECT_NONE,
     EFFECT_UNKNOWN,
     ConditionError,
-    Evict,
     Failed,
     Increment,
     Incremented,
@@ -391,13 +389,10 @@ def test_write_below_majority_replies_early_only_if_certain(trio: Trio) -> None:
     """A write of an evicted client is never applied, and a pending entry may evict this client."""
     leader = trio.leader()
     trio.answer(leader, write(1, Put(b"k", b"v")))
-    evict = records.encode(Evict((ClientId(ME),)))
     for other in trio.others(leader):
         trio.machines[other].slow_disk = True
     node = trio.machines[leader].node
-    entry = node.host.activate(node.host.hosted[SHARD]).propose(EntryKind.EVICT, evict)
-    assert entry is not None
-    node.service._evicted_at[SHARD] = entry.index
+    node.service.session_cleaner.evict(node.host.hosted[SHARD], (ClientId(ME),))
     trio.ask(leader, write(2, Put(b"k", b"w"), copies=1))
     trio.pass_ms(300)
     assert len(trio.answers[leader]) == 1, "the leader has it on disk, but cannot know its result"

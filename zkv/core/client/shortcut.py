@@ -88,6 +88,7 @@ class Shortcut:
         "_info",
         "_known",
         "_release",
+        "_renew_ms",
         "_request",
         "_route",
         "_routes",
@@ -111,6 +112,7 @@ class Shortcut:
         self._routes = source.routes
         self._known: dict[ShardId, Route] = {}  # computed from `_routes`
         self._client = b""  # the id of the session, from the first write on
+        self._renew_ms = 0  # when the next write takes a new id
         self._sequence = 0  # the number of the last operation of the latest write
         self.address = ""
         self.id = first_id
@@ -241,8 +243,8 @@ class Shortcut:
             return None
         if not is_simple and (route.protocol < request.protocol or (request.single and not _is_with_ttl(request))):
             return None
-        if not self._client:
-            self._client = self._sessions.id_above(b"", now_ms)
+        if now_ms >= self._renew_ms:
+            self._client, self._renew_ms = self._sessions.id_above(self._client, now_ms), now_ms + limits.CLIENT_ID_MS
         first = self._sequence + 1
         self._sequence += len(items)
         shard, version, client = info.shard, info.range_version, self._client

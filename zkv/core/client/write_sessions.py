@@ -3,6 +3,9 @@
 A session is a client id and the numbers allotted under it. A write keeps its number on every retry. Each request group
 carries the lowest number that still awaits a reply. No number is allotted a whole window or more above that one, which
 bounds the results that a shard must keep.
+
+A client id serves new writes only for CLIENT_ID_MS. So it stays above the floors of the shards, which rise as they
+evict the idle sessions of other clients.
 """
 
 from collections import deque
@@ -89,18 +92,29 @@ class ClientSessions:
         self._wall_offset_ms = wall_ms - now_ms  # timestamps count from 1970, `now_ms` does not
         self.current = ClientSession(client_id(wall_ms, rng))
         self._of_parts: ClientSession | None = None
+        self._renew_ms = now_ms + limits.CLIENT_ID_MS
 
     def open(self, now_ms: int) -> ClientSession:
-        """Return the session for new writes. A blocked one is replaced first, so a stuck write delays no others."""
-        if self.current.is_blocked:
-            self.renew(self.current, self.current.client, now_ms)
+        """Return the session for new writes.
+
+        An old one is replaced first. So is a blocked one, so that a stuck write delays no others.
+        """
+        if now_ms >= self._renew_ms or self.current.is_blocked:
+            self._renew_all(now_ms)
         return self.current
+
+    def _renew_all(self, now_ms: int) -> None:
+        self._renew_ms = now_ms + limits.CLIENT_ID_MS
+        self._of_parts = None
+        self.renew(self.current, self.current.client, now_ms)
 
     def for_parts(self, count: int, now_ms: int) -> ClientSession:
         """Return the session for large transactions, and replace it first if it has no room for `count` numbers.
 
         It is not the current session, so other writes need not wait.
         """
+        if now_ms >= self._renew_ms:
+            self._renew_all(now_ms)
         if self._of_parts is None or self._of_parts.room() < count:
             self._of_parts = ClientSession(self.id_above(self.current.client, now_ms), limits.PARTS_WINDOW_SEQUENCES)
         return self._of_parts

@@ -258,6 +258,7 @@ class Node:
                 elif isinstance(request, ClientMessage):
                     self.from_client(origin, request)
             case m.Hello():
+                self.service.session_cleaner.greeted(message.protocol)
                 me, protocol = self.identity.node, versions.PROTOCOL_VERSION
                 welcome = m.Welcome(message.id, protocol, self.cluster, me, "node", self._map_version)
                 self._out.answers.append((origin, welcome))

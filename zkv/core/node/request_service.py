@@ -18,6 +18,7 @@ from zkv.core.node.quotas.full_disk import FullDisk
 from zkv.core.node.quotas.limited_table import LimitedTable
 from zkv.core.node.read_service import ReadService
 from zkv.core.node.read_views.read_views import ReadViews
+from zkv.core.node.session_cleaner import SessionCleaner
 from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.node.split_proposer import SplitProposer
 from zkv.core.node.stats.request_sampler import RequestSampler
@@ -43,7 +44,6 @@ from zkv.core.shard.commands import (
     ALL,
     EFFECT_NONE,
     MAJORITY,
-    Evict,
     GetWithTtl,
     ReadGroup,
     Reason,
@@ -114,6 +114,7 @@ class RequestService:
         self.reads = ReadService(host, pending, self.clocks, self.grants)
         self.transaction_shards: set[ShardId] = set()  # shards with new parts of transactions
         self.guarded_tables: dict[TableId, LimitedTable] = {}  # whose quota refuses or slows writes
+        self.session_cleaner = SessionCleaner(host, self.read_views)
         self._upload_cleaner = UploadCleaner(host, self.read_views)
         self._full_disk = FullDisk(follower)
         self._host = host
@@ -127,7 +128,6 @@ class RequestService:
         self._protocol_of = protocol_of
         self._conditions = NodeConditions()
         self._shards_with_writes: dict[ShardId, ShardRequestQueue] = {}
-        self._evicted_at: dict[ShardId, int] = {}  # index of the last entry that evicts sessions
         self._sweep_at_ms = 0
         self._evict_at_ms = 0
 
@@ -244,6 +244,7 @@ class RequestService:
             self.refuse(group, route, refusal.reason, refusal.detail, retry_ms=refusal.retry_ms)
             return
         if not machine.sessions.known(ClientId(group.client)):
+            self.session_cleaner.rejected(group)
             self._reply(route, machine.sessions.expired(group))
             return
         if group.client[:BIRTH_BYTES] > self._conditions.client_id_birth_max:
@@ -403,7 +404,7 @@ class RequestService:
                 self._reply(route, reply)
         if now_ms >= self._evict_at_ms:
             self._evict_at_ms = now_ms - now_ms % _EVICT_MS + _EVICT_MS
-            self._evict()
+            self.session_cleaner.run(conditions.client_id_birth_max)
             self._upload_cleaner.run()
 
     def _serve_waiting(self) -> None:
@@ -510,7 +511,7 @@ class RequestService:
         """
         copies, voters = write.group.copies, len(machine.descriptor.membership.voters)
         # The result is known before the commit only if no earlier entry in the log can cause a rejection.
-        is_certain = hosted.replica.is_current and self._evicted_at.get(hosted.shard, 0) <= hosted.replica.applied
+        is_certain = hosted.replica.is_current and not self.session_cleaner.is_evicting(hosted)
         if copies > 0 and is_certain and self._may_reply_early(hosted, machine, write.group):
             self._pending.queue(hosted.shard).copies.append(PendingReplication(write, entry, copies, None))
             self._pending.has_waiting = True
@@ -548,12 +549,3 @@ class RequestService:
                 queue.drop_reply(pending)
             else:
                 self._pending.finish(pending.write, Written(pending.write.group.id, pending.results, True, holders))
-
-    def _evict(self) -> None:
-        for hosted in self._host.hosted.values():
-            if hosted.machine is None or hosted.replica.role is not Role.LEADER or hosted.shard in self.read_views:
-                continue
-            clients = hosted.machine.evictable()
-            if clients:
-                entry = self._host.activate(hosted).propose(EntryKind.EVICT, records.encode(Evict(clients)))
-                self._evicted_at[hosted.shard] = entry.index if entry is not None else 0

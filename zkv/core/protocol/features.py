@@ -31,6 +31,9 @@ POINT_CLOCKS: Final = Feature(5, "the shard clock in a point of a continuous bac
 KEYS_ONLY: Final = Feature(5, "a read of Redis keys without their values")
 RESERVATIONS: Final = Feature(5, "a reservation of keys for a repeated transaction")
 
+# Clients state this one. A node keeps idle sessions while it may serve a client without it.
+SHORT_LIVED_IDS: Final = Feature(6, "a client id that is replaced regularly")
+
 # All accepted peers have these features. The coordinator refuses them only while the version of a process is unknown.
 MOVES: Final = Feature(4, "a move to a named node")
 QUOTAS: Final = Feature(4, "a quota")

@@ -56,7 +56,7 @@ from zkv.core.shard.metadata import ShardMetadata
 from zkv.core.shard.recovery import counter_step
 from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.row_writes import ReadRow, WriteOutcome, apply_write
-from zkv.core.shard.sessions import Session, Sessions, stored_metadata, stored_sessions
+from zkv.core.shard.sessions import Session, Sessions, packed_sessions, stored_metadata, stored_sessions
 from zkv.core.shard.shard_rows import KEEP_TTL, ShardRows
 from zkv.core.shard.space_map import SpaceMap, read_rows
 from zkv.core.shard.transactions.locks import LOCKED, TransactionTable
@@ -118,7 +118,7 @@ class ShardStateMachine:
         self.counter = state.counter
         self.partition = partition
         self.user = user
-        self.sessions = Sessions(state.floor, stored_sessions(self.session_space, rows))
+        self.sessions = Sessions(state.floor, packed_sessions(self.session_space, rows))
         self.metadata = ShardMetadata(stored_metadata(self.session_space, rows))
         self.merging = MergeStateMachine(
             descriptor.merging, lambda space: stored_sessions(space, rows), lambda space: stored_metadata(space, rows)
@@ -276,10 +276,6 @@ class ShardStateMachine:
     def counters(self) -> tuple[int, bytes]:
         """The version counter and the session floor, for a snapshot."""
         return self.counter, self.sessions.floor
-
-    def evictable(self) -> tuple[ClientId, ...]:
-        """Return the clients whose sessions a leader should evict now; () within the limits or while frozen."""
-        return self.sessions.evictable() if self.merging.state.frozen is None else ()
 
     def _replica_record(self) -> records.ReplicaRecord:
         space, more = self.spaces.space, self.spaces.more

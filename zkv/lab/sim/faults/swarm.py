@@ -85,6 +85,8 @@ _SHORT_UPLOADS = {
     "zkv.core.node.read_views.read_views.KEPT_MS": 12_000,
     "zkv.core.client.read_views.read_views.RENEW_MS": 2_000,
 }
+# With these times, clients replace their ids and shards evict idle sessions within a run.
+_SHORT_SESSIONS = {"CLIENT_ID_MS": 700, "SESSION_IDLE_MS": 4_000, "SESSIONS_KEPT_FOR_OLD_IDS_MS": 0}
 _SMALL_LIMITS = {
     "APPEND_BYTES_MAX": (150, 1_000),
     "INFLIGHT_BYTES_PER_PEER_MAX": (400, 4_000),
@@ -161,6 +163,7 @@ def draw(rng: Callable[[str], Random], without: tuple[str, ...], include: tuple[
     kinds = tuple(kind for kind in kinds if kind not in without)
     squeeze = rng("squeeze")
     reduced = {name: squeeze.choice(values) for name, values in _SMALL_LIMITS.items() if squeeze.random() < 0.4}
+    reduced |= _SHORT_SESSIONS if rng("sessions").random() < 0.5 else {}
     of_loads = (_SHORT_UPLOADS if "large values" in kinds else {}) | _draw_history(rng, kinds)
     return Swarm(
         kinds,

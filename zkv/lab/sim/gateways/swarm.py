@@ -23,6 +23,7 @@ _SQUEEZED: Final = (
     "LOG_CACHE_BYTES_PER_NODE_MAX",
     "SNAPSHOT_CHUNK_BYTES",
     "SESSIONS_PER_SHARD_MAX",
+    "CLIENT_ID_MS",
 )
 _REDIS, _STORE = "zkv.gateway.redis.protocol.limits.", "zkv.documents.store.layout.limits."
 _ALWAYS: Final[dict[str, tuple[int, ...]]] = {

@@ -53,6 +53,8 @@ ACCESS_POLICY_BYTES_MAX = 1024 * 1024
 # If the reader or the disk of a log is slow, this much of its lines can wait. Above it, the oldest lines are dropped.
 LOG_QUEUE_BYTES_MAX = 4 * 1024 * 1024
 AUDIT_TEXT_BYTES_MAX = 256  # The audit log cuts each name or other text to this size.
+LOG_PERIOD_S = 60.0  # After this time, a process logs how many similar lines it has left out.
+LOG_SIMILAR_LINES_MAX = 30  # In that time, a process logs at most this many lines that differ only in numbers.
 TTL_MS_MAX = 100 * 365 * 86_400_000  # The TTL of a row is at most this long.
 KEEP_CHANGES_MS_MAX = 30 * 86_400_000  # A changefeed can ask the shards to keep changes for at most this long.
 KEPT_CHANGES_BYTES = 64 * 1024 * 1024  # A shard keeps this much of its changes. Above it, the oldest are dropped.
@@ -81,6 +83,7 @@ QUEUE_BACKOFF_MS_MAX = 3_600_000  # The delay between the attempts of a failed j
 # The `with` block of a job can be interrupted or cancelled this many times without using up an attempt. Further
 # interruptions count as attempts.
 QUEUE_FREE_INTERRUPTS_MAX = 3
+QUEUE_HEAD_KEYS = 4_096  # A node remembers this many keys of each kind of job in a queue, to skip finished jobs.
 QUEUE_ERROR_CHARACTERS_MAX = 1_000  # The error text of a dead letter is cut to this many characters.
 
 # Frames. libzmq refuses larger ones and closes the connection (MAXMSGSIZE, per frame).

@@ -5,13 +5,16 @@ import json
 import logging
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from threading import Thread
 
 import pytest
 
+from zkv import limits
 from zkv.core.log_lines import warning
 from zkv.net import machine
-from zkv.server.logs import begin_logging, log, log_lines
+from zkv.server.audit import AuditLog
+from zkv.server.logs import begin_logging, log, log_lines, report_left_out_lines
 from zkv.server.slow_log import LINES_MAX, SlowLog
 
 Captured = pytest.CaptureFixture[str]
@@ -84,3 +87,33 @@ def test_slow_lines_are_limited_and_quote_their_texts(capsys: Captured, monkeypa
     assert len(first) == LINES_MAX
     assert last["message"] == 'slow request: duration_ms=1500 table="a user=root" omitted_before=3'
     assert (last["event"], last["duration_ms"], last["table"]) == ("slow request", 1500, "a user=root")
+
+
+def test_lines_that_differ_in_numbers_are_limited_and_counted(
+    capsys: Captured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now_s, most = [0.0], limits.LOG_SIMILAR_LINES_MAX
+    monkeypatch.setattr(machine, "monotonic_s", lambda: now_s[0])
+    begin_logging("n1", "info", "json")
+    refusals = [f"shard {n}: no split at {bytes([n])!r}: node{n % 3} lacks {n * 99:,} entries" for n in range(200)]
+    log_lines([*refusals, "another line"])
+    report_left_out_lines()
+    now_s[0] += limits.LOG_PERIOD_S
+    report_left_out_lines()
+    *written, count = map(json.loads, capsys.readouterr().err.splitlines())
+    assert [line["message"] for line in written] == [*refusals[:most], "another line"]
+    assert (count["level"], count["left_out_lines"]) == ("INFO", 200 - most)
+    assert count["message"].endswith(refusals[-1])
+    log_lines(refusals[:1])
+    assert json.loads(capsys.readouterr().err)["message"] == refusals[0]
+
+
+def test_all_events_that_the_audit_log_cannot_write_are_logged(capsys: Captured, tmp_path: Path) -> None:
+    begin_logging("n1", "info", "text")
+    audit = AuditLog(path := tmp_path / "audit", "n1")
+    path.unlink()
+    path.mkdir()
+    for number in range(100):
+        audit.write("login", f"user{number}", "")
+    audit.close()
+    assert capsys.readouterr().err.count('"event": "login"') == 100

@@ -1,6 +1,6 @@
 """Writes the log lines that clients can cause, at a limited rate so that clients cannot fill a disk.
 
-Each line has a kind. A gateway writes at most one line of each kind in a minute.
+Each line has a kind. A gateway writes at most one line of each kind in a minute (`server.repeated_lines`).
 """
 
 import logging
@@ -8,8 +8,6 @@ from pathlib import Path
 from typing import Final
 
 from zkv.errors import ZkvError
-from zkv.gateway import limits
-from zkv.net import machine
 from zkv.server.logs import one_line
 
 log = logging.getLogger("zkv")
@@ -49,29 +47,3 @@ def unexpected(where: str, error: BaseException) -> str:
 
 def _one_line(text: str) -> str:
     return one_line(text[:_TEXT_CHARACTERS_MAX])
-
-
-class RateLimit(logging.Filter):
-    """A log filter that lets one line of each kind pass in LOG_PAUSE_S.
-
-    The next line that passes says how many were dropped. Lines without a kind always pass.
-    """
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._kinds: dict[str, tuple[float, int]] = {}  # the time of the next line, and the number of dropped ones
-
-    def filter(self, record: logging.LogRecord) -> bool:
-        """Return whether to write the line. Otherwise count it as dropped, for the next line of its kind."""
-        kind = getattr(record, "kind", None)
-        if kind is None:
-            return True
-        now_s = machine.monotonic_s()
-        next_s, dropped = self._kinds.get(kind, (now_s, 0))
-        if now_s < next_s:
-            self._kinds[kind] = (next_s, dropped + 1)
-            return False
-        self._kinds[kind] = (now_s + limits.LOG_PAUSE_S, 0)
-        if dropped:
-            record.msg = f"{record.msg} ({dropped} more of this kind since the last such line)"
-        return True

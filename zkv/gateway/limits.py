@@ -1,6 +1,6 @@
 """Limits that all protocols of a gateway share.
 
-Read them at the time of use, as `limits.LOG_PAUSE_S`, so that tests can set small values.
+Read them at the time of use, as `limits.READ_CACHE_BYTES`, so that tests can set small values.
 """
 
 # A gateway accepts this many connections for each protocol, including those in a TLS handshake. A further connection
@@ -40,7 +40,6 @@ HANDSHAKES_MAX = 2_000  # This limits the number of TLS handshakes at the same t
 HANDSHAKES_PER_ADDRESS_MAX = 1_000
 
 TIME_SLICE_S = 0.001  # The commands of one connection run for this time before the other connections are served.
-LOG_PAUSE_S = 60.0  # At least this time passes between two log lines of one kind that clients cause.
 
 # Logins
 

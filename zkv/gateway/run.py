@@ -70,8 +70,6 @@ async def serve(
     async with AsyncExitStack() as stack:
         probes = GatewayProbes()
         stack.enter_context(metrics_endpoint(supervision.metrics, probes.metrics, probes.readiness))
-        log.addFilter(rate_limit := client_log.RateLimit())
-        stack.callback(log.removeFilter, rate_limit)
         if access_options.audit is not None:
             stack.callback(access_options.audit.close)
         cache = limits.READ_CACHE_BYTES if cache is None else cache

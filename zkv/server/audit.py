@@ -18,8 +18,9 @@ from zkv import limits
 from zkv.core.protocol.client_access import ClientAccess
 from zkv.errors import StartError
 from zkv.server.line_writer import LineWriter, write_all
+from zkv.server.repeated_lines import UNLIMITED
 
-log = logging.getLogger("zkv")
+log = logging.LoggerAdapter(logging.getLogger("zkv"), UNLIMITED)  # its lines stand in for missing events
 
 _REPEATED_S: Final = 1.0  # the same event is written again after this time, so that a client cannot fill the disk
 _EVENTS_MAX: Final = 1_000

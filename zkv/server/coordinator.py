@@ -31,7 +31,7 @@ from zkv.net.send_buffer import ClientSendBuffers
 from zkv.server.audit import AuditLog
 from zkv.server.interruptions import Interruptions
 from zkv.server.key_migration import KeyMigration
-from zkv.server.logs import log_lines
+from zkv.server.logs import log_lines, report_left_out_lines
 from zkv.server.metrics import process_gauges
 from zkv.server.peer_links import PeerLinks
 from zkv.server.probes import STOPPING, Probes
@@ -239,6 +239,7 @@ class CoordinatorProcess:
 
         It also stores the cluster's id in the data directory once there is one.
         """
+        report_left_out_lines()
         cluster = self.core.state.map.cluster
         if cluster and not self.store.data_dir.cluster:
             self.store.data_dir.set_cluster(cluster)

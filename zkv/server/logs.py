@@ -17,6 +17,7 @@ from typing import Final, Literal, TextIO, get_args
 
 from zkv.core.log_lines import is_warning
 from zkv.server.line_writer import LineWriter, queued_stream, write_all
+from zkv.server.repeated_lines import RepeatedLines
 
 LogLevel = Literal["debug", "info", "warning", "error"]
 LogFormat = Literal["text", "json"]
@@ -67,8 +68,20 @@ def end_logging() -> None:
 
     Call it before `os._exit`. A normal exit calls it by itself.
     """
+    for repeated in _limiters():
+        repeated.report()
     if _stderr is not None:
         _stderr.close()
+
+
+def report_left_out_lines() -> None:
+    """Log the counts of repeated lines whose period is over. Without this call, they wait for the next line."""
+    for repeated in _limiters():
+        repeated.report_if_due()
+
+
+def _limiters() -> list[RepeatedLines]:
+    return [handler.repeated for handler in logging.root.handlers if isinstance(handler, _UnlockedHandler)]
 
 
 def dropped_log_lines() -> int:
@@ -105,8 +118,15 @@ class _UnlockedHandler(logging.StreamHandler[TextIO]):
     The caller can wait for the thread of the queue, in which the garbage collector can run a finalizer that logs.
     """
 
+    def __init__(self, stream: TextIO) -> None:
+        super().__init__(stream)
+        self.repeated = RepeatedLines(self.emit)
+
     def handle(self, record: logging.LogRecord) -> bool:
-        self.emit(record)
+        try:
+            self.repeated.handle(record)
+        except (TypeError, ValueError, KeyError):  # the arguments do not fit the message
+            self.handleError(record)
         return True
 
     def flush(self) -> None:

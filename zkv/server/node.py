@@ -42,7 +42,7 @@ from zkv.server.cpu_meter import CpuMeter
 from zkv.server.interruptions import Interruptions
 from zkv.server.key_migration import KeyMigration
 from zkv.server.latencies import NodeLatencies
-from zkv.server.logs import log_lines
+from zkv.server.logs import log_lines, report_left_out_lines
 from zkv.server.metrics import NodeMetrics
 from zkv.server.peer_links import PeerLinks
 from zkv.server.probes import STOPPING, Probes
@@ -213,6 +213,7 @@ class NodeProcess:
             active = sum(frames >= _ACTIVE_FRAMES for frames in self._frames_by_client.values())
             self.store.flusher.has_other_clients = active > 1
             self._frames_by_client.clear()
+            report_left_out_lines()
 
     def _poll_timeout_ms(self, now: int) -> int:
         """Return the longest wait for the next message."""

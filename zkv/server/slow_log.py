@@ -7,6 +7,7 @@ from math import inf
 from typing import Final
 
 from zkv.net import machine
+from zkv.server.repeated_lines import UNLIMITED
 
 log = logging.getLogger("zkv")
 
@@ -46,7 +47,7 @@ class SlowLog:
             fields["omitted_before"] = self._omitted
         self._written, self._omitted = self._written + 1, 0
         pairs = " ".join([f"{name}={_quoted(str(value))}" for name, value in fields.items()])
-        log.warning("slow request: %s", pairs, extra={"fields": {"event": "slow request", **fields}})
+        log.warning("slow request: %s", pairs, extra={**UNLIMITED, "fields": {"event": "slow request", **fields}})
 
 
 def _quoted(text: str) -> str:

@@ -3,7 +3,6 @@
 import asyncio
 import gc
 import itertools
-import logging
 
 import pytest
 
@@ -23,7 +22,7 @@ from tests.gateway.connections.loops import in_loop
 from tests.gateway.mongo.frames import message, section, sequence
 from tests.gateway.redis.shortcut_client import ShortcutClient
 from zkv.core.access.rules import Right
-from zkv.gateway import client_log, limits
+from zkv.gateway import limits
 from zkv.gateway.http.connection import Pending
 from zkv.gateway.http.messages import Response
 from zkv.gateway.http.request_reader import RequestReader
@@ -38,6 +37,7 @@ from zkv.gateway.redis.server.command_queue import CommandQueue
 from zkv.gateway.redis.server.sessions.session import Session
 from zkv.gateway.stopping import close_connections
 from zkv.net import machine
+from zkv.server.repeated_lines import RepeatedLines
 
 each_protocol = pytest.mark.parametrize("protocol", PROTOCOLS)
 
@@ -410,12 +410,12 @@ async def test_a_stream_that_is_cancelled_from_within_ends_its_connection():
 async def test_lines_of_one_kind_are_logged_once_a_minute_with_their_number(monkeypatch, caplog):
     now_s, gateway = [0.0], MemoryGateway()
     monkeypatch.setattr(machine, "monotonic_s", lambda: now_s[0])
-    monkeypatch.setattr(logging.getLogger("zkv"), "filters", [client_log.RateLimit()])
+    monkeypatch.setattr(caplog.handler, "handle", RepeatedLines(caplog.handler.emit).handle)
     for now_s[0] in range(0, 61, 10):
         await gateway.connect("mongo").send(b"this is no frame of MongoDB, %s")
     await gateway.connect("redis").send(b"POST / HTTP/1.1\r\n")
-    first, second, other = caplog.messages
-    assert second == f"{first} (5 more of this kind since the last such line)"
+    first, count, second, other = caplog.messages
+    assert (count, second) == (f"left out 5 similar lines; the last was: {first}", first)
     assert other.startswith("redis: ")
 
 

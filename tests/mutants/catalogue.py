@@ -1,6 +1,7 @@
 """All mutants, in the order of `bin/mutants`."""
 
 from tests.mutants import (
+    age_faults,
     backup_faults,
     changefeed_faults,
     cluster_faults,
@@ -43,6 +44,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *gateway_faults.FAULTS,
     *guard_faults.FAULTS,
     *queue_faults.FAULTS,
+    *age_faults.FAULTS,
     *large_value_faults.FAULTS,
     *gathering_faults.FAULTS,
     *grant_faults.FAULTS,

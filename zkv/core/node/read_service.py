@@ -42,6 +42,7 @@ from zkv.core.shard.large_values.messages import StoredValue, decode_header
 from zkv.core.shard.large_values.read_groups import KnowsHeaders, ReadPiece, in_pieces
 from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX, has_header, piece_key, pieces_around
 from zkv.core.shard.large_values.scans import scan_past_pieces
+from zkv.core.shard.queue_heads import QueueReader, is_in_queue
 from zkv.core.shard.request_groups import ReadingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
@@ -422,6 +423,8 @@ def read_page(
     only_keys, enough, value_end = False, limit, None
     if type(group) is ScanKeys:
         only_keys, enough, value_end = True, group.enough or limit, ROW_HEADER_BYTES + REDIS_HEADER_BYTES
+    if is_in_queue(start) and machine.is_stored():
+        stored_rows = QueueReader(machine.rows.queues, stored_rows, learns=True)
     if only_keys and not group.reverse:
         scanned = scan_past_pages(stored_rows, machine.spaces, start, stop)
     else:

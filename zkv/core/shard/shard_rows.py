@@ -24,6 +24,7 @@ from zkv.core.shard.large_values.messages import decode_header
 from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX, value_of
 from zkv.core.shard.large_values.scans import scan_past_pieces
 from zkv.core.shard.large_values.uploads import UploadTable
+from zkv.core.shard.queue_heads import QueueHeads, QueueReader
 from zkv.core.shard.resumable_scan import Tombstones
 from zkv.core.shard.space_map import SpaceMap
 
@@ -66,6 +67,7 @@ class ShardRows:
         self.spaces = spaces
         self.keeps_row = keeps_row
         self.uploads = uploads
+        self.queues = QueueHeads()
         self.tombstones = Tombstones()
         self.expired = Tombstones()  # only of expired and evicted rows
         self.new_ttls: list[bytes] = []  # keys whose change of only the TTL has no version yet
@@ -104,14 +106,15 @@ class ShardRows:
             is_row = len(engine_key) <= USER_ENGINE_KEY_BYTES_MAX
             if is_row and changed and any(first <= engine_key < after for first, after in ranges):
                 yield engine_key[SPACE_BYTES:], changed
-        for engine_key, stored in scan_past_pieces(self.engine, self.spaces, start, end):
+        engine: KvReader = QueueReader(self.queues, self.engine, learns=False) if self.queues.heads else self.engine
+        for engine_key, stored in scan_past_pieces(engine, self.spaces, start, end):
             if engine_key not in turn and len(engine_key) <= USER_ENGINE_KEY_BYTES_MAX:
                 yield engine_key[SPACE_BYTES:], stored
 
     @property
     def allows_put_shortcut(self) -> bool:
-        """Whether a put without a TTL changes only its row: there is no old expiry record, large value or history."""
-        return not (self._old.by_key or self.uploads.by_row or self._history.keep_ms)
+        """Whether a put without a TTL changes only its row: no old expiry record, large value, history or queue."""
+        return not (self._old.by_key or self.uploads.by_row or self._history.keep_ms or self.queues.heads)
 
     def put_shortcut(self, turn: WriteBatch, key: bytes, version: int, value: bytes) -> None:
         """Store a put without a TTL: the shortcut for `change`, while `allows_put_shortcut` holds."""
@@ -152,6 +155,8 @@ class ShardRows:
             if expires_at != (expiry_of(row) if row[FLAGS_AT] & HAS_EXPIRY else None):
                 self.new_ttls.append(key)
             row = with_expiry(row, None) if expires_at is None else row
+        if self.queues.heads:
+            self.queues.changed(self.spaces.row_key(key), exists=row is not None)
         if row is None:
             self.tombstones.add(self.spaces.row_key(key))
         elif expires_at is not None:

@@ -252,6 +252,11 @@ class ShardStateMachine:
             return None
         return read_rows(self.rows.engine, self.rows.spaces.row_keys(partition_keys))
 
+    def is_stored(self) -> bool:
+        """Whether the engine has the changes of all applied entries."""
+        stored = self.rows.engine.get(self._applied_key)
+        return stored is not None and records.decode_applied(stored).index == self._index
+
     def row_ranges(self) -> list[tuple[bytes, bytes]]:
         """[start, end) of the engine keys of this shard's rows, in order, one for each space."""
         return self.spaces.ranges(self.descriptor.start, self.descriptor.end)

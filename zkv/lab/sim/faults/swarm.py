@@ -105,6 +105,7 @@ _SMALL_LIMITS = {
     "EXPIRE_KEYS_MAX": (1, 3),
     "EXPIRE_READ_BYTES": (1, 100),
     "SCAN_TOMBSTONES": (1, 2),
+    "QUEUE_HEAD_KEYS": (1, 3),
 }
 
 

@@ -25,7 +25,7 @@ from zkv.gateway.service import Listener
 from zkv.monitoring import gateways
 from zkv.monitoring.gateways import TABLE, GatewayReport
 from zkv.net import machine
-from zkv.server.logs import dropped_log_lines
+from zkv.server.logs import dropped_log_lines, report_left_out_lines
 from zkv.server.metrics import memory_bytes
 
 log = logging.getLogger("zkv")
@@ -121,7 +121,11 @@ class Reporter:
                 self._may_replace = await self._client.get_entry(self._key, table=TABLE) is None
             await self._presence.announce()
             await self._replace()
-        await self._presence.keep("status", self._replace)
+        await self._presence.keep("status", self._after_renewal)
+
+    async def _after_renewal(self) -> None:
+        report_left_out_lines()
+        await self._replace()
 
     async def _replace(self) -> None:
         """If this gateway's name is new, delete the report of one failed gateway that it replaces.

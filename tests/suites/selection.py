@@ -27,6 +27,7 @@ _UNCITED_PROMISES = (
     "tests/together/**/test_*.py",
     # These are too slow for the quick suite, but each merge needs them.
     "tests/bench/test_costs.py",
+    "tests/growth/test_*.py",
     "tests/cli/test_commands.py",
     "tests/conformance/test_clients.py",
 )

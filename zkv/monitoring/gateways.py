@@ -23,6 +23,7 @@ KEPT_S: Final = 24 * 3_600.0  # and after this time, it is forgotten
 NAME_PATTERN: Final = r"\A[\w.:\[\]-]{1,200}\Z"
 _PREFIX: Final = b"status/"
 USED_PREFIX: Final = b"used/"  # before the name of each table that a gateway has begun to create for a Redis database
+SWEEPER_KEY: Final = b"sweeper/redis"  # names the gateway that sweeps the Redis databases
 _READ_MAX: Final = 10_000
 _TIME_MAX: Final = 253_402_300_799  # the end of the year 9999
 _Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
@@ -99,7 +100,7 @@ def is_report(table: str, key: bytes) -> bool:
 
     A restore does not write such rows, and regards a table that has only such rows as empty.
     """
-    return table == TABLE and key.startswith((_PREFIX, USED_PREFIX))
+    return table == TABLE and key.startswith((_PREFIX, USED_PREFIX, SWEEPER_KEY))
 
 
 def read_gateways(cluster: int) -> Steps[list[Gateway]]:

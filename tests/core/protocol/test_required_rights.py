@@ -26,6 +26,7 @@ from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutPiece
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
+from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
 from zkv.core.shard.grants.reservations import EndReservation, Reserve
 from zkv.core.shard.key_counts import CountKeys
@@ -136,6 +137,7 @@ _OLDER_READS = (ReadGroup, GetWithTtl, ScanGroup, ReadChanges, SnapshotPage)
 GROUP_REQUESTS += [(asking_for_headers(group), READERS) for group, _ in GROUP_REQUESTS if type(group) in _OLDER_READS]
 GROUP_REQUESTS += [
     (CountKeys(*GROUP, False, b"", b"", b"", 1, False), READERS),
+    (ScanGarbage(*GROUP, False, b"", b"", b"", 1, False), READERS),
     (ScanKeys(*GROUP, False, b"", b"", b"", 1, False), READERS),
     (ReadKeys(*GROUP, False, (b"k",)), READERS),
     (ReadCauses(*GROUP, b"", b"", b"", b"", 1), READERS),

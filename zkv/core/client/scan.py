@@ -48,6 +48,7 @@ class ScanWindow(NamedTuple):
     is_count: bool = False  # see CountKeys
     only_keys: bool = False  # see ScanKeys
     enough: int = 0  # see ScanKeys
+    garbage_at_ms: int = 0  # see ScanGarbage
 
 
 class ScanPage(NamedTuple):

@@ -34,6 +34,7 @@ from zkv.core.shard.commands import (
     Values,
 )
 from zkv.core.shard.expiry.visibility import ExpiryFilter
+from zkv.core.shard.garbage_scan import ScanGarbage, only_garbage
 from zkv.core.shard.grants.messages import CachedRead
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_layout import FLAGS_AT, LARGE_HEADER, ROW_HEADER_BYTES, SPACE_BYTES, KvReader, WriteBatch
@@ -193,6 +194,10 @@ class ReadService:
             return
         expiry_filter = machine.rows.expiry_filter() if machine.expirations.has_ttls else None
         page = read_page(machine, self._host.rows, group, expiry_filter)
+        if type(group) is ScanGarbage:
+            self._sent_bytes[route] = sent + sum([len(value) for _, _, value in page.rows if isinstance(value, bytes)])
+            self._reply(route, only_garbage(page, group.at_ms, machine.counter))
+            return
         if (
             may_wait
             and expiry_filter is not None

@@ -22,6 +22,7 @@ from zkv.core.shard.atomic_batch import (
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import ALL, MAJORITY, Delete, WriteGroup, invalid_write_level
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.key_reads import WithoutValues
 from zkv.core.shard.read_views.messages import PinChangesAndClock
 from zkv.core.shard.request_groups import Group, WritingGroup
@@ -116,4 +117,6 @@ def protocol_needed(group: Group) -> int:
     """Return the protocol that a node must have stated before it gets this request group from another node."""
     if type(group) is PinChangesAndClock:
         return features.POINT_CLOCKS.since
+    if type(group) is ScanGarbage:
+        return features.GARBAGE_SCANS.since
     return features.KEYS_ONLY.since if isinstance(group, WithoutValues) else OLDEST_PROTOCOL

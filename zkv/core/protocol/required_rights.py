@@ -25,6 +25,7 @@ from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
+from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
 from zkv.core.shard.grants.reservations import EndReservation, Reserve
 from zkv.core.shard.key_counts import CountKeys
@@ -117,6 +118,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     GetWithTtl: Right.READ,
     ScanGroup: Right.READ,
     CountKeys: Right.READ,
+    ScanGarbage: Right.READ,
     ScanKeys: Right.READ,
     ReadKeys: Right.READ,
     WaitForChange: Right.READ,

@@ -3,6 +3,7 @@
 from msgspec.structs import astuple
 
 from zkv.core.shard.commands import Count
+from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.large_values.read_groups import ReadHeaders, ScanHeaders
 
 
@@ -32,4 +33,4 @@ class ReadKeys(ReadHeaders, tag=45, frozen=True, gc=False):
         return ReadHeaders(*astuple(self))
 
 
-WithoutValues = ScanKeys | ReadKeys
+WithoutValues = ScanKeys | ReadKeys | ScanGarbage

@@ -19,6 +19,7 @@ from zkv.core.shard.commands import (
     WriteGroup,
     Written,
 )
+from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, Granted, Invalidate, ReleaseGrants, Renewed, RenewLease
 from zkv.core.shard.grants.reservations import EndReservation, Reserve, Reserved
 from zkv.core.shard.key_counts import CountKeys
@@ -28,7 +29,7 @@ from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChang
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 
 WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
-_Scans = ScanGroup | CountKeys | ScanKeys
+_Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage
 _Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead
 ReadingGroup = _Reads | _Scans | WaitForChange | ReadChanges | HeaderReads
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites | PinChanges | PinChangesAndClock  # for the leader of the shard

@@ -18,6 +18,7 @@ REDIS_HEADER_BYTES: Final = 9  # of a metadata row: the type and the time of exp
 _REDIS_GENERATION_AT: Final = 12  # in the metadata row of a collection, after its length
 _REDIS_GENERATION_BYTES: Final = 8  # the slot of the pages follows if it is not that of the metadata row
 _REDIS_WITH_PAGES: Final = (b"\xc4\x08", b"\xc4\x0d")  # these two lengths in msgpack
+_NIL: Final = b"\xc0"  # in msgpack
 _REDIS_LISTS_MAX: Final = 3  # of a collection
 _PAGE_BYTES_MAX: Final = 2**42  # so that no row makes a sum too large for a message
 _DOCUMENT_DATA: Final = re.compile(rb"[0-9a-f]{16,17}/(?:[diu]|o(?!\xff{3}))")  # not the pieces of sessions
@@ -231,6 +232,14 @@ def is_redis_key(key: bytes, first: bytes) -> bool:
 def is_redis_string(key: bytes, first: bytes) -> bool:
     """Whether a row of a Redis database is the metadata row of a string. `first` is the first byte of its value."""
     return key.startswith(b"h", _REDIS_KIND_AT) and first == b"s"
+
+
+def can_leave_redis_garbage(key: bytes, value: bytes) -> bool:
+    """Whether this is the metadata row of a Redis collection with pages, or of a hash with TTLs of fields."""
+    lists = _redis_lists(key, value)
+    if lists and value[:1] == b"h" and bytes(_decode_redis_metadata(value[REDIS_HEADER_BYTES:])[2]) != _NIL:
+        return True
+    return any(paged for _, paged in lists)
 
 
 def redis_pages_of(key: bytes) -> bytes:

@@ -38,6 +38,7 @@ from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, AtomicOperation, CheckRange, CheckVersion, PartGroup
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GROUP_BYTES, MAJORITY, GetWithTtl, Operation, ReadGroup, ScanGroup, WriteGroup
+from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
@@ -239,6 +240,11 @@ class Batcher:
         rows = (low, high, window.prefix, rows_asked(window, partitioner), window.reverse)
         if window.only_keys and self._endpoints.by_address[attempt.address].protocol >= features.KEYS_ONLY.since:
             return ScanKeys(*head, *rows, window.enough)
+        if (
+            window.garbage_at_ms
+            and self._endpoints.by_address[attempt.address].protocol >= features.GARBAGE_SCANS.since
+        ):
+            return ScanGarbage(*head, *rows, window.garbage_at_ms)
         return (CountKeys if window.is_count else ScanGroup)(*head, *rows)
 
 

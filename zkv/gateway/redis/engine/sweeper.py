@@ -8,21 +8,25 @@ owner row in the same commit, and no later value has the same prefix. So if no m
 owner row has not changed since that check, no row will ever name them. A restore keeps this true by sending pages and
 owner rows only after their metadata row is acknowledged.
 
-Each deletion has conditions, so any number of gateways can sweep at the same time.
+Each deletion has conditions, so it is safe if several gateways sweep at the same time.
 """
 
 import asyncio
 import logging
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from math import inf
 from typing import Final
 
 from zkv.client.aio import AsyncClient
+from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import ZkvError
-from zkv.gateway.background import until_multiple_s
+from zkv.gateway.background import run_together, until_multiple_s
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
+from zkv.gateway.redis.cluster.garbage_scans import read_writes, scan_candidates
+from zkv.gateway.redis.cluster.sweep_schedule import Pass, SweepSchedule
 from zkv.gateway.redis.engine.attempts import expire_fields
-from zkv.gateway.redis.engine.error_replies import is_full_disk
+from zkv.gateway.redis.engine.error_replies import is_full_disk, lacks_room
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.expired_keys import delete_expired
 from zkv.gateway.redis.model.garbage_pages import Garbage
@@ -42,11 +46,19 @@ _RESTORE_S: Final = 10.0
 _PARTS: Final = 3  # the most paged lists of a value
 
 
+@contextmanager
+def _repeated_after_error(current: Pass) -> Iterator[None]:
+    try:
+        yield
+    except (ZkvError, RedisError):
+        current.repeat_at(r.now_ms())
+
+
 class Sweeper:
     """Finds and deletes abandoned pages, expired keys and old markers of watched keys.
 
     It works in two ways. `sweep_keys` often visits the keys that this gateway's own commits have announced through
-    `rows`. `sweep` rarely scans all databases, and finds the rest.
+    `rows`. A pass scans a database, and finds the rest. `SweepSchedule` says which gateway makes passes, and when.
     """
 
     def __init__(self, client: AsyncClient, rows: ClusterRows | None = None) -> None:
@@ -56,34 +68,61 @@ class Sweeper:
 
     async def run(self) -> None:
         """Sweep until the task is cancelled."""
-        pass_s = machine.monotonic_s()
+        await run_together(self._keep_sweeping_keys(), self._keep_making_passes())
+
+    async def _keep_sweeping_keys(self) -> None:
+        while True:
+            await asyncio.sleep(until_multiple_s(limits.SWEEP_KEYS_S))
+            await self.sweep_keys()
+
+    async def _keep_making_passes(self) -> None:
+        """Make the passes that are due. While a disk is full, no claim can be stored, so each gateway makes all."""
+        schedule, pass_s = SweepSchedule(self._client), machine.monotonic_s()
         while True:
             await asyncio.sleep(until_multiple_s(min(limits.SWEEP_KEYS_S, limits.SWEEP_INTERVAL_S)))
-            await self.sweep_keys()
-            if machine.monotonic_s() - pass_s >= self._interval_s():
-                await self.sweep()
+            is_full = self._is_disk_full()
+            if machine.monotonic_s() - pass_s >= min(
+                limits.SWEEP_INTERVAL_S, limits.SWEEP_FULL_DISK_S if is_full else inf
+            ):
+                await (self.sweep() if is_full else self._claim_and_sweep(schedule))
                 pass_s = machine.monotonic_s()
 
-    def _interval_s(self) -> float:
-        """Return the time between two passes, which is shorter while a disk is full.
-
-        The failure of the gateway's own status reports shows a full disk even if no client writes.
-        """
+    def _is_disk_full(self) -> bool:
+        """Whether the gateway's own status reports fail for a full disk, which shows it even if no client writes."""
         reporter = REPORTERS.get(self._client)
-        is_full = reporter is not None and is_full_disk(reporter.failure)
-        return min(limits.SWEEP_INTERVAL_S, limits.SWEEP_FULL_DISK_S) if is_full else limits.SWEEP_INTERVAL_S
+        return reporter is not None and is_full_disk(reporter.failure)
+
+    async def _claim_and_sweep(self, schedule: SweepSchedule) -> None:
+        try:
+            if await self._rows.databases() and await schedule.claim():
+                await run_together(schedule.keep(), self._sweep_due(schedule))
+        except ZkvError as error:
+            if lacks_room(error):
+                await self.sweep()
+
+    async def _sweep_due(self, schedule: SweepSchedule) -> None:
+        due: dict[int, Pass] = {}
+        for database in await self._rows.databases():
+            with suppress(ZkvError):
+                writes = await read_writes(self._client, table_name(database))
+                if schedule.passes.get(database, Pass()).needs_repeat(writes, r.now_ms()):
+                    due[database] = Pass(writes, r.now_ms())
+        if due:
+            await self._make_passes(due)
+            schedule.passes |= due
+            await schedule.claim()
 
     async def sweep_keys(self) -> None:
         """Visit the keys in `to_sweep` whose time has come, and delete their expired or abandoned rows and fields.
 
-        This scans no whole database. It stops at the first ZkvError, and leaves that key to the next `sweep`.
+        This scans no whole database. It stops at the first error, and leaves that key to the next pass.
         """
         now_ms, to_sweep = r.now_ms(), self._rows.to_sweep
         for pages in [one for one, at_ms in to_sweep.items() if at_ms <= now_ms]:
             del to_sweep[pages]
             try:
                 await self._sweep_key(pages)
-            except ZkvError:  # the next pass finds them
+            except (ZkvError, RedisError):  # the next pass finds them
                 return
 
     async def _sweep_key(self, pages: PagesOfKey) -> None:
@@ -98,7 +137,7 @@ class Sweeper:
                 await self._delete_fields(pages.metadata, metadata.value)
                 return
             await delete_expired(self._rows, {pages.metadata: metadata.version})
-        await self._sweep_pages(prefix, waits=False)
+        await self._sweep_pages(prefix, None)
 
     async def _delete_fields(self, metadata: RowAddress, row: bytes) -> None:
         """Delete the expired fields of a hash, in a bounded number of commits.
@@ -122,30 +161,38 @@ class Sweeper:
 
         Returns how many pages were deleted.
         """
+        return await self._make_passes({database: Pass() for database in range(DATABASES)})
+
+    async def _make_passes(self, passes: dict[int, Pass]) -> int:
+        """Sweep these databases, and note in each Pass what it has cost and when it must be repeated."""
         found: list[RowAddress] = []
-        for database in range(DATABASES):
-            with suppress(ZkvError):
-                found += await self._scan(database)
+        for database, current in passes.items():
+            with _repeated_after_error(current):
+                found += await self._scan(database, current)
         if found:
             await asyncio.sleep(min(_RESTORE_S, limits.SWEEP_INTERVAL_S))
         deleted, prefixes = 0, set(found)
-        self._waiting_s = {one: at_s for one, at_s in self._waiting_s.items() if one[0] in prefixes}
+        self._waiting_s = {
+            one: at_s for one, at_s in self._waiting_s.items() if one[0] in prefixes or one[0].database not in passes
+        }
         for prefix in found:
-            with suppress(ZkvError):
-                deleted += await self._sweep_pages(prefix, waits=True)
+            with _repeated_after_error(passes[prefix.database]):
+                deleted += await self._sweep_pages(prefix, passes[prefix.database])
         if deleted:
             log.info("redis: deleted %d pages that belong to no key", deleted)
         return deleted
 
-    async def _scan(self, database: int) -> list[RowAddress]:
+    async def _scan(self, database: int, current: Pass) -> list[RowAddress]:
         """Scan a database and delete what has expired. Returns the prefixes of pages that may be abandoned.
 
         These are the prefixes that have garbage rows, or that no metadata row in their slot names.
         """
         found: dict[bytes, None] = {}
         slot, prefixes = b"", set[bytes]()
-        async for page in scan_pages(self._client, table_name(database)):
-            expired, markers, now_ms = dict[RowAddress, int](), dict[RowAddress, int](), r.now_ms()
+        async for page in scan_candidates(self._client, table_name(database)):
+            current.cost_bytes += page.summary.cost_bytes
+            current.repeat_at(page.summary.expires_ms)
+            expired, markers, now_ms = dict[RowAddress, int](), dict[RowAddress, int](), page.at_ms
             for key, version, row in page.rows:
                 if key[: r.SLOT_BYTES] != slot:
                     slot, prefixes = key[: r.SLOT_BYTES], set()
@@ -153,6 +200,7 @@ class Sweeper:
                     (markers if r.is_marker(row) else expired)[RowAddress(database, key)] = version
                 elif r.is_metadata(key):  # metadata rows come first in a slot
                     prefixes.add(r.pages_prefix_of(key, row))
+                    current.repeat_at(earliest(r.expiry_of(row), r.field_times(row).sweep_ms))
                     await self._delete_fields(RowAddress(database, key), row)
                 elif r.generation_of_page(key) and (
                     r.prefix_of_page(key) not in prefixes or r.part_of_garbage(key) is not None
@@ -162,36 +210,50 @@ class Sweeper:
             await self._rows.delete(markers)
         return [RowAddress(database, prefix) for prefix in found]
 
-    async def _sweep_pages(self, prefix: RowAddress, *, waits: bool) -> int:
+    async def _sweep_pages(self, prefix: RowAddress, current: Pass | None) -> int:
         """Delete all rows under a prefix, or only the garbage if a key still owns the pages. Returns their number."""
         deleted = 0
         async for page in scan_pages(self._client, table_name(prefix.database), prefix=prefix.key):
-            if page.rows and await self._has_key(prefix, waits=waits):  # after the scan, which has the versions
+            if page.rows and await self._has_key(prefix, current):  # after the scan, which has the versions
                 return deleted + await self._delete_garbage(prefix)
             await self._rows.delete({RowAddress(prefix.database, key): version for key, version, _ in page.rows})
             deleted += len(page.rows)
         return deleted
 
-    async def _has_key(self, prefix: RowAddress, *, waits: bool) -> bool:
+    async def _has_key(self, prefix: RowAddress, current: Pass | None) -> bool:
         """Whether a metadata row names the pages, or may have done so during this call.
 
-        With `waits`, the pages of a renamed key also count as owned for RENAMED_PAGES_S if its metadata row is missing
+        In a pass, the pages of a renamed key also count as owned for RENAMED_PAGES_S if its metadata row is missing
         and sorts after them. A program that copies rows in the order of their keys may still write that row.
         """
         database, owner = prefix.database, (await self._rows.load([prefix])).rows[prefix]
         if owner is None:
-            scan = scan_pages(self._client, table_name(database), prefix=r.metadata_prefix(prefix.key[: r.SLOT_BYTES]))
-            named = {r.pages_prefix_of(key, row) async for page in scan for key, _, row in page.rows}
+            named = await self._named_in_slot(prefix)
         else:
             address, now_s = RowAddress(database, owner.value), machine.monotonic_s()
             metadata = (await self._rows.load([address])).rows[address]
             named = set() if metadata is None else {r.pages_prefix_of(address.key, metadata.value)}
             if prefix.key in named:  # no copy is still to write this metadata row
                 self._waiting_s[prefix, owner.version] = -inf
-            is_ahead = waits and address > prefix and (metadata is None or r.is_marker(metadata.value))
-            if is_ahead and now_s < self._waiting_s.setdefault((prefix, owner.version), now_s) + limits.RENAMED_PAGES_S:
-                return True
+            if current is not None and address > prefix and (metadata is None or r.is_marker(metadata.value)):
+                left_s = self._waiting_s.setdefault((prefix, owner.version), now_s) + limits.RENAMED_PAGES_S - now_s
+                if left_s > 0:
+                    current.repeat_at(r.now_ms() + int(left_s * 1_000))
+                    return True
         return prefix.key in named or version_of((await self._rows.load([prefix])).rows[prefix]) != version_of(owner)
+
+    async def _named_in_slot(self, prefix: RowAddress) -> set[bytes]:
+        """Return the prefixes of the pages that the keys in the slot of this prefix name. It fetches no string."""
+        first, named = r.metadata_prefix(prefix.key[: r.SLOT_BYTES]), set[bytes]()
+        start: bytes | None = first
+        while start is not None:
+            headers, start = await self._rows.metadata_rows(
+                prefix.database, start, after_prefix(first), limits.SWEEP_ROWS_MAX
+            )
+            others = [RowAddress(prefix.database, key) for key, header in headers if not r.is_string(header)]
+            rows = (await self._rows.load_keys(others)).rows
+            named |= {r.pages_prefix_of(address.key, row.value) for address, row in rows.items() if row is not None}
+        return named
 
     async def _delete_garbage(self, prefix: RowAddress) -> int:
         deleted = 0

@@ -116,13 +116,21 @@ async def scan_metadata(
     table has no rows. For `enough`, see Rows.metadata_rows.
     """
     window = ScanWindow(start, end, b"", limit, reverse, None, only_keys=True, enough=enough)
-    size = len(start) + len(end) + OPERATION_BYTES
+    rows, position = await read_window(client, table, window)
+    return [(key, row) for key, _, row in rows if is_metadata(key)], position
+
+
+async def read_window(
+    client: AsyncClient, table: str, window: ScanWindow
+) -> tuple[list[tuple[bytes, int, bytes]], bytes | None]:
+    """Read one page as (row key, version, first bytes), and return it with the position of the next one, or None."""
+    size = len(window.start) + len(window.end) + OPERATION_BYTES
     request = KeyRequest[ScanPage](SCAN, table, LINEARIZABLE, (window,), lambda page, _: page, size)
     try:
         page = await client.ask(with_headers(request), timeout_s=limits.REQUEST_S)
     except NoSuchTable:
         return [], None
-    return [(key, first_bytes(value)) for key, _, value in page.rows if is_metadata(key)], page.position
+    return [(key, version, first_bytes(value)) for key, version, value in page.rows], page.position
 
 
 async def has_table(client: AsyncClient, table: str) -> bool:

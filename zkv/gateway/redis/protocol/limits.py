@@ -110,7 +110,12 @@ FLUSH_CLAIM_S = 10.0  # after one to two such intervals, a gateway finishes the 
 
 WATCH_S = 600.0  # how long the marker of a watched key that does not exist is kept at least
 CUT_INTERVAL_S = 10.0  # between two searches for keys that have outgrown their shard
-SWEEP_INTERVAL_S = 300.0  # between two passes of the sweeper
+SWEEP_INTERVAL_S = 300.0  # between two checks whether a database needs a pass of the sweeper
+SWEEP_BYTES_PER_S = (
+    8 * 2**20
+)  # During a pass of the sweeper over a database, the nodes read at most this much a second.
+SWEEP_BYTES_PER_WRITE = 2_048  # Each write of a row allows the sweeper's next pass over its database to read this much.
+SWEEP_QUIET_BYTES_PER_S = 100_000  # Each second since the sweeper's last pass allows the next one to read this much.
 SWEEP_FULL_DISK_S = 20.0  # between two passes while full disks refuse writes
 RENAMED_PAGES_S = 6 * 3_600.0  # a pass spares renamed pages so long, unless an earlier pass has seen their metadata row
 SWEEP_KEYS_S = 2.0  # between two sweeps of the keys whose pages this gateway expects to be left

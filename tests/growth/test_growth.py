@@ -1,0 +1,49 @@
+"""Cost follows the work: no count grows with what a cluster stores or has served, unless a reason is stated here."""
+
+from functools import cache
+from typing import NamedTuple
+
+import pytest
+
+from tests.growth.life import Sizes, measure
+from tests.growth.meters import BYTES_READ, BYTES_SENT, MEMORY, MESSAGES, ROWS, TOMBSTONES
+
+pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
+
+# Each run multiplies two sizes. To find the cause of a failure, name only one.
+STORED, LAYOUT, PAST = "rows+rows_with_ttl", "shards+tables", "closed_clients+finished_jobs"
+# Timers and elections differ between two runs. So a count may be higher by a share, and by one of these amounts.
+NOISE_SHARE = 0.2
+NOISE = {ROWS: 10, TOMBSTONES: 30, BYTES_READ: 2_000, MESSAGES: 4, BYTES_SENT: 500, MEMORY: 0}
+EVENTS = ("idle minute", "few writes", "change of leader", "absence of a node", "restart")
+
+
+class Growth(NamedTuple):
+    """In these `steps`, counts may rise by the amounts in `each` for every further shard, row, client or job."""
+
+    sizes: str
+    steps: tuple[str, ...]
+    each: dict[str, float]
+    reason: str
+
+
+EXPECTED = (
+    Growth(LAYOUT, EVENTS, {MEMORY: 50_000}, "A shard has three replicas, and an entry in each shard map."),
+    Growth(LAYOUT, EVENTS, {BYTES_SENT: 15_000}, "Nodes report each shard to the coordinator."),
+)
+
+measure_once = cache(measure)
+
+
+@pytest.mark.parametrize("sizes", [STORED, LAYOUT, PAST])
+def test_no_count_grows_without_a_reason(sizes: str) -> None:
+    small = Sizes()
+    large = small._replace(**{name: 10 * getattr(small, name) for name in sizes.split("+")})
+    before, grown = measure_once(small), []
+    for step, counts in measure(large).items():
+        for name, count in counts.items():
+            each = sum(one.each.get(name, 0) for one in EXPECTED if sizes in one.sizes and step in one.steps)
+            most = int(before[step][name] * (1 + NOISE_SHARE) + NOISE[name] + each * (sum(large) - sum(small)))
+            grown += [f"{step}: {name} rose from {before[step][name]} to {count}, above {most}"] * (count > most)
+    if grown:
+        pytest.fail("\n".join(grown), pytrace=False)

@@ -46,12 +46,14 @@ def measure(sizes: Sizes) -> dict[str, Counter[str]]:
         with closing(CountedCluster()) as cluster:
             life = _Life(cluster)
             cluster.run(life.fill(sizes))
-            counts = {}
+            counts = {
+                name: _least([cluster.run(operation(_key(number))) for number in range(_REPEATS)])
+                for name, operation in life.operations().items()
+            }
+            cluster.run(asyncio.sleep(15))
             for name, step in life.events().items():
                 counts[name] = cluster.run(step())
                 counts[name][MEMORY] = cluster.memory()
-            for name, operation in life.operations().items():
-                counts[name] = _least([cluster.run(operation(_key(number))) for number in range(_REPEATS)])
             return counts
 
 
@@ -103,7 +105,6 @@ class _Life:
         await self._redis("DBSIZE")
         await self._lead_on("node1")
         await self._use_tables()
-        await asyncio.sleep(20)
 
     def events(self) -> dict[str, Callable[[], Any]]:
         """The steps that include the background work which they cause."""

@@ -29,7 +29,13 @@ class Growth(NamedTuple):
 
 EXPECTED = (
     Growth(LAYOUT, EVENTS, {MEMORY: 50_000}, "A shard has three replicas, and an entry in each shard map."),
-    Growth(LAYOUT, EVENTS, {BYTES_SENT: 15_000}, "Nodes report each shard to the coordinator."),
+    Growth(
+        LAYOUT,
+        ("change of leader", "absence of a node", "restart"),
+        {ROWS: 50, BYTES_READ: 3_000, MESSAGES: 8, BYTES_SENT: 5_000},
+        "Each replica loads its state, and each shard elects a leader and reports it.",
+    ),
+    Growth(LAYOUT, ("new client",), {BYTES_SENT: 100}, "A client fetches the shard map."),
 )
 
 measure_once = cache(measure)

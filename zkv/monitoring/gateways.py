@@ -96,7 +96,7 @@ def key_of(cluster: int, name: str) -> bytes:
 
 
 def is_report(table: str, key: bytes) -> bool:
-    """Return whether a row is bookkeeping of the gateways: a report, or the note that a Redis database is in use.
+    """Whether a row is bookkeeping of the gateways: a report, or a note on the use or sweep of Redis databases.
 
     A restore does not write such rows, and regards a table that has only such rows as empty.
     """

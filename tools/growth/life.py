@@ -78,12 +78,13 @@ class Life:
         lines = (self._home / "probe").read_text().splitlines()[:-1]
         seen = [row for row in map(json.loads, lines) if row[0] + row[1] >= began]
         times = sorted(row[1] for row in seen) or [0]
+        beside_cache = self._figure("memory_bytes") - self._figure("block_cache_used_bytes")
         return result | {
             "s": round(time.time() - began),
             "cpu_s": round(sum(now.cpu_s - then.cpu_s for then, now in used)),
             "written_MB": sum(now.written_bytes - then.written_bytes for then, now in used) >> 20,
             "peak_MB": max(now.peak_bytes for _, now in used) >> 20,
-            "beside_cache_MB": max((self._figure("memory_bytes") - self._figure("block_cache_bytes")).values()) >> 20,
+            "beside_cache_MB": max(beside_cache.values()) >> 20,
             "elections": (self._figure("elections") - elections).total(),
             "probe_ms": {share: round(1000 * times[int(share * (len(times) - 1))], 1) for share in (0.5, 0.99, 1)},
             "probe_errors": sum(bool(row[2]) for row in seen),

@@ -125,9 +125,19 @@ INFLIGHT_BYTES_PER_PEER_MAX = 4 * 1024 * 1024
 # At most this much of a shard's writes waits for a majority of its replicas. Further writes get Overloaded.
 UNCOMMITTED_BYTES_PER_SHARD_MAX = 16 * 1024 * 1024
 ENTRY_BYTES_MAX = 5 * 1024 * 1024  # One entry of the Raft log has at most this size.
-# A node keeps this much of applied log entries for lagging followers. A follower that needs older entries gets a
-# snapshot.
+# A node keeps this much of applied log entries in memory. It writes older ones to the disk if a replica lacks them.
 LOG_CACHE_BYTES_PER_NODE_MAX = 32 * 1024 * 1024
+# A node keeps at most this much log on its disk for absent or lagging replicas, and at most a quarter of the free space
+# above its reserve. A replica that needs older entries gets a snapshot.
+KEPT_LOG_BYTES_MAX = 8 * 1024 * 1024 * 1024
+KEPT_LOG_FILE_BYTES = 8 * 1024 * 1024  # The log for absent replicas is kept and deleted in files of this size.
+# Bulk writes wait while a node lacks this much of another node's committed entries, or has not applied this much.
+LAG_BYTES_MAX = 8 * 1024 * 1024
+# A request to one shard is a bulk write from this size on, with 64 further bytes for each operation.
+BULK_WRITE_BYTES = 16 * 1024
+BULK_WAIT_MS_MAX = 1_000  # A bulk write waits at most this long for lagging replicas or compactions.
+BULK_SPARED_MS = 3_000  # A bulk write does not wait during this last part of its timeout.
+BULK_QUEUE_BYTES_MAX = 32 * 1024 * 1024  # If more bulk writes wait at a node, the oldest ones proceed.
 SNAPSHOT_CHUNK_BYTES = 128 * 1024
 SNAPSHOT_CHUNK_ROWS = 150  # A chunk has at most this many rows, which cost about 1 ms of CPU time if they are small.
 SNAPSHOT_CREDIT_CHUNKS = 8
@@ -141,7 +151,7 @@ PARTIAL_SNAPSHOT_TTL_MS = 600_000  # A partly received snapshot is kept for this
 SNAPSHOT_RATE_BYTES_MIN = 1024 * 1024
 # A checkpoint retains at most this much of a shard's log for voters that have not received its split yet.
 SPLIT_LOG_BYTES_MAX = 8 * 1024 * 1024
-# A node retains at most this much log while a new replica installs a snapshot and catches up.
+# A node retains at most this much log in memory while a new replica installs a snapshot and catches up.
 CATCH_UP_LOG_BYTES_MAX = 96 * 1024 * 1024
 
 # Replies and memory of a node.

@@ -3,6 +3,7 @@
 from tests.mutants import (
     age_faults,
     backup_faults,
+    catch_up_faults,
     changefeed_faults,
     cluster_faults,
     crossed_faults,
@@ -36,6 +37,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *turn_faults.FAULTS,
     *twin_faults.FAULTS,
     *disk_faults.FAULTS,
+    *catch_up_faults.FAULTS,
     *space_faults.FAULTS,
     *cluster_faults.FAULTS,
     *expiry_faults.FAULTS,

@@ -8,11 +8,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
+from zkv import limits
 from zkv.errors import DISK_FULL_ADVICE
 from zkv.storage.data_dir import DataDir, release_spare
 from zkv.storage.disk_reserve import FileSizes, Pressure, pressure_of, reserve_for
 from zkv.storage.engine import EngineSpace
 from zkv.storage.errors import DiskFull, OutOfFiles
+from zkv.storage.kept_files import KeptFiles, delete_kept_files
 from zkv.storage.log import Log
 from zkv.storage.memtable import Memtable
 
@@ -21,6 +23,7 @@ log = logging.getLogger("zkv.store")
 CHECK_MS: Final = 500
 _CHECK_BYTES: Final = 4 * 1024 * 1024  # after this much of new rows, the next check comes at once
 _RETRY_BYTES_MIN: Final = 1024 * 1024  # with less free space, an engine that found none is not tried again
+_KEPT_LOG_PERCENT: Final = 25  # of the space above the reserve that would be free without the kept log
 _START_RETRY_S: Final = 1.0
 
 T = TypeVar("T")
@@ -29,7 +32,7 @@ T = TypeVar("T")
 def when_space_allows(path: Path, step: Callable[[], T]) -> T:
     """Run one step of a process's start in the data directory `path`, and return its result.
 
-    If the disk is full, delete the directory's spare file and try again. If that is not enough, wait for space.
+    If the disk is full, delete the kept log, then the spare file, and try again. If that is not enough, wait for space.
     """
     is_logged = False
     while True:
@@ -38,7 +41,7 @@ def when_space_allows(path: Path, step: Callable[[], T]) -> T:
         except OutOfFiles:
             raise
         except DiskFull as error:
-            if release_spare(path):
+            if delete_kept_files(path) or release_spare(path):
                 continue
             if not is_logged:
                 log.warning("disk full: the start waits (%s); %s", error.what, error.advice)
@@ -49,11 +52,16 @@ def when_space_allows(path: Path, step: Callable[[], T]) -> T:
 class DiskSpace:
     """Checks the free space of one disk regularly, and runs the engine's jobs that free space.
 
-    The last check has set three fields. `pressure` says how short of space the disk is, `reserve_bytes` how much must
+    The last check has set four fields. `pressure` says how short of space the disk is, `reserve_bytes` how much must
     stay free, and `refuses_snapshots` whether incoming snapshots would take the space that the process needs itself.
+    `kept_bytes_max` is what the kept log may take, which is nothing once space is short.
     """
 
-    def __init__(self, data_dir: DataDir, raft_log: Log, rows: Memtable, engine: EngineSpace, sizes: FileSizes) -> None:
+    def __init__(
+        self, data_dir: DataDir, raft_log: Log, rows: Memtable, engine: EngineSpace, sizes: FileSizes, kept: KeptFiles
+    ) -> None:
+        self.kept_bytes_max: int = 0
+        self._kept = kept
         self.pressure = Pressure.NONE
         self.reserve_bytes: int = 0
         self.refuses_snapshots: bool = False
@@ -83,6 +91,7 @@ class DiskSpace:
     def found_full(self) -> None:
         """Mark the disk as full until a check finds room, because a write of the log has found no space."""
         self.pressure = Pressure.FULL
+        self.kept_bytes_max = 0
 
     def maintain(self, now_ms: int) -> None:
         """Check the free space if that is due, and start the engine's next job that frees space, if it has one.
@@ -123,9 +132,17 @@ class DiskSpace:
         self.reserve_bytes = reserve.total_bytes
         self.refuses_snapshots = free + reusable < reserve.own_bytes or self._rows.lacks_space
         disk_bytes, engine_bytes = self._data_dir.total_bytes(), self._rows.size_bytes()
+        kept = self._kept.size_bytes
         self.pressure = pressure_of(
-            reserve, self.pressure, free=free, reusable=reusable, disk_bytes=disk_bytes, engine_bytes=engine_bytes
+            reserve,
+            self.pressure,
+            free=free,
+            reusable=reusable + kept,
+            disk_bytes=disk_bytes,
+            engine_bytes=engine_bytes,
         )
+        room = max(free + kept - reserve.total_bytes, 0) if self.pressure is Pressure.NONE else 0
+        self.kept_bytes_max = min(room * _KEPT_LOG_PERCENT // 100, limits.KEPT_LOG_BYTES_MAX)
         self._engine.adapt(free, self.pressure)
         self.backlog = self._engine.backlog
         self._rows.compactions_lag = self.backlog.lags

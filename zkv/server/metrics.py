@@ -56,6 +56,7 @@ class NodeMetrics:
     def figures(self) -> dict[str, int | float | str]:
         """Return all metrics by name."""
         return process_gauges(self._store, self._began_s, self.restarts) | {
+            "kept_log_bytes": self._store.kept.files.size_bytes,
             "log_bytes": self._store.log.size_bytes,
             "engine_bytes": self._store.engine.size_bytes(),
             "block_cache_bytes": self._store.cache_bytes,

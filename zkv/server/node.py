@@ -150,6 +150,8 @@ class NodeProcess:
             self.node.load(self.store.recovered.replicas, now_ms())
         except LostStateError as lost:
             raise StorageError(f"{self.store.data_dir.path}: {lost}", advice=REJOIN_ADVICE) from lost
+        self.store.recovered.replicas.clear()  # or its entries would stay in memory
+        self.store.kept.attach(self.node.host.log_cache.kept, self.store.space.kept_bytes_max)
         self.store.data_dir.write_pid()
         self._migration.serving()
         self.gauges.restarts = self.store.data_dir.count_start()
@@ -203,6 +205,7 @@ class NodeProcess:
             store.backlogged,
             store.write_stalled,
             refuses_snapshots=store.space.refuses_snapshots,
+            compactions_lag=store.engine.compactions_lag,
         )
         self.log(self.peers.maintain(node.cluster, node.host.now_ms) + self.link.maintain())
         self.receivers.maintain(now)

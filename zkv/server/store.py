@@ -13,11 +13,13 @@ from zkv.core.raft.ready import EntryId
 from zkv.ids import ReplicaId
 from zkv.server.disk_space import CHECK_MS, DiskSpace, when_space_allows
 from zkv.server.flusher import INLINE_BELOW_S, Flush, Flusher, InlineFlusher
+from zkv.server.kept_log_worker import KeptLogWorker
 from zkv.storage.data_dir import DataDir
 from zkv.storage.disk import Disk
 from zkv.storage.disk_reserve import file_sizes
 from zkv.storage.engine import BLOCK_CACHE_BYTES, Engine
 from zkv.storage.errors import DiskFull, EngineWaits, FlushFailed
+from zkv.storage.kept_files import KeptFiles
 from zkv.storage.log import Log
 from zkv.storage.memtable import InlineExecutor, Memtable
 from zkv.storage.open_engine import Kind, open_engine, select_kind
@@ -76,7 +78,8 @@ class Store:
         self.checkpoint_bytes = int(sizes.checkpoint_bytes * scale)
         rows = when_space_allows(path, lambda: open_engine(data_dir.rows_path, kind, sizes.level_bytes, cache_bytes))
         self.engine = _with_memtable(rows, kind, self._executor, int(sizes.unflushed_bytes * scale))
-        self.space = DiskSpace(data_dir, self.log, self.engine, rows.space, sizes)
+        self.kept = KeptLogWorker(KeptFiles(disk, data_dir.log_path, data_dir.incarnation))
+        self.space = DiskSpace(data_dir, self.log, self.engine, rows.space, sizes, self.kept.files)
         self.flusher: Flush = Flusher(self.log, inline_below_s=INLINE_BELOW_S) if threaded else InlineFlusher(self.log)
         self.flushes = 0
         self.cache_bytes = cache_bytes
@@ -102,7 +105,7 @@ class Store:
         """Whether rows, engine flushes, a batch that found no space, or the freeing of space still need turns."""
         has_flush = self._engine_flush is not None or self._host_flush is not None or self._host_wants_flush
         has_space_work = self._found_full is not None or self.space.busy or self.log.has_obsolete_segments
-        return self.engine.busy or has_flush or has_space_work
+        return self.engine.busy or has_flush or has_space_work or self.kept.busy
 
     @property
     def full(self) -> bool:
@@ -191,7 +194,7 @@ class Store:
 
         It flushes the engine, checks the free space, retries a batch that found none, writes a checkpoint of the log,
         and adds a durability mark after its last record. The next turn must follow at once if an engine flush that the
-        host waits for has finished or made progress.
+        host waits for has finished or made progress, or if entries of the kept log were read.
         """
         host_flush_finished = (self._host_wants_flush or self._host_flush is not None) and self._flush_for(host)
         progressed = self.engine.run_background_work(idle=idle)
@@ -201,6 +204,8 @@ class Store:
         if self._held_back is not None:
             payload, self._held_back = self._held_back, None
             self._submit(payload, now_ms)
+        if self.kept.run(self.space.kept_bytes_max):
+            return True
         flush = self._host_flush
         return host_flush_finished or (flush is not None and (progressed or self.engine.is_flushed(flush)))
 
@@ -264,6 +269,7 @@ class Store:
             raise
         with suppress(EngineWaits):  # the log has what the engine lacks
             self.engine.flush()
+        self.kept.close()
         self.space.close()
         self._executor.shutdown()
         with suppress(EngineWaits):

@@ -44,6 +44,11 @@ class Disk:
         with path.open("rb") as file:
             return file.read(most)
 
+    def read_at(self, path: Path, offset: int, length: int) -> bytes:
+        """Return `length` bytes of a file from `offset` on, or fewer at its end."""
+        with path.open("rb", buffering=0) as file:
+            return os.pread(file.fileno(), length, offset)
+
     def size(self, path: Path) -> int:
         """The length of a file in bytes."""
         return path.stat().st_size

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Generic
 
 from zkv import limits
+from zkv.core.multiraft.kept_log import KeptLog
 from zkv.core.multiraft.replica_lifecycle import ReplicaLifecycle
 from zkv.core.multiraft.turn_state import M
 from zkv.core.raft.messages import LogBatch, LogItem
@@ -15,11 +16,17 @@ _SPLIT_KEPT_MS = 600_000  # how long a split entry is kept for voters that may l
 
 
 class LogCache(Generic[M]):
-    """Bounds the entries in memory for all replicas together, and builds the checkpoints from them."""
+    """Bounds the entries in memory for all replicas together, and builds the checkpoints from them.
+
+    `kept` gets the entries that leave the memory or the log. `added_bytes` counts all entries that `trim` has seen.
+    """
 
     def __init__(self, lifecycle: ReplicaLifecycle[M]) -> None:
         self.lifecycle = lifecycle
         self.hosted = lifecycle.hosted
+        self.kept = KeptLog()
+        self.added_bytes = 0
+        self._bytes = 0  # in memory after the last `trim`
         self._flush_points: dict[ReplicaId, EntryId] = {}  # the applied indexes of the checkpoint in progress
         self._split_at: dict[ReplicaId, tuple[int, int]] = {}  # index of the last split entry, and how long it is kept
 
@@ -33,6 +40,8 @@ class LogCache(Generic[M]):
         `floors` has the index after which a leader's entries are kept for its learners.
         """
         total = sum(hosted.replica.tail_bytes for hosted in self.hosted.values())
+        self.added_bytes += max(total - self._bytes, 0)
+        self._bytes = total
         if total <= limits.LOG_CACHE_BYTES_PER_NODE_MAX:
             return False
         for hosted in self.hosted.values():
@@ -43,7 +52,10 @@ class LogCache(Generic[M]):
             # Proportional to its size: a follower of a busy shard lags by more bytes.
             share = replica.tail_bytes * (limits.LOG_CACHE_BYTES_PER_NODE_MAX // 2) // total
             while replica.tail_bytes > share and replica.start.index < free:
-                replica.compact((3 * replica.start.index + free + 3) // 4)
+                until = (3 * replica.start.index + free + 3) // 4
+                self.kept.keep(replica, until)
+                replica.compact(until)
+        self._bytes = sum(hosted.replica.tail_bytes for hosted in self.hosted.values())
         return True
 
     def _last_droppable(self, replica: Replica, index: int) -> int:
@@ -87,6 +99,7 @@ class LogCache(Generic[M]):
             term, size = replica.term_at(kept), replica.log_bytes_between(kept, start.index)
             if term is not None and size is not None and size <= limits.SPLIT_LOG_BYTES_MAX:
                 start = EntryId(kept, term)
+            self.kept.keep(replica, start.index)  # a restart would not find these entries in the log
             items.append(
                 LogItem(
                     replica.id,

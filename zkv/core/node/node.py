@@ -17,6 +17,7 @@ from zkv.core.multiraft.interfaces import RecoveredReplica
 from zkv.core.multiraft.link_monitor import LinkMonitor
 from zkv.core.multiraft.multiraft import Effects, MultiRaft
 from zkv.core.multiraft.snapshots import SnapshotStreams
+from zkv.core.node.catch_up.service import CatchUp
 from zkv.core.node.clients.frames import ClientFrames
 from zkv.core.node.clients.user_access import UserAccess
 from zkv.core.node.coordinator_orders import CoordinatorOrders
@@ -46,6 +47,7 @@ from zkv.core.node.turn_contract import NodeConditions, Turn
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyRequest, UserRequest
+from zkv.core.protocol.catch_up import Backlog, CatchUpMessage, LogFloor, LogFloorRequest
 from zkv.core.protocol.frames import (
     Forward,
     ForwardReply,
@@ -88,7 +90,7 @@ _TIMERS_MS = 20  # between two turns with timers, while messages arrive
 _NOTHING = Turn(Effects())
 _encode = msgspec.msgpack.Encoder().encode
 ClientMessage = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
-_RareMessage = ReplicaRolledBack | ReplicaRemoved | TransactionStatus | MergeMessage | SnapshotMessage
+_RareMessage = ReplicaRolledBack | ReplicaRemoved | TransactionStatus | MergeMessage | SnapshotMessage | CatchUpMessage
 CoordinatorReply = m.Registered | m.RegisteredAgain | m.RegisterRefused | m.HeartbeatAck | m.MapAnswer | PolicyAnswer
 CoordinatorMessage = CoordinatorReply | m.MapRequest | m.NodeCommand | UseReply
 
@@ -146,6 +148,8 @@ class Node:
         sender = StatusSender(self.host, identity.node, lambda: self.follower.map, self._leader_cache)
         self.transactions = TransactionResolver(self.host, sender, self.service)
         self.snapshot_streams = SnapshotStreams(self.host, self.row_counter.bytes_of)
+        self.catch_up = CatchUp(self.host, self.snapshot_streams, self.links.protocol_of, self.row_counter.bytes_of)
+        self.service.bulk.is_lagging = self.catch_up.is_lagging
         self.sizes = ShardStatsCollector(self.host, self.row_counter, self.request_sampler, lambda: self.follower.map)
         cpu = CpuReporter(identity.node, self.requests_served, self._can_lead)
         self.registration = CoordinatorSession(identity, self.sizes, DeletedVersions(rows), cpu)
@@ -227,6 +231,7 @@ class Node:
                 backlogged=conditions.engine_backlogged,
                 lacks_space=conditions.refuses_snapshots,
             )
+        self.catch_up.run(conditions)
         self.service.begin(conditions)
         if is_due or self.merge_driver.is_busy:
             self._out.events += self.merge_driver.tick()
@@ -319,6 +324,8 @@ class Node:
             self._log(self._coordinator_orders.on_replica_removed(message))
         elif isinstance(message, TransactionStatus):
             self.transactions.receive(message, sender)
+        elif isinstance(message, LogFloorRequest | LogFloor | Backlog):
+            self.catch_up.reports.receive(message, sender)
         elif isinstance(message, _MERGES):
             self.merge_driver.receive(message, sender)
         else:
@@ -407,7 +414,7 @@ class Node:
         effects, needed_snapshots = host.turn(has_timers=self.has_timers)
         self.note_changes(effects.changes)
         for hosted, member in needed_snapshots:
-            self.snapshot_streams.request(hosted, member)
+            self.catch_up.streams.request(hosted, member)
             self._timers_at_ms = 0
         if host.has_changes or host.lifecycle.destroyed:
             host.has_changes = False
@@ -535,6 +542,8 @@ class Node:
             "reads": self.service.reads.served,
             "writes": self.pending.writes_applied,
             "messages": with_released_names(self.counts),
+            "catch_up_bytes": self.catch_up.streams.sent_bytes,
+            "delayed_writes": self.service.bulk.delayed,
             "transfers": self.snapshot_streams.progress(),
             "shards": shard_figures(self.host, self.row_counter),
             "failed_logins": self.access.clients.failed_logins,

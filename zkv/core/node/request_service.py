@@ -10,6 +10,7 @@ from typing import Final
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node import refusals
+from zkv.core.node.catch_up.bulk_writes import OPERATION_BYTES, BulkWrites
 from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.leader_cache import LeaderCache, is_removed
 from zkv.core.node.pending_requests import PendingReplication, PendingWrite, ReplyRoute, ShardRequestQueue
@@ -112,6 +113,7 @@ class RequestService:
         self.clocks = ShardClocks(host, pending.answer, self.read_views, protocol_of)
         self.grants = GrantService(host, pending, self.clocks, self._resume)
         self.reads = ReadService(host, pending, self.clocks, self.grants)
+        self.bulk = BulkWrites(host, self.grants, self._serve, pending.answer)
         self.transaction_shards: set[ShardId] = set()  # shards with new parts of transactions
         self.guarded_tables: dict[TableId, LimitedTable] = {}  # whose quota refuses or slows writes
         self.session_cleaner = SessionCleaner(host, self.read_views)
@@ -190,7 +192,8 @@ class RequestService:
         if rejection is not None:
             self._reply(route, rejection)
             return
-        self._request_sampler.take(group, machine)
+        if not self.bulk.is_releasing:
+            self._request_sampler.take(group, machine)
         if isinstance(group, WriteGroup):
             self._accept_write(hosted, machine, group, route)
         elif isinstance(group, _READS):
@@ -234,6 +237,9 @@ class RequestService:
             )
             return
         disk_full_reason = "the leader's disk is full" if self.disk_full else refusals.others_full(hosted)
+        cost = size + OPERATION_BYTES * len(group.operations)
+        if (cost >= limits.BULK_WRITE_BYTES or self.bulk.waiting) and self.bulk.delays(hosted, group, route, cost):
+            return
         if disk_full_reason and not self._full_disk.accepts(machine, group):
             self.refuse(group, route, Reason.DISK_FULL, disk_full_reason)
             return
@@ -395,6 +401,8 @@ class RequestService:
         if self.clocks.delayed:
             for hosted, read in self.clocks.take_ready():
                 self.reads.accept(hosted, read.group, read.route, has_waited=True)
+        if self.bulk.waiting:
+            self.bulk.run()
         if self._pending.has_waiting:
             self._serve_waiting()
         if now_ms >= self._sweep_at_ms:
@@ -433,7 +441,7 @@ class RequestService:
         """When `begin` must run next, if no message arrives before."""
         due_ms = min(self._evict_at_ms, self.clocks.next_ms(), self.read_views.next_ms())
         due_ms = min(due_ms, self.reads.changefeeds.next_ms(), self.grants.due_ms)
-        if self._pending.queues:
+        if self._pending.queues or self.bulk.waiting:
             return min(due_ms, self._host.now_ms + _WAITING_MS)
         return min(due_ms, max(self.reads.waiters.next_ms(), self._sweep_at_ms))
 

@@ -16,6 +16,7 @@ class NodeConditions(NamedTuple):
     write_stalled: bool = False  # the engine cannot keep up: client writes are refused
     snapshots_paused: bool = False  # send no snapshot chunks in this turn: other work needs the processor
     refuses_snapshots: bool = False  # incoming snapshots would take the space that frees a full disk (rule 6)
+    compactions_lag: bool = False  # bulk writes wait, here and at the leaders of this node's replicas
 
 
 @dataclass(slots=True)

@@ -35,6 +35,8 @@ GARBAGE_SCANS: Final = Feature(6, "a scan of a Redis database that returns only 
 # Clients state this one. A node keeps idle sessions while it may serve a client without it.
 SHORT_LIVED_IDS: Final = Feature(6, "a client id that is replaced regularly")
 
+LAG_REPORTS: Final = Feature(6, "the reports of backlogs, and of the entries that lagging members need")
+
 # All accepted peers have these features. The coordinator refuses them only while the version of a process is unknown.
 MOVES: Final = Feature(4, "a move to a named node")
 QUOTAS: Final = Feature(4, "a quota")

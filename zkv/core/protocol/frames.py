@@ -6,6 +6,7 @@ import msgspec
 
 from zkv import limits
 from zkv.core.message import Message
+from zkv.core.protocol.catch_up import CatchUpMessage
 from zkv.core.protocol.transaction_status import TransactionStatus
 from zkv.core.raft.messages import RaftMessage
 from zkv.core.shard.merge.messages import MergeMessage
@@ -86,6 +87,7 @@ PeerMessage = (
     | Forward
     | UserForward
     | ForwardReply
+    | CatchUpMessage
     | SnapshotMessage
     | ReplicaRemoved
     | MergeMessage

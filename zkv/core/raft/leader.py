@@ -215,6 +215,7 @@ class LeaderState:
             self.rolled_back[peer.member] = max(peer.match, peer.held_before)
             return True
         if not reply.accepted:
+            peer.missing, peer.missing_round = reply.match, reply.round
             return peer.rejected(reply.match, self._next_index_after(reply))
         peer.accepted(reply.match, self.rounds.current)
         self.thrifty.answered(peer, now_ms)

@@ -15,7 +15,7 @@ class Phase(Enum):
 
     PROBE = 0  # the last common entry is unknown: one append at a time
     REPLICATE = 1  # the last common entry is known: appends are pipelined within the window
-    SNAPSHOT = 2  # the peer needs entries that the leader no longer holds: only heartbeats are sent
+    SNAPSHOT = 2  # the peer needs entries before those in memory: the owner sends them, or a snapshot
 
 
 class Progress:
@@ -38,6 +38,8 @@ class Progress:
         "match",
         "match_round",
         "member",
+        "missing",
+        "missing_round",
         "next",
         "paused",
         "phase",
@@ -51,6 +53,8 @@ class Progress:
         self.match = 0
         self.match_round = 0  # the latest round that was sent when `match` was acknowledged
         self.held_before = 0  # the last entry that the peer is known to have had on disk in an earlier term
+        self.missing = 0  # the entry whose absence the peer's last rejection has reported
+        self.missing_round = 0  # the round of that rejection
         self.next = next_index
         self.phase = Phase.PROBE
         self.paused = False  # PROBE: an append is in flight; send no other before its reply or a heartbeat's

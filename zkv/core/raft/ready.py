@@ -62,7 +62,7 @@ class Ready:
         self.messages_after_flush: list[tuple[Member, RaftMessage]] = []  # send after that flush (rule 7)
         self.committed: Sequence[Entry] = ()  # apply these, in order; each entry appears once
         self.rolled_back: dict[Member, int] = {}  # peers that lack entries up to this index, which they acknowledged
-        self.snapshots: list[Member] = []  # peers that need a snapshot; each appears once per need
+        self.snapshots: list[Member] = []  # peers that need entries before those in memory; once per need
 
     def __bool__(self) -> bool:
         return bool(

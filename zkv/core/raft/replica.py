@@ -485,7 +485,7 @@ class Replica:
     # Compaction and snapshots
 
     def compact(self, index: int) -> None:
-        """Drop the applied entries up to `index` from memory. Peers that need them get a snapshot."""
+        """Drop the applied entries up to `index` from memory. `Ready.snapshots` names the peers that need them."""
         self.log.compact(index)
 
     def wants_snapshot(self, snapshot: EntryId) -> bool:

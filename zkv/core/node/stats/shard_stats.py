@@ -78,7 +78,8 @@ class ShardStatsCollector:
         shard_map = self._shard_map()
         copy_rate = (shard_map.tuning.bytes_per_s if shard_map is not None else 0) or ClusterSettings().bytes_per_s
         written = [(one.shard, max(self._write_rates.of(one.shard), 0) * one.bytes / copy_rate) for one in stats]
-        return tuple([shard for shard, size in written if size > limits.CATCH_UP_LOG_BYTES_MAX / 2])
+        kept = max(limits.CATCH_UP_LOG_BYTES_MAX, self._host.log_cache.kept.bytes_max)
+        return tuple([shard for shard, size in written if size > kept / 2])
 
     def _delimiter(self, info: ShardDescriptor) -> bytes:
         shard_map = self._shard_map()

@@ -98,6 +98,9 @@ class SimulatedDisk(Disk):
         content = self._names[path].content
         return bytes(content if most < 0 else content[:most])
 
+    def read_at(self, path: Path, offset: int, length: int) -> bytes:
+        return bytes(self._names[path].content[offset : offset + length])
+
     def size(self, path: Path) -> int:
         return len(self._names[path].content)
 

@@ -17,14 +17,17 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from zkv import limits
+from zkv.core.multiraft.kept_log import Contents, FileWork
 from zkv.core.multiraft.multiraft import Effects
 from zkv.core.raft.messages import LogBatch
 from zkv.core.raft.ready import EntryId
 from zkv.ids import ReplicaId
 from zkv.lab.sim.environment.disk import PowerLoss, SimulatedDisk
+from zkv.lab.sim.environment.kept_log import SimulatedKeptLog
 from zkv.lab.sim.environment.world import InvariantViolation, World
 from zkv.storage import segment_format
 from zkv.storage.errors import DiskFull, FlushFailed
+from zkv.storage.kept_files import KeptFiles
 from zkv.storage.log import Log
 from zkv.storage.memory import MemoryEngine
 from zkv.storage.replay import RecoveredReplica, Replay
@@ -181,6 +184,7 @@ class Owner(Protocol):
     def engine_flushed(self) -> None: ...
     def checkpoint_points(self) -> dict[ReplicaId, EntryId]: ...
     def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch: ...
+    def exchange_kept(self, loaded: Contents, bytes_max: int) -> FileWork | None: ...
 
 
 class SimulatedStore:
@@ -203,6 +207,8 @@ class SimulatedStore:
         self.data_dir = data_dir
         self.engine = data_dir.engine
         self.log, self.recovered = data_dir.open()
+        files = KeptFiles(data_dir.disk, _LOG, data_dir.incarnation)
+        self.kept = SimulatedKeptLog(world, files, random.Random(data_dir.incarnation), wake, lambda: self._closed)
         self.full = False
         self.on_drop: Callable[[bytes, bytes], None] = lambda start, end: None  # a range is deleted between turns
         self.checkpoint_bytes = rng.choice([4_000, 30_000, 300_000])
@@ -299,6 +305,7 @@ class SimulatedStore:
                 job, self._found_full = self._found_full, None
                 self._enqueue(job)
         self._maintain_log(host, now_ms)
+        self.kept.run(host.exchange_kept, full=self.full)
         if self._held_back is not None:
             batch, self._held_back = self._held_back, None
             self._submit(Kind.BATCH, batch)

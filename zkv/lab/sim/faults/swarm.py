@@ -173,7 +173,7 @@ def draw(rng: Callable[[str], Random], without: tuple[str, ...], include: tuple[
         # Two clocks may differ by LEASE_DRIFT_MS over LEASE_MS, 10 %.
         0.04 if "drift" in kinds else 0.0001,
         _draw_timing(rng, kinds),
-        (reduced if "squeeze" in kinds else {}) | draw_parts(rng, kinds, (1, 2, 4)) | of_loads,
+        (reduced if "squeeze" in kinds else {}) | draw_parts(rng, kinds, (1, 2, 4)) | of_loads | _draw_lag(rng, kinds),
         every_us,
     )
 
@@ -184,6 +184,22 @@ def draw_parts(rng: Callable[[str], Random], kinds: tuple[str, ...], sizes: tupl
     With it, even small transactions are sent to a shard in several parts.
     """
     return {"PART_OPERATIONS_MAX": rng("parts").choice(sizes)} if "parts" in kinds else {}
+
+
+def _draw_lag(rng: Callable[[str], Random], kinds: tuple[str, ...]) -> dict[str, int]:
+    """Draw limits with which replicas catch up from the kept log, and ordinary writes wait for them."""
+    draws = rng("lag")
+    if "squeeze" not in kinds or draws.random() < 0.4:
+        return {}
+    return {
+        "LOG_CACHE_BYTES_PER_NODE_MAX": 2_000,
+        "CATCH_UP_LOG_BYTES_MAX": draws.choice([30_000, 1_000_000]),
+        "KEPT_LOG_FILE_BYTES": draws.choice([500, 5_000]),
+        "LAG_BYTES_MAX": 1_000,
+        "BULK_WRITE_BYTES": draws.choice([80, 150]),
+        "BULK_WAIT_MS_MAX": draws.choice([50, 500]),
+        "BULK_SPARED_MS": 500,
+    }
 
 
 def _draw_history(rng: Callable[[str], Random], kinds: tuple[str, ...]) -> dict[str, int]:

@@ -128,6 +128,7 @@ class SimNode(StatefulProcess):
         identity = NodeIdentity(NodeId(self.name), data_dir.incarnation, self.address, self.zone, 1.0)
         node = Node(identity, data_dir.cluster, engine, rng, self.machine.timing)
         node.load(recovered, self.clock.now_ms())
+        node.host.log_cache.kept.load(self.store.kept.found, self.store.kept.bytes_max)
         node.request_sampler.every, node.sizes.rates.known_ms = SAMPLED_EVERY, RATES_KNOWN_MS
         node.registration.cpu.read_times = self.cpu_times
         return node

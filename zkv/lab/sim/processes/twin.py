@@ -9,6 +9,7 @@ from itertools import tee, zip_longest
 from typing import Protocol, TypeVar
 
 from zkv.core.message import Message
+from zkv.core.multiraft.kept_log import Contents, FileWork
 from zkv.core.multiraft.turn_state import Effects, PeerAddress
 from zkv.core.node.node import Node
 from zkv.core.node.node_io import NodeIo, Received
@@ -182,6 +183,9 @@ class NodeRecorder(_Actions):
 
     def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch:
         return self._call(lambda host: host.checkpoint(points))
+
+    def exchange_kept(self, loaded: Contents, bytes_max: int) -> FileWork | None:
+        return self._call(lambda host: host.exchange_kept(loaded, bytes_max))
 
     def _call(self, work: Callable[[Owner], T]) -> T:
         self.answers.background_work.append(work)

@@ -216,6 +216,9 @@ ELECTION_MS_MIN = 600  # A follower's election timeout lies between this time an
 LEASE_MS = 500
 LEASE_DRIFT_MS = 50  # Two clocks may drift apart by this much during one lease (10 %).
 HIBERNATE_AFTER_MS = 1_000  # A shard without requests for this long hibernates: its heartbeats stop.
+BEATING_SHARDS = 32  # If a node leads more awake shards, they send heartbeats in rotation, and the node for the rest.
+CAMPAIGNS_PER_NODE_MAX = 32  # A node campaigns in this many shards at a time. Further shards without a leader wait.
+ELECTION_GRACE_MS_MAX = 3_000  # Overload, or a great number of shards, lengthens election timeouts by at most this.
 REGISTER_MS = 250  # A node sends heartbeats to the coordinator at this interval.
 NODE_DOWN_MS = 1_500  # A node without heartbeats for this long is marked down.
 # The grace period, for which a node may be down before its replicas are rebuilt elsewhere, can be set to at most this

@@ -196,7 +196,7 @@ def test_hash_table_splits_and_merges_at_a_slot(zkv_command: Zkv) -> None:
     row = json.loads(zkv_command("table", "split", "pets", "--at", "cow", "--json")[1])
     located = json.loads(zkv_command("locate", "cow", "--table", "pets", "--json")[1])
     assert (row["at"], row["right"], located["range"].split("-")[0]) == (slot, located["shard"], f"slots {slot}")
-    assert "it splits above 67108864 bytes" in zkv_command("explain", "shard", str(row["right"]))[1]
+    assert "it splits above 1073741824 bytes" in zkv_command("explain", "shard", str(row["right"]))[1]
     output = f"shard {row['left']} has the keys on both sides of slot {slot}\n"
     assert zkv_command("table", "merge", "pets", "--slot", str(slot)) == (0, output, "")
     assert zkv_command("get", "cow", "--table", "pets")[1] == "moo\n"

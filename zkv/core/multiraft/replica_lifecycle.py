@@ -13,6 +13,7 @@ from zkv.core.multiraft.interfaces import RecoveredReplica
 from zkv.core.multiraft.partial_snapshots import PartialSnapshots
 from zkv.core.multiraft.turn_state import LocalReplica, M, TurnState
 from zkv.core.raft.election import ReplicaOrigin
+from zkv.core.raft.election_gate import ElectionGate
 from zkv.core.raft.messages import Entry, HardState, LogItem, Membership
 from zkv.core.raft.ready import EntryId, Rng, Timing
 from zkv.core.raft.replica import Replica
@@ -55,6 +56,7 @@ class ReplicaLifecycle(Generic[M]):
         self.turn = turn
         self.pipeline = pipeline
         self.partial_snapshots = PartialSnapshots(rows)
+        self.gate = ElectionGate(timing)
         self.hosted: dict[ShardId, LocalReplica[M]] = {}
         self.by_replica: dict[ReplicaId, LocalReplica[M]] = {}
         self.creating: set[ReplicaId] = set()
@@ -229,6 +231,7 @@ class ReplicaLifecycle(Generic[M]):
             rng=self._rng,
             now_ms=self.turn.now_ms,
             birth=birth,
+            gate=self.gate,
         )
 
     # Deletion -------------------------------------------------------------------------------------------------------

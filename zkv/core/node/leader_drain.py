@@ -48,10 +48,11 @@ class LeaderDrain:
         if full or hangs:
             for hosted in self._leading():
                 replica = hosted.replica
+                is_quiet = replica.leader_state is not None and replica.leader_state.is_quiet
                 must_transfer = full or replica.majority_is_ahead
                 if (
                     must_transfer
-                    and (replica.is_hibernating or replica.has_quorum_contact)
+                    and (replica.is_hibernating or is_quiet or replica.has_quorum_contact)
                     and not replica.lacks_disk_quorum()
                 ):
                     self._transfer(hosted)

@@ -12,10 +12,10 @@ import msgspec
 
 from zkv.core.log_lines import warning
 from zkv.core.message import Message
-from zkv.core.multiraft.hibernation import HibernationMonitor
 from zkv.core.multiraft.interfaces import RecoveredReplica
 from zkv.core.multiraft.link_monitor import LinkMonitor
 from zkv.core.multiraft.multiraft import Effects, MultiRaft
+from zkv.core.multiraft.node_heartbeats import NodeHeartbeats
 from zkv.core.multiraft.snapshots import SnapshotStreams
 from zkv.core.node.catch_up.service import CatchUp
 from zkv.core.node.clients.frames import ClientFrames
@@ -51,6 +51,7 @@ from zkv.core.protocol.catch_up import Backlog, CatchUpMessage, LogFloor, LogFlo
 from zkv.core.protocol.frames import (
     Forward,
     ForwardReply,
+    NodeHeartbeat,
     PeerFrame,
     ReplicaRemoved,
     ReplicaRolledBack,
@@ -90,7 +91,15 @@ _TIMERS_MS = 20  # between two turns with timers, while messages arrive
 _NOTHING = Turn(Effects())
 _encode = msgspec.msgpack.Encoder().encode
 ClientMessage = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
-_RareMessage = ReplicaRolledBack | ReplicaRemoved | TransactionStatus | MergeMessage | SnapshotMessage | CatchUpMessage
+_RareMessage = (
+    NodeHeartbeat
+    | ReplicaRolledBack
+    | ReplicaRemoved
+    | TransactionStatus
+    | MergeMessage
+    | SnapshotMessage
+    | CatchUpMessage
+)
 CoordinatorReply = m.Registered | m.RegisteredAgain | m.RegisterRefused | m.HeartbeatAck | m.MapAnswer | PolicyAnswer
 CoordinatorMessage = CoordinatorReply | m.MapRequest | m.NodeCommand | UseReply
 
@@ -163,7 +172,7 @@ class Node:
         self.allows_shortcut = False  # the last turn has left nothing for the next one, and nothing has happened since
         self._continues_turn, self._timers_at_ms = False, 0
         self._coordinator_spoke = True  # since the last turn, so its map or policy may be new
-        self._hibernation_monitor = HibernationMonitor(self.links, timing)
+        self._heartbeats = NodeHeartbeats(self.host, self.links, self.addresses)
         self._leader_drain, self._full_followers = LeaderDrain(self.host), FullFollowers(self.host, self.row_counter)
         self.merge_driver = MergeDriver(
             self.host,
@@ -320,6 +329,8 @@ class Node:
     def _on_peer_message(self, message: _RareMessage, sender: NodeId) -> None:
         if isinstance(message, ReplicaRolledBack):
             check_rolled_back(self.host, message)
+        elif isinstance(message, NodeHeartbeat):
+            self._heartbeats.receive(message, sender)
         elif isinstance(message, ReplicaRemoved):
             self._log(self._coordinator_orders.on_replica_removed(message))
         elif isinstance(message, TransactionStatus):
@@ -465,7 +476,7 @@ class Node:
 
     def _propose_all(self) -> None:
         """Propose the entries for transactions, quotas, writes, closed shards and splits, and queue keepalives."""
-        host, self._continues_turn = self.host, False
+        self._continues_turn = False
         self.transactions.run()
         if self.quotas.is_active:
             self._out.coordinator += self.quotas.run()
@@ -473,9 +484,7 @@ class Node:
         self._out.coordinator += self._shard_closer.run()
         if self._split_proposer.new or self._split_proposer.waiting:
             self._out.events += self._split_proposer.propose()
-        if host.now_ms >= self._hibernation_monitor.due_ms:
-            for address in self._hibernation_monitor.run(host, self.addresses):
-                host.effects.messages.setdefault(address, [])  # an empty frame, if there is no other message
+        self._heartbeats.run()
 
     def _is_moving_or_waiting(self) -> bool:
         """Whether a snapshot, merge, split or transaction waits for the next turn with timers."""
@@ -500,7 +509,7 @@ class Node:
             self.host.next_deadline_ms(),
             self.service.next_ms(),
             self.registration.next_ms(),
-            self._hibernation_monitor.due_ms,
+            self._heartbeats.due_ms,
             self.merge_driver.next_ms(),
             self.transactions.next_ms(),
             self.quotas.next_ms(),
@@ -539,6 +548,7 @@ class Node:
             "map_version": self._map_version,
             "registered": self.registration.registered,
             "leading": sum(hosted.replica.role is Role.LEADER for hosted in self.host.hosted.values()),
+            "elections": self.host.lifecycle.gate.elections,
             "reads": self.service.reads.served,
             "writes": self.pending.writes_applied,
             "messages": with_released_names(self.counts),

@@ -35,6 +35,9 @@ GARBAGE_SCANS: Final = Feature(6, "a scan of a Redis database that returns only 
 # Clients state this one. A node keeps idle sessions while it may serve a client without it.
 SHORT_LIVED_IDS: Final = Feature(6, "a client id that is replaced regularly")
 
+# Two nodes use this one as soon as both have stated protocol 6.
+NODE_HEARTBEATS: Final = Feature(6, "one heartbeat for many shards of a node")
+
 LAG_REPORTS: Final = Feature(6, "the reports of backlogs, and of the entries that lagging members need")
 
 # All accepted peers have these features. The coordinator refuses them only while the version of a process is unknown.

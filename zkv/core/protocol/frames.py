@@ -81,8 +81,24 @@ class ReplicaRolledBack(Message, tag=28, frozen=True, gc=False):
     index: int
 
 
+Contact = tuple[ReplicaId, ReplicaId, int]  # leader, follower and term
+
+
+class NodeHeartbeat(Message, tag=134, frozen=True, gc=False):
+    """Node to node, in place of the heartbeats of many shards. It gives no lease (rule 8). Protocol version 6.
+
+    The sender still leads the terms in `leads`. A reply returns those that its sender follows, in `follows`.
+    `grace_ms`: the sender is overloaded, and may be silent for this much longer than an election timeout.
+    """
+
+    leads: tuple[Contact, ...]
+    follows: tuple[Contact, ...]
+    grace_ms: Annotated[int, msgspec.Meta(ge=0)]
+
+
 PeerMessage = (
     ReplicaRolledBack
+    | NodeHeartbeat
     | RaftMessage
     | Forward
     | UserForward

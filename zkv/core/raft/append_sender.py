@@ -87,6 +87,10 @@ class HeartbeatTimer:
         self.heartbeat = True
         self.heartbeat_at_ms = self._next_heartbeat_ms(now_ms)
 
+    def resume(self, now_ms: int, round_: int) -> None:
+        """End a quiet time after `round_`: the next `tick` sends a heartbeat, which no earlier reply cancels."""
+        self.heartbeat_at_ms, self._round = now_ms, round_
+
     def commit_moved(self, now_ms: int, commit: int, *, at_once: bool = False) -> None:
         """Schedule a notice that tells the followers the new commit index, unless one is scheduled already.
 

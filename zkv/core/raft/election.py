@@ -110,7 +110,16 @@ class ElectionTimer:
     as contact: the previous leader may still hold a lease that this replica acknowledged (rule 9).
     """
 
-    __slots__ = ("_fast_retry_until_ms", "_rng", "_timeout_ms", "_timing", "deadline_ms", "last_contact_ms", "now_ms")
+    __slots__ = (
+        "_fast_retry_until_ms",
+        "_rng",
+        "_started_ms",
+        "_timeout_ms",
+        "_timing",
+        "deadline_ms",
+        "last_contact_ms",
+        "now_ms",
+    )
 
     def __init__(self, timing: Timing, rng: Rng, now_ms: int, *, origin: ReplicaOrigin, only_voter: bool) -> None:
         """Start the timer. With `only_voter`, no other replica can lead, so it usually expires at once."""
@@ -120,6 +129,7 @@ class ElectionTimer:
         self.last_contact_ms = NEVER_MS if origin else now_ms
         self._fast_retry_until_ms = now_ms + timing.election_ms_min if origin is ReplicaOrigin.SPLIT_LEADER else now_ms
         self.restart()
+        self._started_ms = NEVER_MS  # the first timeout of a new replica is not extended
         if only_voter and origin is ReplicaOrigin.RESTARTED_AFTER_LEASES:
             self.deadline_ms = now_ms + timing.election_ms_min
         elif only_voter or origin is ReplicaOrigin.SPLIT_LEADER:
@@ -139,6 +149,21 @@ class ElectionTimer:
     def expired(self) -> bool:
         """Whether the election timeout has passed."""
         return self.now_ms >= self.deadline_ms
+
+    @property
+    def follows_split(self) -> bool:
+        """Whether a split has just created this replica beside the leader, so that requests wait for its campaign."""
+        return self.now_ms < self._fast_retry_until_ms
+
+    @property
+    def silent_since_ms(self) -> int:
+        """The time of the last contact with a leader, vote, campaign or step-down."""
+        return max(self.last_contact_ms, self._started_ms)
+
+    def extend(self, grace_ms: int) -> bool:
+        """Lengthen the timeout that began at `silent_since_ms` by `grace_ms`. Return whether it is still running."""
+        self.deadline_ms = max(self.deadline_ms, self.silent_since_ms + self._timeout_ms + grace_ms)
+        return not self.expired
 
     @property
     def due_ms(self) -> int:
@@ -204,7 +229,7 @@ class ElectionTimer:
         A replica created beside the leader of a split retries sooner: its peers are still being created, and a pre-vote
         disturbs no replica.
         """
-        if self.now_ms < self._fast_retry_until_ms:
+        if self.follows_split:
             self.deadline_ms = self.now_ms + self._timing.heartbeat_ms // 4
         else:
             self.retry_soon()
@@ -225,6 +250,7 @@ class ElectionTimer:
         """Draw a new random election timeout and start it now. Equal ones would split the votes (Raft 5.2)."""
         timeout_ms_min = self._timing.election_ms_min
         self._timeout_ms = self._rng.randrange(timeout_ms_min, 2 * timeout_ms_min)
+        self._started_ms = self.now_ms
         self.deadline_ms = self.now_ms + self._timeout_ms
 
 

@@ -40,6 +40,8 @@ class LeaderState:
         "_sender",
         "_timing",
         "_voting_peers",
+        "_woke_ms",
+        "grace_ms",
         "guard",
         "heartbeat_timer",
         "hibernation",
@@ -66,7 +68,8 @@ class LeaderState:
         self.heartbeat_timer = HeartbeatTimer(timing, now_ms)
         self.hibernation = Hibernation(now_ms, timing.hibernate_after_ms)
         self.transfer = LeaderTransfer()
-        self._check_quorum_from_ms = now_ms
+        self._check_quorum_from_ms = self._woke_ms = now_ms
+        self.grace_ms = 0  # see `ElectionGate`
         self._any_disk_full = False
         self._awaited: tuple[Progress, tuple[Entry, ...]] | None = None  # the shortcut append since the last `tick`
         self.set_membership(membership, now_ms)
@@ -156,8 +159,14 @@ class LeaderState:
     def wake(self, now_ms: int) -> None:
         """A request arrived: end the hibernation of the Raft group, or postpone it."""
         if self.hibernation.end(now_ms):
+            self._woke_ms = now_ms
             self.heartbeat_timer.send_now(now_ms)
             self.defer_quorum_check(now_ms + self._timing.election_ms_min)  # hibernating peers sent no replies
+
+    @property
+    def is_quiet(self) -> bool:
+        """Whether the heartbeats of the node replace those of this leader (`core.multiraft.node_heartbeats`)."""
+        return self.heartbeat_timer.heartbeat_at_ms == FOREVER_MS
 
     def _may_hibernate(self, now_ms: int) -> bool:
         """Whether the Raft group may hibernate: it has had no recent request, and nothing is left to send or apply.
@@ -181,12 +190,14 @@ class LeaderState:
 
         The result is always True while the check is deferred.
         """
-        if now_ms < self._check_quorum_from_ms:
-            return True
+        return now_ms < self._check_quorum_from_ms or self.is_followed(now_ms)
+
+    def is_followed(self, now_ms: int) -> bool:
+        """Whether a majority has answered, or the leader has woken, within an election timeout and the grace."""
         replies_ms = [peer.last_reply_ms for peer in self._voting_peers]
         if self._is_voter:
             replies_ms.append(now_ms)
-        return now_ms - quorum_value(replies_ms) < self._timing.election_ms_min
+        return now_ms - max(quorum_value(replies_ms), self._woke_ms) < self._timing.election_ms_min + self.grace_ms
 
     # Replies
 

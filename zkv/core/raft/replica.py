@@ -20,6 +20,7 @@ from zkv.core.raft.election import (
     is_more_up_to_date,
     up_to_date,
 )
+from zkv.core.raft.election_gate import ElectionGate
 from zkv.core.raft.leader import LeaderState
 from zkv.core.raft.log import Log, is_valid_append
 from zkv.core.raft.membership import changed, decode_membership, encode_membership, find
@@ -86,6 +87,7 @@ class Replica:
         rng: Rng,
         now_ms: int,
         birth: ReplicaOrigin = ReplicaOrigin.RESTARTED,
+        gate: ElectionGate | None = None,
     ) -> None:
         """Restore the replica from its stored state.
 
@@ -112,6 +114,8 @@ class Replica:
         if not birth and hard_state.term == 0:
             birth = ReplicaOrigin.CREATED
         self._election_timer = ElectionTimer(timing, rng, now_ms, origin=birth, only_voter=self._voters == {id})
+        self._gate = gate or ElectionGate(timing)
+        self._is_new = bool(birth)
         self._staleness = StalenessBound()
         self._tally = VoteTally()
         self._ready = Ready()
@@ -141,6 +145,11 @@ class Replica:
     def leader_member(self) -> Member | None:
         """The member record of the leader, or None if it is unknown."""
         return find(self.membership, self.leader)
+
+    @property
+    def election_timer(self) -> ElectionTimer:
+        """The election timer, which the node's heartbeats and its queue of campaigns also set."""
+        return self._election_timer
 
     @property
     def has_leader_contact(self) -> bool:
@@ -212,6 +221,9 @@ class Replica:
         if self.leader_state is not None:
             self._tick_leader(self.leader_state, paused=paused)
         elif self._election_timer.expired and not self._is_hibernating:
+            needs_votes = len(self._voters) > 1 and self._can_campaign()
+            if needs_votes and not self._gate.admits(self.id, self._election_timer, self.leader_member):
+                return
             self._become_follower(self.term)
             self._election_timer.restart()
             if self._can_campaign():
@@ -271,6 +283,8 @@ class Replica:
         """
         if self.leader_state is not None:
             self.leader_state.wake(self._election_timer.now_ms)
+            if self.leader_state.is_quiet and not self.has_quorum_contact:
+                self.leader_state.rounds.wanted = True
         elif self._is_hibernating:
             self._is_hibernating = False
             self._election_timer.retry_soon(has_waited=is_leader_silent)
@@ -755,6 +769,7 @@ class Replica:
             self.role = Role.FOLLOWER
         elif self._tally.won(self._voters):
             if self.role is Role.PRE_CANDIDATE:
+                self._gate.elections += int(self.leader_seen_ms is not None or not self._is_new)
                 self._campaign(ordered=False)
             elif self._term_state.durable:
                 self._become_leader()
@@ -765,6 +780,7 @@ class Replica:
         self.leader = self.id
         self.leader_state = LeaderState(sender, self.log, self.membership, self._timing, self._election_timer.now_ms)
         self._held.elected(self.leader_state.peers)
+        self.leader_state.grace_ms = self._gate.own_grace_ms
         self.leader_state.append(EntryKind.NOOP, b"", self._election_timer.now_ms)
         if self._recovered is not None:
             # In one flush with the first entry, so no write and no other change comes before it. After a crash, the

@@ -106,6 +106,8 @@ _SMALL_LIMITS = {
     "EXPIRE_READ_BYTES": (1, 100),
     "SCAN_TOMBSTONES": (1, 2),
     "QUEUE_HEAD_KEYS": (1, 3),
+    "BEATING_SHARDS": (1,),
+    "CAMPAIGNS_PER_NODE_MAX": (1, 2),
 }
 
 

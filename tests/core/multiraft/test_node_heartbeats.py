@@ -160,7 +160,7 @@ def test_older_peer_gets_the_heartbeats_of_each_shard() -> None:
 def test_overloaded_leader_is_kept_until_it_fails(awake: bool) -> None:
     trio = ManyShards(1, awake=awake)
     (name,) = [name for name in NAMES if trio.leaders(name)]
-    for ms in (450, 450, 450, 450, 1_000, 1_000, 2_000):
+    for ms in (450, 450, 450, 450, 1_000, 1_000, 1_000, 2_000):
         trio.stall(name, ms)
     assert trio.elections() == 0
     trio.machines[name].paused = True

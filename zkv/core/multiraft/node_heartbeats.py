@@ -127,13 +127,13 @@ class NodeHeartbeats:
             self._host.effects.messages.setdefault(address, []).append(heartbeat)
 
     def _update_grace(self) -> None:
-        """Derive the grace from the second longest recent delay: a single pause of the process is no overload."""
+        """Derive the grace from the third longest recent delay: one or two pauses of the process are no overload."""
         host, delays, most_ms = self._host, self._delays, limits.ELECTION_GRACE_MS_MAX
         if self.due_ms and host.now_ms - self.due_ms > host.timing.heartbeat_ms:
             delays.append((host.now_ms, host.now_ms - self.due_ms))
         while delays and delays[0][0] < host.now_ms - _OVERLOAD_KEPT_MS:
             delays.popleft()
-        delay_ms = sorted([late_ms for _, late_ms in delays])[-2] if len(delays) > 1 else 0
+        delay_ms = sorted([late_ms for _, late_ms in delays])[-3] if len(delays) > 2 else 0
         self._requested_grace_ms = min(_GRACE_PER_DELAY * delay_ms, most_ms)
         self._gate.own_grace_ms = max(self._requested_grace_ms, min(len(host.hosted) - _SHARDS_WITHOUT_GRACE, most_ms))
         for node in [node for node, end_ms in self._grace_ends_ms.items() if end_ms <= host.now_ms]:

@@ -17,8 +17,9 @@ from zkv.server.kept_log_worker import KeptLogWorker
 from zkv.storage.data_dir import DataDir
 from zkv.storage.disk import Disk
 from zkv.storage.disk_reserve import file_sizes
-from zkv.storage.engine import BLOCK_CACHE_BYTES, Engine
+from zkv.storage.engine import BLOCK_CACHE_BYTES, DiskEngine
 from zkv.storage.errors import DiskFull, EngineWaits, FlushFailed
+from zkv.storage.ingestion import IngestingMemtable
 from zkv.storage.kept_files import KeptFiles
 from zkv.storage.log import Log
 from zkv.storage.memtable import InlineExecutor, Memtable
@@ -304,8 +305,10 @@ def _threshold_scale(incarnation: int) -> float:
     return 0.6 + 0.4 * (incarnation % 1_000) / 1_000
 
 
-def _with_memtable(engine: Engine, kind: Kind, executor: Executor, unflushed_bytes: int) -> Memtable:
+def _with_memtable(engine: DiskEngine, kind: Kind, executor: Executor, unflushed_bytes: int) -> Memtable:
     """Wrap the engine in a Memtable. SQLite commits each write, so it gets small memtables, each in one write."""
+    if engine.files is not None:
+        return IngestingMemtable(engine, executor, engine.files, unflushed_bytes=unflushed_bytes)
     if kind == "rocksdb":
         return Memtable(engine, executor, unflushed_bytes=unflushed_bytes)
     return Memtable(engine, executor, generation_rows=_SQLITE_ROWS, piece_rows=0)

@@ -90,8 +90,32 @@ class EngineSpace(Protocol):
         ...
 
 
+class RowFiles(Protocol):
+    """Files of sorted changes that the engine does not have yet. A crash loses them."""
+
+    def add(self, keys: list[bytes], rows: WriteBatch, *, ends_file: bool) -> bool:
+        """Append the changes of `keys`, which ascend and follow all earlier ones. False: the files are unusable."""
+        ...
+
+    def ingest(self) -> bool:
+        """Make all files a durable part of the engine, atomically. False: there is no space or descriptor for that.
+
+        Raises StorageError, which is fatal.
+        """
+        ...
+
+    def discard(self) -> None:
+        """Delete the files that the engine has not taken."""
+        ...
+
+
 class DiskEngine(Engine, Protocol):
     """An engine with files."""
+
+    @property
+    def files(self) -> RowFiles | None:
+        """Where sorted rows are written for an ingestion. None: the engine ingests no files."""
+        ...
 
     @property
     def space(self) -> EngineSpace:

@@ -37,6 +37,7 @@ from zkv.storage import disk
 from zkv.storage.disk_reserve import LEVEL_BYTES_MAX
 from zkv.storage.engine import BLOCK_CACHE_BYTES
 from zkv.storage.errors import CorruptionError, DiskFull, EngineWaits, OutOfFiles
+from zkv.storage.rocks_files import RocksFiles
 from zkv.storage.rocks_space import FLUSHES_PER_COMPACTION, LEVELS_PER_COMPACTION, RocksSpace
 
 WRITE_BUFFER_BYTES = 1024 * 1024 * 1024  # never full: the owner decides when to flush (`memtable`)
@@ -84,6 +85,8 @@ class RocksEngine:
                 db.close()
             raise storage_error(error) from error
         self._db = db
+        files = RocksFiles(db, options, self.space, storage_error)
+        self.files = files if level_bytes == LEVEL_BYTES_MAX else None  # a small disk has no reserve for them
         self._scans: weakref.WeakSet[Scan] = weakref.WeakSet()
 
     def get(self, key: bytes) -> bytes | None:

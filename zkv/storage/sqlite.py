@@ -55,6 +55,7 @@ class SqliteEngine:
                 f"CREATE TABLE IF NOT EXISTS rows (key BLOB PRIMARY KEY, value BLOB NOT NULL) {_table_options()}"
             )
             self._writer.execute(f"PRAGMA cache_size = -{cache_bytes // 1024}")
+            self.files: None = None
             self.space = SqliteSpace(self._writer, self._connect)
         except sqlite3.Error as error:
             raise _storage_error(error) from error

@@ -53,3 +53,10 @@ def test_the_rows_of_other_tables_do_not_wait() -> None:
     cluster = SlowCluster()
     RowWriter(cluster, lambda: False).write("orders", [HEAD, PAGE])
     assert cluster.events == [[HEAD.key, PAGE.key]]
+
+
+def test_rows_with_different_ttls_share_one_request() -> None:
+    cluster = SlowCluster()
+    rows = [ArchivedRow(key, b"", 1, ttl_ms) for key, ttl_ms in ((b"a", 5), (b"b", 0), (b"c", 7), (b"d", 0))]
+    RowWriter(cluster, lambda: False).write("orders", rows)
+    assert cluster.events == [[b"a", b"c"], [b"b", b"d"]]

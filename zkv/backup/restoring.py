@@ -239,6 +239,8 @@ class Restore:
         """
         if isinstance(piece, LargePart):
             writer.write_part(table.name, piece)
+        elif table.name not in (DOCUMENTS, gateways.TABLE):
+            writer.write(table.name, self._queues.adjusted(table.name, list(piece.rows)))
         else:
             kept = {row.key: row for row in piece.rows if table.delimiter and is_restored_last(table.name, row.key)}
             last += [SavedRow(row.key, row.value, row.ttl_ms) for row in kept.values()]

@@ -4,9 +4,11 @@ Requests in flight can take effect in any order. So the pages of a Redis key are
 rows are acknowledged: a gateway's sweeper deletes pages to which no stored row refers (rule 66).
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
+from zkv import limits
 from zkv.backup.format import ArchivedRow, LargePart
 from zkv.client.callback_client import CallbackClient
 from zkv.core.client import operations as ops
@@ -15,8 +17,7 @@ from zkv.core.client.request import Request
 from zkv.core.shardmap.table_layouts import is_redis_database, redis_pages_of
 from zkv.errors import ZkvError
 
-_OUTSTANDING: Final = 16  # pieces of up to 1,000 rows; their size bounds the memory
-_OUTSTANDING_WITH_TTL: Final = 1_000  # single rows
+_OUTSTANDING: Final = 16  # requests of up to 1,000 rows; their size bounds the memory
 
 
 class RowWriter:
@@ -32,13 +33,15 @@ class RowWriter:
         self._is_interrupted = is_interrupted
         self._upload: Upload | None = None
         self._has_new_metadata = False  # metadata rows can be in flight
+        self._sent_rows = 0
+        self._unanswered: list[int] = []  # for each request in flight, `_sent_rows` before its piece
 
     @property
     def stops(self) -> bool:
         """Whether the caller must pass no more rows, because a request has failed or the user has interrupted."""
         return self.failure is not None or self._is_interrupted()
 
-    def write(self, table: str, rows: Iterable[ArchivedRow]) -> None:
+    def write(self, table: str, rows: Sequence[ArchivedRow]) -> None:
         """Send the rows of one piece with their TTLs, and return before they are acknowledged.
 
         This waits while too many requests are in flight, and before Redis pages until all earlier metadata rows are
@@ -62,15 +65,14 @@ class RowWriter:
             self._has_new_metadata = False
         return not self.stops
 
-    def _write(self, table: str, rows: Iterable[ArchivedRow]) -> None:
-        without_ttl: dict[bytes, bytes] = {}
-        for row in rows:
-            if row.ttl_ms:
-                self._submit(ops.put(row.key, row.value, table=table, ttl_s=row.ttl_ms / 1_000), _OUTSTANDING_WITH_TTL)
-            else:
-                without_ttl[row.key] = row.value
-        if without_ttl:
-            self._submit(ops.mput(without_ttl, table=table), _OUTSTANDING)
+    def _write(self, table: str, rows: Sequence[ArchivedRow]) -> None:
+        lasting = {row.key: row.value for row in rows if not row.ttl_ms}
+        expiring = {row.key: (row.value, row.ttl_ms) for row in rows if row.ttl_ms}
+        requests = [ops.mput_with_ttls(expiring, table=table)] if expiring else []
+        if lasting:
+            requests.append(ops.mput(lasting, table=table))
+        if requests:
+            self._submit(requests, len(rows))
 
     def write_part(self, table: str, part: LargePart) -> None:
         """Upload a part of a large value.
@@ -87,7 +89,7 @@ class RowWriter:
                 self._has_new_metadata = True
             elif is_redis_database(table) and not self._await_metadata():
                 return
-            self._submit(ops.put(row.key, value, table=table, ttl_s=row.ttl_ms / 1_000 or None), _OUTSTANDING)
+            self._submit([ops.put(row.key, value, table=table, ttl_s=row.ttl_ms / 1_000 or None)], 1)
 
     def keep_up(self) -> None:
         """Let the client send pending requests and read the replies that have arrived, without waiting.
@@ -104,12 +106,24 @@ class RowWriter:
         if self.failure is not None:
             raise self.failure
 
-    def _submit(self, request: Request[object], outstanding_max: int) -> None:
-        while self._driver.outstanding >= outstanding_max and not self.stops:
+    def _submit(self, requests: Sequence[Request[object]], rows: int) -> None:
+        """Send the requests of one piece together, as soon as the session's window has room for all its rows.
+
+        Otherwise its rows with and without a TTL could reach two files of a node, which would overlap.
+        """
+        while self._unanswered and not self._has_room(rows) and not self.stops:
             self._driver.turn()
-        self._driver.submit(request, self._done)
+        for request in requests:
+            self._unanswered.append(self._sent_rows)
+            self._driver.submit(request, partial(self._done, self._sent_rows))
+        self._sent_rows += rows
         self._driver.turn(most_ms=0)
 
-    def _done(self, result: object) -> None:
+    def _has_room(self, rows: int) -> bool:
+        is_within_window = self._sent_rows + rows - self._unanswered[0] <= limits.WINDOW_SEQUENCES
+        return is_within_window and len(self._unanswered) < _OUTSTANDING
+
+    def _done(self, position: int, result: object) -> None:
+        self._unanswered.remove(position)
         if isinstance(result, ZkvError) and self.failure is None:
             self.failure = result

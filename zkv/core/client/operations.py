@@ -21,6 +21,7 @@ from zkv.core.client.request import (
     WRITE,
     AtomicRequest,
     Convert,
+    DivisibleBatch,
     KeyRequest,
     LongBatch,
     ReplyInfo,
@@ -268,6 +269,13 @@ def mput(
         return _batch(KeyRequest, WRITE, table, copies_of(w), tuple(map(Put, keys, values)), _versions, size)
     with_ttl = tuple(map(PutWithTtl, keys, values, repeat(ttl_ms(ttl_s))))
     return _batch(SeparateBatches, WRITE, table, copies_of(w), with_ttl, _versions, size)
+
+
+def mput_with_ttls(rows: Mapping[bytes, tuple[bytes, int]], *, table: str) -> KeyRequest[dict[bytes, int]]:
+    """Store rows that each have a value and a TTL in ms, within the limits of a row. The result is as of `mput`."""
+    puts = tuple([PutWithTtl(key, value, time_ms) for key, (value, time_ms) in rows.items()])
+    size = sum([len(one.key) + len(one.value) for one in puts])
+    return _batch(DivisibleBatch, WRITE, table, MAJORITY, puts, _versions, size)
 
 
 def key_twice() -> InvalidRequest:

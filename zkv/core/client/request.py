@@ -253,6 +253,15 @@ class SeparateBatches(AtomicRequest[T_co]):
     is_separate: ClassVar[bool] = True
 
 
+class DivisibleBatch(SeparateBatches[T_co]):
+    """Puts without conditions, of which each shard gets one atomic batch.
+
+    None of them can fail, and a session keeps a result for each number. So a split may divide the batch (rule 29).
+    """
+
+    __slots__ = ()
+
+
 class PartRequest(AtomicRequest[T_co]):
     """A part of a large transaction, or the release of its locks. `part_count`: see PartGroup."""
 

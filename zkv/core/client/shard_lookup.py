@@ -11,7 +11,7 @@ from zkv.core.client.attempts import NEVER, SubRequest
 from zkv.core.client.changefeeds.changefeed import ChangeWindow, needed_keys
 from zkv.core.client.map_cache import MapCache
 from zkv.core.client.operations import is_unconditional, item_bytes, key_of, keys_of
-from zkv.core.client.request import SCAN, WATCH, WRITE, InnerToken
+from zkv.core.client.request import SCAN, WATCH, WRITE, DivisibleBatch, InnerToken
 from zkv.core.client.results import Results
 from zkv.core.client.retry_policy import effect_of
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds, owner
@@ -193,9 +193,13 @@ class ShardRouting:
         """Queue an atomic batch for the shard that has all of its keys and ranges. It is never cut (rule 29).
 
         It ends with SeveralShards if there is no such shard, and with InvalidRequest if the table does not allow its
-        range checks or appends. Each item of SeparateBatches is queued as a batch of its own.
+        range checks or appends. Each item of SeparateBatches is queued as a batch of its own, except in a
+        DivisibleBatch.
         """
         if part.request.is_separate and len(part.items) > 1:
+            if isinstance(part.request, DivisibleBatch):
+                self._place_batch(part, shard_map, table)
+                return
             part.done = True
             for item in part.items:
                 single = SubRequest(part.request, (item,), item_bytes(item))

@@ -176,7 +176,9 @@ class ExpiryLoad:
         began_ns, tables = self._client.moment_ns(), [table]
         write, ttl_s = rng.choice(("put", "mput", "increment")), ttl_ms / 1_000
         request: object = op.put(key, b"", table=table, ttl_s=ttl_s)
-        if write == "mput":
+        if write == "mput" and self._written % 2:  # as a restore writes them
+            request = op.mput_with_ttls({key: (b"", ttl_ms), key[:-1] + b"+": (b"", ttl_ms - 1)}, table=table)
+        elif write == "mput":
             request = op.mput({key: b"", key[:-1] + b"+": b""}, table=table, ttl_s=ttl_s)
         elif write == "increment":
             request = op.increment(key, table=table, ttl_s=ttl_s)

@@ -1,9 +1,9 @@
 """Tunes the memory allocator, the garbage collector and the open files limit of a process.
 
-RocksDB allocates its memtables in blocks of 1 MiB. By default, glibc maps only the first block separately. When that is
-freed, glibc raises its threshold and places later blocks in the heap between Python's objects, which fragments it. A
-fixed threshold prevents that: each block is mapped, and returned to the system when it is freed. The memory of a node
-that received a shard of 500 MB then grew by 77 MiB instead of 109 MiB.
+glibc maps each block above a threshold separately, and returns it to the system when it is freed. By default that
+threshold rises with use, so large blocks end up between Python's objects and fragment the heap. A fixed one prevents
+that. But each page of a mapped block costs a page fault. A node copies bulk writes through several buffers of the size
+of a frame, so its threshold lies above them.
 """
 
 import ctypes
@@ -11,8 +11,9 @@ import gc
 import resource
 from typing import Final
 
-MMAP_THRESHOLD_BYTES: Final = 512 * 1024  # below RocksDB's blocks, above the allocations of a turn
-TRIM_THRESHOLD_BYTES: Final = 4 * 1024 * 1024  # free memory kept at the end of the heap
+MMAP_THRESHOLD_BYTES: Final = 512 * 1024  # of a gateway: below large replies
+SERVER_MMAP_THRESHOLD_BYTES: Final = 4 * 1024 * 1024 + MMAP_THRESHOLD_BYTES  # above the largest batch
+_TRIM_FACTOR: Final = 8  # this multiple of the threshold may stay free at the end of the heap
 GC_THRESHOLD_OBJECTS: Final = 10_000  # Python's 700 is too low: a turn with hundreds of active shards creates more
 _M_TRIM_THRESHOLD: Final = -1  # of malloc.h
 _M_MMAP_THRESHOLD: Final = -3
@@ -29,12 +30,14 @@ def tune_gc() -> None:
     gc.set_threshold(GC_THRESHOLD_OBJECTS)
 
 
-def tune_malloc() -> bool:
+def tune_malloc(threshold_bytes: int = MMAP_THRESHOLD_BYTES) -> bool:
     """Make the C library map each large block separately. Returns whether it supports that; only glibc does."""
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is None:
         return False
-    return bool(mallopt(_M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES) and mallopt(_M_TRIM_THRESHOLD, TRIM_THRESHOLD_BYTES))
+    return bool(
+        mallopt(_M_MMAP_THRESHOLD, threshold_bytes) and mallopt(_M_TRIM_THRESHOLD, _TRIM_FACTOR * threshold_bytes)
+    )
 
 
 def raise_open_files_limit() -> int:

@@ -18,7 +18,7 @@ from zkv.server.logs import end_logging
 from zkv.server.metrics_endpoint import metrics_endpoint, process_metrics
 from zkv.server.node import NodeProcess
 from zkv.server.probes import Probes
-from zkv.server.process_tuning import raise_open_files_limit, tune_malloc
+from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, raise_open_files_limit, tune_malloc
 from zkv.server.settings import CoordinatorSettings, NodeSettings
 from zkv.storage.errors import DiskFull
 
@@ -82,7 +82,7 @@ def run_to_end(serve: Callable[[], None]) -> int:
 
     If `serve` raises, log the error and end the process at once with its `exit_status`.
     """
-    tune_malloc()
+    tune_malloc(SERVER_MMAP_THRESHOLD_BYTES)
     raise_open_files_limit()
     try:
         serve()

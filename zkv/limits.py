@@ -141,8 +141,9 @@ BULK_QUEUE_BYTES_MAX = 32 * 1024 * 1024  # If more bulk writes wait at a node, t
 SNAPSHOT_CHUNK_BYTES = 128 * 1024
 SNAPSHOT_CHUNK_ROWS = 150  # A chunk has at most this many rows, which cost about 1 ms of CPU time if they are small.
 SNAPSHOT_CREDIT_CHUNKS = 8
-# After this many bytes, a node cuts no more chunks in this turn, so that requests are not delayed.
-SNAPSHOT_TURN_BYTES = 16 * 1024
+# After this many bytes, a node cuts no more chunks in this turn, so that requests are not delayed. Each chunk counts
+# as a full one.
+SNAPSHOT_TURN_BYTES = 384 * 1024
 # A chunk that the receiver may have already has this many digests. Each is compared separately.
 SNAPSHOT_DIGESTS_PER_CHUNK = 16
 RESUME_CREDIT_CHUNKS = 3  # When a snapshot resumes, the digests of this many chunks are compared at a time.

@@ -14,7 +14,7 @@ from zkv.core.multiraft.snapshots import SnapshotStreams
 from zkv.core.shard.state_machine import ShardStateMachine
 
 _DELAY_FACTOR: Final = 8  # a pause is as long as the turn, plus the processor wait times this
-PAUSE_S_MAX: Final = 0.016  # on a busy machine, that leaves 1 MB/s of small rows or 8 MB/s of large ones
+PAUSE_S_MAX: Final = 0.004  # on a busy machine, that leaves snapshots about a third of a node's time
 _SCHEDSTAT: Final = Path("/proc/thread-self/schedstat")
 
 

@@ -12,6 +12,7 @@ from zkv.core.raft.membership import find
 from zkv.core.raft.messages import Member
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
+from zkv.core.shard.derived.layout import derived_entries
 from zkv.core.shard.merge.entries import MergeState
 from zkv.core.snapshot.messages import (
     MergeSnapshotOffer,
@@ -328,12 +329,15 @@ class SnapshotStreams(Generic[M]):
         if incoming is None:
             return
         incoming.tick(self._host.now_ms)
+        replaces = not incoming.has_compared_all
         changes = incoming.receive(chunk, self._host.rows)
         if incoming.is_corrupt:
             self._answer(incoming, incoming.refusal())
             self._abandon(chunk.target)
         elif changes is not None:
             self._host.effects.changes.update(changes)
+            if incoming.offer.shard:  # the coordinators' group has no users' rows
+                self._host.effects.changes.update(derived_entries(changes.items(), replaces=replaces))
             self._host.lifecycle.partial_snapshots.used(chunk.target, self._host.now_ms)
             if incoming.complete:
                 self._install(incoming)

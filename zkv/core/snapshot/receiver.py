@@ -126,7 +126,7 @@ class SnapshotReceiver:
         if chunk.number != self._next:
             return None
         checksum = chained(self._checksum, chunk.rows)
-        if checksum != chunk.checksum or not self._has_compared_all:
+        if checksum != chunk.checksum or not self.has_compared_all:
             self.is_corrupt = True
             return None
         changes = self._to_stored_rows(chunk)
@@ -216,7 +216,7 @@ class SnapshotReceiver:
         return self.complete or self.is_corrupt
 
     @property
-    def _has_compared_all(self) -> bool:
+    def has_compared_all(self) -> bool:
         """Whether the whole partial snapshot has been compared. Otherwise deleted rows could remain."""
         return self._partial_end is None or self._start > self._partial_end
 
@@ -228,7 +228,7 @@ class SnapshotReceiver:
         self._sent_ms = self._now_ms
         offer = self.offer
         limit = self._next + limits.SNAPSHOT_CREDIT_CHUNKS
-        if self._has_compared_all:
+        if self.has_compared_all:
             return SnapshotCredit(offer.target, offer.sender, offer.stream, self._next, limit)
         assert self._partial_end is not None
         wanted = self._compared[number].wanted if number in self._compared else ()

@@ -144,6 +144,7 @@ class SnapshotSender:
             chunks.append(pending.message)
             spend = self._pace.spend if isinstance(pending.message, SnapshotChunk) else self._pace.spend_turn
             spend(pending.size)
+            self._pace.spend_turn(max(limits.SNAPSHOT_CHUNK_BYTES - pending.size, 0))  # small rows take as long
         if chunks:
             self._sent_ms = self._now_ms
         return chunks

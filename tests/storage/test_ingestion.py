@@ -139,9 +139,19 @@ def test_idle_moment_between_two_chunks_does_not_end_a_file() -> None:
     for start in range(0, 100, 20):
         memtable.apply(ascending(start, start + 20))
         settle(memtable)
-    engine.now_s += 2
+    memtable.request_flush()
     settle(memtable)
     assert (engine.ingestions, engine.durable) == (1, ascending(0, 100))
+
+
+def test_sorted_rows_that_arrive_slowly_are_not_collected() -> None:
+    engine = ModelEngine(random.Random(1))
+    memtable = engine.memtable()
+    memtable.apply(ascending(0, 20))
+    settle(memtable)
+    engine.now_s += 10
+    settle(memtable)
+    assert (engine.ingestions, rows_of(engine), memtable.busy) == (0, ascending(0, 20), False)
 
 
 def test_slow_disk_gets_no_files_for_a_while() -> None:

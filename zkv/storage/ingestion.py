@@ -23,7 +23,8 @@ _GROWTH: Final = 4  # sorted rows are collected up to this multiple of a full me
 _RUN_SHARE_MIN: Final = 0.25  # of a full memtable; a shorter run gets no file of its own
 _BULK_SHARE_MIN: Final = 1 / 256  # of a full memtable; the order of fewer rows is not examined
 _ROW_BYTES_MAX: Final = MEMTABLE_BYTES // WRITE_STEP_ROWS  # on average; larger rows would make a step too long
-_COLLECT_S: Final = 1.0  # an idle process waits this long for further sorted rows
+_FILL_S_MAX: Final = 3.0  # for a full memtable; slower rows are not collected, since a large memtable slows scans
+_GAP_S: Final = 0.25  # allowed beside that time
 _SLOW_STEP_S: Final = 0.25  # a step waits for the disk, so it must stay well below the election timeout
 _PAUSE_S: Final = 30.0  # without files, after a step that was slow or has failed
 
@@ -52,7 +53,7 @@ class IngestingMemtable(Memtable):
         self._clock = clock
         self._order = SortedRuns(self._active.rows)
         self._file_ends: list[int] = []  # the length of `_queue` after each file; that of the next file is the last
-        self._collected: tuple[int, float] = (0, 0.0)  # `applied_bytes`, and when an idle step first saw that value
+        self._began_s: float | None = None  # when the active memtable was first examined
         self._paused_until_s: float = 0.0
 
     def _share(self, rows: int, size: int) -> float:
@@ -60,11 +61,16 @@ class IngestingMemtable(Memtable):
         return max(rows / self._rows_max, size / MEMTABLE_BYTES)
 
     def _is_bulk(self) -> bool:
-        """Whether the active memtable has sorted rows, and may go to files."""
+        """Whether the active memtable fills quickly with sorted rows, and may go to files."""
         rows, size = len(self._active.rows), self._active.size
-        if self._share(rows, size) < _BULK_SHARE_MIN or size > rows * _ROW_BYTES_MAX:
+        share = self._share(rows, size)
+        if share < _BULK_SHARE_MIN or size > rows * _ROW_BYTES_MAX:
             return False
-        may_ingest = not (self.writes_whole or self.lacks_space) and self._clock() >= self._paused_until_s
+        now_s = self._clock()
+        if self._began_s is None:
+            self._began_s = now_s
+        is_quick = now_s - self._began_s <= _GAP_S + share * _FILL_S_MAX
+        may_ingest = is_quick and not (self.writes_whole or self.lacks_space) and now_s >= self._paused_until_s
         return may_ingest and self._order.is_mostly_sorted()
 
     def _is_full(self) -> bool:
@@ -77,20 +83,12 @@ class IngestingMemtable(Memtable):
         return share - (_GROWTH - 1) if self._is_bulk() else share
 
     def _step(self, *, idle: bool) -> bool:
-        return super()._step(idle=idle and not (self._active.rows and self._awaits_rows()))
-
-    def _awaits_rows(self) -> bool:
-        """Whether sorted rows still arrive, so that an idle moment must not end their memtable."""
-        if not self._is_bulk():
-            return False
-        if self._collected[0] != self.applied_bytes:
-            self._collected = (self.applied_bytes, self._clock())
-        return self._clock() - self._collected[1] < _COLLECT_S
+        return super()._step(idle=idle and not (self._active.rows and self._is_bulk()))  # more rows follow
 
     def _freeze(self) -> None:
         self._file_ends = self._plan_files() if self._is_bulk() else []
         super()._freeze()
-        self._order = SortedRuns(self._active.rows)
+        self._order, self._began_s = SortedRuns(self._active.rows), None
         if self._file_ends:  # so that the flush before the ingestion finds nothing to do
             self._flushing = (self._written, self._executor.submit(self._engine.flush))
 

@@ -62,6 +62,12 @@ class Snapshot(ViewReading[Prefetch[EntryPage]]):
         run(self._ask, self._close())
 
 
+def with_spares(view: Snapshot) -> Snapshot:
+    """Make a snapshot that is not open yet pin followers too, so that `pages_with_headers` outlasts a restart."""
+    view._request.wants_spares = True
+    return view
+
+
 def pages_with_headers(view: Snapshot, table: str) -> Iterator[tuple[SnapshotEntry, ...]]:
     """Iterate as `Snapshot.pages` does, but return a LargeValue header in place of each large value.
 

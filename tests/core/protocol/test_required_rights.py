@@ -32,6 +32,7 @@ from zkv.core.shard.grants.reservations import EndReservation, Reserve
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
+from zkv.core.shard.read_views import spares
 from zkv.core.shard.read_views.messages import (
     PauseWrites,
     PinChanges,
@@ -132,6 +133,11 @@ GROUP_REQUESTS: list[tuple[Group, set[str]]] = [
     (ResumeWrites(*GROUP, 1, NODE, ()), READERS),
     (SnapshotPage(*GROUP, 1, NODE, 1), READERS),
     (RenewSnapshot(*GROUP, 1, NODE, True), READERS),
+    (spares.SharePin(*GROUP, 1, NODE), READERS),
+    (spares.PinSpare(*GROUP, 1, NODE, spares.PinnedState(1, 1, 1), ()), READERS),
+    (spares.PageAfter(*GROUP, 1, NODE, spares.PinnedState(1, 1, 1), b""), READERS),
+    (spares.ReleasePin(*GROUP, 1, NODE), READERS),
+    (spares.KeepPieces(*GROUP, 1, NODE), READERS),
 ]
 _OLDER_READS = (ReadGroup, GetWithTtl, ScanGroup, ReadChanges, SnapshotPage)
 GROUP_REQUESTS += [(asking_for_headers(group), READERS) for group, _ in GROUP_REQUESTS if type(group) in _OLDER_READS]

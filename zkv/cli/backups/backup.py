@@ -23,7 +23,7 @@ from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
 from zkv.cli.file_progress import progress
 from zkv.cli.render import data_output, note, print_json
-from zkv.client.snapshots import Snapshot
+from zkv.client.snapshots import Snapshot, with_spares
 from zkv.errors import InvalidRequest
 
 
@@ -62,7 +62,8 @@ def backup(
         path = location.address(name)
     with o.connected(address, timeout) as client:
         access = saved_access(client) if (not chosen if users is None else users) else ArchivedAccess()
-        with client.snapshot(*chosen) as snapshot:
+        with with_spares(client.snapshot(*chosen)) as snapshot:
+            _note_missing_spares(snapshot)
             header = header_of(client, snapshot, created_s, access, only=chosen)
             rows = save(_stdout(keys) if location is None else location.writing(name), client, snapshot, header)
         deleted = _prune(location, policy, name, chosen) if location is not None and policy is not None else []
@@ -75,6 +76,12 @@ def backup(
     else:
         also = f"; {b.counted(len(deleted), 'older backup')} deleted" if deleted else ""
         note(f"{b.summary(rows, tables, names)} saved{'' if location is None else f' to {path}'}{also}")
+
+
+def _note_missing_spares(snapshot: Snapshot) -> None:
+    pins = [pin for _, pins in snapshot.contents.tables.values() for pin in pins]
+    if nodes := sorted({pin.node for pin in pins if not pin.has_spare and len(pin.info.membership.voters) > 1}):
+        note(f"zkv: a restart of {' or '.join(nodes)} would end this backup: followers lag, or run an older release")
 
 
 def saved_access(client: zkv.Client) -> ArchivedAccess:

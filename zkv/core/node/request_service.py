@@ -34,7 +34,6 @@ from zkv.core.node.write_admission import (
     unsupported_reason,
 )
 from zkv.core.protocol import features
-from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
@@ -61,6 +60,7 @@ from zkv.core.shard.grants.reservations import EndReservation, ReservationReques
 from zkv.core.shard.key_reads import WithoutValues
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, PinnedRequest
+from zkv.core.shard.read_views.spares import SpareGroup
 from zkv.core.shard.request_groups import Group, LeaderGroup, WritingGroup
 from zkv.core.shard.sessions import BIRTH_BYTES
 from zkv.core.shard.state_machine import ShardStateMachine, rejected_as_closed
@@ -109,7 +109,7 @@ class RequestService:
         self.me = me
         self.disk_full = False
         self.forwards: dict[NodeId, dict[bytes, list[Group]]] = {}
-        self.read_views = ReadViews(host, me, pending.answer)
+        self.read_views = ReadViews(host, me, pending.answer, lambda: self.disk_full)
         self.clocks = ShardClocks(host, pending.answer, self.read_views, protocol_of)
         self.grants = GrantService(host, pending, self.clocks, self._resume)
         self.reads = ReadService(host, pending, self.clocks, self.grants)
@@ -334,14 +334,14 @@ class RequestService:
             denied = Reserved(group.id, False) if is_forwarded else refusals.not_leader(group, leader, self.me, info)
             self._reply(route, denied)
 
-    def _submit_pinned(self, group: PinnedGroup, route: ReplyRoute) -> None:
+    def _submit_pinned(self, group: PinnedGroup | SpareGroup, route: ReplyRoute) -> None:
         """Serve a request for a read view here, or forward it to the node that has pinned the rows.
 
         Only that node can serve it, whichever node leads the shard by now. If it cannot be asked, refuse the request.
         """
         if group.node == self.me:
             self.read_views.take(group, route)
-        elif not route.node and self._protocol_of(group.node) >= OLDEST_PROTOCOL:
+        elif not route.node and self._protocol_of(group.node) >= protocol_needed(group):
             self.forwards.setdefault(group.node, {}).setdefault(route.origin, []).append(group)
         else:
             self.refuse(

@@ -40,6 +40,8 @@ NODE_HEARTBEATS: Final = Feature(6, "one heartbeat for many shards of a node")
 
 LAG_REPORTS: Final = Feature(6, "the reports of backlogs, and of the entries that lagging members need")
 
+SPARE_PINS: Final = Feature(6, "a backup that outlasts the restart of a node")
+
 # All accepted peers have these features. The coordinator refuses them only while the version of a process is unknown.
 MOVES: Final = Feature(4, "a move to a named node")
 QUOTAS: Final = Feature(4, "a quota")

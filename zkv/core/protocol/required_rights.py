@@ -31,6 +31,7 @@ from zkv.core.shard.grants.reservations import EndReservation, Reserve
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values import read_groups as large
+from zkv.core.shard.read_views import spares
 from zkv.core.shard.read_views.messages import (
     PauseWrites,
     PinChanges,
@@ -129,6 +130,11 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     ResumeWrites: Right.READ,
     SnapshotPage: Right.READ,
     RenewSnapshot: Right.READ,
+    spares.SharePin: Right.READ,
+    spares.PinSpare: Right.READ,
+    spares.PageAfter: Right.READ,
+    spares.ReleasePin: Right.READ,
+    spares.KeepPieces: Right.READ,
     large.ReadHeaders: Right.READ,
     large.ReadHeadersWithTtl: Right.READ,
     large.ScanHeaders: Right.READ,

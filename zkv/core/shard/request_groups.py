@@ -26,6 +26,7 @@ from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import HeaderReads, ReadPiece, SnapshotHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, SnapshotReply
+from zkv.core.shard.read_views.spares import SpareGroup, StatePinned
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 
 WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
@@ -33,10 +34,11 @@ _Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage
 _Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead
 ReadingGroup = _Reads | _Scans | WaitForChange | ReadChanges | HeaderReads
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites | PinChanges | PinChangesAndClock  # for the leader of the shard
-Group = LeaderGroup | PinnedGroup | SnapshotHeaders | RenewLease | ReleaseGrants | Reserve | EndReservation
+_OfPins = PinnedGroup | SnapshotHeaders | SpareGroup
+Group = LeaderGroup | _OfPins | RenewLease | ReleaseGrants | Reserve | EndReservation
 _Changes = Changes | CausedChanges
 _OfGrants = Granted | Renewed | Invalidate | Reserved
-GroupReply = Written | Values | Page | Changed | _Changes | SnapshotReply | Rejected | _OfGrants
+GroupReply = Written | Values | Page | Changed | _Changes | SnapshotReply | StatePinned | Rejected | _OfGrants
 
 
 def entry_bytes(group: WritingGroup) -> int:

@@ -6,6 +6,7 @@ from typing import Final
 from weakref import ref
 
 from zkv.core.client.attempts import NEVER
+from zkv.core.client.read_views.spares import SharedShard, Spares
 from zkv.core.client.request import Request
 from zkv.core.client.state import ClientState
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin, ShardPosition
@@ -38,7 +39,7 @@ from zkv.core.shard.read_views.messages import (
 )
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.transactions.records import TransactionId
-from zkv.core.shardmap.messages import TableInfo
+from zkv.core.shardmap.messages import NodeState, TableInfo
 from zkv.errors import AccessDeniedError, NoSuchTable, SnapshotGone, Timeout, Unavailable, ZkvError
 from zkv.ids import NodeId, ShardId, TableId
 
@@ -46,12 +47,14 @@ RENEW_MS: Final = KEPT_MS // 6
 _PAUSE_MS: Final = 400  # a leader that has not paused its writes by then is asked again, for a new snapshot
 _RETRY_MS: Final = 20  # the least time between two attempts, so that writes are not paused most of the time
 _RETRY_MS_MAX: Final = 500
+_TRIES_FOR_ALL_SPARES: Final = 5  # then a backup accepts shards without a spare pin
+_TRIES_WITH_SPARES: Final = 8  # then it asks for none, because they make the pause longer
 
 
 class _Attempt:
     """One attempt to pause the writes of all shards at the same time."""
 
-    __slots__ = ("calls", "infos", "number", "paused", "shards", "tables", "unfinished")
+    __slots__ = ("calls", "infos", "number", "paused", "shards", "spares", "tables", "unfinished")
 
     def __init__(self, number: int, shards: dict[ShardId, ShardDescriptor], infos: list[TableInfo]) -> None:
         self.number = number
@@ -60,6 +63,7 @@ class _Attempt:
         self.shards = shards
         self.paused: dict[ShardId, WritesPaused] = {}
         self.calls: list[ShardCall] = []
+        self.spares: Spares | None = None
         self.unfinished = 0
 
 
@@ -81,6 +85,7 @@ class _Opening:
         "request",
         "submitted_ms",
         "tries",
+        "tries_with_spares",
     )
 
     def __init__(self, request: SnapshotRequest, now_ms: int) -> None:
@@ -93,14 +98,18 @@ class _Opening:
         self.next_ms = now_ms
         self.submitted_ms = now_ms
         self.tries = 0
+        self.tries_with_spares = 0
 
 
 class _Kept:
     """An open snapshot that needs renewals. `nodes` has one of its shards for each node, to address the renewal."""
 
-    __slots__ = ("nodes", "renew_ms", "snapshot")
+    __slots__ = ("nodes", "renew_ms", "snapshot", "spares")
 
-    def __init__(self, snapshot: OpenSnapshot, nodes: dict[NodeId, ShardDescriptor], renew_ms: int) -> None:
+    def __init__(
+        self, snapshot: OpenSnapshot, nodes: dict[NodeId, ShardDescriptor], renew_ms: int, spares: Spares | None
+    ) -> None:
+        self.spares = spares
         self.snapshot = ref(snapshot)
         self.nodes = nodes
         self.renew_ms = renew_ms
@@ -147,7 +156,7 @@ class ReadViews:
     def next_ms(self) -> int:
         """When `tick` is due."""
         due_ms = [min(opening.next_ms, opening.request.deadline_ms) for opening in self._openings]
-        due_ms += [kept.renew_ms for kept in self._kept.values()]
+        due_ms += [min(kept.renew_ms, kept.spares.keep_ms if kept.spares else NEVER) for kept in self._kept.values()]
         return min([self._calls.next_ms(), *due_ms])
 
     def tick(self, now_ms: int) -> None:
@@ -166,6 +175,8 @@ class ReadViews:
             elif opening.next_ms <= now_ms:
                 self._begin(opening, now_ms)
         for number, kept in list(self._kept.items()):
+            if kept.spares is not None and kept.spares.keep_ms <= now_ms < NEVER:
+                kept.spares.keep_pieces()
             if kept.renew_ms <= now_ms < NEVER:
                 kept.renew_ms = now_ms + RENEW_MS
                 is_open = kept.snapshot() is not None
@@ -263,6 +274,43 @@ class ReadViews:
             opening.commit_tables |= dict.fromkeys(others)
             self._retry(opening, "a transaction on other tables has not ended")
             return
+        if opening.request.wants_spares and self._may_pin_spares(opening):
+            self._pin_spares(opening, attempt)
+        else:
+            self._resume_all(opening, attempt)
+
+    def _may_pin_spares(self, opening: _Opening) -> bool:
+        """A backup without spare pins is better than none, so they get only some attempts and half of the time."""
+        has_time = 2 * self._now_ms < opening.submitted_ms + opening.request.deadline_ms
+        return has_time and opening.tries_with_spares < _TRIES_WITH_SPARES and not self._calls.has_older_node()
+
+    def _pin_spares(self, opening: _Opening, attempt: _Attempt) -> None:
+        shard_map = self._map_cache.map
+        assert shard_map is not None
+        up = {node for node, info in shard_map.nodes.items() if info.state is NodeState.UP}
+        committed, shards = committed_in(attempt.paused), []
+        for shard, info in attempt.shards.items():
+            leader = attempt.paused[shard].node
+            followers = [one.node for one in info.membership.voters if one.node != leader and one.node in up]
+            if info.table in attempt.tables:
+                shards.append(SharedShard(info, [leader, *followers], committed[shard]))
+        if not shards:
+            self._resume_all(opening, attempt)
+            return
+        opening.tries_with_spares += 1
+        spares = attempt.spares = Spares(attempt.number, shards, self._calls, self._time_ms)
+        spares.pin(self._now_ms + _PAUSE_MS, partial(self._spares_pinned, opening, attempt, spares))
+
+    def _time_ms(self) -> int:
+        return self._now_ms
+
+    def _spares_pinned(self, opening: _Opening, attempt: _Attempt, spares: Spares) -> None:
+        if spares.is_complete() or opening.tries_with_spares >= _TRIES_FOR_ALL_SPARES:
+            self._resume_all(opening, attempt)
+        else:
+            self._retry(opening, "the followers of a shard are lagging")
+
+    def _resume_all(self, opening: _Opening, attempt: _Attempt) -> None:
         committed = committed_in(attempt.paused)
         attempt.unfinished = len(attempt.shards)
         for other, info in attempt.shards.items():
@@ -281,8 +329,10 @@ class ReadViews:
         if attempt.unfinished:
             return
         nodes = {attempt.paused[shard].node: info for shard, info in attempt.shards.items()}
+        if attempt.spares is not None:
+            nodes |= attempt.spares.nodes()
         snapshot = _opened(attempt)
-        self._kept[attempt.number] = _Kept(snapshot, nodes, opening.submitted_ms + RENEW_MS)
+        self._kept[attempt.number] = _Kept(snapshot, nodes, opening.submitted_ms + RENEW_MS, attempt.spares)
         attempt.calls.clear()  # they refer to the request, which has the snapshot as its result
         self._complete(opening, snapshot)
 
@@ -307,6 +357,9 @@ class ReadViews:
         self._calls.drop(attempt.calls)
         nodes = {leader_of(info): info for info in attempt.shards.values()}
         nodes |= {paused.node: attempt.shards[shard] for shard, paused in attempt.paused.items()}
+        if attempt.spares is not None:
+            attempt.spares.stop_pinning()
+            nodes |= attempt.spares.nodes()
         self._renew(attempt.number, nodes, is_open=False)
 
     def _call(self, attempt: _Attempt, call: ShardCall) -> None:
@@ -325,7 +378,11 @@ class ReadViews:
                 self._calls.notify(info, node, partial(_renew, info, number, node, is_open))
 
     def _read(self, request: PageRequest, now_ms: int, *, asks_headers: bool = False) -> None:
-        info, node = request.pin
+        info, node, kept = request.pin.info, request.pin.node, self._kept.get(request.snapshot)
+        spares = kept.spares if kept is not None else None
+        if spares is not None and request.after is not None and spares.shards[info.shard].state is not None:
+            spares.read(spares.shards[info.shard], request.after, request.deadline_ms, partial(self._end_read, request))
+            return
 
         def make(number: int, budget_ms: int) -> SnapshotPage:
             page = SnapshotPage(
@@ -335,7 +392,7 @@ class ReadViews:
 
         def done(reply: CallResult) -> None:
             if reply != IN_PIECES:
-                self._results.complete(request.token, _page_of(reply, node))
+                self._end_read(request, reply, node)
             elif request.keeps_headers:
                 self._read(request, self._now_ms, asks_headers=True)
             else:
@@ -343,13 +400,17 @@ class ReadViews:
 
         self._calls.start(ShardCall(info, node, make, done, request.deadline_ms), now_ms)
 
+    def _end_read(self, request: PageRequest, reply: CallResult, node: NodeId) -> None:
+        self._results.complete(request.token, _page_of(reply, node))
+
 
 def _opened(attempt: _Attempt) -> OpenSnapshot:
     pins: dict[TableId, list[ShardPin]] = {}
     positions: dict[TableId, list[ShardPosition]] = {}
     for shard, info in attempt.shards.items():
         reply = attempt.paused[shard]
-        pins.setdefault(info.table, []).append(ShardPin(info, reply.node))
+        shared = attempt.spares.shards.get(shard) if attempt.spares is not None else None
+        pins.setdefault(info.table, []).append(ShardPin(info, reply.node, shared is not None and shared.has_spare))
         if isinstance(reply, ChangesPinned):
             positions.setdefault(info.table, []).append(position_of_pin(info, reply))
     tables = {info.name: (info, tuple(pins[info.table])) for info in attempt.infos}
@@ -363,7 +424,8 @@ def _page_of(reply: CallResult, node: NodeId) -> EntryPage | ZkvError:
     if isinstance(reply, str):
         return Unavailable(f"{node}, which has the rows of the snapshot, sent none in time: {reply}")
     if not isinstance(reply, SnapshotRows) or reply.is_gone:
-        return SnapshotGone(f"{node} has no rows of this snapshot any more")
+        why = "it was restarted, its disk has filled, or the client was silent for a minute"
+        return SnapshotGone(f"{node} has no rows of this snapshot any more: {why}")
     return EntryPage(tuple([entry_of(key, stored) for key, stored in reply.rows]), reply.more)
 
 

@@ -10,10 +10,14 @@ from zkv.ids import NodeId, TableId
 
 
 class ShardPin(NamedTuple):
-    """The rows of one shard of a snapshot. `node` has them, even if another node leads the shard by now."""
+    """The rows of one shard of a snapshot. `node` has them, even if another node leads the shard by now.
+
+    `has_spare`: a follower has confirmed that it has them too.
+    """
 
     info: ShardDescriptor
     node: NodeId
+    has_spare: bool = False
 
 
 class ShardPosition(NamedTuple):

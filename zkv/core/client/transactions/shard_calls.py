@@ -13,6 +13,7 @@ from zkv.core.shard.commands import GROUP_BYTES, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.large_values.read_groups import IN_PIECES
 from zkv.core.shard.read_views.messages import PauseWrites, PinChangesAndClock, PinnedGroup, SnapshotReply
+from zkv.core.shard.read_views.spares import SpareGroup, StatePinned
 from zkv.core.shard.request_groups import GroupReply
 from zkv.errors import AccessDeniedError
 from zkv.ids import NodeId
@@ -20,8 +21,8 @@ from zkv.ids import NodeId
 _FIRST_ID: Final = 1 << 62  # above the ids of all attempts, with which these share the frames
 _UNREACHABLE_MS: Final = 20
 
-MakeGroup = Callable[[int, int], PauseWrites | PinnedGroup]  # gets the id and the remaining time
-CallResult = SnapshotReply | AccessDeniedError | str  # the reply, or why there is none
+MakeGroup = Callable[[int, int], PauseWrites | PinnedGroup | SpareGroup]  # gets the id and the remaining time
+CallResult = SnapshotReply | StatePinned | AccessDeniedError | str  # the reply, or why there is none
 Done = Callable[[CallResult], None]
 
 
@@ -31,7 +32,7 @@ class ShardCall:
     If `node` is "", the request goes to the shard's leader, and a rejection ends the call.
     """
 
-    __slots__ = ("deadline_ms", "detail", "done", "info", "lost", "make", "next_ms", "node")
+    __slots__ = ("deadline_ms", "detail", "done", "ends_if_rejected", "info", "lost", "make", "next_ms", "node")
 
     def __init__(self, info: ShardDescriptor, node: NodeId, make: MakeGroup, done: Done, deadline_ms: int) -> None:
         self.info = info
@@ -39,6 +40,7 @@ class ShardCall:
         self.make = make
         self.done = done
         self.deadline_ms = deadline_ms
+        self.ends_if_rejected = not node
         self.next_ms = 0
         self.lost = 0  # attempts without a reply
         self.detail = ""
@@ -67,8 +69,18 @@ class ShardCalls:
     def notify(self, info: ShardDescriptor, node: NodeId, make: MakeGroup) -> None:
         """Send one request to `node` that expects no reply. It is dropped if no node can be reached."""
         target = self._target(info, node, 0)
-        if not isinstance(target, str):
-            self._outbox.add_group(target, make(self._new_id(), 0), GROUP_BYTES)
+        group = make(self._new_id(), 0)
+        if not isinstance(target, str) and self._is_known_to(target, group):
+            self._outbox.add_group(target, group, GROUP_BYTES)
+
+    def has_older_node(self) -> bool:
+        """Whether a connected node has stated a protocol without spare pins."""
+        nodes = [one for one in self._endpoints.by_address.values() if one.role == "node" and one.usable]
+        return any(0 < one.protocol < features.SPARE_PINS.since for one in nodes)
+
+    def _is_known_to(self, target: RequestTarget, group: PauseWrites | PinnedGroup | SpareGroup) -> bool:
+        protocol = self._endpoints.by_address[target.address].protocol
+        return protocol >= features.SPARE_PINS.since or not isinstance(group, SpareGroup)
 
     def drop(self, calls: list[ShardCall]) -> None:
         """Cancel these calls: they are not repeated, their replies are ignored, and `done` is not called."""
@@ -90,7 +102,7 @@ class ShardCalls:
         if call is None:
             return False
         if not isinstance(reply, Rejected):
-            if isinstance(reply, SnapshotReply):
+            if isinstance(reply, SnapshotReply | StatePinned):
                 self._end(call, reply)
             return True
         if reply.descriptor is not None:
@@ -99,7 +111,7 @@ class ShardCalls:
             self._map_cache.request_refresh(now_ms)
         if reply.reason is Reason.ACCESS_DENIED:
             self._end(call, AccessDeniedError(reply.detail))
-        elif call.node and reply.detail != IN_PIECES:
+        elif not call.ends_if_rejected and reply.detail != IN_PIECES:
             call.detail, call.next_ms = reply.detail, now_ms + max(reply.retry_ms, 1)
         else:
             self._end(call, reply.detail)
@@ -116,6 +128,9 @@ class ShardCalls:
             return
         number = self._new_id()
         group = call.make(number, budget_of(call.deadline_ms - now_ms))
+        if not self._is_known_to(target, group):
+            call.detail, call.next_ms = f"{target.address} runs an older release", now_ms + _UNREACHABLE_MS
+            return
         protocol = self._endpoints.by_address[target.address].protocol
         if isinstance(group, PinChangesAndClock) and protocol < features.POINT_CLOCKS.since:
             group = group.without_clock()

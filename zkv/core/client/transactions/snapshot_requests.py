@@ -26,12 +26,16 @@ class SnapshotEntry(NamedTuple):
 
 
 class SnapshotRequest(Request[OpenSnapshot]):
-    """Take a snapshot of these tables; () means all. The client renews it until it is closed."""
+    """Take a snapshot of these tables; () means all. The client renews it until it is closed.
 
-    __slots__ = ("tables",)
+    With `wants_spares`, followers pin the rows too, so that a reader of headers outlasts the restart of a node.
+    """
 
-    def __init__(self, tables: Iterable[str] = ()) -> None:
+    __slots__ = ("tables", "wants_spares")
+
+    def __init__(self, tables: Iterable[str] = (), *, wants_spares: bool = False) -> None:
         super().__init__()
+        self.wants_spares = wants_spares
         self.tables = tuple(dict.fromkeys(tables))
         if not all(isinstance(table, str) for table in self.tables):
             raise InvalidRequest("the tables of a snapshot are given by their names")
@@ -47,7 +51,7 @@ class PointRequest(SnapshotRequest):
     __slots__ = ("keep_ms", "positions")
 
     def __init__(self, positions: Mapping[TableId, Sequence[ShardPosition]], keep_ms: int) -> None:
-        super().__init__()
+        super().__init__(wants_spares=not positions)  # only a full backup takes long
         self.positions = positions
         self.keep_ms = keep_ms
 
@@ -85,9 +89,12 @@ class EntryPage(NamedTuple):
 
 
 class PageRequest(Request[EntryPage]):
-    """Read page `number` of a shard, from 1 on."""
+    """Read page `number` of a shard, from 1 on.
 
-    __slots__ = ("number", "pin", "snapshot", "table")
+    `after` is the last key of the earlier pages, or b"". Only a request that has it can be served by a spare pin.
+    """
+
+    __slots__ = ("after", "number", "pin", "snapshot", "table")
 
     def __init__(self, snapshot: int, pin: ShardPin, number: int, table: str) -> None:
         super().__init__()
@@ -95,6 +102,7 @@ class PageRequest(Request[EntryPage]):
         self.snapshot = snapshot
         self.pin = pin
         self.number = number
+        self.after: bytes | None = None
 
 
 class CloseRequest(Request[None]):
@@ -121,6 +129,7 @@ class TableReader:
         self._pins = pins if shard is None else pins[shard : shard + 1]
         self._shard = 0
         self._number = 1
+        self._after = b""
 
     def next_request(self) -> PageRequest | None:
         """The request for the page after the last one that was added. None: that was the last."""
@@ -128,14 +137,16 @@ class TableReader:
             return None
         request = PageRequest(self._snapshot, self._pins[self._shard], self._number, self._table)
         request.keeps_headers = self._headers
+        request.after = self._after if self._headers else None
         return request
 
     def add_page(self, page: EntryPage) -> None:
         """Advance past this page: to the next page of its shard, or to the next shard after its last page."""
         if page.more:
             self._number += 1
+            self._after = page.entries[-1].key if page.entries else self._after
         else:
-            self._shard, self._number = self._shard + 1, 1
+            self._shard, self._number, self._after = self._shard + 1, 1, b""
 
 
 def entry_of(key: bytes, stored: bytes) -> SnapshotEntry:

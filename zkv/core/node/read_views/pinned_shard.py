@@ -1,6 +1,7 @@
 """The rows of one shard as of one moment, for a read view."""
 
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain
 from typing import Final
 
 from zkv import limits
@@ -18,24 +19,29 @@ from zkv.core.shard.key_layout import (
 )
 from zkv.core.shard.large_values.messages import StoredValue, size_of
 from zkv.core.shard.large_values.rows import has_header, is_piece, value_of, with_flags
+from zkv.core.shard.read_views.spares import PinnedState
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import TransactionId
 
 _PAGE_BYTES: Final = limits.SCAN_PAGE_BYTES_MAX
 _PAGE_ROWS: Final = limits.SCAN_PAGE_ROWS_MAX
+_SKIPPED_PAGES: Final = 4  # for one request; skipping a row costs much less than sending it
 
+RowPage = tuple[tuple[tuple[bytes, bytes], ...], bool]  # rows in the reply format, and whether there may be more
 StoredRows = Iterator[tuple[bytes, bytes]]  # (partition key, stored row)
 
 
 class PinnedShard:
     """The rows, prepared writes and TTLs of a shard when this object was created.
 
-    All entries of its log must be applied, and the engine must have their changes. `last`: the last entry of the log.
+    `last` is the last applied entry, and the engine must have its changes. The rows can be read once: either by the
+    numbers of pages, or by keys.
     """
 
     def __init__(self, machine: ShardStateMachine, rows: KvReader, last: EntryId) -> None:
         self.last = last
         self.counter = machine.counter
+        self.state = PinnedState(last.index, last.term, machine.counter)
         self.prepared = {
             transaction: [*machine.transactions.parts_of(transaction)] for transaction in machine.transactions.prepared
         }
@@ -45,6 +51,7 @@ class PinnedShard:
             transaction for transaction, is_committed in machine.transactions.decided.items() if is_committed
         ]
         self._user = machine.user
+        self._partition = machine.partition
         self.clock_ms = machine.expirations.clock_ms
         self._expiry_filter: ExpiryFilter | None = None
         if machine.expirations.has_ttls:
@@ -54,8 +61,10 @@ class PinnedShard:
         # Open all iterators now, so that they show the same state.
         self._scans = self._open_scans(machine, rows)
         self._rows: StoredRows = iter(())
+        self._ahead: list[tuple[bytes, bytes]] = []  # the row at which `_skip` has stopped
         self._number = 0
-        self._page: tuple[tuple[tuple[bytes, bytes], ...], bool] = ((), True)
+        self._after = b""  # `_page` has all rows between this partition key and the next one of `_rows`
+        self._page: RowPage | None = ((), True)  # None after `release`
 
     def open(self, committed: Iterable[TransactionId]) -> None:
         """Begin to read the rows.
@@ -75,19 +84,52 @@ class PinnedShard:
 
     def _with_prepared(self, writes: Mapping[bytes, StoredValue | None]) -> StoredRows:
         stored = ((key[SPACE_BYTES:], row) for scan in self._scans for key, row in scan)
-        return with_writes(stored, writes, self.counter + 1)
+        return with_writes(stored, writes, self.counter + 1) if writes else stored
 
-    def page(self, number: int) -> tuple[tuple[tuple[bytes, bytes], ...], bool] | None:
-        """Rows in the reply format, and whether there may be more. None: the page was dropped, or never existed."""
-        if number == self._number + 1 and self._page[1]:
+    def release(self) -> None:
+        """Drop the iterators, which keep old files of the engine. No page can be read afterwards."""
+        self._scans, self._rows, self._page = [], iter(()), None
+
+    def page(self, number: int) -> RowPage | None:
+        """Return the next page, or the last one again. None: the page was dropped, or never existed."""
+        if number == self._number + 1 and self._page is not None and self._page[1]:
             self._number = number
             self._page = self._read()
         return self._page if number == self._number else None
 
-    def _read(self) -> tuple[tuple[tuple[bytes, bytes], ...], bool]:
+    def page_after(self, key: bytes) -> RowPage | None:
+        """Return the rows that follow this user key, or the first ones for b"". None: they were dropped.
+
+        The page is empty while earlier rows remain to be skipped. A repeated call returns the same rows again.
+        """
+        after = self._partition(key) if key else b""
+        if self._page is None or after < self._after:
+            return None
+        self._after = after
+        rows, more = self._page
+        if rows and self._partition(rows[-1][0]) > after:
+            return tuple([row for row in rows if self._partition(row[0]) > after]), more
+        is_next = not key or (bool(rows) and rows[-1][0] == key)
+        self._page = self._read() if is_next or self._skip(after) else ((), True)
+        return self._page
+
+    def _skip(self, after: bytes) -> bool:
+        """Skip some of the rows up to this partition key, and return whether none of them is left."""
+        count = size = 0
+        for key, stored in self._rows:
+            if key > after:
+                self._ahead = [(key, stored)]
+                return True
+            count, size = count + 1, size + len(stored)
+            if count >= _SKIPPED_PAGES * _PAGE_ROWS or size >= _SKIPPED_PAGES * _PAGE_BYTES:
+                return False
+        return True
+
+    def _read(self) -> RowPage:
+        ahead, self._ahead = self._ahead, []
         rows: list[tuple[bytes, bytes]] = []
         size = 0
-        for key, stored in self._rows:
+        for key, stored in chain(ahead, self._rows):
             row = self._with_ttl(key, stored) if self._expiry_filter is not None or self._ttls else stored
             size += len(key) + len(stored)
             if row is not None and not is_piece(key):

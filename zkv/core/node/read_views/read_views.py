@@ -8,14 +8,15 @@ ones for a while, so that its writes continue.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.pending_requests import ReplyRoute
+from zkv.core.node.read_views.pin import PINNED_MAX, TOO_MANY, Pin, PinKey
 from zkv.core.node.read_views.pinned_changes import PinnedChanges, knows_changes
 from zkv.core.node.read_views.pinned_shard import PinnedShard
+from zkv.core.node.read_views.spare_pins import SparePins
 from zkv.core.node.refusals import reject_reason
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import ReadState, ReadTicket, Role
@@ -37,30 +38,17 @@ from zkv.core.shard.read_views.messages import (
     WritesPaused,
     WritesResumed,
 )
+from zkv.core.shard.read_views.spares import KeepPieces, PageAfter, PinSpare, ReleasePin, SharePin, SpareGroup
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ShardId, TableId
 
 PAUSE_MS: Final = 250  # writes wait no longer for one read view, whatever its client does
 _REFUSED_MS: Final = 2 * PAUSE_MS  # the pauses in progress end within the first half
-PINNED_MAX: Final = 4_096  # shards pinned by all read views of a node; with SQLite, each needs two open files
 _NEXT_TURN_MS: Final = 5
 _LOG_MS: Final = 2  # until the log is checked again for entries that are not applied
 _SWEEP_MS: Final = 1_000
 _NEVER_MS: Final = 2**62
-
-PinKey = tuple[int, ShardId]  # a snapshot and a shard
-
-
-@dataclass(slots=True)
-class _Pin:
-    """A pinned shard. `is_valid`: the reply to ResumeWrites; None before."""
-
-    shard: PinnedShard
-    table: TableId
-    since_ms: int
-    until_ms: int
-    is_valid: bool | None = None
 
 
 class _Waiting(NamedTuple):
@@ -91,6 +79,7 @@ class ReadViews:
         host: MultiRaft[ShardStateMachine],
         me: NodeId,
         reply: Callable[[ReplyRoute, GroupReply], None],
+        is_disk_full: Callable[[], bool],
     ) -> None:
         self._host = host
         self._me = me
@@ -101,27 +90,28 @@ class ReadViews:
         self._refused_until_ms: dict[ShardId, int] = {}
         self._waiting: list[_Waiting] = []
         self._confirmations: list[_Confirmation] = []
-        self._pins: dict[PinKey, _Pin] = {}
+        self._pins: dict[PinKey, Pin] = {}
+        self._spares = SparePins(host, self._pins, KEPT_MS, reply, is_disk_full)
         self._sweep_at_ms = 0
+        self.is_busy = False  # whether `run` is needed in each turn
 
     def __contains__(self, shard: object) -> bool:
         return shard in self._pauses
 
-    @property
-    def is_busy(self) -> bool:
-        """Whether `run` is needed in each turn."""
-        return bool(self._paused_since_ms or self._pins)
-
     def pinned_since_ms(self, table: TableId) -> int:
         """When the oldest pin of a shard of the table was made; far in the future if there is none."""
+        if any(kept == table for _, kept in self._spares.kept_pieces):
+            return 0  # the pin was made before a restart, or on other nodes
         return min([pin.since_ms for pin in self._pins.values() if pin.table == table], default=_NEVER_MS)
 
     def next_ms(self) -> int:
         """When `run` must be called next."""
-        if self._waiting or self._confirmations:
+        if not self.is_busy:
+            return _NEVER_MS
+        if self._waiting or self._confirmations or self._spares.waiting:
             return self._host.now_ms + _LOG_MS
         ends = [end_ms for pauses in self._pauses.values() for end_ms in pauses.values()]
-        return min(ends, default=self._sweep_at_ms if self._pins else _NEVER_MS)
+        return min(ends, default=self._sweep_at_ms)
 
     def run(self) -> None:
         """Continue what waits, at the start of a turn: the engine has the changes of all applied entries."""
@@ -136,7 +126,9 @@ class ReadViews:
                     self._end_pause(shard, snapshot)
         if now_ms >= self._sweep_at_ms:
             self._sweep_at_ms = now_ms + _SWEEP_MS
-            self._pins = {key: pin for key, pin in self._pins.items() if pin.until_ms > now_ms}
+            for key in [key for key, pin in self._pins.items() if pin.until_ms <= now_ms]:
+                del self._pins[key]
+            self._spares.sweep()
             self._refused_until_ms = {shard: end for shard, end in self._refused_until_ms.items() if end > now_ms}
         waiting, self._waiting = self._waiting, []
         for group, route in waiting:
@@ -144,6 +136,18 @@ class ReadViews:
         confirmations, self._confirmations = self._confirmations, []
         for confirmation in confirmations:
             self._confirm(confirmation)
+        if self._spares.waiting:
+            self._spares.run()
+        self._note_work()
+
+    def _note_work(self) -> None:
+        self.is_busy = bool(
+            self._paused_since_ms
+            or self._pins
+            or self._confirmations
+            or self._spares.waiting
+            or self._spares.kept_pieces
+        )
 
     def pause(self, hosted: LocalReplica[ShardStateMachine], group: PauseWrites, route: ReplyRoute) -> None:
         """Pause the writes of a shard that this node leads, and reply when its log is applied and its rows are pinned.
@@ -152,24 +156,34 @@ class ReadViews:
         """
         if (group.snapshot, group.shard) not in self._pins:
             if len(self._pins) >= PINNED_MAX:
-                self._refuse(group, route, Reason.OVERLOADED, "the node has too many snapshots")
+                self._refuse(group, route, Reason.OVERLOADED, TOO_MANY)
                 return
             if group.snapshot not in self._pauses.get(group.shard, ()) and not self._admit_pause(group.shard):
                 self._refuse(group, route, Reason.OVERLOADED, "other snapshots have paused the writes for too long")
                 return
             self._pauses.setdefault(group.shard, {}).setdefault(group.snapshot, self._host.now_ms + PAUSE_MS)
             self._host.activate(hosted).wake()
+            self.is_busy = True
         self._pin(group, route)
 
-    def take(self, group: PinnedGroup, route: ReplyRoute) -> None:
-        """Handle a request about a pinned shard: renew the read view, resume the writes, or read a page."""
+    def take(self, group: PinnedGroup | SpareGroup, route: ReplyRoute) -> None:
+        """Handle a request about a pinned shard: renew, resume, read, share or release it."""
         pin = self._pins.get((group.snapshot, group.shard))
         if isinstance(group, RenewSnapshot):
             self._renew(group)
         elif isinstance(group, ResumeWrites):
             self._resume(pin, group, route)
-        elif isinstance(group, SnapshotPage):
+        elif isinstance(group, SnapshotPage | PageAfter):
             self._read(pin, group, route)
+        elif isinstance(group, SharePin):
+            self._spares.share(pin, group, route)
+        elif isinstance(group, PinSpare):
+            self._spares.request(group, route)
+        elif isinstance(group, ReleasePin) and pin is not None:
+            pin.shard.release()  # the pin stays, because the client may not have read its large values yet
+        elif isinstance(group, KeepPieces) and pin is None:
+            self._spares.keep_pieces(group)
+        self._note_work()
 
     def _admit_pause(self, shard: ShardId) -> bool:
         """Whether a further pause may begin. The caller then begins it."""
@@ -181,17 +195,23 @@ class ReadViews:
         self._refused_until_ms[shard] = now_ms + _REFUSED_MS
         return False
 
-    def _read(self, pin: _Pin | None, group: SnapshotPage, route: ReplyRoute) -> None:
+    def _read(self, pin: Pin | None, group: SnapshotPage | PageAfter, route: ReplyRoute) -> None:
+        if pin is None or not pin.is_valid:
+            self._reply(route, SnapshotRows(group.id, is_gone=True))
+            return
         sent = self._sent_bytes.get(route, 0)
         if sent >= limits.REPLY_BYTES_PER_TURN_MAX:
             detail = REPLY_LIMIT
             self._reply(route, Rejected(group.id, Reason.OVERLOADED, EFFECT_NONE, detail, retry_ms=_NEXT_TURN_MS))
             return
-        page = pin.shard.page(group.number) if pin is not None and pin.is_valid else None
+        if isinstance(group, PageAfter):
+            page = pin.shard.page_after(group.after) if pin.shard.state == group.state else None
+        else:
+            page = pin.shard.page(group.number)
         if page is None:
             self._reply(route, SnapshotRows(group.id, is_gone=True))
             return
-        if not isinstance(group, KnowsHeaders) and any(has_header(row) for _, row in page[0]):
+        if not isinstance(group, KnowsHeaders | PageAfter) and any(has_header(row) for _, row in page[0]):
             # An older client repeats each rejected page. With this pause, it reports the reason at its deadline.
             self._reply(route, in_pieces(group.id, limits.DEADLINE_MS_MAX))
             return
@@ -217,7 +237,7 @@ class ReadViews:
                 self._reply(route, rejection)
                 return
             pinned = self._pinned(machine, group, replica.last)
-            pin = self._pins[key] = _Pin(
+            pin = self._pins[key] = Pin(
                 pinned, machine.descriptor.table, self._host.now_ms, self._host.now_ms + KEPT_MS
             )
         shard = pin.shard
@@ -236,7 +256,7 @@ class ReadViews:
             return PinnedChanges(machine, self._host.rows, last, group.since)
         return PinnedShard(machine, self._host.rows, last)
 
-    def _resume(self, pin: _Pin | None, group: ResumeWrites, route: ReplyRoute) -> None:
+    def _resume(self, pin: Pin | None, group: ResumeWrites, route: ReplyRoute) -> None:
         self._end_pause(group.shard, group.snapshot)
         if pin is None or pin.is_valid is not None:
             self._reply(route, WritesResumed(group.id, pin is not None and bool(pin.is_valid)))
@@ -265,7 +285,7 @@ class ReadViews:
         else:
             self._finish(pin, confirmation.group, confirmation.route, is_valid=state is ReadState.READY)
 
-    def _finish(self, pin: _Pin, group: ResumeWrites, route: ReplyRoute, *, is_valid: bool) -> None:
+    def _finish(self, pin: Pin, group: ResumeWrites, route: ReplyRoute, *, is_valid: bool) -> None:
         if pin.is_valid is None:
             pin.is_valid = is_valid
             pin.shard.open(group.committed)
@@ -279,6 +299,7 @@ class ReadViews:
             return
         for key in own:
             del self._pins[key]
+        self._spares.close(group.snapshot)
         for shard in list(self._pauses):
             self._end_pause(shard, group.snapshot)
 

@@ -1,0 +1,75 @@
+"""A follower pins exactly the state of its leader's pin, and serves it by key."""
+
+import pytest
+
+from tests.core.node.requests import write
+from tests.core.node.three_nodes import SHARD, Trio
+from zkv.core.shard.commands import Put, Rejected
+from zkv.core.shard.read_views.messages import PauseWrites, ResumeWrites
+from zkv.core.shard.read_views.spares import PageAfter, PinSpare, SharePin, StatePinned
+from zkv.core.shard.request_groups import GroupReply
+
+GROUP = (800, SHARD, 1, 5_000, 4_711)
+
+
+class Paused(Trio):
+    """The leader has paused the writes after three rows, and has reported its `state`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        leader = self.leader()
+        self.follower = self.others(leader)[0]
+        self.answer(leader, write(1, *[Put(key, b"old") for key in (b"a", b"b", b"c")]))
+        self.answer(leader, PauseWrites(*GROUP))
+        self.state = self.answer(leader, SharePin(*GROUP, leader))[0].state
+
+    def pin(self, through: str = "") -> GroupReply:
+        return self.answer(through or self.follower, PinSpare(*GROUP, self.follower, self.state, ()))[0]
+
+    def keys_after(self, key: bytes) -> list[bytes] | None:
+        (reply,) = self.answer(self.follower, PageAfter(*GROUP, self.follower, self.state, key))
+        return None if reply.is_gone else [key for key, _ in reply.rows]
+
+
+def test_page_can_be_repeated_but_passed_rows_are_gone() -> None:
+    trio = Paused()
+    assert trio.pin() == trio.pin() == StatePinned(800, trio.state)
+    first, *others = trio.keys_after(b"")
+    assert len(others) == 2
+    assert trio.keys_after(first) == trio.keys_after(first) == others
+    assert trio.keys_after(b"") is None
+
+
+def test_follower_that_has_passed_the_entry_pins_nothing() -> None:
+    trio = Paused()
+    trio.answer(trio.leader(), ResumeWrites(*GROUP, trio.leader(), ()))
+    trio.answer(trio.leader(), write(4, Put(b"d", b"new")))
+    trio.pass_ms(300)
+    assert isinstance(trio.pin(), Rejected)
+    assert trio.keys_after(b"") is None
+
+
+def test_pin_of_another_state_is_not_read() -> None:
+    trio = Paused()
+    trio.pin()
+    trio.state = trio.state._replace(entry=trio.state.entry - 1)
+    assert trio.keys_after(b"") is None
+
+
+@pytest.mark.parametrize(("protocol", "kind"), [(5, Rejected), (6, StatePinned)])
+def test_request_is_not_forwarded_to_an_older_node(protocol: int, kind: type) -> None:
+    trio = Paused()
+    trio.machines[trio.follower].protocol = protocol
+    trio.pass_ms(300)
+    assert type(trio.pin(through=trio.leader())) is kind
+
+
+@pytest.mark.parametrize("was_full", [True, False])
+def test_disk_that_fills_drops_the_rows_but_a_full_one_can_be_saved(was_full: bool) -> None:
+    trio = Paused()
+    node = trio.machines[trio.follower].node
+    node.set_disk_state(full=was_full)
+    trio.pin()
+    node.set_disk_state(full=True)
+    trio.pass_ms(1_100)
+    assert (trio.keys_after(b"") is not None) == was_full

@@ -1,0 +1,151 @@
+"""Pins the shards of a backup on their followers too, and reads each from a node that still has it (rule 35)."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from zkv.core.client.transactions.shard_calls import CallResult, MakeGroup, ShardCall, ShardCalls
+from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.read_views.messages import SnapshotRows
+from zkv.core.shard.read_views.spares import (
+    KeepPieces,
+    PageAfter,
+    PinnedState,
+    PinSpare,
+    ReleasePin,
+    SharePin,
+    SpareGroup,
+    StatePinned,
+)
+from zkv.core.shard.transactions.records import TransactionId
+from zkv.ids import NodeId, ShardId
+
+_PATIENCE_MS: Final = 5_000  # until another node is asked for a page, which must first skip the rows that were read
+_KEEP_PIECES_MS: Final = 500  # well below the time for which a restarted node keeps replaced pieces by itself
+_MS_PER_NOTICE: Final = 3  # limits the rate of KeepPieces if there are many tables
+
+PageDone = Callable[[CallResult, NodeId], None]
+
+
+class SharedShard:
+    """One shard of a backup. `nodes` may have pinned it: first the leader, and then the followers.
+
+    `state` is None until the leader has reported it. `sources` has the nodes that have not reported the loss of the
+    pin, and the first one is asked for pages.
+    """
+
+    def __init__(self, info: ShardDescriptor, nodes: list[NodeId], committed: tuple[TransactionId, ...]) -> None:
+        self.info = info
+        self.nodes = nodes
+        self.committed = committed
+        self.sources = list(nodes)
+        self.state: PinnedState | None = None
+        self.has_spare = False
+        self.unanswered = len(nodes) - 1
+
+
+class Spares:
+    """The pins of one backup on all replicas. `now_ms` returns the time of the client's present step."""
+
+    def __init__(self, snapshot: int, shards: list[SharedShard], calls: ShardCalls, now_ms: Callable[[], int]) -> None:
+        self.shards = {one.info.shard: one for one in shards}
+        self.keep_ms = 0  # when `keep_pieces` is due
+        self._snapshot = snapshot
+        self._calls = calls
+        self._now_ms = now_ms
+        self._pinning: list[ShardCall] = []
+        self._unsettled: dict[ShardId, None] = dict.fromkeys(self.shards)
+        self._silences: dict[NodeId, int] = {}  # how often each node has sent no page in time
+        self._tables = {(node, one.info.table): one.info for one in shards for node in one.nodes}
+
+    def nodes(self) -> dict[NodeId, ShardDescriptor]:
+        """Return each node that may have a pin, with one of its shards."""
+        return {node: info for (node, _), info in self._tables.items()}
+
+    def is_complete(self) -> bool:
+        """Whether each shard with a follower that is up has a spare pin."""
+        return all(one.has_spare or len(one.nodes) == 1 for one in self.shards.values())
+
+    def pin(self, deadline_ms: int, done: Callable[[], None]) -> None:
+        """Ask all followers for spare pins. Call `done` once each shard has one, or cannot get one.
+
+        The writes are paused meanwhile, so this does not wait for the slower followers.
+        """
+        for one in self.shards.values():
+            make = self._make(SharePin, one.info, one.nodes[0])
+            replied = partial(self._shared, one, deadline_ms, done)
+            self._start(ShardCall(one.info, one.nodes[0], make, replied, deadline_ms))
+
+    def stop_pinning(self) -> None:
+        """Cancel the open calls of `pin`."""
+        self._calls.drop(self._pinning)
+        self._pinning = []
+
+    def _shared(self, one: SharedShard, deadline_ms: int, done: Callable[[], None], reply: CallResult) -> None:
+        one.state = reply.state if isinstance(reply, StatePinned) else None
+        if one.state is None or not one.unanswered:
+            self._settle(one, done)
+            return
+        for node in one.nodes[1:]:
+            make = self._make(PinSpare, one.info, node, one.state, one.committed)
+            self._start(ShardCall(one.info, node, make, partial(self._pinned, one, done), deadline_ms))
+
+    def _pinned(self, one: SharedShard, done: Callable[[], None], reply: CallResult) -> None:
+        one.unanswered -= 1
+        one.has_spare |= isinstance(reply, StatePinned)
+        if one.has_spare or not one.unanswered:
+            self._settle(one, done)
+
+    def _settle(self, one: SharedShard, done: Callable[[], None]) -> None:
+        self._unsettled.pop(one.info.shard, None)
+        if not self._unsettled:
+            self.stop_pinning()
+            done()
+
+    def _start(self, call: ShardCall) -> None:
+        call.ends_if_rejected = True
+        self._pinning.append(call)
+        self._calls.start(call, self._now_ms())
+
+    def read(self, one: SharedShard, after: bytes, deadline_ms: int, done: PageDone) -> None:
+        """Read the page after this key from any node that has it. After the last page, all nodes drop the rows."""
+        if not after:
+            one.sources.sort(key=lambda node: self._silences.get(node, 0))
+        self._ask(one, after, deadline_ms, done, max(1, min(_PATIENCE_MS, (deadline_ms - self._now_ms()) // 3)))
+
+    def _ask(self, one: SharedShard, after: bytes, deadline_ms: int, done: PageDone, patience_ms: int) -> None:
+        node = one.sources[0]
+
+        def replied(reply: CallResult) -> None:
+            others = [other for other in one.sources if other != node]
+            if isinstance(reply, SnapshotRows) and reply.is_gone and others:
+                one.sources = others
+                self._ask(one, after, deadline_ms, done, patience_ms)
+            elif isinstance(reply, str) and self._now_ms() < deadline_ms:
+                one.sources = [*others, node]  # the node may only be slow
+                self._silences[node] = self._silences.get(node, 0) + 1
+                self._ask(one, after, deadline_ms, done, 2 * patience_ms)
+            else:
+                if isinstance(reply, SnapshotRows) and not reply.more:
+                    self._release(one)
+                done(reply, node)
+
+        until_ms = min(deadline_ms, self._now_ms() + patience_ms) if len(one.sources) > 1 else deadline_ms
+        make = self._make(PageAfter, one.info, node, one.state, after)
+        self._calls.start(ShardCall(one.info, node, make, replied, until_ms), self._now_ms())
+
+    def _release(self, one: SharedShard) -> None:
+        for node in one.nodes:
+            self._calls.notify(one.info, node, self._make(ReleasePin, one.info, node))
+
+    def keep_pieces(self) -> None:
+        """Tell all nodes to keep replaced large values. A restarted node has no pin that does so, but can lead."""
+        self.keep_ms = self._now_ms() + max(_KEEP_PIECES_MS, _MS_PER_NOTICE * len(self._tables))
+        for (node, _), info in self._tables.items():
+            self._calls.notify(info, node, self._make(KeepPieces, info, node))
+
+    def _make(self, kind: Callable[..., SpareGroup], info: ShardDescriptor, node: NodeId, *fields: object) -> MakeGroup:
+        def make(number: int, budget_ms: int) -> SpareGroup:
+            return kind(number, info.shard, info.range_version, budget_ms, self._snapshot, node, *fields)
+
+        return make

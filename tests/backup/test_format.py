@@ -3,6 +3,7 @@
 import io
 from itertools import chain, pairwise
 from pathlib import Path
+from random import Random
 
 import pytest
 from hypothesis import given, settings
@@ -99,3 +100,15 @@ def test_large_value_needs_version_2_and_all_its_parts(starts: tuple[int, ...]) 
     else:
         with pytest.raises(InvalidRequest, match="do not fit"):
             list(contents)
+
+
+def test_large_and_small_pieces_keep_their_order_and_few_wait_in_memory() -> None:
+    file = io.BytesIO()
+    writer = ArchiveWriter(file, HEADER)
+    pieces = [(ArchivedRow(b"%d" % n, Random(n).randbytes(100_000 if n % 2 else 1), n, 0),) for n in range(20)]
+    for rows in pieces:
+        writer.write(0, rows)
+    assert file.tell() > 800_000
+    writer.close()
+    file.seek(0)
+    assert [piece.rows for piece in read_archive(file)[1]] == pieces

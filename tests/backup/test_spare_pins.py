@@ -12,7 +12,6 @@ from zkv.core.client.large_values.reads import read_range
 from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest, TableReader
-from zkv.core.node.read_views import pinned_shard
 from zkv.core.node.read_views.pin import Pin
 from zkv.core.protocol import features
 from zkv.core.protocol.versions import PROTOCOL_VERSION
@@ -44,9 +43,8 @@ class Reading:
 
 
 @pytest.fixture
-def site(monkeypatch: pytest.MonkeyPatch) -> Iterator[Backup]:
-    monkeypatch.setattr(pinned_shard, "_PAGE_ROWS", 3)
-    with small_limits({"PART_OPERATIONS_MAX": 2, "PART_MS": 5}):
+def site() -> Iterator[Backup]:
+    with small_limits({"PART_OPERATIONS_MAX": 2, "PART_MS": 5, "SCAN_PAGE_ROWS_MAX": 3}):
         yield Backup()
 
 
@@ -102,7 +100,7 @@ def test_nothing_is_left_of_a_dead_client(site: Backup) -> None:
     reading = Reading(site)
     restart(site, reading.leader)
     assert reading.leader.node.service.read_views.is_busy
-    site.other.kill()
+    site.other.crash()
     site.pass_s(65)
     assert not any(node.node.service.read_views.is_busy for node in site.cluster.nodes)
 

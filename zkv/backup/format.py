@@ -8,7 +8,9 @@ Version 2 can also have quotas, and large values, each as a sequence of `LargePa
 """
 
 import zlib
+from collections import deque
 from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Annotated, BinaryIO, Final
 
 import msgspec
@@ -28,6 +30,8 @@ _NAME: Final = b"zkv backup "
 _LEVEL: Final = 1  # of zlib; higher ones are several times slower
 _SAMPLE_BYTES: Final = 32 * 1024  # show whether to compress the rest, which takes most of the time of a backup
 _WORTH: Final = 0.9  # the size after compression above which a piece is stored as it is
+_THREADS: Final = 2  # that compress; more would wait for the thread that reads the rows
+_WAITING_MAX: Final = 2 * _THREADS  # pieces in memory
 _FIELD_BYTES: Final = 4
 _PIECE_BYTES_MAX: Final = 16 * 1024 * 1024  # before and after compression
 _ADVICE: Final = "use another backup"
@@ -129,6 +133,8 @@ class ArchiveWriter:
     A backup with large values needs format version 2, but the version is written before any row is known. With
     `can_rewind`, `close` goes back and raises it. In a pipe the version stays 1, so a release without large values
     reports such a backup as damaged.
+
+    Threads compress the large pieces while the caller reads further rows. Only the caller's thread writes the stream.
     """
 
     def __init__(self, file: BinaryIO, header: Header, *, can_rewind: bool = False) -> None:
@@ -137,6 +143,8 @@ class ArchiveWriter:
         self.rows = 0
         self._file = file
         self._checksum = 0
+        self._threads = ThreadPoolExecutor(_THREADS, "zkv-compress")
+        self._waiting: deque[Future[bytes]] = deque()
         file.write(MAGIC_2 if isinstance(header, HeaderWithQuotas) else MAGIC)
         self._write(header)
 
@@ -157,6 +165,8 @@ class ArchiveWriter:
         If large values were written and the stream can be rewound, this also raises the file's format version to 2.
         """
         self._write(End(self.rows))
+        self._store_waiting(0)
+        self._threads.shutdown()
         if self._has_parts and self._can_rewind:
             self._file.seek(0)
             self._file.write(MAGIC_2)
@@ -164,12 +174,26 @@ class ArchiveWriter:
 
     def _write(self, message: Header | Content | End) -> None:
         data = _encode(message)
-        sample = data[:_SAMPLE_BYTES]
-        is_compressible = len(data) < _SAMPLE_BYTES or len(zlib.compress(sample, _LEVEL)) < _WORTH * _SAMPLE_BYTES
-        piece = zlib.compress(data, _LEVEL if is_compressible else zlib.Z_NO_COMPRESSION)
+        if len(data) < _SAMPLE_BYTES and not self._waiting:
+            self._store(_compressed(data))
+        else:
+            self._waiting.append(self._threads.submit(_compressed, data))
+            self._store_waiting(_WAITING_MAX)
+
+    def _store_waiting(self, left: int) -> None:
+        while len(self._waiting) > left:
+            self._store(self._waiting.popleft().result())
+
+    def _store(self, piece: bytes) -> None:
         self._checksum = zlib.crc32(piece, self._checksum)
         self._file.write(len(piece).to_bytes(_FIELD_BYTES, "big") + self._checksum.to_bytes(_FIELD_BYTES, "big"))
         self._file.write(piece)
+
+
+def _compressed(data: bytes) -> bytes:
+    sample = data[:_SAMPLE_BYTES]
+    is_compressible = len(data) < _SAMPLE_BYTES or len(zlib.compress(sample, _LEVEL)) < _WORTH * _SAMPLE_BYTES
+    return zlib.compress(data, _LEVEL if is_compressible else zlib.Z_NO_COMPRESSION)
 
 
 def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Content]]:

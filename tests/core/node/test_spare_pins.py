@@ -2,12 +2,15 @@
 
 import pytest
 
-from tests.core.node.requests import write
+from tests.core.node.requests import ME, write
 from tests.core.node.three_nodes import SHARD, Trio
-from zkv.core.shard.commands import Put, Rejected
+from tests.core.shard.atomic_groups import atomic_group
+from zkv.core.shard.commands import MAJORITY, Put, Rejected
 from zkv.core.shard.read_views.messages import PauseWrites, ResumeWrites
 from zkv.core.shard.read_views.spares import PageAfter, PinSpare, SharePin, StatePinned
-from zkv.core.shard.request_groups import GroupReply
+from zkv.core.shard.request_groups import Group, GroupReply
+from zkv.core.shard.transactions.records import CommitShard, TransactionId
+from zkv.ids import TableId
 
 GROUP = (800, SHARD, 1, 5_000, 4_711)
 
@@ -15,16 +18,16 @@ GROUP = (800, SHARD, 1, 5_000, 4_711)
 class Paused(Trio):
     """The leader has paused the writes after three rows, and has reported its `state`."""
 
-    def __init__(self) -> None:
+    def __init__(self, *further: Group) -> None:
         super().__init__()
         leader = self.leader()
         self.follower = self.others(leader)[0]
-        self.answer(leader, write(1, *[Put(key, b"old") for key in (b"a", b"b", b"c")]))
+        self.answer(leader, write(1, *[Put(key, b"old") for key in (b"a", b"b", b"c")]), *further)
         self.answer(leader, PauseWrites(*GROUP))
         self.state = self.answer(leader, SharePin(*GROUP, leader))[0].state
 
-    def pin(self, through: str = "") -> GroupReply:
-        return self.answer(through or self.follower, PinSpare(*GROUP, self.follower, self.state, ()))[0]
+    def pin(self, through: str = "", committed: tuple[TransactionId, ...] = ()) -> GroupReply:
+        return self.answer(through or self.follower, PinSpare(*GROUP, self.follower, self.state, committed))[0]
 
     def keys_after(self, key: bytes) -> list[bytes] | None:
         (reply,) = self.answer(self.follower, PageAfter(*GROUP, self.follower, self.state, key))
@@ -73,3 +76,11 @@ def test_disk_that_fills_drops_the_rows_but_a_full_one_can_be_saved(was_full: bo
     node.set_disk_state(full=True)
     trio.pass_ms(1_100)
     assert (trio.keys_after(b"") is not None) == was_full
+
+
+@pytest.mark.parametrize("is_committed", [True, False])
+def test_prepared_write_belongs_to_a_spare_pin_if_committed(is_committed: bool) -> None:
+    home = CommitShard(TableId(9), b"k", 100, 1)
+    trio = Paused(atomic_group(4, SHARD, 1, 5_000, ME, 4, 1, MAJORITY, False, (Put(b"d", b"new"),), home))
+    trio.pin(committed=(TransactionId(ME, 100),) if is_committed else ())
+    assert (b"d" in trio.keys_after(b"")) == is_committed

@@ -27,6 +27,7 @@ from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.errors import NoSuchTable, SnapshotGone, Unavailable, ValueReplaced, ZkvError
 
 _SHARDS_AT_A_TIME: Final = 16  # each with a page of up to 1 MiB
+_WHOLE_AT_A_TIME: Final = 4  # so that shards are released early, and a restore finds few sorted runs
 _PIECE_ROWS: Final = 1_000
 _PIECE_BYTES: Final = 1024 * 1024
 
@@ -138,7 +139,8 @@ def _copy(shards: Sequence[_Shard], writer: ArchiveWriter) -> Steps[None]:
                 raise page
             yield from _add_page(shard, page, writer)
         shards = [shard for shard in shards if shard.reader.next_request() is not None]
-        asked = [one for one in shards if one.changed is None] + [one for one in shards if one.changed is not None][:1]
+        asked = [one for one in shards if one.changed is None][:_WHOLE_AT_A_TIME]
+        asked += [one for one in shards if one.changed is not None][:1]
 
 
 def _add_page(shard: _Shard, page: EntryPage, writer: ArchiveWriter) -> Steps[None]:

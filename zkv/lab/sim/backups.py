@@ -3,7 +3,7 @@
 Each point of the backup is restored and checked. It must hold each transfer completely or not at all, and every write
 that was acknowledged before the point began. A later snapshot shows which rows have not changed since the point, and
 the point must have them too. The last point must equal the cluster. The load adds rows with long TTLs, and a table that
-is dropped and created again.
+is dropped and created again. It also reads snapshots with spare pins slowly, so that faults hit their nodes.
 """
 
 from collections.abc import Callable, Generator, Iterator, Sequence
@@ -19,9 +19,9 @@ from zkv.backup.points.timeline import Timeline
 from zkv.core.client import admin
 from zkv.core.client import operations as op
 from zkv.core.client.request import Request
-from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
-from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest, TableReader
+from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotEntry, SnapshotRequest, TableReader
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.errors import Unavailable, ZkvError
 from zkv.lab.sim.environment.world import MS, InvariantViolation, World
@@ -107,7 +107,7 @@ class BackupLoad:
             lambda header: header,
         )
         self._last: dict[int, Point | None] = {}  # the last point of each writer; a killed writer has no entry
-        self._running: dict[int, SimOperation] = {}  # 0 and 1 are the writers of the backup; 2 changes rows
+        self._running: dict[int, SimOperation] = {}  # 0 and 1 write the backup; 2 changes rows; 3 reads slowly
         self._written = 0
         # The last acknowledged version of each key that is never deleted.
         self._versions: dict[tuple[str, bytes], int] = {}
@@ -146,6 +146,27 @@ class BackupLoad:
     def _next(self) -> None:
         writer = int(self._rng.random() < 0.2)
         self._start(writer, lambda: self._record(writer))
+        self._start(3, self._compare_spares)
+
+    def _compare_spares(self) -> Steps[None]:
+        """Read a snapshot with long pauses, and require the rows that its leaders have pinned."""
+        with suppress(ZkvError):
+            snapshot = yield from result_of(SnapshotRequest(_TABLES, wants_spares=True))
+            with suppress(ZkvError):
+                for table in _TABLES:
+                    yield from self._compare_table(snapshot, table)
+            yield CloseRequest(snapshot.number)
+
+    def _compare_table(self, snapshot: OpenSnapshot, table: str) -> Steps[None]:
+        if not all(pin.has_spare for pin in snapshot.tables[table][1]):
+            return
+        # A read by numbers uses up the pins of the leaders, so the read by keys continues on followers.
+        of_leaders = yield from _read_entries(TableReader(snapshot, table, headers=True), 0, by_key=False)
+        of_spares = yield from _read_entries(
+            TableReader(snapshot, table, headers=True), self._rng.random() / 2, by_key=True
+        )
+        if of_leaders != of_spares:
+            raise InvariantViolation(f"the leaders of {table} have pinned {of_leaders}, but followers {of_spares}")
 
     def _record(self, writer: int) -> Steps[None]:
         markers = {marker for load in self._transfers for marker, effect in load.effects.items() if effect == "done"}
@@ -255,6 +276,17 @@ def _read_table(snapshot: OpenSnapshot, table: str) -> Steps[State]:
         for key, value, version, ttl_s in page.entries:
             state[table, key] = Row(value, version, round((ttl_s or 0) * 1_000))
     return state
+
+
+def _read_entries(reader: TableReader, pause_s: float, *, by_key: bool) -> Steps[list[SnapshotEntry]]:
+    entries: list[SnapshotEntry] = []
+    while (request := reader.next_request()) is not None:
+        request.after = request.after if by_key else None
+        page = yield from result_of(request)
+        reader.add_page(page)
+        entries += page.entries
+        yield Pause(pause_s)
+    return entries
 
 
 def _lasting(state: State) -> set[tuple[str, bytes, bytes, int]]:

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from zkv.core.client.request import Request
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin, ShardPosition
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.key_layout import unpack_row_with_ttl
+from zkv.core.shard.key_layout import FLAGS_AT, ROW_HEADER_BYTES, VERSION_BYTES, unpack_row_with_ttl
 from zkv.core.shard.large_values.rows import value_of
 from zkv.core.shard.read_views.messages import ChangesAndClockPinned, ChangesPinned, WritesPaused
 from zkv.core.shard.transactions.records import TransactionId
@@ -151,6 +151,8 @@ class TableReader:
 
 def entry_of(key: bytes, stored: bytes) -> SnapshotEntry:
     """Decode a row of a snapshot."""
+    if not stored[FLAGS_AT]:
+        return SnapshotEntry(key, stored[ROW_HEADER_BYTES:], int.from_bytes(stored[:VERSION_BYTES], "big"), None)
     (version, value), ttl_ms = unpack_row_with_ttl(stored)
     # A LargeValue only for a request that keeps headers. Compiled code would check a cast to bytes.
     found: Any = value_of(stored, value)

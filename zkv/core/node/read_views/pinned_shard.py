@@ -18,13 +18,11 @@ from zkv.core.shard.key_layout import (
     with_expiry,
 )
 from zkv.core.shard.large_values.messages import StoredValue, size_of
-from zkv.core.shard.large_values.rows import has_header, is_piece, value_of, with_flags
+from zkv.core.shard.large_values.rows import PADDED_BYTES, has_header, is_piece, value_of, with_flags
 from zkv.core.shard.read_views.spares import PinnedState
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import TransactionId
 
-_PAGE_BYTES: Final = limits.SCAN_PAGE_BYTES_MAX
-_PAGE_ROWS: Final = limits.SCAN_PAGE_ROWS_MAX
 _SKIPPED_PAGES: Final = 4  # for one request; skipping a row costs much less than sending it
 
 RowPage = tuple[tuple[tuple[bytes, bytes], ...], bool]  # rows in the reply format, and whether there may be more
@@ -63,6 +61,7 @@ class PinnedShard:
         self._rows: StoredRows = iter(())
         self._ahead: list[tuple[bytes, bytes]] = []  # the row at which `_skip` has stopped
         self._number = 0
+        self._is_read_by_key = False
         self._after = b""  # `_page` has all rows between this partition key and the next one of `_rows`
         self._page: RowPage | None = ((), True)  # None after `release`
 
@@ -92,6 +91,8 @@ class PinnedShard:
 
     def page(self, number: int) -> RowPage | None:
         """Return the next page, or the last one again. None: the page was dropped, or never existed."""
+        if self._is_read_by_key:
+            return None
         if number == self._number + 1 and self._page is not None and self._page[1]:
             self._number = number
             self._page = self._read()
@@ -103,9 +104,9 @@ class PinnedShard:
         The page is empty while earlier rows remain to be skipped. A repeated call returns the same rows again.
         """
         after = self._partition(key) if key else b""
-        if self._page is None or after < self._after:
+        if self._page is None or self._number or after < self._after:
             return None
-        self._after = after
+        self._after, self._is_read_by_key = after, True
         rows, more = self._page
         if rows and self._partition(rows[-1][0]) > after:
             return tuple([row for row in rows if self._partition(row[0]) > after]), more
@@ -116,12 +117,13 @@ class PinnedShard:
     def _skip(self, after: bytes) -> bool:
         """Skip some of the rows up to this partition key, and return whether none of them is left."""
         count = size = 0
+        rows_max, bytes_max = _SKIPPED_PAGES * limits.SCAN_PAGE_ROWS_MAX, _SKIPPED_PAGES * limits.SCAN_PAGE_BYTES_MAX
         for key, stored in self._rows:
             if key > after:
                 self._ahead = [(key, stored)]
                 return True
             count, size = count + 1, size + len(stored)
-            if count >= _SKIPPED_PAGES * _PAGE_ROWS or size >= _SKIPPED_PAGES * _PAGE_BYTES:
+            if count >= rows_max or size >= bytes_max:
                 return False
         return True
 
@@ -129,14 +131,17 @@ class PinnedShard:
         ahead, self._ahead = self._ahead, []
         rows: list[tuple[bytes, bytes]] = []
         size = 0
+        user, rows_max, bytes_max = self._user, limits.SCAN_PAGE_ROWS_MAX, limits.SCAN_PAGE_BYTES_MAX
+        flags_show_ttls = not (self.has_old_records or self._ttls)
         for key, stored in chain(ahead, self._rows):
-            row = self._with_ttl(key, stored) if self._expiry_filter is not None or self._ttls else stored
             size += len(key) + len(stored)
-            if row is not None and not is_piece(key):
-                rows.append((self._user(key), row))
+            if flags_show_ttls and not stored[FLAGS_AT] and len(key) <= PADDED_BYTES:  # the usual row needs no call
+                rows.append((user(key), stored))
+            elif not is_piece(key) and (row := self._with_ttl(key, stored)) is not None:
+                rows.append((user(key), row))
                 if has_header(row):  # a client may load all values of a page
                     size += size_of(value_of(row, unpack_row_with_ttl(row)[0].value))
-            if len(rows) == _PAGE_ROWS or size >= _PAGE_BYTES:
+            if len(rows) == rows_max or size >= bytes_max:
                 return tuple(rows), True
         return tuple(rows), False
 

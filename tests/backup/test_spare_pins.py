@@ -130,5 +130,5 @@ def test_older_nodes_are_read_without_spares(site: Backup, monkeypatch: pytest.M
     monkeypatch.setattr(features, "SPARE_PINS", features.Feature(PROTOCOL_VERSION + 1, ""))
     site.do(op.mput(ROWS, table=TABLE))
     reading = Reading(site)
-    assert not any(pin.has_spare for pin in reading.pins)
+    assert not reading.snapshot.with_spares
     assert dict(reading.read()) == ROWS

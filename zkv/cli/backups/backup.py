@@ -79,8 +79,9 @@ def backup(
 
 
 def _note_missing_spares(snapshot: Snapshot) -> None:
-    pins = [pin for _, pins in snapshot.contents.tables.values() for pin in pins]
-    if nodes := sorted({pin.node for pin in pins if not pin.has_spare and len(pin.info.membership.voters) > 1}):
+    view = snapshot.contents
+    pins = [pin for _, pins in view.tables.values() for pin in pins if pin.info.shard not in view.with_spares]
+    if nodes := sorted({pin.node for pin in pins if len(pin.info.membership.voters) > 1}):
         note(f"zkv: a restart of {' or '.join(nodes)} would end this backup: followers lag, or run an older release")
 
 

@@ -158,7 +158,7 @@ class BackupLoad:
             yield CloseRequest(snapshot.number)
 
     def _compare_table(self, snapshot: OpenSnapshot, table: str) -> Steps[None]:
-        if not all(pin.has_spare for pin in snapshot.tables[table][1]):
+        if not all(pin.info.shard in snapshot.with_spares for pin in snapshot.tables[table][1]):
             return
         # A read by numbers uses up the pins of the leaders, so the read by keys continues on followers.
         of_leaders = yield from _read_entries(TableReader(snapshot, table, headers=True), 0, by_key=False)

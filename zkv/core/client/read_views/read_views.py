@@ -409,13 +409,16 @@ def _opened(attempt: _Attempt) -> OpenSnapshot:
     positions: dict[TableId, list[ShardPosition]] = {}
     for shard, info in attempt.shards.items():
         reply = attempt.paused[shard]
-        shared = attempt.spares.shards.get(shard) if attempt.spares is not None else None
-        pins.setdefault(info.table, []).append(ShardPin(info, reply.node, shared is not None and shared.has_spare))
+        pins.setdefault(info.table, []).append(ShardPin(info, reply.node))
         if isinstance(reply, ChangesPinned):
             positions.setdefault(info.table, []).append(position_of_pin(info, reply))
     tables = {info.name: (info, tuple(pins[info.table])) for info in attempt.infos}
     newest = max((paused.counter for paused in attempt.paused.values()), default=0) + 1
-    return OpenSnapshot(attempt.number, tables, newest, {table: tuple(own) for table, own in positions.items()})
+    shared = attempt.spares.shards if attempt.spares is not None else {}
+    with_spares = frozenset([shard for shard, one in shared.items() if one.has_spare])
+    return OpenSnapshot(
+        attempt.number, tables, newest, {table: tuple(own) for table, own in positions.items()}, with_spares
+    )
 
 
 def _page_of(reply: CallResult, node: NodeId) -> EntryPage | ZkvError:

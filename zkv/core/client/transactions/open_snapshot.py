@@ -6,18 +6,14 @@ from typing import NamedTuple
 
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import TableInfo
-from zkv.ids import NodeId, TableId
+from zkv.ids import NodeId, ShardId, TableId
 
 
 class ShardPin(NamedTuple):
-    """The rows of one shard of a snapshot. `node` has them, even if another node leads the shard by now.
-
-    `has_spare`: a follower has confirmed that it has them too.
-    """
+    """The rows of one shard of a snapshot. `node` has them, even if another node leads the shard by now."""
 
     info: ShardDescriptor
     node: NodeId
-    has_spare: bool = False
 
 
 class ShardPosition(NamedTuple):
@@ -42,10 +38,12 @@ class OpenSnapshot:
     """A snapshot that can be read. The client renews it as long as this object exists.
 
     `tables` has each table with its shards in order. No row has a higher version than `newest`. After a PointRequest,
-    `positions` has the position of each of these shards, by table.
+    `positions` has the position of each of these shards, by table. `with_spares` has the shards for which a follower
+    has confirmed a pin too.
     """
 
     number: int
     tables: Mapping[str, tuple[TableInfo, tuple[ShardPin, ...]]]
     newest: int
     positions: Mapping[TableId, tuple[ShardPosition, ...]] = field(default_factory=dict)
+    with_spares: frozenset[ShardId] = frozenset()

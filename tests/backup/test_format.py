@@ -1,6 +1,7 @@
 """The file format of backups: what is written is read again, and every damage is found."""
 
 import io
+import zlib
 from itertools import chain, pairwise
 from pathlib import Path
 from random import Random
@@ -112,3 +113,17 @@ def test_large_and_small_pieces_keep_their_order_and_few_wait_in_memory() -> Non
     writer.close()
     file.seek(0)
     assert [piece.rows for piece in read_archive(file)[1]] == pieces
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_zlib_and_isal_read_the_backups_of_each_other(monkeypatch: pytest.MonkeyPatch, order: int) -> None:
+    writing, reading = [zlib, pytest.importorskip("isal.isal_zlib")][::order]
+    file, rows = io.BytesIO(), (ArchivedRow(b"k", Random(1).randbytes(100_000).hex().encode(), 1, 0),)
+    monkeypatch.setattr("zkv.backup.format._codec", writing)
+    writer = ArchiveWriter(file, HEADER)
+    writer.write(0, rows)
+    writer.close()
+    assert file.tell() < 160_000
+    file.seek(0)
+    monkeypatch.setattr("zkv.backup.format._codec", reading)
+    assert [piece.rows for piece in read_archive(file)[1]] == [rows]

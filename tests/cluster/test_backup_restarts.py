@@ -14,10 +14,11 @@ from zkv.testing import Cluster
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
-@pytest.mark.parametrize("ending", ["terminate", "kill"])
-def test_backup_has_the_rows_of_its_moment_after_a_restart(ending: str) -> None:
+@pytest.mark.parametrize(("ending", "engine"), [("terminate", "auto"), ("kill", "auto"), ("kill", "sqlite")])
+def test_backup_has_the_rows_of_its_moment_after_a_restart(ending: str, engine: str) -> None:
     rows = {b"%05d" % number: Random(number).randbytes(4_000) for number in range(4_000)}
-    with Cluster(nodes=3) as cluster, cluster.client(timeout_s=60) as client:
+    options = {f"node{number}": ["--engine", engine] for number in (1, 2, 3)}
+    with Cluster(nodes=3, options=options) as cluster, cluster.client(timeout_s=60) as client:
         client.create_table("big", shards=1)
         client.mput(rows, table="big")
         cluster.wait_until_whole()

@@ -11,6 +11,8 @@ import zlib
 from collections import deque
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from importlib import import_module
+from importlib.util import find_spec
 from typing import Annotated, BinaryIO, Final
 
 import msgspec
@@ -121,6 +123,8 @@ class LargePart(Message, tag=4, frozen=True, gc=False):
 
 
 Content = Rows | LargePart
+# isal has the format of zlib and is faster, but not every platform has its wheel.
+_codec = import_module("isal.isal_zlib") if find_spec("isal") else zlib
 _encode = msgspec.msgpack.Encoder().encode
 _decoder: msgspec.msgpack.Decoder[Header | Content | End] = msgspec.msgpack.Decoder(
     Header | HeaderWithQuotas | Content | End
@@ -192,8 +196,8 @@ class ArchiveWriter:
 
 def _compressed(data: bytes) -> bytes:
     sample = data[:_SAMPLE_BYTES]
-    is_compressible = len(data) < _SAMPLE_BYTES or len(zlib.compress(sample, _LEVEL)) < _WORTH * _SAMPLE_BYTES
-    return zlib.compress(data, _LEVEL if is_compressible else zlib.Z_NO_COMPRESSION)
+    is_compressible = len(data) < _SAMPLE_BYTES or len(_codec.compress(sample, _LEVEL)) < _WORTH * _SAMPLE_BYTES
+    return bytes(_codec.compress(data, _LEVEL)) if is_compressible else zlib.compress(data, zlib.Z_NO_COMPRESSION)
 
 
 def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Content]]:
@@ -271,6 +275,6 @@ def _messages(file: BinaryIO) -> Iterator[Header | Content | End]:
 
 def _decoded(piece: bytes, number: int) -> Header | Content | End:
     try:
-        return _decoder.decode(zlib.decompressobj().decompress(piece, _PIECE_BYTES_MAX))
-    except (zlib.error, ValueError) as error:
+        return _decoder.decode(_codec.decompressobj().decompress(piece, _PIECE_BYTES_MAX))
+    except (_codec.error, ValueError) as error:
         raise InvalidRequest(f"the backup is damaged: piece {number}: {error}", advice=_ADVICE) from error

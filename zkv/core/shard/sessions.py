@@ -20,7 +20,6 @@ from zkv.ids import ClientId
 BIRTH_BYTES = 6
 IDLE_PERIODS = 4  # a session is idle after so many whole periods without use
 _OVERHEAD_BYTES = 160  # the memory of a packed session beside its record; the limits need only an estimate
-_USED_MAX = 64  # a new session packs so many others, because a replay of the log can create thousands at once
 _KEPT_MIN = 64  # fewer sessions are not evicted for their size
 _IDLE_EVICTED_MAX = 2_048  # by one entry
 
@@ -136,8 +135,6 @@ class Sessions:
         if session is None and self.known(client):
             session = self._look(client)
             if session is None:
-                if len(self._used) >= _USED_MAX:
-                    self.pack()
                 self._replace(client, session := Session())
         return session
 

@@ -104,6 +104,27 @@ def test_garbage_goes_and_live_pages_stay(cluster, monkeypatch, has_old_nodes):
     cluster.run(run())
 
 
+@pytest.mark.parametrize("name", ["{slot}new", "in another slot"])
+def test_a_key_keeps_its_pages_if_it_is_renamed_after_the_listing_of_its_slot(cluster, monkeypatch, name):
+    list_keys = ClusterRows.metadata_rows
+
+    async def list_and_rename(*arguments):
+        listed = await list_keys(*arguments)
+        await send(cluster, ("RENAME", "{slot}old", name))
+        return listed
+
+    async def run():
+        await send(cluster, ("RPUSH", "{slot}old", *ITEMS))
+        await send(cluster, ("LTRIM", "{slot}old", 0, 99))
+        await Sweeper(cluster.client).sweep()
+        assert await send(cluster, ("LRANGE", name, 0, -1)) == ITEMS[:100]
+        assert ITEMS[50] in repr(await stored(cluster))
+
+    monkeypatch.setattr(limits, "SWEEP_INTERVAL_S", 300)
+    monkeypatch.setattr(ClusterRows, "metadata_rows", list_and_rename)
+    cluster.run(run())
+
+
 async def watch(cluster):
     await send(cluster, ("WATCH", "garbage"))
 

@@ -6,6 +6,7 @@ from tests.core.node.requests import write
 from tests.core.node.three_nodes import SHARD, Trio
 from zkv import limits
 from zkv.core.shard.commands import Page, Put, Values
+from zkv.core.shard.garbage_scan import ScanGarbage, pop_summary
 from zkv.core.shard.key_layout import unpack_row
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.ids import NodeId
@@ -68,6 +69,17 @@ def test_a_read_of_keys_cuts_only_strings_and_only_if_the_leader_knows_that(trio
     (reply,) = trio.answer(trio.others(leader)[0], ReadKeys(9, SHARD, 1, 500, False, (b"0001/ha", b"0001/hx", *others)))
     assert isinstance(reply, Values)
     assert [row and unpack_row(row).value for row in reply.rows] == [value, None, *others.values()]
+
+
+@pytest.mark.parametrize("protocol", [5, 6])
+def test_a_forwarded_scan_asks_only_for_garbage_if_the_leader_knows_that(trio: Trio, protocol: int) -> None:
+    leader = trio.leader()
+    trio.machines[leader].protocol = protocol
+    trio.pass_ms(1_000)
+    (page,) = trio.answer(trio.others(leader)[0], ScanGarbage(9, SHARD, 1, 500, False, b"", b"", b"", 99, False, 1))
+    rows, pages = list(page.rows), {key: b"" for key in ROWS if b"/p" in key}
+    assert (pop_summary(rows).counter is None) == (protocol == 5)
+    assert {key: value for key, _, value in rows} == (ROWS if protocol == 5 else pages)
 
 
 def test_strings_that_are_not_sent_count_only_as_read_in_a_turn(trio: Trio, monkeypatch):

@@ -83,6 +83,7 @@ nav:
       - internals/architecture.md
       - internals/redis.md
       - internals/documents.md
+      - internals/cold-reads.md
       - internals/rebalancing.md
       - internals/decisions.md
       - internals/invariants.md

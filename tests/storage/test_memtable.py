@@ -235,3 +235,13 @@ def test_large_range_of_sqlite_is_deleted_in_steps(tmp_path: Path) -> None:
         counts.append(len(list(engine.scan(b"", LAST))))
     assert counts == [2_502, 1_502, 502, 2]
     memtable.close()
+
+
+@pytest.mark.parametrize(("value", "is_flushed"), [(None, True), (b"1", False)])
+def test_tombstones_are_flushed_sooner_than_small_rows(value: bytes | None, is_flushed: bool) -> None:
+    disk = MemoryEngine()
+    table = Memtable(disk, InlineExecutor(), unflushed_bytes=10_000)
+    table.apply({b"%d" % number: value for number in range(20)})
+    for _ in range(5):
+        table.run_background_work(idle=True)
+    assert (disk.unflushed == 0) == is_flushed

@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 from contextlib import closing
+from itertools import combinations
 from pathlib import Path
 
 import pytest
@@ -143,3 +144,36 @@ def test_first_write_buffer_does_not_flush_at_its_size_of_the_opening(tmp_path: 
         for number in range(24):
             engine.apply({b"%d" % number: bytes(1024 * 1024)})
         assert engine._db.property_int_value("rocksdb.num-entries-active-mem-table") == 24
+
+
+def test_prefetched_and_missing_rows_need_no_disk(tmp_path: Path) -> None:
+    with closing(RocksEngine(tmp_path)) as engine:
+        engine.apply({b"a": VALUE})
+        engine.flush()
+        before = engine.cached_bytes()
+        assert (engine.needs_disk(b"a"), engine.needs_disk(b"b")) == (True, False)
+        assert engine.prefetch([b"a", b"b"]) == len(VALUE)
+        assert not engine.needs_disk(b"a")
+        assert engine.cached_bytes() > before
+
+
+def test_reverse_scan_is_exact_among_many_tombstones(tmp_path: Path) -> None:
+    keys = [b"%04d" % number for number in range(6_000)]
+    live = [keys[place] for place in (1_500, 1_501, 3_000, 4_500)]
+    with closing(RocksEngine(tmp_path)) as engine:
+        engine.apply(dict.fromkeys(keys) | dict.fromkeys(live, b"1"))
+        ranges = list(combinations(sorted([b"", b"2", b"3001", b"9", *live]), 2))
+        scans = [engine.scan(start, end, reverse=True) for start, end in ranges]
+        engine.apply(dict.fromkeys(keys[::500], b"too late"))
+        for (start, end), scan in zip(ranges, scans, strict=True):
+            assert list(scan) == [(key, b"1") for key in reversed(live) if start <= key < end]
+
+
+def test_reverse_scan_does_not_read_the_tombstones_below_its_range(tmp_path: Path) -> None:
+    with closing(RocksEngine(tmp_path)) as engine:
+        engine.apply({b"%05d" % number + bytes(100): None for number in range(15_000)} | {b"z": b"1"})
+        engine.flush()
+        assert list(engine.scan(b"y", b"zz", reverse=True)) == [(b"z", b"1")]
+        beside = engine.cached_bytes()
+        assert list(engine.scan(b"", b"zz", reverse=True)) == [(b"z", b"1")]
+        assert engine.cached_bytes() > 5 * beside

@@ -60,6 +60,7 @@ class NodeMetrics:
             "log_bytes": self._store.log.size_bytes,
             "engine_bytes": self._store.engine.size_bytes(),
             "block_cache_bytes": self._store.cache_bytes,
+            "block_cache_used_bytes": self._store.disk_engine.cached_bytes(),
             "compaction_backlog_bytes": self._store.space.backlog.size,
             "uncompacted_files": self._store.space.backlog.flushed_files,
             "compactions_lag": self._store.engine.compactions_lag,

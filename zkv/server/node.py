@@ -47,6 +47,7 @@ from zkv.server.metrics import NodeMetrics
 from zkv.server.peer_links import PeerLinks
 from zkv.server.probes import STOPPING, Probes
 from zkv.server.process_tuning import tune_gc
+from zkv.server.row_loader import ThreadedRowLoader
 from zkv.server.settings import NodeSettings
 from zkv.server.snapshot_throttle import RunQueueDelay, SnapshotThrottle
 from zkv.server.store import Store
@@ -114,6 +115,7 @@ class NodeProcess:
         if self._access is not None:
             self.node.access.clients.host_of = self._access.host_of
             self._access.has_users = lambda: self.node.access.clients.rules.has_users
+        self._loader = ThreadedRowLoader(self.node.host.loads, self.store.engine, self.store.disk_engine)
         self._shortcuts = NodeShortcuts(self.node, self)
         self.peers = PeerLinks(self.context, identity.node, self.node.links)
         self._latencies = NodeLatencies(
@@ -139,7 +141,7 @@ class NodeProcess:
         self._now_ms = 0
         self._turn_started_s = 0.0
         self._only_router: set[Source] = {self.router}
-        self._frequent_sources: set[Source] = {self.router, self.store.flusher}
+        self._frequent_sources: set[Source] = {self.router, self.store.flusher, self._loader}
         for source in (*self._frequent_sources, self._interruptions):
             self._poller.add(source)
 
@@ -209,6 +211,7 @@ class NodeProcess:
         )
         self.log(self.peers.maintain(node.cluster, node.host.now_ms) + self.link.maintain())
         self.receivers.maintain(now)
+        self._loader.maintain()
         self._latencies.maintain(now)
         self.gauges.update(now, node.service.reads.served, node.pending.writes_applied)
         if now >= self._client_count_at_ms:
@@ -238,9 +241,11 @@ class NodeProcess:
         self.store.flusher.signal()
         ready = self._poller.ready(self._poll_ms)
         self._turn_started_s = self._latencies.begin_turn()
+        if self._loader.spent_s:
+            self._loader.begin_turn()
         if ready == self._only_router:
             return Received(self._receive_requests(), (), ())
-        if self.store.flusher in ready:
+        if self.store.flusher in ready or self._loader in ready:
             self._is_busy = True
         self._is_loaded = False
         has_others = not ready <= self._frequent_sources
@@ -431,7 +436,7 @@ class NodeProcess:
 
     def _statistics(self) -> dict[str, object]:
         lost = self._audit.lost if self._audit is not None else 0
-        counts = {"lost_audit_events": lost, "steady_turns": self._shortcuts.count}
+        counts = {"lost_audit_events": lost, "steady_turns": self._shortcuts.count, "row_loads": self._loader.tickets}
         return {**self.gauges.figures(), **self._latencies.statistics(), **counts}
 
     # Stopping --------------------------------------------------------------------------------------------------------
@@ -467,6 +472,7 @@ class NodeProcess:
         sockets.close(self.router, clean=True)
         self.context.term()
         self._run_queue.close()
+        self._loader.close()
         self.store.close()
 
 

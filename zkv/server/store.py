@@ -84,6 +84,7 @@ class Store:
         self.flusher: Flush = Flusher(self.log, inline_below_s=INLINE_BELOW_S) if threaded else InlineFlusher(self.log)
         self.flushes = 0
         self.cache_bytes = cache_bytes
+        self.disk_engine = rows  # without the memtable, for threads that prefetch rows
         self._in_flight: tuple[int, bytes] | None = None  # ticket and batch
         self._held_back: bytes | None = None  # a batch that waits for a checkpoint, until the turn ends
         self._found_full: bytes | None = None  # a batch to be written again when there is space

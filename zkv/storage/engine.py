@@ -121,3 +121,15 @@ class DiskEngine(Engine, Protocol):
     def space(self) -> EngineSpace:
         """The object that reports the engine's need for disk space, and frees the space of deleted rows."""
         ...
+
+    def needs_disk(self, key: bytes) -> bool:
+        """Whether `get` would probably read a file. The call itself reads none."""
+        ...
+
+    def prefetch(self, keys: list[bytes]) -> int:
+        """Read these rows into the caches and return their bytes. Any thread may call it, and it releases the GIL."""
+        ...
+
+    def cached_bytes(self) -> int:
+        """Return the bytes in the block cache, or 0 if the engine does not say."""
+        ...

@@ -20,7 +20,8 @@ engine.
 from bisect import bisect_left
 from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import Executor, Future
-from itertools import islice
+from itertools import filterfalse, islice
+from operator import countOf
 from typing import Final, TypeVar
 
 from zkv.core.shard.key_layout import WriteBatch
@@ -33,6 +34,8 @@ MEMTABLE_ROWS: Final = 16_384
 SORTED_RUN_ROWS: Final = 1_024  # new keys are sorted in runs (0.4 ms each) and merged (2 ms); one sort takes 8 ms
 WRITE_STEP_ROWS: Final = 256
 DELETE_STEP_ROWS: Final = 1_000
+# Scans pass tombstones until the engine has flushed and compacted them, so each counts this much toward a flush.
+TOMBSTONE_BYTES: Final = 512
 _HURRY_FACTOR: Final = 8  # factor for the step size, to 2 ms, if a caller waits for the flush
 _STALL_BACKLOG: Final = 3  # at this backlog, in memtables, client writes are throttled during a flush
 _BACKLOG_MAX: Final = 16  # at this backlog, the turn waits for the flush
@@ -89,6 +92,7 @@ class Memtable:
         self._job: Future[None] | None = None  # a running job during which the engine takes no writes
         self._frozen_bytes: int = 0
         self._engine = engine
+        self.read_stored: Callable[[bytes], bytes | None] = engine.get  # a node replaces it, to measure the time
         self._executor = executor
         self._rows_max = generation_rows
         self._piece_rows = piece_rows
@@ -122,9 +126,15 @@ class Memtable:
         rows = self._recent
         if key in rows:
             return rows[key]
-        value = self._older[key] if key in self._older else self._engine.get(key)
+        value = self._older[key] if key in self._older else self.read_stored(key)
         self._cache_row(key, value)
         return value
+
+    def not_in_memory(self, keys: list[bytes]) -> list[bytes]:
+        """Return those of the keys for which `get` must ask the engine."""
+        for rows in (self._active.rows, self._immutable.rows, self._recent, self._older):
+            keys = list(filterfalse(rows.__contains__, keys))
+        return keys
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         newer = self._immutable.between(start, end)
@@ -321,7 +331,7 @@ class Memtable:
         del queue[-len(step) :]
         if not queue:
             self._written = self._number - 1
-            self._unflushed_bytes += self._immutable.size
+            self._unflushed_bytes += self._immutable.size + TOMBSTONE_BYTES * countOf(rows.values(), None)
             self._cache_written()
 
     def _write_all(self) -> None:

@@ -47,6 +47,7 @@ _FILES_PER_LEVEL = 4  # in the first level
 _BLOCK_BYTES = 16 * 1024  # with LZ4, compactions take a fifth less CPU time than with 4 KiB and Snappy
 _MANIFEST_BYTES_MAX = 16 * 1024 * 1024
 _DENSE_TOMBSTONES = 16_384  # a file is compacted if it has so many among twice as many neighbouring keys
+_SKIPPED_KEYS_MAX = 1_000  # after so many tombstones, a reverse scan checks whether its range has another row
 _UNLIMITED_FILES = 1_000_000
 # RocksDB passes on the messages of the system, which depend on the C library.
 _DISK_FULL_TEXTS = tuple(map(os.strerror, sorted(disk.FULL)))
@@ -96,6 +97,16 @@ class RocksEngine:
             raise storage_error(error) from error
         return value
 
+    def needs_disk(self, key: bytes) -> bool:
+        return self._db.key_may_exist(key, True) == (True, None)
+
+    def prefetch(self, keys: list[bytes]) -> int:
+        try:
+            values = self._db.get([*keys])  # only the get of a list releases the GIL
+        except Exception as error:
+            raise storage_error(error) from error
+        return sum(map(len, filter(None, values or ())))
+
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         if start >= end:
             return iter(())
@@ -104,10 +115,14 @@ class RocksEngine:
         try:
             rows = self._db.iter(bounds)  # created now, so that it shows the rows as of this call
             if reverse:
-                rows.seek_to_last()
+                limited = rocksdict.ReadOptions()
+                limited.set_iterate_upper_bound(end)
+                limited.set_max_skippable_internal_keys(_SKIPPED_KEYS_MAX)
+                scan = _scan_backward(self._db.iter(limited), rows, (bounds, limited), start, end)
+            else:
+                scan = _scan_forward(rows, bounds, start)
         except Exception as error:
             raise storage_error(error) from error
-        scan = _scan_forward(rows, bounds, start) if not reverse else _scan_backward(rows, bounds, start)
         next(scan)  # enter its `try`: some Pythons do not free the iterator when they close a scan that has not begun
         self._scans.add(scan)
         return scan
@@ -145,6 +160,9 @@ class RocksEngine:
         except Exception as error:
             raise storage_error(error) from error
 
+    def cached_bytes(self) -> int:
+        return self._db.property_int_value("rocksdb.block-cache-usage") or 0
+
     def size_bytes(self) -> int:
         return sum(self._db.property_int_value(name) or 0 for name in _SIZES)
 
@@ -175,16 +193,38 @@ def _scan_forward(rows: rocksdict.RdictIter, bounds: rocksdict.ReadOptions, star
         raise storage_error(error) from error
 
 
-def _scan_backward(rows: rocksdict.RdictIter, bounds: rocksdict.ReadOptions, start: bytes) -> Scan:
-    assert bounds, "the options own the upper bound of `rows`"
+def _scan_backward(
+    limited: rocksdict.RdictIter,
+    rows: rocksdict.RdictIter,
+    bounds: tuple[rocksdict.ReadOptions, ...],
+    start: bytes,
+    end: bytes,
+) -> Scan:
+    """Yield the rows from `end` down to `start`, and pass few tombstones below `start`, which RocksDB does not know.
+
+    Both iterators show the same rows, but `limited` gives up after many tombstones. Then `rows` finds the first row of
+    the range, and continues down to exactly that one.
+    """
+    assert bounds, "the options own the upper bounds of the iterators"
     try:
         yield b"", b""  # for `RocksEngine.scan`
-        while rows.valid():
-            key = rows.key()
-            if key < start:
+        limited.seek_to_last()
+        while limited.valid():
+            end = limited.key()
+            if end < start:
                 return
-            yield key, rows.value()
-            rows.prev()
+            yield end, limited.value()
+            limited.prev()
+        rows.seek(start)  # also after an error of `limited`, which `rows` meets again if it concerns this range
+        first = rows.key() if rows.valid() else end
+        if first < end:
+            rows.seek_for_prev(end)
+        while first < end and rows.valid():
+            if rows.key() < end:
+                end = rows.key()
+                yield end, rows.value()
+            else:
+                rows.prev()
         rows.status()
     except Exception as error:
         raise storage_error(error) from error

@@ -28,7 +28,7 @@ _READER_CACHE_KIB = 2 * 1024  # of each connection but the one that writes and g
 WAL_BYTES = 32 * 1024 * 1024  # the file of the write-ahead log is truncated to this size after a full checkpoint
 FILE_NAME = "rows.sqlite"
 _CRC_BYTES = 4
-_IDLE_READERS_MAX = 4  # idle connections that are kept for scans
+_IDLE_READERS_MAX = 16  # idle connections that are kept for scans and prefetches
 _VACUUM_BYTES = 4 * 1024 * 1024  # one job frees this much, and writes wait for it
 _VACUUM_SHARE = 4  # a disk with room gets the free pages when they are a quarter of the file
 _VACUUM_RETRY_MS = 2_000
@@ -67,11 +67,23 @@ class SqliteEngine:
             raise _storage_error(error) from error
         return None if row is None else _unseal(key, row[0])
 
+    def needs_disk(self, key: bytes) -> bool:
+        return True  # SQLite does not say what it has cached
+
+    def prefetch(self, keys: list[bytes]) -> int:
+        try:
+            reader = self._reader()
+            found = [reader.execute("SELECT value FROM rows WHERE key = ?", (key,)).fetchall() for key in keys]
+        except sqlite3.Error as error:
+            raise _storage_error(error) from error
+        self._release(reader)
+        return sum([len(rows[0][0]) for rows in found if rows])
+
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         if start >= end:
             return iter(())
         try:
-            reader = self._idle.pop() if self._idle else self._connect()
+            reader = self._reader()
             order = "DESC" if reverse else "ASC"
             # Executing the query reads the first row and begins the read transaction, which pins the rows as of now.
             rows = reader.execute(
@@ -100,6 +112,9 @@ class SqliteEngine:
             (flushes,) = self._writer.execute("PRAGMA user_version").fetchone()
             # The commit of any write flushes the log with all transactions since the last checkpoint.
             self._writer.execute(f"PRAGMA user_version = {(flushes + 1) % 2**31}")
+
+    def cached_bytes(self) -> int:
+        return 0
 
     def size_bytes(self) -> int:
         files = (self._path, self._path.with_name(FILE_NAME + "-wal"))
@@ -154,6 +169,12 @@ class SqliteEngine:
         finally:
             rows.close()  # ends the read transaction
             self._release(reader)
+
+    def _reader(self) -> sqlite3.Connection:
+        try:
+            return self._idle.pop()  # without a check before, because other threads take connections too
+        except IndexError:
+            return self._connect()
 
     def _release(self, reader: sqlite3.Connection) -> None:
         if len(self._idle) < _IDLE_READERS_MAX:

@@ -17,6 +17,7 @@ from zkv.core.multiraft.log_cache import LogCache
 from zkv.core.multiraft.monotonic_clock import MonotonicClock
 from zkv.core.multiraft.replica_lifecycle import FIRST, INITIAL_HARD_STATE, ReplicaLifecycle
 from zkv.core.multiraft.restart import LostStateError, load_replicas, resume_split_child
+from zkv.core.multiraft.row_loads import RowLoads
 from zkv.core.multiraft.turn_state import Effects, LocalReplica, M, PeerAddress, TurnState
 from zkv.core.protocol.frames import PeerMessage, ReplicaRolledBack
 from zkv.core.raft.election import FOREVER_MS, ReplicaOrigin, Role
@@ -82,6 +83,7 @@ class MultiRaft(Generic[M]):
         self.clock = MonotonicClock()
         self.now_ms = 0  # of the present turn
         self.pipeline = GroupCommit()
+        self.loads = RowLoads()
         self._turn: TurnState[M] = TurnState()
         self.lifecycle = ReplicaLifecycle(
             rows=rows, rng=rng, timing=timing, make_machine=make_machine, turn=self._turn, pipeline=self.pipeline
@@ -280,7 +282,9 @@ class MultiRaft(Generic[M]):
         """Add the replica's messages and log writes to the turn. With `applies`, also apply committed entries."""
         replica = hosted.replica
         while not hosted.installing and not hosted.destroyed:
-            ready = replica.ready(applies=applies)
+            ready = replica.ready(applies=False)
+            if applies and replica.log.committed > replica.log.applied:
+                ready.committed = replica.log.take_committed(self.loads.applicable_index(hosted, self.activate))
             until_ms = replica.deferred_until_ms
             if until_ms:
                 self._defer(hosted, until_ms)
@@ -456,7 +460,7 @@ class MultiRaft(Generic[M]):
         Return the changes for the engine, or None if `step` is needed.
         """
         hosted = self.lifecycle.by_replica.get(reply.target)
-        if hosted is None or hosted.machine is None:
+        if hosted is None or hosted.machine is None or self.loads.may_delay(hosted):
             return None
         entries = hosted.replica.commit_by_shortcut(reply, self.now_ms)
         if not entries:

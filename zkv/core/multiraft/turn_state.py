@@ -18,7 +18,18 @@ M = TypeVar("M", bound=StateMachine)
 class LocalReplica(Generic[M]):
     """One replica of this process. `machine` is None for a learner that waits for its first snapshot."""
 
-    __slots__ = ("destroyed", "installing", "leadership", "machine", "replica", "shard", "since_ms", "turn")
+    __slots__ = (
+        "destroyed",
+        "installing",
+        "is_loading",
+        "leadership",
+        "loaded_to",
+        "machine",
+        "replica",
+        "shard",
+        "since_ms",
+        "turn",
+    )
 
     def __init__(self, shard: ShardId, replica: Replica, machine: M | None) -> None:
         self.shard = shard
@@ -29,6 +40,8 @@ class LocalReplica(Generic[M]):
         self.leadership = (0, 0, False)  # term, leader and whether it leads, as of the last such turn
         self.installing = False  # a snapshot is being installed: Raft messages are dropped, and are sent again
         self.destroyed = False
+        self.is_loading = False  # committed entries wait until their rows are in memory
+        self.loaded_to = 0  # the entries up to this index have waited already
 
 
 @dataclass(slots=True)

@@ -3,6 +3,7 @@
 Reads are served as they arrive, from the engine as of the last turn, which contains every acknowledged write.
 """
 
+from collections.abc import Callable
 from struct import Struct
 
 import msgspec
@@ -13,6 +14,7 @@ from zkv.core.node import refusals
 from zkv.core.node.changefeeds.change_reads import ChangeReads
 from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.large_rows import LARGE_ROW_BYTES, LargeRows
+from zkv.core.node.parked_reads import ParkedReads
 from zkv.core.node.pending_requests import PendingRead, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.redis_key_reads import scan_past_pages, type_and_expiry, without_string
@@ -20,6 +22,7 @@ from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.node.stats.key_counter import KeyCounter
 from zkv.core.node.transactions.locked_reads import LockedReads
 from zkv.core.node.waiting.change_waiters import ChangeWaiters, first_to_expire
+from zkv.core.raft.messages import Entry
 from zkv.core.raft.replica import ReadState
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import (
@@ -33,6 +36,7 @@ from zkv.core.shard.commands import (
     ScanGroup,
     Values,
 )
+from zkv.core.shard.entry_reads import keys_read
 from zkv.core.shard.expiry.visibility import ExpiryFilter
 from zkv.core.shard.garbage_scan import ScanGarbage, only_garbage
 from zkv.core.shard.grants.messages import CachedRead
@@ -47,9 +51,12 @@ from zkv.core.shard.queue_heads import QueueReader, is_in_queue
 from zkv.core.shard.request_groups import ReadingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
-from zkv.core.shardmap.table_layouts import REDIS_HEADER_BYTES, is_redis_key, is_same_redis_slot
+from zkv.core.shardmap.map_follower import MapFollower
+from zkv.core.shardmap.table_layouts import REDIS_HEADER_BYTES, is_of_gateways, is_redis_key, is_same_redis_slot
+from zkv.ids import ShardId
 
 _NEXT_TURN_MS = 5
+_SCAN_STEP_BYTES = 64 * 1024  # a scan looks at its time after each such step
 _VERSION = Struct(">Q").unpack_from  # of a stored row
 
 
@@ -60,11 +67,16 @@ class ReadService:
     that one client gets in a turn are limited; a read above that limit is refused, and the client repeats it.
 
     Reads that wait are kept elsewhere: in `locked` for a transaction's outcome, in `waiters` for a changed row, and in
-    `changefeeds` for the next change of a shard.
+    `changefeeds` for the next change of a shard. `ParkedReads` has those that wait for the disk.
     """
 
     def __init__(
-        self, host: MultiRaft[ShardStateMachine], pending: PendingWrites, clocks: ShardClocks, grants: GrantService
+        self,
+        host: MultiRaft[ShardStateMachine],
+        pending: PendingWrites,
+        clocks: ShardClocks,
+        grants: GrantService,
+        follower: MapFollower,
     ) -> None:
         self.served = 0
         self.waiters = ChangeWaiters(clocks)
@@ -79,6 +91,10 @@ class ReadService:
         self._sent_bytes: dict[ReplyRoute, int] = {}  # of rows, in this turn
         self._extra_bytes: dict[ReplyRoute, int] = {}  # of the rows that were read beyond the limit, or not sent
         self._large = LargeRows()
+        self._follower = follower
+        self._loads = host.loads
+        self._parked = ParkedReads(host, pending.answer, self._serve_loaded)
+        host.loads.keys_read = self._keys_read
 
     def begin(self) -> None:
         """Begin a turn: reset the bytes that each client has got."""
@@ -92,12 +108,17 @@ class ReadService:
         route: ReplyRoute,
         *,
         has_waited: bool = False,
+        is_loaded: bool = False,
     ) -> None:
         """Serve a linearizable read at the leader: now if it has its lease, or else after a read-index round.
 
         The read is refused if the replica no longer leads. With `has_waited`, it has waited for the shard clock
-        already. Under the lease, it then does not wait again for rows that have expired since it arrived.
+        already. Under the lease, it then does not wait again for rows that have expired since it arrived. With
+        `is_loaded`, it has waited for the disk already.
         """
+        may_park = group.count > self._loads.inline_keys and not (is_loaded or has_waited)
+        if may_park and self._parked.takes(hosted, group, route):
+            return
         replica = hosted.replica
         leader = replica.leader_state
         has_lease = leader is not None and leader.takes_lease_read(self._host.now_ms)
@@ -115,6 +136,21 @@ class ReadService:
         queue.reads.append(PendingRead(route, group, self._host.now_ms + group.budget_ms, ticket, received_s))
         self._pending.has_waiting = True
 
+    def _serve_loaded(
+        self, hosted: LocalReplica[ShardStateMachine], group: ReadGroup | ScanGroup, route: ReplyRoute
+    ) -> None:
+        """Serve a parked read with all checks, because the lease, the range and the locks may have changed."""
+        if hosted.replica.leader_state is not None:
+            self.accept(hosted, group, route, is_loaded=True)
+        elif not (group.any_replica and self.read_stale(hosted, group, route, is_loaded=True)):
+            self._refuse(group, route, Reason.UNAVAILABLE, "the read has waited for the disk, and needs the leader now")
+
+    def _keys_read(self, shard: ShardId, entry: Entry) -> list[bytes]:
+        machine = self._host.hosted[shard].machine
+        assert machine is not None
+        keeps_causes = bool(machine.history.keep_ms) and machine.expirations.in_rows
+        return keys_read(machine, entry, with_puts=keeps_causes or shard in self.key_counter.counts)
+
     def read_by_shortcut(
         self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, group: ReadGroup
     ) -> Values | None:
@@ -127,18 +163,23 @@ class ReadService:
             return None
         if machine.expirations.old.by_key:  # the flags of a row do not show these expiry times
             return None
-        rows = machine.read(keys) if leader.takes_lease_read(self._host.now_ms) else None
+        rows = machine.read(keys) if self._loads.inline_keys and leader.takes_lease_read(self._host.now_ms) else None
         if rows is None or ((row := rows[0]) is not None and (row[FLAGS_AT] or len(row) > limits.SMALL_REPLY_BYTES)):
             return None
         self.served += 1
         return Values(group.id, (row,), -1)
 
     def read_stale(
-        self, hosted: LocalReplica[ShardStateMachine], group: ReadGroup | ScanGroup, route: ReplyRoute
+        self,
+        hosted: LocalReplica[ShardStateMachine],
+        group: ReadGroup | ScanGroup,
+        route: ReplyRoute,
+        *,
+        is_loaded: bool = False,
     ) -> bool:
         """Serve a read that accepts stale rows from the local replica, with a bound on their staleness.
 
-        Return True once it is answered, which can be by a refusal for its size. Return False, without a reply, if the
+        Return True once it is answered, refused for its size, or parked. Return False, without a reply, if the
         leader must serve it: for example, this replica knows no bound, or the read meets a lock.
         """
         if hosted.installing:
@@ -153,7 +194,8 @@ class ReadService:
             return False
         if machine.is_guarded and machine.transactions.read_holders(group):
             return False  # a transaction may be committed and not applied here yet; the leader can find out
-        self._read(hosted, group, route, max(0, self._host.now_ms - complete_ms), may_wait=False)
+        if is_loaded or group.count <= self._loads.inline_keys or not self._parked.takes(hosted, group, route):
+            self._read(hosted, group, route, max(0, self._host.now_ms - complete_ms), may_wait=False)
         return True
 
     def _read(
@@ -193,7 +235,7 @@ class ReadService:
             self._reply_rows(hosted, group, route, self.key_counter.page(hosted, group))
             return
         expiry_filter = machine.rows.expiry_filter() if machine.expirations.has_ttls else None
-        page = read_page(machine, self._host.rows, group, expiry_filter)
+        page = self._scan(machine, group, expiry_filter)
         if type(group) is ScanGarbage:
             self._sent_bytes[route] = sent + sum([len(value) for _, _, value in page.rows if isinstance(value, bytes)])
             self._reply(route, only_garbage(page, group.at_ms, machine.counter))
@@ -211,6 +253,18 @@ class ReadService:
         self.served += group.count
         self._sent_bytes[route] = sent + sum(sizes)
         self._reply_rows(hosted, group, route, msgspec.structs.replace(page, stale_ms=stale_ms))
+
+    def _scan(self, machine: ShardStateMachine, group: ScanGroup, expiry_filter: ExpiryFilter | None) -> Page:
+        """Read one page, and charge its time to the turn. Gateways and the clients of queues expect full pages."""
+        loader, shard_map = self._loads.loader, self._follower.map
+        if loader is None:
+            return read_page(machine, self._host.rows, group, expiry_filter)
+        table = None if shard_map is None else shard_map.tables.get(machine.descriptor.table)
+        may_be_short = table is not None and not table.delimiter and not is_of_gateways(table.name)
+        loader.begin_scan()
+        page = read_page(machine, self._host.rows, group, expiry_filter, loader.is_scan_late if may_be_short else None)
+        loader.end_scan()
+        return page
 
     def _wait(
         self,
@@ -406,7 +460,11 @@ class ReadService:
 
 
 def read_page(
-    machine: ShardStateMachine, stored_rows: KvReader, group: ScanGroup, expiry_filter: ExpiryFilter | None = None
+    machine: ShardStateMachine,
+    stored_rows: KvReader,
+    group: ScanGroup,
+    expiry_filter: ExpiryFilter | None = None,
+    is_late: Callable[[], bool] | None = None,
 ) -> Page:
     """Read one page of a scan, within the shard's range.
 
@@ -414,8 +472,8 @@ def read_page(
     ScanKeys, it has only the metadata rows of Redis keys, cut after their type and expiry time.
 
     A shard with TTLs needs its `expiry_filter`. Expired rows are left out, but count toward the bytes of the page. A
-    forward page also ends after many tombstones of expired rows. Other deletions do not end it: clients of work queues
-    and documents expect a full page there.
+    forward page also ends after many tombstones of expired rows. With `is_late`, the client accepts any short page. It
+    then ends after many tombstones of any kind in both directions, and when that function returns True.
     """
     own = machine.descriptor
     start = max(own.start, group.start)
@@ -424,7 +482,10 @@ def read_page(
     rows: list[tuple[bytes, int, StoredValue]] = []
     bytes_read, last = 0, b""
     more, flags_show_ttls = False, expiry_filter is None or not expiry_filter.has_old_records
-    stop = end if group.reverse else machine.rows.expired.slice_end(start, end)
+    tombstones = machine.rows.expired if is_late is None else machine.rows.tombstones
+    low = tombstones.slice_start(start, end) if group.reverse and is_late is not None else start
+    stop = end if group.reverse else tombstones.slice_end(start, end)
+    step_end = min(_SCAN_STEP_BYTES, limits.SCAN_PAGE_BYTES_MAX)
     only_keys, enough, value_end = False, limit, None
     if type(group) is ScanKeys:
         only_keys, enough, value_end = True, group.enough or limit, ROW_HEADER_BYTES + REDIS_HEADER_BYTES
@@ -433,11 +494,13 @@ def read_page(
     if only_keys and not group.reverse:
         scanned = scan_past_pages(stored_rows, machine.spaces, start, stop)
     else:
-        scanned = scan_past_pieces(stored_rows, machine.spaces, start, stop, reverse=group.reverse)
+        scanned = scan_past_pieces(stored_rows, machine.spaces, low, stop, reverse=group.reverse)
     for key, stored in scanned:
-        if len(rows) == limit or bytes_read > limits.SCAN_PAGE_BYTES_MAX:
-            more = True
-            break
+        if len(rows) == limit or bytes_read > step_end:
+            more = len(rows) == limit or bytes_read > limits.SCAN_PAGE_BYTES_MAX or (is_late is not None and is_late())
+            if more:
+                break
+            step_end = min(bytes_read + _SCAN_STEP_BYTES, limits.SCAN_PAGE_BYTES_MAX)
         last = key[SPACE_BYTES:]
         bytes_read += len(key) + len(stored)
         if len(key) > USER_ENGINE_KEY_BYTES_MAX:
@@ -456,7 +519,7 @@ def read_page(
                 value = decode_header(row[ROW_HEADER_BYTES:])
                 bytes_read += 0 if only_keys else value.size  # a client may load all values of a page
             rows.append((user_key, _VERSION(row)[0], type_and_expiry(value) if only_keys else value))
-    if stop != end and not more:
-        return Page(group.id, tuple(rows), True, stop)
+    if (low, stop) != (start, end) and not more:
+        return Page(group.id, tuple(rows), True, low if group.reverse else stop)
     resume = last if group.reverse or not last else last + b"\0"
     return Page(group.id, tuple(rows), more, resume)

@@ -112,7 +112,7 @@ class RequestService:
         self.read_views = ReadViews(host, me, pending.answer, lambda: self.disk_full)
         self.clocks = ShardClocks(host, pending.answer, self.read_views, protocol_of)
         self.grants = GrantService(host, pending, self.clocks, self._resume)
-        self.reads = ReadService(host, pending, self.clocks, self.grants)
+        self.reads = ReadService(host, pending, self.clocks, self.grants, follower)
         self.bulk = BulkWrites(host, self.grants, self._serve, pending.answer)
         self.transaction_shards: set[ShardId] = set()  # shards with new parts of transactions
         self.guarded_tables: dict[TableId, LimitedTable] = {}  # whose quota refuses or slows writes
@@ -392,6 +392,8 @@ class RequestService:
         self._conditions = conditions
         now_ms = self._host.now_ms
         self.reads.begin()
+        if self._host.loads.waiting:
+            self._host.loads.run()
         self.read_views.run()
         if now_ms >= self.grants.due_ms:
             self.grants.run()
@@ -430,7 +432,7 @@ class RequestService:
         """Whether a request waits for work that only a turn with timers does, or has begun a transaction."""
         if self._pending.has_waiting or self.clocks.delayed or self.transaction_shards or self.reads.locked.waiting:
             return True
-        return self.read_views.is_busy or not self.grants.due_ms
+        return self.read_views.is_busy or not self.grants.due_ms or bool(self._host.loads.waiting)
 
     @property
     def is_settled(self) -> bool:

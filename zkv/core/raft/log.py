@@ -206,9 +206,11 @@ class Log:
         self._next_unstable = last + 1
         return entries
 
-    def take_committed(self) -> list[Entry]:
+    def take_committed(self, index_max: int | None = None) -> list[Entry]:
         """The entries to apply, each once and in order: committed, and on this replica's own disk (rule 3)."""
         until = min(self.committed, self.persisted)
+        if index_max is not None and index_max < until:
+            until = index_max
         if until <= self._delivered:
             return []
         entries = self.slice(self._delivered, until)

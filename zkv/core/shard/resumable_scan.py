@@ -7,6 +7,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.shard.key_layout import SPACE_BYTES, KvReader
+from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX
 from zkv.core.shard.space_map import read_slice
 
 _SAMPLES_MAX: Final = 512  # the tombstones of older deletions are probably compacted
@@ -28,7 +29,8 @@ class Tombstones:
     def add(self, engine_key: bytes) -> None:
         """Count a deleted row, and keep the key of every SCAN_TOMBSTONES-th one in the sample."""
         self._count += 1
-        if not self._count % limits.SCAN_TOMBSTONES:
+        # A page can end at a sampled key, and that of a piece is too long for the client's next request.
+        if not self._count % limits.SCAN_TOMBSTONES and len(engine_key) <= USER_ENGINE_KEY_BYTES_MAX:
             self._keys.append(engine_key)
 
     def next_stop(self, start: bytes, end: bytes) -> bytes:
@@ -44,6 +46,11 @@ class Tombstones:
             return end
         inside = self._between(start, end)
         return inside[_LONG_SLICE - 1] if len(inside) >= _LONG_SLICE else end
+
+    def slice_start(self, start: bytes, end: bytes) -> bytes:
+        """Return the lowest key of a slice for a reverse scan, as `slice_end` does for a forward one."""
+        inside = self._between(start, end)
+        return inside[-_LONG_SLICE] if len(inside) >= _LONG_SLICE else start
 
     def slices(self, start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
         """Divide the partition keys [start, end) at sampled tombstones, and return the bounds of each slice.

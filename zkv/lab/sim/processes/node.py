@@ -22,6 +22,7 @@ from zkv.core.protocol.messages import HeartbeatAck
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ReplicaId
 from zkv.lab.sim.environment.network import Network, ReceivedFrame
+from zkv.lab.sim.environment.row_loader import SimulatedRowLoader
 from zkv.lab.sim.environment.world import Clock, InvariantViolation, World
 from zkv.lab.sim.processes.client import target_of
 from zkv.lab.sim.processes.durability import check_durable
@@ -48,6 +49,7 @@ _STOPPING_MS = 20
 _CONTINUING = 0.4  # the share of the runs in which a turn can continue with further messages
 _CONTINUED = 0.2  # the probability, in such a run, that a turn with writes or messages of peers continues
 _CONTINUATIONS_MAX = 2
+_COLD_ROWS = 0.3  # the share of the runs in which rows can be cold
 
 
 class SimNode(StatefulProcess):
@@ -88,6 +90,7 @@ class SimNode(StatefulProcess):
         self._twin: Twin | None = None
         self._io: NodeIo = self
         self._continues_turns = world.rng("continued turns").random() < _CONTINUING  # in this run
+        self._has_cold_rows = world.rng("cold rows").random() < _COLD_ROWS
         self._more_rng = world.rng(f"continued turns {name}")
         self._continuations = 0  # how often the present turn has continued
         self._has_more = False
@@ -131,6 +134,8 @@ class SimNode(StatefulProcess):
         node.host.log_cache.kept.load(self.store.kept.found, self.store.kept.bytes_max)
         node.request_sampler.every, node.sizes.rates.known_ms = SAMPLED_EVERY, RATES_KNOWN_MS
         node.registration.cpu.read_times = self.cpu_times
+        if self._has_cold_rows:
+            SimulatedRowLoader(node.host, Random(rng.random()))
         return node
 
     @property
@@ -208,6 +213,8 @@ class SimNode(StatefulProcess):
         next_ms = self.node.next_ms()
         if self._twin is not None:
             self._twin.check_next_ms(next_ms)
+        if isinstance(loader := self.node.host.loads.loader, SimulatedRowLoader):
+            next_ms = min(next_ms, loader.next_ms())
         return min(next_ms, self.store.next_ms())
 
     # For `run_turn` --------------------------------------------------------------------------------------------------

@@ -1,0 +1,168 @@
+"""Reads and committed entries that wait for the disk leave the node running, and get all their checks afterwards."""
+
+import pytest
+
+from tests.core.node.three_nodes import SHARD, Trio
+from zkv import limits
+from zkv.core.multiraft import row_loads
+from zkv.core.node import parked_reads
+from zkv.core.shard.commands import (
+    Delete,
+    Operation,
+    Page,
+    Put,
+    ReadGroup,
+    Reason,
+    Rejected,
+    ScanGroup,
+    Values,
+    WriteGroup,
+    Written,
+)
+from zkv.core.shard.key_layout import SPACE_BYTES, unpack_row
+from zkv.core.shard.request_groups import GroupReply
+
+READ = ReadGroup(99, SHARD, 1, 9_000, False, (b"k",))
+
+
+class HeldDisk:
+    """The loader of one node. All rows are cold, each scan is late, and no load ends until `release`."""
+
+    def __init__(self, trio: Trio, name: str) -> None:
+        self.trio, self.name = trio, name
+        self.loads: list[list[bytes]] = []
+        self._released = self._reported = 0
+        loads = trio.machines[name].node.host.loads
+        loads.loader, loads.inline_keys = self, 0
+
+    def release(self) -> GroupReply:
+        """End the present loads, and return the node's next reply."""
+        self._released, answers = len(self.loads), self.trio.answers[self.name]
+        answers.clear()
+        self.trio.run(lambda: bool(answers))
+        return answers[0]
+
+    def load(self, keys: list[bytes]) -> int:
+        self.loads.append([key[SPACE_BYTES:] for key in keys])
+        return len(self.loads)
+
+    def next_finished(self) -> int:
+        if self._reported == self._released:
+            return 0
+        self._reported += 1
+        return self._reported
+
+    def admit_scan(self) -> int:
+        return 0
+
+    def is_scan_late(self) -> bool:
+        return True
+
+    def begin_scan(self) -> None:
+        """Measure nothing."""
+
+    end_scan = begin_scan
+
+
+def cold_leader(*, lease_reads: bool = True) -> tuple[Trio, str, HeldDisk]:
+    trio = Trio(lease_reads=lease_reads)
+    return trio, trio.leader(), HeldDisk(trio, trio.leader())
+
+
+def write(first: int, *operations: Operation) -> WriteGroup:
+    return WriteGroup(first, SHARD, 1, 9_000, b"\0\0\0\0\0\x09client-one", first, 1, -1, False, operations)
+
+
+def outcome(reply: GroupReply) -> bytes | Reason | None:
+    if isinstance(reply, Rejected):
+        return reply.reason
+    assert isinstance(reply, Values)
+    return reply.rows[0] and unpack_row(reply.rows[0]).value
+
+
+@pytest.mark.parametrize("lease_reads", [True, False])
+def test_read_waits_once_and_gets_the_present_row(lease_reads: bool) -> None:
+    trio, leader, disk = cold_leader(lease_reads=lease_reads)
+    trio.ask(leader, READ)
+    assert isinstance(trio.answer(leader, write(1, Put(b"k", b"new")))[0], Written)
+    trio.pass_ms(2_000)
+    assert outcome(disk.release()) == b"new"
+    assert disk.loads == [[b"k"]]
+
+
+def test_read_that_was_parked_at_a_former_leader_is_not_served() -> None:
+    trio, former, disk = cold_leader()
+    machine = trio.machines[former]
+    machine.paused = True
+    trio.run(lambda: any(map(trio.leads, trio.others(former))))
+    trio.answer(next(filter(trio.leads, trio.others(former))), write(1, Put(b"k", b"new")))
+    machine.inbox.clear()
+    trio.ask(former, READ)
+    machine.paused = False
+    assert outcome(disk.release()) == Reason.UNAVAILABLE
+
+
+def test_parked_read_notices_a_split() -> None:
+    trio, leader, disk = cold_leader()
+    trio.ask(leader, READ)
+    trio.split(b"f")
+    assert outcome(disk.release()) == Reason.STALE_RANGE
+
+
+def test_follower_serves_its_parked_stale_read() -> None:
+    trio = Trio()
+    trio.answer(trio.leader(), write(1, Put(b"k", b"1")))
+    trio.pass_ms(150)
+    disk = HeldDisk(trio, trio.others(trio.leader())[0])
+    trio.ask(disk.name, ReadGroup(99, SHARD, 1, 9_000, True, (b"k",)))
+    assert disk.loads == [[b"k"]]
+    assert outcome(disk.release()) == b"1"
+
+
+def test_parked_reads_are_bounded_and_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(parked_reads, "PARKED_KEYS_MAX", 1)
+    trio, leader, disk = cold_leader()
+    trio.ask(leader, ReadGroup(98, SHARD, 1, 1, False, (b"k",)))
+    assert outcome(trio.answer(leader, READ)[0]) == Reason.OVERLOADED
+    assert outcome(disk.release()) == Reason.TIMEOUT
+    trio.ask(leader, READ)
+    assert outcome(disk.release()) is None
+
+
+def test_entries_wait_in_order_for_their_rows() -> None:
+    trio, leader, disk = cold_leader()
+    for group in (write(1, Delete(b"k"), Put(b"other", b"")), write(3, Put(b"k", b"1"))):
+        trio.ask(leader, group)
+        trio.pass_ms(1_500)
+    assert not trio.answers[leader]
+    disk.release()
+    assert [(type(reply), reply.id) for reply in trio.answers[leader]] == [(Written, 1), (Written, 3)]
+    assert disk.loads == [[b"k"]]
+
+
+def test_entries_stop_waiting_when_they_take_too_much_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(row_loads, "_UNAPPLIED_BYTES_MAX", 1_000)
+    trio, leader, _ = cold_leader()
+    assert isinstance(trio.answer(leader, write(1, Delete(b"k"), Put(b"k", bytes(1_000))))[0], Written)
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+@pytest.mark.parametrize(("value_bytes", "deleted"), [(5_000, 0), (1, 38)])
+def test_pages_end_early_for_time_and_tombstones(
+    value_bytes: int, deleted: int, reverse: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "SCAN_TOMBSTONES", 1)
+    trio, keys = Trio(), [b"%02d" % number for number in range(40)]
+    leader, live = trio.leader(), keys[::2]
+    puts = [Put(key, bytes(value_bytes)) for key in live]
+    trio.answer(leader, write(1, *[one for key in keys[:deleted] for one in (Put(key, b""), Delete(key))], *puts))
+    HeldDisk(trio, leader)
+    pages: list[Page] = []
+    while not pages or pages[-1].more:
+        at = pages[-1].resume if pages else b""
+        start, end = (b"", at) if reverse else (at, b"")
+        (page,) = trio.answer(leader, ScanGroup(1, SHARD, 1, 9_000, False, start, end, b"", 1_000, reverse))
+        assert isinstance(page, Page)
+        pages.append(page)
+    assert len(pages) > 1
+    assert [row[0] for page in pages for row in page.rows] == sorted(live, reverse=reverse)

@@ -1,0 +1,109 @@
+"""A turn reads rows by itself until it has used its budget, and threads read the others."""
+
+import select
+import threading
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from zkv.core.multiraft.row_loads import RowLoads
+from zkv.server.row_loader import BUDGET_S, INLINE_KEYS, ThreadedRowLoader
+from zkv.storage.engine import DiskEngine
+from zkv.storage.errors import CorruptionError
+from zkv.storage.memtable import InlineExecutor, Memtable
+from zkv.storage.open_engine import open_engine
+
+KEYS = [b"%03d" % number for number in range(100)]
+VALUE = bytes(20_000)  # each row fills a block
+
+
+class SlowDisk:
+    """A loader on a real engine, with a clock on which each read of the event loop takes 2 ms."""
+
+    def __init__(self, real: DiskEngine) -> None:
+        self.now_s = 0.0
+        self.real = real
+        self.engine = Mock(wraps=real)
+        self.loads = RowLoads()
+        self.rows = Memtable(real, InlineExecutor())
+        self.engine.get.side_effect = self._get
+        self.loader = ThreadedRowLoader(self.loads, self.rows, self.engine, lambda: self.now_s)
+
+    def _get(self, key: bytes) -> bytes | None:
+        self.now_s += 0.002
+        return self.real.get(key)
+
+    def next_turn(self) -> int:
+        assert select.select([self.loader], [], [], 30)[0]
+        self.loader.begin_turn()
+        return self.loader.next_finished()
+
+
+@pytest.fixture(params=["rocksdb", "sqlite"])
+def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[SlowDisk]:
+    with closing(open_engine(tmp_path, request.param)) as engine:
+        engine.apply(dict.fromkeys(KEYS, VALUE))
+        engine.flush()
+        slow = SlowDisk(engine)
+        with closing(slow.loader):
+            yield slow
+
+
+def test_threads_read_what_exceeds_the_budget(disk: SlowDisk) -> None:
+    assert disk.loader.load(KEYS[:2]) == 0
+    assert disk.loads.inline_keys == INLINE_KEYS
+    ticket = disk.loader.load(KEYS)
+    assert (disk.engine.get.call_count, disk.loads.inline_keys) == (3, 0)
+    assert disk.loader.load(KEYS[:3]) == 0, "rows in memory need no budget"
+    assert disk.next_turn() == ticket
+    assert sorted(key for call in disk.engine.prefetch.call_args_list for key in call.args[0]) == KEYS[3:]
+    assert not select.select([disk.loader], [], [], 0)[0]
+    disk.now_s += 1
+    disk.loader.maintain()
+    assert disk.loads.inline_keys == INLINE_KEYS
+
+
+def test_slow_load_neither_delays_another_nor_restores_an_old_row(disk: SlowDisk) -> None:
+    has_read, may_end = threading.Event(), threading.Event()
+
+    def prefetch(keys: list[bytes]) -> int:
+        size = disk.real.prefetch(keys)
+        if keys == KEYS[:1] and size == pytest.approx(len(VALUE), abs=4):
+            has_read.set()
+            may_end.wait(30)
+        return size
+
+    disk.engine.prefetch.side_effect = prefetch
+    disk.loader.spent_s = BUDGET_S
+    slow, other = disk.loader.load(KEYS[:1]), disk.loader.load(KEYS[1:])
+    assert has_read.wait(30)
+    assert disk.next_turn() == other
+    disk.rows.apply({KEYS[0]: b"new"})
+    disk.rows.flush()
+    may_end.set()
+    assert disk.next_turn() == slow
+    assert disk.rows.get(KEYS[0]) == b"new"
+
+
+def test_failed_load_ends(disk: SlowDisk) -> None:
+    disk.engine.prefetch.side_effect = CorruptionError("a block is damaged")
+    assert disk.loader.load(KEYS) == disk.next_turn()
+
+
+def test_scans_beyond_the_budget_wait_for_later_turns_in_order(disk: SlowDisk) -> None:
+    def scan_slowly() -> None:
+        disk.loader.begin_scan()
+        assert not disk.loader.is_scan_late()
+        disk.now_s += 2 * BUDGET_S
+        assert disk.loader.is_scan_late()
+        disk.loader.end_scan()
+
+    assert disk.loader.admit_scan() == 0
+    scan_slowly()
+    for ticket in [disk.loader.admit_scan() for _ in range(3)]:
+        assert disk.loader.next_finished() == 0
+        assert disk.next_turn() == ticket
+        scan_slowly()

@@ -1,0 +1,73 @@
+"""Reads that wait until their rows are in memory, or until a turn has time for their scan."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.node.pending_requests import ReplyRoute
+from zkv.core.shard.commands import EFFECT_NONE, ReadGroup, Reason, Rejected, ScanGroup
+from zkv.core.shard.large_values.read_groups import ReadPiece
+from zkv.core.shard.large_values.rows import piece_key
+from zkv.core.shard.request_groups import GroupReply, ReadingGroup
+from zkv.core.shard.state_machine import ShardStateMachine
+
+PARKED_KEYS_MAX: Final = 32_768  # of one node; large reads may take half, so that small ones still pass
+_SMALL_KEYS: Final = 16
+_RETRY_MS: Final = 50
+
+Hosted = LocalReplica[ShardStateMachine]
+
+
+class ParkedReads:
+    """Keeps the parked reads of one node.
+
+    A parked read keeps no row and no result of a check. `serve` gets it like a new request, and must not park it again.
+    """
+
+    def __init__(
+        self,
+        host: MultiRaft[ShardStateMachine],
+        reply: Callable[[ReplyRoute, GroupReply], None],
+        serve: Callable[[Hosted, ReadGroup | ScanGroup, ReplyRoute], None],
+    ) -> None:
+        self._host = host
+        self._reply = reply
+        self._serve = serve
+        self._keys = 0
+
+    def takes(self, hosted: Hosted, group: ReadingGroup, route: ReplyRoute) -> bool:
+        """Park the read, or refuse it if too many wait. Return False if the caller can serve it now."""
+        loads, machine = self._host.loads, hosted.machine
+        loader = loads.loader
+        if loader is None or machine is None or not isinstance(group, ReadGroup | ScanGroup):
+            return False
+        if self._keys >= (PARKED_KEYS_MAX if group.count <= _SMALL_KEYS else PARKED_KEYS_MAX // 2):
+            detail = "too many reads wait for the disk"
+            self._reply(route, Rejected(group.id, Reason.OVERLOADED, EFFECT_NONE, detail, retry_ms=_RETRY_MS))
+            return True
+        ticket = loader.load(_engine_keys(machine, group)) if isinstance(group, ReadGroup) else loader.admit_scan()
+        if ticket:
+            self._keys += group.count
+            loads.waiting[ticket] = partial(self._resume, group, route, self._host.now_ms + group.budget_ms)
+        return bool(ticket)
+
+    def _resume(self, group: ReadGroup | ScanGroup, route: ReplyRoute, deadline_ms: int) -> None:
+        self._keys -= group.count
+        hosted = self._host.hosted.get(group.shard)
+        if self._host.now_ms > deadline_ms:
+            self._reply(
+                route, Rejected(group.id, Reason.TIMEOUT, EFFECT_NONE, "the disk did not deliver the rows in time")
+            )
+        elif hosted is None or hosted.machine is None or hosted.installing:
+            detail = "the replica was removed or replaced while the read waited for the disk"
+            self._reply(route, Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, detail))
+        else:
+            self._serve(hosted, group, route)
+
+
+def _engine_keys(machine: ShardStateMachine, group: ReadGroup) -> list[bytes]:
+    keys = list(map(machine.partition, group.keys))
+    return machine.spaces.row_keys(
+        [piece_key(keys[0], group.upload, group.place)] if isinstance(group, ReadPiece) else keys
+    )

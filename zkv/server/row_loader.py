@@ -1,0 +1,158 @@
+"""Reads cold rows in threads once a turn has used its time for reading. See `zkv.core.multiraft.row_loads`.
+
+A change of threads costs more than a read from a fast disk, so each turn first reads by itself.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from threading import Lock
+from time import perf_counter
+from typing import Final
+
+from zkv import limits
+from zkv.core.multiraft.row_loads import RowLoads
+from zkv.errors import StorageError
+from zkv.net.wakeup import WakeupEvent
+from zkv.storage.engine import DiskEngine
+from zkv.storage.memtable import Memtable
+
+BUDGET_S: Final = 0.05  # of one turn for all its reads, and of one page of a scan
+INLINE_KEYS: Final = 64
+_DISK_READ_S: Final = 0.0001  # a slower read has probably waited for the disk
+_DISK_WEIGHT: Final = 10  # such a wait counts more, because threads can overlap it
+_CAREFUL_S: Final = 0.25  # for this long after a turn has used its budget, small reads ask the loader too
+_THREADS: Final = 16
+_STEP_KEYS_MAX: Final = 8
+_LOAD_BYTES_MAX: Final = 4 * limits.BATCH_BYTES_MAX  # more would push the first rows out of the cache
+
+
+class _Load:
+    """The keys of one ticket that no thread has taken yet, and the progress of the others."""
+
+    def __init__(self, ticket: int, keys: list[bytes]) -> None:
+        self.ticket = ticket
+        step = min(len(keys) // _THREADS + 1, _STEP_KEYS_MAX)
+        self.steps = deque([keys[first : first + step] for first in range(0, len(keys), step)])
+        self.unfinished = len(self.steps)
+        self.size = 0
+
+
+class ThreadedRowLoader:
+    """Implements `RowLoader` for `loads`. The owner polls `fileno`, and calls `begin_turn` if `spent_s` is not 0.
+
+    The threads take a few keys of each load in turn, so a small load does not wait for the end of a large one.
+    """
+
+    def __init__(
+        self, loads: RowLoads, rows: Memtable, engine: DiskEngine, clock: Callable[[], float] = perf_counter
+    ) -> None:
+        self.spent_s = 0.0  # of this turn's budget
+        self.tickets = 0
+        self._loads = loads
+        self._rows = rows
+        self._engine = engine
+        self._clock = clock
+        self._careful_until_s = self._scan_began_s = 0.0
+        self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="read")
+        self._lock = Lock()  # for the loads, the finished tickets and the event
+        self._queue: deque[_Load] = deque()
+        self._finished: deque[int] = deque()
+        self._wakeup = WakeupEvent()  # set while there are finished tickets
+        loads.loader, loads.inline_keys, rows.read_stored = self, INLINE_KEYS, self._timed_get
+
+    def fileno(self) -> int:
+        """Return a descriptor that is readable while waiting work can continue."""
+        return self._wakeup.fileno()
+
+    def begin_turn(self) -> None:
+        """Renew the budget."""
+        self.spent_s = 0.0
+
+    def maintain(self) -> None:
+        """Let small reads pass again if no turn has used its budget for a while. Call it between turns."""
+        if not self._loads.inline_keys and self._clock() >= self._careful_until_s:
+            self._loads.inline_keys = INLINE_KEYS
+
+    def close(self) -> None:
+        """Drop the loads that have not begun, and wait for the threads. The engine is closed afterwards."""
+        self._threads.shutdown(cancel_futures=True)
+        self._wakeup.close()
+
+    def load(self, keys: list[bytes]) -> int:
+        missing, size = deque(self._rows.not_in_memory(keys)), 0
+        while missing and self.spent_s < BUDGET_S:
+            size += len(self._rows.get(missing.popleft()) or b"")
+            if size > limits.BATCH_BYTES_MAX:  # no reply has more
+                return 0
+        cold = [key for key in missing if self._engine.needs_disk(key)]
+        if not cold:
+            return 0
+        self.tickets += 1
+        load = _Load(self.tickets, cold)
+        steps = len(load.steps)
+        with self._lock:
+            self._queue.append(load)
+        for _ in range(steps):
+            self._threads.submit(self._read_step)
+        return load.ticket
+
+    def admit_scan(self) -> int:
+        if self.spent_s < BUDGET_S:
+            return 0
+        self.tickets += 1
+        with self._lock:
+            self._finish(self.tickets)
+        return self.tickets
+
+    def next_finished(self) -> int:
+        if not self._finished or self.spent_s >= BUDGET_S:
+            return 0
+        with self._lock:
+            if len(self._finished) == 1:
+                self._wakeup.clear()
+            return self._finished.popleft()
+
+    def begin_scan(self) -> None:
+        self._scan_began_s = self._clock()
+
+    def is_scan_late(self) -> bool:
+        return self._clock() - self._scan_began_s >= BUDGET_S
+
+    def end_scan(self) -> None:
+        self._charge(self._clock() - self._scan_began_s)
+
+    def _timed_get(self, key: bytes) -> bytes | None:
+        began_s = self._clock()
+        value = self._engine.get(key)
+        took_s = self._clock() - began_s
+        self._charge(took_s if took_s < _DISK_READ_S else took_s * _DISK_WEIGHT)
+        return value
+
+    def _charge(self, seconds: float) -> None:
+        self.spent_s += seconds
+        if self.spent_s >= BUDGET_S:
+            self._loads.inline_keys, self._careful_until_s = 0, self._clock() + _CAREFUL_S
+
+    def _read_step(self) -> None:
+        """Read a few keys of the next load, in one of the threads."""
+        with self._lock:
+            load = self._queue.popleft()
+            keys = load.steps.popleft()
+            if load.steps:
+                self._queue.append(load)
+        size = 0
+        try:
+            with suppress(StorageError):  # the event loop meets damage itself, when it reads the row
+                size = self._engine.prefetch(keys) if load.size < _LOAD_BYTES_MAX else 0
+        finally:
+            with self._lock:
+                load.size += size
+                load.unfinished -= 1
+                if not load.unfinished:
+                    self._finish(load.ticket)
+
+    def _finish(self, ticket: int) -> None:
+        self._finished.append(ticket)
+        self._wakeup.set()

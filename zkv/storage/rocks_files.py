@@ -41,6 +41,14 @@ class RocksFiles:
 
     def add(self, keys: list[bytes], rows: WriteBatch, *, ends_file: bool) -> bool:
         try:
+            self._append(keys, rows, ends_file=ends_file)
+        except StorageError as error:
+            log.warning("a file of sorted rows could not be written, so they become ordinary writes: %s", error.what)
+            return False
+        return True
+
+    def _append(self, keys: list[bytes], rows: WriteBatch, *, ends_file: bool) -> None:
+        try:
             writer = self._writer or self._open()
             for key in keys:
                 value = rows[key]
@@ -52,10 +60,8 @@ class RocksFiles:
             if ends_file:
                 writer.finish()  # also flushes the file
         except Exception as error:  # rocksdict raises no narrower type
-            log.warning("a file of sorted rows could not be written, so the rows take the slower way: %s", error)
-            return False
+            raise self._storage_error(error) from error
         self._writer = None if ends_file else writer
-        return True
 
     def ingest(self) -> bool:
         options = rocksdict.IngestExternalFileOptions()

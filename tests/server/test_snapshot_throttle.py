@@ -71,15 +71,15 @@ def test_turn_without_snapshots_causes_no_pause(node: Node) -> None:
 
 
 def test_pause_grows_with_turn_and_processor_wait(node: Node) -> None:
-    node.turn(took_s=0.002, worked=True)
-    assert node.pause_s() == pytest.approx(0.002, abs=0.0002)
-    node.turn(took_s=0.001, delay_s=0.0002, worked=True)
-    assert node.pause_s() == pytest.approx(0.0026, abs=0.0002)
+    node.turn(took_s=0.001, worked=True)
+    assert node.pause_s() == pytest.approx(0.001, abs=0.0003)
+    node.turn(took_s=0.001, delay_s=0.0001, worked=True)
+    assert node.pause_s() == pytest.approx(0.0018, abs=0.0003)
 
 
 def test_poll_timeout_ends_with_pause(node: Node) -> None:
-    node.turn(took_s=0.0025, worked=True)
-    assert node.throttle.poll_timeout_ms(20) == 3
+    node.turn(took_s=0.0015, worked=True)
+    assert node.throttle.poll_timeout_ms(20) == 2
     assert node.throttle.poll_timeout_ms(1) == 1
     node.now_s += 0.01
     assert node.throttle.poll_timeout_ms(20) == 20

@@ -1,7 +1,7 @@
 """Limits the processor time of snapshots: after a turn that handled some, they pause.
 
 The pause grows with the time for which the turn waited for a processor, since that shows competing work. On an idle
-machine, snapshots take half of a node's time. The pause is bounded, so that a large snapshot always finishes.
+machine, snapshots take at least half of a node's time. The pause is bounded, so that large shards move fast.
 """
 
 import math
@@ -14,7 +14,7 @@ from zkv.core.multiraft.snapshots import SnapshotStreams
 from zkv.core.shard.state_machine import ShardStateMachine
 
 _DELAY_FACTOR: Final = 8  # a pause is as long as the turn, plus the processor wait times this
-PAUSE_S_MAX: Final = 0.004  # on a busy machine, that leaves snapshots about a third of a node's time
+PAUSE_S_MAX: Final = 0.002  # about half of a turn that sends limits.SNAPSHOT_TURN_BYTES
 _SCHEDSTAT: Final = Path("/proc/thread-self/schedstat")
 
 

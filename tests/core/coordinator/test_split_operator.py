@@ -246,6 +246,7 @@ def report_size(cluster: FakeCluster, size: int, middle: bytes = b"m", ranges: i
 
 def test_large_shard_is_split_once_for_one_report() -> None:
     cluster = with_range_table()
+    cluster.ask(m.SetSplitThresholds(90, 1_000_000))
     report_size(cluster, cluster.state.thresholds.split_bytes)
     cluster.run(1_000)
     assert ranges(cluster) == WHOLE, "the size is not above the threshold"

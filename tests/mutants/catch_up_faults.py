@@ -28,7 +28,9 @@ FAULTS = (
         "5",
         "a lagging replica never catches up",
         (Edit("zkv/core/node/catch_up/streams.py", "peer.missing_round > stream.restart_round", "False"),),
-        include=("squeeze", "loss"),
+        seeds=0,
+        tests=(_CATCH_UP,),
+        why="each change of leader starts the stream again, which can hide the fault",
     ),
     Mutant(
         "small write overtakes a bulk write of its key",

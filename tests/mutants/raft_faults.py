@@ -135,6 +135,7 @@ FAULTS = (
                 "if self._pending is not None and self._pending[0] <= applied:",
                 "if self._pending is not None:",
             ),
+            Edit("zkv/core/raft/read_index.py", " or self._pending[0] > applied:", ":"),
         ),
     ),
     Mutant(

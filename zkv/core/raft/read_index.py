@@ -74,8 +74,9 @@ class StalenessBound:
 
     def as_of_ms(self, applied: int) -> int | None:
         """The time, on this clock, up to which the applied state is complete, or None if unknown."""
-        self._update(applied)
-        return self._as_of_ms
+        if self._pending is None or self._pending[0] > applied:
+            return self._as_of_ms
+        return max(self._pending[1], self._as_of_ms or 0)
 
     def _update(self, applied: int) -> None:
         if self._pending is not None and self._pending[0] <= applied:

@@ -66,12 +66,15 @@ EXPIRE_READ_BYTES = 4 * 1024 * 1024  # One log entry deletes this much of expire
 # A range that a transaction has read may contain this many rows that have expired but are not deleted yet. With more,
 # the commit raises Conflict.
 GONE_ROWS_MAX = 10_000
-EXPIRY_HEAP_KEYS = 100_000  # A node keeps this many of the earliest expiry times in memory. A scan finds the others.
-EXPIRY_SCAN_ROWS = 1_000  # The scan for expiry times reads this many rows in one turn.
+EXPIRY_HEAP_KEYS = 4_000  # A leader keeps at most this many of the next entries of its expiry index in memory.
+EXPIRY_SCAN_ROWS = 1_000  # A leader reads this many entries of its expiry index at once.
 # While a leader first counts the keys of a Redis database, it reads this many rows for each request.
 COUNTED_ROWS = 2_000
 # About one row in so many bytes is sampled for the estimates of sizes. Stored samples depend on this number.
-SIZE_SAMPLE_BYTES = 128 * 1024
+SIZE_SAMPLE_BYTES = 131_101  # It is a prime, so that similar keys are sampled evenly.
+SMALL_SHARD_SAMPLES = 64  # A shard with at most this many sampled rows is counted exactly.
+BACKGROUND_ROWS = 250  # One step of background work reads this many rows.
+BACKGROUND_UNITS_PER_MS = 50  # All background work of a node reads this many rows or KiB in a millisecond.
 # A background scan passes about this many deleted rows in one turn. Other scans pass 8 times as many.
 SCAN_TOMBSTONES = 4_000
 

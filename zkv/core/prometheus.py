@@ -181,6 +181,9 @@ def add_statuses(
         for peer, trips in status.get("round_trips", {}).items():
             if "buckets" in trips:
                 metrics.add_histogram(*_ROUND_TRIP, trips["buckets"], trips["sum_s"], process=process, peer=peer)
+        for work, units in status.get("background_work", {}).items():
+            meaning = "Rows and KiB that background work has read, by kind."
+            metrics.add("zkv_background_work_total", "counter", meaning, units, process=process, kind=work)
         if role == "coordinator":
             _add_coordinator(metrics, process, status)
             availability = availability or _availability_of(status)

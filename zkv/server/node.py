@@ -56,8 +56,6 @@ from zkv.wire import codec
 
 _ACTIVE_POLL_MS = 20  # the longest wait while the store has work
 _MAINTAIN_MS = 10
-_ROW_COUNT_PAUSE_MS = 3  # between two steps of the row counter on an idle node, for other processes
-_BUSY_BACKGROUND_MS = 20  # interval of background work on a node that is never idle
 _ACTIVE_CLIENT_MS = 1_000
 _ACTIVE_FRAMES = 50  # a client that sends as many within that time is active; a gateway without clients sends fewer
 _TRANSFER_TIMEOUT_MS = 3_000
@@ -129,8 +127,8 @@ class NodeProcess:
         self._interruptions = Interruptions()
         self._transferred = False
         self._readiness = Readiness(partial(node_problems, self.node))
-        self._needs_turn = self._is_counting_rows = False
-        self._poll_ms = self._maintain_at_ms = self._busy_background_at_ms = 0
+        self._needs_turn = False
+        self._poll_ms = self._maintain_at_ms = 0
         self._wake_at_ms = 0  # as planned by the last turn with timers
         self._frames_by_client: dict[bytes, int] = {}  # since the active clients were last counted
         self._client_count_at_ms = 0
@@ -184,10 +182,6 @@ class NodeProcess:
         now, idle, self._is_busy = self._now_ms, not self._is_busy, False
         if now >= self._maintain_at_ms:
             self._maintain(now)
-        if not idle and now >= self._busy_background_at_ms:
-            self._busy_background_at_ms = now + _BUSY_BACKGROUND_MS
-            self.node.run_background_work(busy=True)
-        self._is_counting_rows = idle and not self._needs_turn and self.node.run_background_work()
         if self._audit is not None:
             self._audit.write_events(self.node.access.clients)
         if self.node.snapshot_streams.worked:
@@ -227,8 +221,6 @@ class NodeProcess:
             return 0
         if self.store.busy or self.receivers.slow_clients or self._interruptions.stopping_since_ms is not None:
             return self._throttle.poll_timeout_ms(_ACTIVE_POLL_MS)
-        if self._is_counting_rows:
-            return self._throttle.poll_timeout_ms(_ROW_COUNT_PAUSE_MS)
         return self._throttle.poll_timeout_ms(max(self.node.next_ms() - now, 1))
 
     # For `run_turn` --------------------------------------------------------------------------------------------------

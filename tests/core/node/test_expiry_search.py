@@ -13,9 +13,8 @@ from tests.core.node.three_nodes import RIGHT, SHARD, Trio
 from tests.core.snapshot.transfers import credit, offer
 from zkv import limits
 from zkv.core.node import shard_clocks
-from zkv.core.node.expiry.due_rows import DueRows
 from zkv.core.node.expiry.expiry_heap import ExpiryHeap
-from zkv.core.node.stats.row_counter import RowCounter
+from zkv.core.node.stats.exact_count import ExactCount
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Page, Put, ScanGroup, Written
 from zkv.core.shard.key_layout import Row
@@ -54,12 +53,11 @@ def test_heap_keeps_the_earliest_keys_and_counts_long_ones_more() -> None:
 
 @pytest.mark.usefixtures("small_limits")
 @pytest.mark.parametrize("has_new_leader", [False, True])
-def test_scan_finds_the_rows_that_the_heap_does_not_have(*, has_new_leader: bool) -> None:
+def test_index_has_the_rows_that_the_heap_does_not_have(*, has_new_leader: bool) -> None:
     trio = Trio()
     leader = trio.leader()
     puts = [PutWithTtl(b"%02d" % number, b"", 500 + number * 7 % 40 * 10) for number in range(40)]
     trio.answer(leader, batch(1, *puts, Put(b"kept", b""), PutWithTtl(b"late", b"", 60_000)))
-    assert trio.machines[leader].node.service.clocks.search.shards[SHARD].unknown_ms < 600
     if has_new_leader:
         transfer_to(trio, trio.others(leader)[0])
     trio.run(lambda: stored_keys(trio) == {b"kept", b"late"}, ms_max=5_000)
@@ -89,7 +87,7 @@ def test_wait_ends_on_time_and_not_at_a_renewal(condition: CheckVersion | CheckR
     assert trio.answers[leader] == []
     trio.pass_ms(60)
     assert trio.answers[leader] == [Changed(7, True)]
-    assert len(stored_keys(trio)) > 100, "the scan has not reached the row"
+    assert len(stored_keys(trio)) > 100, "the search has not reached the row"
 
 
 @pytest.mark.interpreted  # compiled code does not see a replaced constant
@@ -143,7 +141,7 @@ def test_scans_pass_deleted_rows_in_slices(monkeypatch: pytest.MonkeyPatch) -> N
     keys = [b"%03d" % number for number in range(100)]
     trio.answer(leader, batch(1, *[PutWithTtl(key, b"", 100) for key in keys], Put(b"050 kept", b"")))
     trio.run(lambda: stored_keys(trio) == {b"050 kept"})
-    machine, node = machine_of(trio, leader), trio.machines[leader].node
+    machine = machine_of(trio, leader)
     deleted, scan, passed = [*map(machine.spaces.row_key, keys)], machine.rows.engine.scan, list[int]()
 
     def counting_scan(start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -151,12 +149,10 @@ def test_scans_pass_deleted_rows_in_slices(monkeypatch: pytest.MonkeyPatch) -> N
         return scan(start, end)
 
     monkeypatch.setattr(machine.rows.engine, "scan", counting_scan)
-    counter, due = RowCounter(machine.rows.engine), DueRows(machine, 1, 10)
-    while counter.go_on(node.host.hosted, trio.now_ms, busy=False):
-        pass
-    while due.scan_at_ms() < 0:
-        due.scan(0)
-    assert (counter.counted, sum(passed), max(passed)) == ({SHARD: 1}, 200, 10)
+    count = ExactCount(machine, None)
+    while count.position is not None:
+        count.scan(1_000)
+    assert (count.rows, sum(passed), max(passed)) == (1, 100, 10)
 
 
 class MassExpiry:

@@ -26,7 +26,6 @@ def with_full_follower() -> tuple[Trio, str, str, str]:
 
     def end_turn(name: str, turn: Turn) -> None:
         trio.machines[name].node.set_disk_state(full=name == full)
-        trio.machines[name].node.run_background_work()
 
     trio.watch = end_turn
     trio.pass_ms(7_000, 50)

@@ -25,10 +25,6 @@ def machine() -> ShardStateMachine:
     return machine
 
 
-def nothing(shard: ShardId, key: bytes, size: int) -> None:
-    """Ignore the growth of a shard."""
-
-
 def reads(*keys: bytes, shard: ShardId = SHARD) -> ReadGroup:
     return ReadGroup(1, shard, 1, 1_000, False, keys)
 
@@ -120,7 +116,7 @@ def noted(asked: RequestSampler) -> list[bytes]:
 
 @pytest.mark.parametrize("size", [1, 2, 3, 16, 31, 64, 1_000])
 def test_batch_positions_are_sampled_equally_often(machine: ShardStateMachine, size: int) -> None:
-    asked = RequestSampler(nothing)
+    asked = RequestSampler()
     batch = reads(*(b"%03d" % number for number in range(size)))
     found: Counter[bytes] = Counter()
     for _ in range(64):
@@ -135,7 +131,7 @@ def test_batch_positions_are_sampled_equally_often(machine: ShardStateMachine, s
 
 
 def test_one_operation_per_interval_is_sampled(machine: ShardStateMachine) -> None:
-    asked = RequestSampler(nothing)
+    asked = RequestSampler()
     asked.samples.look(LED)
     for _ in range(1_000):
         asked.take(reads(b"a", b"b"), machine)
@@ -144,7 +140,7 @@ def test_one_operation_per_interval_is_sampled(machine: ShardStateMachine) -> No
 
 
 def test_writes_and_scans_are_sampled(machine: ShardStateMachine) -> None:
-    asked = RequestSampler(nothing)
+    asked = RequestSampler()
     asked.every = 1
     asked.samples.look(LED)
     asked.take(WriteGroup(1, SHARD, 1, 1_000, b"c" * 16, 1, 1, MAJORITY, False, (Put(b"w", b"v"),)), machine)
@@ -154,8 +150,7 @@ def test_writes_and_scans_are_sampled(machine: ShardStateMachine) -> None:
 
 def test_atomic_batches_are_sampled_by_partition_key(machine: ShardStateMachine) -> None:
     machine.partition = partition = partition_of(Partitioner.HASH)
-    grown: list[tuple[bytes, bool]] = []
-    asked = RequestSampler(lambda shard, key, size: grown.append((key, size > 1_000)))
+    asked = RequestSampler()
     asked.every = 1
     asked.samples.look(LED)
     first = AtomicBatch(1, (CheckVersion(b"c", 0), CheckRange(b"r", b"s", 0, 0)))
@@ -163,7 +158,6 @@ def test_atomic_batches_are_sampled_by_partition_key(machine: ShardStateMachine)
     asked.take(AtomicGroup(1, SHARD, 1, 1_000, b"c" * 16, 1, MAJORITY, False, (first, second)), machine)
     asked.take(reads(b"g"), machine)
     assert noted(asked) == [partition(b"c"), b"r", partition(b"t"), partition(b"g")]
-    assert grown == [(partition(b"t"), True)]
 
 
 def test_sampled_split_key_with_delimiter_begins_group() -> None:

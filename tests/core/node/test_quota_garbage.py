@@ -9,7 +9,7 @@ from msgspec import structs
 from tests.core.node.quotas import Limited
 from tests.core.node.redis_writes import redis_on
 from tests.core.node.three_nodes import SHARD
-from zkv.core.node.quotas.shard_size import ShardSize
+from zkv.core.node.stats.replica_counts import counts_of
 from zkv.core.protocol.quotas import WhenFull
 from zkv.core.shard.atomic_batch import PutPiece
 from zkv.core.shard.commands import Delete, Put
@@ -117,9 +117,7 @@ def test_a_key_in_a_cut_slot_counts_once_and_only_while_it_exists(loop):
     hosted = trio.machines[trio.first].node.host.hosted
 
     def sizes():
-        counted = [ShardSize(replica.machine, LAYOUT) for replica in hosted.values()]
-        for size in counted:
-            size.count()
+        counted = [counts_of(replica.machine).count.quota for replica in hosted.values()]
         return [(size.size, size.elsewhere > 80_000) for size in counted]
 
     assert sizes() == [(whole, True), (0, False)]

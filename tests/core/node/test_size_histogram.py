@@ -47,25 +47,12 @@ def test_empty_histogram_has_no_middle_key() -> None:
     assert SizeHistogram().middle() == b""
 
 
-@pytest.mark.parametrize("at", [0, 1, 5_000, 9_999, 10_000])
-def test_histogram_is_split_at_shard_boundary(at: int) -> None:
-    left, right = filled(even(10_000), seed=1).split(b"%06d" % at)
-    assert left.bytes + right.bytes == 1_000_000
-    assert left.bytes == pytest.approx(100 * at, abs=1_000_000 / 24)
-
-
 def test_deleted_rows_are_subtracted() -> None:
     spread = filled(even(10_000), seed=2)
     for number in range(5_000):
         spread.add(b"%06d" % number, -100)
     assert spread.bytes == 500_000
     assert int(spread.middle()) == pytest.approx(7_500, abs=600)
-
-
-def test_join_does_not_change_the_other_histogram() -> None:
-    one, other = filled({b"a": 10, b"c": 20}, seed=3), filled({b"b": 30}, seed=3)
-    one.join(other)
-    assert (one.bytes, one.middle(), other.bytes) == (60, b"c", 30)
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -76,8 +63,8 @@ def test_histogram_size_is_bounded(seed: int) -> None:
         size = rng.choice((1, 100, 10_000, -1, -100, -10_000))
         spread.add(rng.randbytes(4), size)
         total += size
-        assert len(spread._marks) < 2 * MARKS_MAX
-    assert spread.bytes == total == sum(size for _, size in spread._marks)
+        assert len(spread.marks) < 2 * MARKS_MAX
+    assert spread.bytes == total == sum(size for _, size in spread.marks)
 
 
 def test_middle_with_delimiter_begins_group() -> None:

@@ -19,6 +19,7 @@ from zkv.core.multiraft.replica_lifecycle import FIRST, INITIAL_HARD_STATE, Repl
 from zkv.core.multiraft.restart import LostStateError, load_replicas, resume_split_child
 from zkv.core.multiraft.row_loads import RowLoads
 from zkv.core.multiraft.turn_state import Effects, LocalReplica, M, PeerAddress, TurnState
+from zkv.core.multiraft.work_budget import WorkBudget
 from zkv.core.protocol.frames import PeerMessage, ReplicaRolledBack
 from zkv.core.raft.election import FOREVER_MS, ReplicaOrigin, Role
 from zkv.core.raft.messages import (
@@ -35,9 +36,8 @@ from zkv.core.raft.messages import (
 from zkv.core.raft.ready import EntryId, Ready, Rng, Timing
 from zkv.core.raft.replica import Replica
 from zkv.core.shard import records
-from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key, session_key
-from zkv.ids import NodeId, ReplicaId, ShardId
+from zkv.ids import NodeId, ReplicaId
 
 __all__ = ["FIRST", "Effects", "LocalReplica", "LostStateError", "MultiRaft", "PeerAddress"]
 
@@ -80,6 +80,7 @@ class MultiRaft(Generic[M]):
         self.timing = timing
         self.on_pause: Callable[[int], None] = lambda elapsed_ms: None  # called by `tick` after a long gap
         self.pause_ms = timing.election_ms_min // 2
+        self.budget = WorkBudget()
         self.clock = MonotonicClock()
         self.now_ms = 0  # of the present turn
         self.pipeline = GroupCommit()
@@ -102,7 +103,6 @@ class MultiRaft(Generic[M]):
         self._log_cache_checked_ms = 0
         self._needed_snapshots: list[tuple[LocalReplica[M], Member]] = []
         self._senders: dict[ReplicaId, NodeId] = {}
-        self.split_shards: list[tuple[ShardId, ShardDescriptor]] = []  # old and new shard; the owner clears it
         self._apply = apply
 
     def load(self, recovered: Mapping[ReplicaId, RecoveredReplica], now_ms: int) -> None:
@@ -399,7 +399,6 @@ class MultiRaft(Generic[M]):
             held.installing = True
             hard_state = max(held.replica.hard_state, hard_state, key=_term_of)
         lifecycle.creating.add(replica)
-        self.split_shards.append((hosted.shard, split.descriptor))
         sessions = lifecycle.new_space()
         space, more = split.spaces.space, split.spaces.more
         descriptor = records.ReplicaRecord(split.descriptor, space, sessions, more, older=split.older)

@@ -6,7 +6,7 @@ Such a follower gets no entries while the others form a majority. Without the de
 from typing import Final
 
 from zkv.core.multiraft.multiraft import MultiRaft
-from zkv.core.node.stats.row_counter import RowCounter
+from zkv.core.node.stats.replica_counts import shard_bytes
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ReplicaId
 
@@ -17,9 +17,8 @@ _SHRUNK_BYTES: Final = 1024 * 1024  # or an eighth of a smaller shard
 class FullFollowers:
     """Decides when a follower with a full disk gets entries again, for all shards that one node leads."""
 
-    def __init__(self, host: MultiRaft[ShardStateMachine], sizes: RowCounter) -> None:
+    def __init__(self, host: MultiRaft[ShardStateMachine]) -> None:
         self._host = host
-        self._sizes = sizes
         self._held_bytes: dict[ReplicaId, int] = {}  # by full follower: the size of its shard when it last caught up
         self._scan_at_ms: int = 0
 
@@ -35,7 +34,7 @@ class FullFollowers:
         before, self._held_bytes = self._held_bytes, {}
         for hosted in self._host.hosted.values():
             leader = hosted.replica.leader_state
-            if leader is None or not leader.has_full_peer or (size := self._sizes.bytes_of(hosted.shard)) < 0:
+            if leader is None or not leader.has_full_peer or (size := shard_bytes(self._host, hosted.shard)) < 0:
                 continue
             for follower in leader.peers_without_disk_space():
                 peer, last = leader.peers[follower], hosted.replica.last.index

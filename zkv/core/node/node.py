@@ -29,6 +29,7 @@ from zkv.core.node.local_map import StoredMap, contains_node, local_map
 from zkv.core.node.merge.merge_driver import MergeDriver
 from zkv.core.node.pending_requests import ReplyRoute, add_to_peers, peer_address, to_clients
 from zkv.core.node.pending_writes import PendingWrites
+from zkv.core.node.periodic.derived_data import DerivedData
 from zkv.core.node.periodic.work import PeriodicWork
 from zkv.core.node.quotas.node_quotas import NodeQuotas
 from zkv.core.node.registration import CoordinatorSession, NodeIdentity
@@ -38,8 +39,8 @@ from zkv.core.node.shard_closer import ShardCloser
 from zkv.core.node.split_proposer import SplitProposer
 from zkv.core.node.stats.cpu_reporter import CpuReporter
 from zkv.core.node.stats.hot_keys import hot_keys
+from zkv.core.node.stats.replica_counts import counted_machine, shard_bytes
 from zkv.core.node.stats.request_sampler import RequestSampler
-from zkv.core.node.stats.row_counter import RowCounter
 from zkv.core.node.stats.shard_stats import ShardStatsCollector, shard_figures
 from zkv.core.node.transactions.status_sender import StatusSender
 from zkv.core.node.transactions.transaction_resolver import TransactionResolver
@@ -64,8 +65,8 @@ from zkv.core.protocol.transaction_status import TransactionStatus
 from zkv.core.raft.messages import AppendReply, AppendRequest, TimeoutNow, VoteReply, VoteRequest
 from zkv.core.raft.ready import Rng, Timing
 from zkv.core.raft.replica import Role
-from zkv.core.shard import records
 from zkv.core.shard.commands import ReadGroup
+from zkv.core.shard.derived.layout import with_derived
 from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.merge.messages import (
     FetchMergeChunk,
@@ -77,8 +78,7 @@ from zkv.core.shard.merge.messages import (
 )
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.map_follower import MapFollower
-from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion, Partitioner
-from zkv.core.shardmap.partitioner import partition_of, user_key_of
+from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.core.snapshot.messages import SnapshotMessage
 from zkv.ids import NodeId, ReplicaId, ShardId
 
@@ -134,15 +134,14 @@ class Node:
     ) -> None:
         self.identity, self.cluster = identity, cluster
         self.follower = MapFollower()
-        self.row_counter = RowCounter(rows)
         self.pending = PendingWrites()
         self.host: MultiRaft[ShardStateMachine] = MultiRaft(
-            rows=rows, rng=rng, timing=timing, make_machine=partial(_make_machine, rows), apply=self.pending.apply
+            rows=rows, rng=rng, timing=timing, make_machine=partial(counted_machine, rows), apply=self.pending.apply
         )
         self.links = LinkMonitor()
         self._leader_cache = LeaderCache(self.host, self.links, self.follower)
         self._split_proposer = SplitProposer(self.host, self.links.protocol_of)
-        self.request_sampler = RequestSampler(self.row_counter.add_estimate)
+        self.request_sampler = RequestSampler()
         self.service = RequestService(
             identity.node,
             self.host,
@@ -154,12 +153,15 @@ class Node:
             protocol_of=self.links.protocol_of,
         )
         self.quotas = NodeQuotas(self.host, rows, self.follower, self.service)
+        self.derived = DerivedData(self.host, self.follower, self.quotas.has_quota)
         sender = StatusSender(self.host, identity.node, lambda: self.follower.map, self._leader_cache)
         self.transactions = TransactionResolver(self.host, sender, self.service)
-        self.snapshot_streams = SnapshotStreams(self.host, self.row_counter.bytes_of)
-        self.catch_up = CatchUp(self.host, self.snapshot_streams, self.links.protocol_of, self.row_counter.bytes_of)
+        self.snapshot_streams = SnapshotStreams(self.host, partial(shard_bytes, self.host))
+        self.catch_up = CatchUp(
+            self.host, self.snapshot_streams, self.links.protocol_of, partial(shard_bytes, self.host)
+        )
         self.service.bulk.is_lagging = self.catch_up.is_lagging
-        self.sizes = ShardStatsCollector(self.host, self.row_counter, self.request_sampler, lambda: self.follower.map)
+        self.sizes = ShardStatsCollector(self.host, self.request_sampler, lambda: self.follower.map)
         cpu = CpuReporter(identity.node, self.requests_served, self._can_lead)
         self.registration = CoordinatorSession(identity, self.sizes, DeletedVersions(rows), cpu)
         self.counts: dict[str, int] = {}
@@ -173,7 +175,7 @@ class Node:
         self._continues_turn, self._timers_at_ms = False, 0
         self._coordinator_spoke = True  # since the last turn, so its map or policy may be new
         self._heartbeats = NodeHeartbeats(self.host, self.links, self.addresses)
-        self._leader_drain, self._full_followers = LeaderDrain(self.host), FullFollowers(self.host, self.row_counter)
+        self._leader_drain, self._full_followers = LeaderDrain(self.host), FullFollowers(self.host)
         self.merge_driver = MergeDriver(
             self.host,
             identity.node,
@@ -204,6 +206,7 @@ class Node:
         self.registration.deleted_versions.load()
         self.service.grants.earlier.load()
         self.host.load(recovered, now_ms)
+        self.derived.backfill.load()
         self.service.grants.earlier.replicas_loaded()
 
     # A turn ---------------------------------------------------------------------------------------------------------
@@ -247,7 +250,7 @@ class Node:
         if is_due:
             self._full_followers.run()
             events, messages = self.periodic_work.run(
-                self.cluster, self.row_counter, self.service.reads.changefeeds, self.snapshot_streams
+                self.cluster, self.service.reads.changefeeds, self.snapshot_streams
             )
             self._out.events += events
             self._out.coordinator += messages
@@ -422,7 +425,12 @@ class Node:
         Return what the process must now write, send and log.
         """
         host = self.host
+        if self.has_timers:
+            self.derived.run(is_disk_full=self.service.disk_full)
         effects, needed_snapshots = host.turn(has_timers=self.has_timers)
+        if effects.delete_now or effects.delete_later:
+            effects.delete_now = with_derived(effects.delete_now)
+            effects.delete_later = with_derived(effects.delete_later)
         self.note_changes(effects.changes)
         for hosted, member in needed_snapshots:
             self.catch_up.streams.request(hosted, member)
@@ -442,16 +450,13 @@ class Node:
         return out
 
     def note_changes(self, changes: WriteBatch) -> None:
-        """Pass the turn's row changes to the quotas, key counts, waiting reads and cache grants.
+        """Pass the turn's row changes to the quotas, waiting reads and cache grants.
 
         Full turns and shortcut turns both call this, so all work that follows changed rows belongs here.
         """
         reads = self.service.reads
         if self.quotas.is_active:
-            self.quotas.meter.add(changes)
-            self.quotas.save(changes)
-        if reads.key_counter.counts:
-            reads.key_counter.add(changes)
+            self.quotas.note_changes(changes)
         if reads.waiters:
             reads.rows_changed(changes)
         if self.service.grants.settling:
@@ -492,13 +497,12 @@ class Node:
         return is_moving or self.transactions.is_waiting
 
     def _replicas_changed(self, effects: Effects) -> None:
-        """Update the row counts and the reports for the coordinator after replicas have changed.
+        """Update the quotas and the reports for the coordinator after replicas have changed.
 
         Also notify the followers that were found to lack entries which they had acknowledged.
         """
         notify_rolled_back(self.host, effects)
-        self.row_counter.follow(self.host)
-        self.host.split_shards.clear()
+        self.quotas.replicas_changed()
         self.registration.replicas_changed(self.host.lifecycle.take_destroyed())
 
     def next_ms(self) -> int:
@@ -513,15 +517,12 @@ class Node:
             self.merge_driver.next_ms(),
             self.transactions.next_ms(),
             self.quotas.next_ms(),
+            self.derived.next_ms(),
             self._shard_closer.next_ms(),
         )
         if self.snapshot_streams.busy:
             due_ms = min(due_ms, self.host.now_ms + _SNAPSHOT_TURN_MS)
         return self.periodic_work.run_by(due_ms) - self.host.clock.shift_ms
-
-    def run_background_work(self, *, busy: bool = False) -> bool:
-        """Count some rows, after a turn without messages; fewer if `busy`. Returns whether there is more to count."""
-        return self.row_counter.go_on(self.host.hosted, self.host.now_ms, busy=busy)
 
     def set_disk_state(self, *, full: bool, hangs: bool = False) -> None:
         """Refuse writes that need space while the disk is `full` (rule 6).
@@ -555,7 +556,8 @@ class Node:
             "catch_up_bytes": self.catch_up.streams.sent_bytes,
             "delayed_writes": self.service.bulk.delayed,
             "transfers": self.snapshot_streams.progress(),
-            "shards": shard_figures(self.host, self.row_counter),
+            "shards": shard_figures(self.host),
+            "background_work": dict(self.host.budget.used),
             "failed_logins": self.access.clients.failed_logins,
             **self.service.grants.figures(),
             **self._gauges(),
@@ -610,9 +612,3 @@ class Node:
     def _count(self, message: Message) -> None:
         name = type(message).__name__
         self.counts[name] = self.counts.get(name, 0) + 1
-
-
-def _make_machine(rows: KvReader, replica: ReplicaId, descriptor: records.ReplicaRecord) -> ShardStateMachine:
-    """The state machine of one replica, from its rows."""
-    partitioner = Partitioner(descriptor.descriptor.partitioner)
-    return ShardStateMachine(replica, descriptor, rows, partition_of(partitioner), user_key_of(partitioner))

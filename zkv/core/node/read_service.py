@@ -4,6 +4,7 @@ Reads are served as they arrive, from the engine as of the last turn, which cont
 """
 
 from collections.abc import Callable
+from functools import partial
 from struct import Struct
 
 import msgspec
@@ -19,7 +20,7 @@ from zkv.core.node.pending_requests import PendingRead, ReplyRoute, ShardRequest
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.redis_key_reads import scan_past_pages, type_and_expiry, without_string
 from zkv.core.node.shard_clocks import ShardClocks
-from zkv.core.node.stats.key_counter import KeyCounter
+from zkv.core.node.stats.replica_counts import count_keys
 from zkv.core.node.transactions.locked_reads import LockedReads
 from zkv.core.node.waiting.change_waiters import ChangeWaiters, first_to_expire
 from zkv.core.raft.messages import Entry
@@ -81,8 +82,7 @@ class ReadService:
         self.served = 0
         self.waiters = ChangeWaiters(clocks)
         self.changefeeds = ChangeReads(host, pending.answer)
-        self.key_counter = KeyCounter(host)
-        self.locked = LockedReads(host, pending.answer, self.accept, self.key_counter.page)
+        self.locked = LockedReads(host, pending.answer, self.accept, partial(count_keys, host))
         self._host = host
         self._clocks = clocks
         self._grants = grants
@@ -232,7 +232,7 @@ class ReadService:
             self._read_piece(machine, group, route)
             return
         if type(group) is CountKeys:
-            self._reply_rows(hosted, group, route, self.key_counter.page(hosted, group))
+            self._reply_rows(hosted, group, route, count_keys(self._host, hosted, group))
             return
         expiry_filter = machine.rows.expiry_filter() if machine.expirations.has_ttls else None
         page = self._scan(machine, group, expiry_filter)

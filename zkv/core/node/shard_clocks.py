@@ -71,7 +71,7 @@ class ShardClocks:
         protocol_of: Callable[[NodeId], int],
     ) -> None:
         """The clocks of `paused` shards do not move. `protocol_of`: the version that another node has stated."""
-        self.search = ExpirySearch(host, self.clock_ms)
+        self.search = ExpirySearch(host)
         self._protocol_of = protocol_of
         self._setting_ttls: set[ShardId] = set()  # shards with a write of this turn that gives a row a TTL
         self._host = host
@@ -97,7 +97,7 @@ class ShardClocks:
             self._observe()
         if now_ms < self._advance_at_ms:
             return
-        self._advance_at_ms = self.search.scan() if self.search.shards else NEVER_MS
+        self._advance_at_ms = NEVER_MS
         for shard in dict.fromkeys([*self._readings, *self.search.shards]):
             hosted = self._host.hosted.get(shard)
             if hosted is not None and hosted.machine is not None and hosted.replica.role is Role.LEADER:
@@ -308,12 +308,15 @@ class ShardClocks:
         return entry
 
     def _advance_if_due(self, hosted: Hosted, machine: ShardStateMachine) -> None:
+        read_ms = NEVER_MS
+        if machine.expirations.in_rows:
+            read_ms = self.search.read(self.search.of(hosted, machine), self.clock_ms(hosted, machine))
         proposed = self._proposed.get(hosted.shard, EntryId(0, 0))
         is_pending = proposed.term == hosted.replica.term and proposed.index > hosted.replica.applied
         left_ms = 0 if is_pending else self._left_ms(hosted, machine)
         if left_ms <= 0 and not is_pending:
             self._advance(hosted, machine, must_log=True)
-        self._advance_at_ms = min(self._advance_at_ms, self._host.now_ms + max(left_ms, _RETRY_MS))
+        self._advance_at_ms = min(self._advance_at_ms, self._host.now_ms + max(min(left_ms, read_ms), _RETRY_MS))
 
     def _left_ms(self, hosted: Hosted, machine: ShardStateMachine) -> int:
         """Return the ms until the shard needs an entry that advances its clock; 0 or less: it needs one now."""

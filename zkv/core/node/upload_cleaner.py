@@ -36,6 +36,7 @@ class UploadCleaner:
             machine = hosted.machine
             if machine is None or not machine.uploads.unnamed:
                 continue
+            self._host.budget.spend("uploads", len(machine.uploads.unnamed), now_ms)
             known = before.get(shard, {})
             seen = self._seen[shard] = {
                 key: known[key] if key in known and known[key][0] is record else (record, now_ms)

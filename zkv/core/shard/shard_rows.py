@@ -2,9 +2,15 @@
 
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
+from zlib import crc32
 
+from zkv import limits
 from zkv.core.shard.changefeed.history import ChangeHistory
 from zkv.core.shard.changefeed.messages import EXPIRED, REQUESTED
+from zkv.core.shard.derived.expiry_index import ExpiryIndex
+from zkv.core.shard.derived.layout import ROW_WEIGHT
+from zkv.core.shard.derived.size_sample import SizeSample
+from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.expiry.expirations import Expirations
 from zkv.core.shard.expiry.visibility import ExpiryFilter, is_gone
 from zkv.core.shard.key_layout import (
@@ -28,6 +34,7 @@ from zkv.core.shard.queue_heads import QueueHeads, QueueReader
 from zkv.core.shard.resumable_scan import Tombstones
 from zkv.core.shard.space_map import SpaceMap
 
+_BESIDE_VALUE: Final = ROW_WEIGHT + USER_ENGINE_KEY_BYTES_MAX  # the most that `is_sampled` adds to the size of a value
 KEEP_TTL: Final = -1
 SAME_ROW: Final = -1  # as the version of a change: only the TTL changes
 
@@ -52,6 +59,9 @@ class ShardRows:
 
     Every change goes through this class, so that the expiry times, the uploads and the history stay consistent with the
     rows. In each method, `turn` has the changes that the engine does not have yet; new changes are added to it.
+
+    `sample` and `index` are derived from the rows. If `follow` is set, it gets `turn` and the rows that have `changed`,
+    by engine key, at the end of each turn.
     """
 
     def __init__(
@@ -62,6 +72,8 @@ class ShardRows:
         history: ChangeHistory,
         keeps_row: Callable[[bytes], bool],
         uploads: UploadTable,
+        *,
+        own: ShardDescriptor,
     ) -> None:
         self.engine = engine
         self.spaces = spaces
@@ -74,6 +86,50 @@ class ShardRows:
         self._expirations = expirations
         self._old = expirations.old
         self._history = history
+        self.index = ExpiryIndex(engine, history.space, own)
+        self.sample = SizeSample()
+        self.sample.load(engine, {}, spaces.ranges(own.start, own.end))
+        self.follow: Callable[[WriteBatch, WriteBatch], None] | None = None
+        self.changed: WriteBatch = {}
+
+    def set_range(self, turn: WriteBatch, own: ShardDescriptor) -> None:
+        """Adapt the derived data to a new range version. That ends `follow`."""
+        self.index.begin_again(own)
+        self.sample.load(self.engine, turn, self.spaces.ranges(own.start, own.end))
+        self.follow, self.changed = None, {}
+
+    def report_changes(self, turn: WriteBatch) -> None:
+        """Pass the changed rows to `follow`, before the engine gets them."""
+        changed, self.changed = self.changed, {}
+        if self.follow is not None:
+            self.follow(turn, changed)
+
+    def derive(self, turn: WriteBatch, key: bytes, stored: bytes | None) -> None:
+        """Update the derived data for a row that an entry writes, or deletes with None."""
+        engine_key = self.spaces.row_key(key)
+        self.sample.update(turn, engine_key, stored)
+        if self.follow is not None:
+            self.changed[engine_key] = stored
+        if stored is None:
+            if self._expirations.in_rows:
+                self.index.update(turn, engine_key, None)
+        elif stored[FLAGS_AT] & HAS_EXPIRY:
+            self.index.update(turn, engine_key, expiry_of(stored))
+
+    def backfill(self, turn: WriteBatch, engine_key: bytes, stored: bytes) -> None:
+        """Add a stored row to the sample and the index, which may have it already."""
+        self.sample.update(turn, engine_key, stored)
+        if stored[FLAGS_AT] & HAS_EXPIRY:
+            self.index.update(turn, engine_key, expiry_of(stored))
+            self._expirations.indexed(engine_key[SPACE_BYTES:], expiry_of(stored))
+
+    def drop_stale_entry(self, turn: WriteBatch, key: bytes) -> bool:
+        """Remove the row from the expiry index if it has no expiry time. Return whether that is so."""
+        stored = self.stored(turn, key)
+        if stored is not None and stored[FLAGS_AT] & HAS_EXPIRY:
+            return False
+        self.index.update(turn, self.spaces.row_key(key), None)
+        return True
 
     def stored(self, turn: WriteBatch, key: bytes) -> bytes | None:
         """The stored row with this partition key, even if it is gone, or None."""
@@ -113,12 +169,16 @@ class ShardRows:
 
     @property
     def allows_put_shortcut(self) -> bool:
-        """Whether a put without a TTL changes only its row: no old expiry record, large value, history or queue."""
-        return not (self._old.by_key or self.uploads.by_row or self._history.keep_ms or self.queues.heads)
+        """Whether a put without a TTL affects no old expiry record, large value, history, queue or exact count."""
+        return not (
+            self._old.by_key or self.uploads.by_row or self._history.keep_ms or self.queues.heads or self.follow
+        )
 
     def put_shortcut(self, turn: WriteBatch, key: bytes, version: int, value: bytes) -> None:
         """Store a put without a TTL: the shortcut for `change`, while `allows_put_shortcut` holds."""
         turn[self.spaces.row_key(key)] = pack_row(version, value)
+        if crc32(key) % limits.SIZE_SAMPLE_BYTES < len(value) + _BESIDE_VALUE or key in self.sample.sizes:
+            self.derive(turn, key, self.stored(turn, key))
 
     def change(
         self,
@@ -163,6 +223,7 @@ class ShardRows:
             row = with_expiry(row, expires_at, flags)
             self._expirations.stored(key, expires_at)
         turn[self.spaces.row_key(key)] = row
+        self.derive(turn, key, row)
 
     def keep_new_ttls(self, turn: WriteBatch, counter: int) -> int:
         """Add the rows of `new_ttls` to the history under versions after `counter`, and return the new counter.

@@ -128,7 +128,10 @@ class ShardStateMachine:
         self.history = ChangeHistory(self.metadata, rows, self.session_space, descriptor.older)
         spaces = SpaceMap(descriptor.space, descriptor.more)
         self.uploads = UploadTable(self.metadata)
-        self.rows = ShardRows(rows, spaces, self.expirations, self.history, self.transactions.keeps_row, self.uploads)
+        self.rows = ShardRows(
+            rows, spaces, self.expirations, self.history, self.transactions.keeps_row, self.uploads, own=self.descriptor
+        )
+        self.local_counts: object = None  # the node's counts of these rows, which no entry depends on
         self._deletions = ExpiryDeletions(
             self.rows, self.expirations, self._delete_expired, self.transactions.is_locked
         )
@@ -202,6 +205,8 @@ class ShardStateMachine:
                 pass
             case _:
                 raise AssertionError(f"an entry of kind {entry.kind} cannot be in a shard's log")
+        if self.descriptor.range_version != self.rows.index.range_version:
+            self.rows.set_range(changes, self.descriptor)
         self._update_guard()
 
     def finish(self, changes: WriteBatch) -> None:
@@ -212,6 +217,8 @@ class ShardStateMachine:
         for client, session in self._changed_sessions.items():
             changes[session_key(self.session_space, client)] = records.encode(session.record())
         self._changed_sessions.clear()
+        if self.rows.changed:
+            self.rows.report_changes(changes)
         self.history.store()
         for key, value in self.metadata.take_changes().items():
             changes[session_key(self.session_space, key)] = value

@@ -5,9 +5,11 @@ replica.
 """
 
 from collections.abc import Iterator
+from itertools import islice
 from typing import Final
 
 from zkv.core.multiraft.multiraft import MultiRaft
+from zkv.core.multiraft.work_budget import SEEK_UNITS
 from zkv.core.shard import records
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.key_layout import SPACE_BYTES, VERSION_BYTES, KvReader, change_key, numbered_range
@@ -15,6 +17,7 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ReplicaId
 
 _INTERVAL_MS: Final = 5_000
+_STEP_SPACES: Final = 32
 
 
 class HistoryCleaner:
@@ -23,23 +26,30 @@ class HistoryCleaner:
     def __init__(self, host: MultiRaft[ShardStateMachine]) -> None:
         self._host = host
         self._due_ms = 0
+        self._stored: dict[int, int] = {}  # the first version of each space that the present check has found
 
     def run(self) -> None:
         """Delete what is not needed. Called at the start of a turn, when the engine has exactly the applied entries.
 
-        A snapshot that is being received can fill spaces that no record names yet. So nothing is deleted meanwhile.
+        A snapshot that is being received fills its own space, and perhaps a later one, which no record names yet.
         """
-        if self._host.now_ms < self._due_ms:
+        host, lifecycle = self._host, self._host.lifecycle
+        if host.now_ms < self._due_ms or not host.budget.allows(host.now_ms):
             return
-        self._due_ms = self._host.now_ms + _INTERVAL_MS
-        stored = dict(_first_versions(self._host.rows))
-        lifecycle = self._host.lifecycle
-        if not stored or lifecycle.partial_snapshots or lifecycle.pending_split_children:
+        found = dict(islice(_first_versions(host.rows, max(self._stored, default=-1) + 1), _STEP_SPACES))
+        host.budget.spend("history", SEEK_UNITS * (len(found) + 1), host.now_ms)
+        self._stored.update(found)
+        if len(found) == _STEP_SPACES:
+            return
+        stored, self._stored, self._due_ms = self._stored, {}, host.now_ms + _INTERVAL_MS
+        if not stored or lifecycle.pending_split_children:
             return
         unneeded = self._unneeded_versions()
+        host.budget.spend("history", len(unneeded), host.now_ms)
+        received = min([one.space for _, one in lifecycle.partial_snapshots.items()], default=lifecycle.next_space)
         for space, first in stored.items():
             if space not in unneeded:
-                self._host.effects.delete_later.append(numbered_range(b"p", space))
+                host.effects.delete_later += [numbered_range(b"p", space)] if space < received else []
             elif first <= unneeded[space]:
                 end = change_key(space, position_of(unneeded[space] + 1))
                 self._host.effects.delete_later.append((change_key(space, b""), end))
@@ -67,9 +77,9 @@ class HistoryCleaner:
         return unneeded
 
 
-def _first_versions(rows: KvReader) -> Iterator[tuple[int, int]]:
-    """The spaces with stored changes, and the version of the first one of each."""
-    start = b"p"
+def _first_versions(rows: KvReader, first_space: int) -> Iterator[tuple[int, int]]:
+    """The spaces from `first_space` on with stored changes, and the version of the first one of each."""
+    start = change_key(first_space, b"")
     while (found := next(iter(rows.scan(start, b"q")), None)) is not None:
         key = found[0]
         space = int.from_bytes(key[1:SPACE_BYTES], "big")

@@ -1,5 +1,5 @@
 """Finds expired rows in the shards that a node leads, so that they can be deleted.
 
-`due_rows` does this for one shard, with an `expiry_heap` of the earliest times and a scan for the rest; begin there.
-`expiry_search` shares memory and time between the shards. `zkv.core.node.shard_clocks` proposes the deletions.
+`due_rows` does this for one shard: it reads the next entries of the expiry index into an `expiry_heap`; begin there.
+`expiry_search` follows the changes of leaders. `zkv.core.node.shard_clocks` proposes the deletions.
 """

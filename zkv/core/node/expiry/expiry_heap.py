@@ -19,9 +19,6 @@ class ExpiryHeap:
         self._times: dict[bytes, int] = {}
         self._heap: list[tuple[int, bytes]] = []  # it may have outdated places
 
-    def __contains__(self, key: bytes) -> bool:
-        return key in self._times
-
     def add(self, key: bytes, at_ms: int) -> None:
         """Add the key, or change its time."""
         known = self._times.get(key)

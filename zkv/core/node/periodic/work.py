@@ -12,7 +12,6 @@ from zkv.core.node.changefeeds.change_reads import ChangeReads
 from zkv.core.node.periodic.leaderless_shards import LeaderlessShards
 from zkv.core.node.periodic.peer_reachability import PeerReachability
 from zkv.core.node.registration import CoordinatorSession
-from zkv.core.node.stats.row_counter import RowCounter
 from zkv.core.protocol import messages as m
 from zkv.core.raft.replica import Role
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -62,7 +61,6 @@ class PeriodicWork:
     def run(
         self,
         cluster: int,
-        row_counter: RowCounter,
         changefeeds: ChangeReads,
         streams: SnapshotStreams[ShardStateMachine],
     ) -> tuple[list[str], list[Message]]:
@@ -70,7 +68,6 @@ class PeriodicWork:
         now_ms, events = self._host.now_ms, list[str]()
         self._due_ms = now_ms + _PERIOD_MS
         changefeeds.run_periodic_work()
-        row_counter.pause_long_count(now_ms)
         if now_ms >= self._check_at_ms:
             self._check_at_ms = now_ms + _CHECK_MS
             events = self._leader_count_changed()

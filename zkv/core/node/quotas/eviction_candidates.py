@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from zkv import limits
+from zkv.core.multiraft.work_budget import WorkBudget, units_of
 from zkv.core.node.quotas.shard_size import SLICE_ROWS, row_bytes
 from zkv.core.shard.key_layout import (
     FLAGS_AT,
@@ -70,7 +71,7 @@ class Candidates:
         self._sample: list[Candidate] = []
         self._row_count = self._bytes = self._read_bytes = 0
 
-    def read(self) -> bool:
+    def read(self, budget: WorkBudget, now_ms: int) -> bool:
         """Read the next rows. Returns whether that has completed a sample."""
         machine = self._machine
         if self._rows is None:
@@ -78,6 +79,7 @@ class Candidates:
             before = ranges(own.start, self._start) if self._start != own.start else []
             self._rows = _scan(machine.rows.engine, [*ranges(self._start, own.end), *before])
         rows, has_more = read_slice(self._rows, min(SLICE_ROWS, limits.EVICTION_SAMPLE_ROWS))
+        budget.spend("eviction", units_of(rows), now_ms)
         self._add(rows)
         if has_more and self._row_count < limits.EVICTION_SAMPLE_ROWS and self._read_bytes < _SAMPLE_BYTES:
             return False

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Final
 
 from zkv import limits
+from zkv.core.multiraft.work_budget import WorkBudget
 from zkv.core.node.quotas.eviction_candidates import Candidates
 from zkv.core.node.quotas.shard_size import ShardSize, value_of
 from zkv.core.shard.eviction import EvictRows
@@ -54,7 +55,7 @@ class Evictor:
         self._found_ms = 0
         self._began_ms = 0
         self._search_at_ms = 0
-        self._searched_index = 0
+        self._searched_version = 0
 
     @property
     def pending_bytes(self) -> int:
@@ -62,13 +63,18 @@ class Evictor:
         unproposed = self._waiting[1] if self._waiting is not None else 0
         return unproposed + sum([size for index, size in self._entries if index > self._machine.applied.index])
 
+    @property
+    def has_work(self) -> bool:
+        """Whether `step` may have something to do before the next call of `owe`."""
+        return self.debt > 0 or self._waiting is not None or bool(self._owners) or not self.can_evict
+
     def owe(self, debt: int, *, rounds_up: bool = False) -> None:
         """Replace the debt. `rounds_up`: also evict the value that exceeds it."""
         self.debt, self._rounds_up = debt, rounds_up
         if debt <= 0 and self.can_evict:
             self._candidates.end_sample()
 
-    def step(self, now_ms: int) -> bool:
+    def step(self, now_ms: int, budget: WorkBudget) -> bool:
         """Read some rows, or propose an entry. Returns False if there is nothing to do now."""
         self._entries = [entry for entry in self._entries if entry[0] > self._machine.applied.index]
         waiting = self._waiting  # a test of the attribute would narrow it: compiled code then rejects None below
@@ -78,25 +84,27 @@ class Evictor:
         if self._owners:
             return not self._entries and self._evict_dependents()
         if not self.can_evict:
-            is_changed = self._machine.applied.index != self._searched_index
-            return is_changed and now_ms >= self._search_at_ms and self._search(now_ms)
+            is_changed = self._machine.counter != self._searched_version
+            return (
+                is_changed and now_ms >= self._search_at_ms and budget.allows(now_ms) and self._search(now_ms, budget)
+            )
         if self.debt <= 0:
             return False
         if not self._candidates.found or now_ms - self._found_ms > _CANDIDATES_MS:
-            return self._search(now_ms)
+            return self._search(now_ms, budget)
         return len(self._entries) < _ENTRIES_MAX and self._evict()
 
-    def _search(self, now_ms: int) -> bool:
+    def _search(self, now_ms: int, budget: WorkBudget) -> bool:
         candidates = self._candidates
         self._began_ms = self._began_ms or now_ms
-        if not candidates.read():
+        if not candidates.read(budget, now_ms):
             return True
         if candidates.found:
             self.can_evict, self._found_ms, self._began_ms = True, now_ms, 0
         elif not self._size.size:
             self.can_evict, self.debt, self._began_ms = True, 0, 0
         elif candidates.barren_bytes >= self._size.size:
-            self._searched_index = self._machine.applied.index
+            self._searched_version = self._machine.counter
             self._search_at_ms = now_ms + _SEARCH_AGAIN_MS + 10 * (now_ms - self._began_ms)
             self.can_evict, self.debt, self._began_ms, candidates.barren_bytes = False, 0, 0, 0
         return True

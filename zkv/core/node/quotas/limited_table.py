@@ -38,6 +38,7 @@ class LimitedTable:
 
     def __init__(self, quota: Quota, delimiter: bytes) -> None:
         self.quota = quota
+        self.delimiter = delimiter
         self.layout = layout_of(quota.name, delimiter)
         self.has_old_nodes = False
         self.shards: dict[ShardId, LedShard] = {}

@@ -13,8 +13,9 @@ import msgspec
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.quotas.evictor import WAITS, Evictor
 from zkv.core.node.quotas.limited_table import LedShard, LimitedTable
-from zkv.core.node.quotas.shard_size import ChangeMeter, ShardSize
+from zkv.core.node.quotas.shard_size import SLICE_ROWS
 from zkv.core.node.request_service import RequestService
+from zkv.core.node.stats.replica_counts import counts_of
 from zkv.core.protocol.quotas import KnownQuotas, Quota, Quotas, UpgradedUseReply, UseReply, UseReport, WhenFull
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
@@ -41,7 +42,7 @@ class NodeQuotas:
     """Enforces the quotas of all tables at one node.
 
     `tables` has the tables with a quota of which this node leads a shard. While `is_active`, the node must call `run`
-    and `meter.add` in each turn.
+    and `note_changes` in each turn.
     """
 
     def __init__(
@@ -53,14 +54,15 @@ class NodeQuotas:
     ) -> None:
         self.is_active = False
         self.tables: dict[TableId, LimitedTable] = {}
-        self.meter = ChangeMeter(rows, ())
         self._host = host
         self._rows = rows
         self._service = service
         self._follower = follower
         self._quotas = self._stored = Quotas()
         self._limits: dict[str, Quota] = {}
-        self._led: deque[tuple[Hosted, LedShard]] = deque()  # the one that works next is first
+        self._busy: deque[LedShard] = deque()  # those with work; the next one is first
+        self._has_changes = False  # sizes may have changed since the last look
+        self._found_for = -1  # the map version for which `tables` is valid; -1: none
         self._has_work = False
         self._awaits_reply = False
         self._has_old_nodes = True  # until the coordinator says otherwise
@@ -79,8 +81,18 @@ class NodeQuotas:
             self._stored = msgspec.msgpack.decode(stored, type=Quotas)
             self._adopt(self._stored)
 
-    def save(self, changes: WriteBatch) -> None:
-        """Add the quotas to `changes`, unless that version is stored."""
+    def has_quota(self, table: str) -> bool:
+        """Whether the table with this name has a quota."""
+        return table in self._limits
+
+    def replicas_changed(self) -> None:
+        """Note that a replica's role or range has changed, so that the led shards are determined again."""
+        self._found_for, self._has_changes = -1, True
+
+    def note_changes(self, changes: WriteBatch) -> None:
+        """Note that a turn may have changed sizes. Add the quotas to its `changes`, unless that version is stored."""
+        if changes:
+            self._has_changes = True
         if self._quotas.version != self._stored.version:
             self._stored = self._quotas
             changes[_ROW] = msgspec.msgpack.encode(self._quotas)
@@ -98,12 +110,15 @@ class NodeQuotas:
             return
         self._awaits_reply, self._valid_until_ms = False, self._reported_ms + VALID_MS
         self._has_old_nodes = not isinstance(reply, UpgradedUseReply)
+        for table in self.tables.values():
+            table.has_old_nodes = self._has_old_nodes
         self.is_active = bool(self._limits)  # only now is it certain that these are the present quotas
         for use in [use for use in reply.tables if use.table in self.tables]:
             table = self.tables[use.table]
             table.on_reply(use)
             if not table.is_full and table.excess > table.quota.max_bytes // _PARTS:
                 self._fast_until_ms = self._host.now_ms + _FAST_MS
+        self._find_busy_shards()
         self._update_guards()
 
     def next_ms(self) -> int:
@@ -112,7 +127,8 @@ class NodeQuotas:
             return _NEVER_MS
         if self._has_work:
             return self._host.now_ms
-        return self._look_at_ms if self._wants_report() else max(self._look_at_ms, self._report_at_ms)
+        is_changing = not self._awaits_reply and (self._has_changes or self._host.now_ms < self._fast_until_ms)
+        return self._look_at_ms if is_changing else max(self._look_at_ms, self._report_at_ms)
 
     def run(self) -> list[UseReport]:
         """Count and evict some rows. Returns the messages for the coordinator."""
@@ -124,8 +140,11 @@ class NodeQuotas:
             self._update_guards()
         if now_ms >= self._look_at_ms:
             self._look_at_ms = now_ms + FAST_REPORT_MS
-            self._find_led_shards()
-            if now_ms >= self._report_at_ms or self._wants_report():
+            map_version = self._follower.map.version if self._follower.map is not None else 0
+            if self._found_for != map_version:
+                self._found_for = map_version
+                self._find_led_shards()
+            if self._wants_report() or now_ms >= self._report_at_ms:
                 reports.append(self._report(now_ms))
         self._work(now_ms)
         return reports
@@ -139,19 +158,22 @@ class NodeQuotas:
         for table in self.tables.values():
             table.stop_evicting()
         self.is_active, self._awaits_reply, self._look_at_ms, self._report_at_ms = True, False, 0, 0
+        self._found_for = -1
 
     def _wants_report(self) -> bool:
-        if self._awaits_reply or self._follower.map is None:
+        if self._awaits_reply:
             return False
-        parts = _PARTS * max(len(self._follower.map.nodes), 1)
-        is_changed = any(one.unreported_bytes > one.quota.max_bytes // parts for one in self.tables.values())
+        has_changes, self._has_changes = self._has_changes, False
+        parts = _PARTS * max(len(self._follower.map.nodes) if self._follower.map is not None else 0, 1)
+        tables = list(self.tables.values()) if has_changes else []
+        is_changed = any(one.unreported_bytes > one.quota.max_bytes // parts for one in tables)
         return is_changed or self._host.now_ms < self._fast_until_ms
 
     def _report(self, now_ms: int) -> UseReport:
         self._number += 1
         if now_ms >= self._settle_at_ms:
             self._settle_at_ms = now_ms + REPORT_MS
-            for _, led in self._led:
+            for led in self._led_shards():
                 led.size.settle()
         self._awaits_reply, self._reported_ms, self._report_at_ms = True, now_ms, now_ms + REPORT_MS
         shards = tuple([use for table in self.tables.values() for use in table.report()])
@@ -165,13 +187,17 @@ class NodeQuotas:
                 info = known.get(hosted.machine.descriptor.table)
                 if info is not None and info.name in self._limits:
                     by_table.setdefault(info.table, []).append(hosted)
-        before = [led for table in self.tables.values() for led in table.shards.values()]
         self.tables = {table: self._table(known[table], led) for table, led in by_table.items()}
-        led_now = [led for table in self.tables.values() for led in table.shards.values()]
-        if before != led_now:
-            self._led = deque([(self._host.hosted[led.machine.descriptor.shard], led) for led in led_now])
-            self.meter = ChangeMeter(self._rows, [led.size for led in led_now])
+        self._find_busy_shards()
         self._update_guards()
+
+    def _led_shards(self) -> list[LedShard]:
+        return [led for table in self.tables.values() for led in table.shards.values()]
+
+    def _find_busy_shards(self) -> None:
+        """Queue the led shards that must count or evict. Those that were queued before keep their order."""
+        busy = dict.fromkeys([led for led in self._led_shards() if _has_work(led)])
+        self._busy = deque(dict.fromkeys([*[led for led in self._busy if led in busy], *busy]))
 
     def _table(self, info: TableInfo, led: list[Hosted]) -> LimitedTable:
         quota = self._limits[info.name]
@@ -189,7 +215,10 @@ class NodeQuotas:
             return known
         machine = hosted.machine
         assert machine is not None
-        size, needs_ttl = ShardSize(machine, table.layout), table.quota.when_full is WhenFull.EVICT_TTL
+        size = counts_of(machine).permanent((table.quota.name, table.delimiter)).quota
+        assert size is not None
+        size.settle_all()
+        needs_ttl = table.quota.when_full is WhenFull.EVICT_TTL
         propose = partial(self._propose, hosted)
         evictor = Evictor(machine, size, table.layout, propose, needs_ttl=needs_ttl) if table.quota.evicts else None
         return LedShard(machine, machine.descriptor.range_version, hosted.replica.term, size, evictor)
@@ -200,18 +229,24 @@ class NodeQuotas:
     def _work(self, now_ms: int) -> None:
         """Count or evict for a few steps. One shard works until it must wait, so that few scans are open at a time."""
         steps = waiting = 0
-        while steps < _STEPS and waiting < len(self._led):
-            hosted, led = self._led[0]
-            is_current = self._host.hosted.get(hosted.shard) is hosted and _is_current(hosted, led)
-            if is_current and not led.size.is_counted:
-                led.size.count()
-                steps += 1
-            elif is_current and led.evictor is not None and self._may_propose(hosted) and led.evictor.step(now_ms):
+        while steps < _STEPS and waiting < len(self._busy):
+            if self._step(self._busy[0], now_ms):
                 steps += 1
             else:
                 waiting += 1
-                self._led.rotate(-1)
+                self._busy.rotate(-1)
         self._has_work = steps == _STEPS
+
+    def _step(self, led: LedShard, now_ms: int) -> bool:
+        """Count or evict some rows of one shard. False: it has nothing to do now."""
+        hosted, count = self._host.hosted.get(led.machine.descriptor.shard), counts_of(led.machine).count
+        if hosted is None or count is None or not _is_current(hosted, led):
+            return False
+        if not led.size.is_counted:  # the quota is not enforced meanwhile, so this does not wait for the budget
+            self._host.budget.spend("counts", count.scan(SLICE_ROWS), now_ms)
+            count.store(self._host.effects.changes)
+            return True
+        return led.evictor is not None and self._may_propose(hosted) and led.evictor.step(now_ms, self._host.budget)
 
     def _may_propose(self, hosted: Hosted) -> bool:
         machine = hosted.machine
@@ -225,6 +260,13 @@ class NodeQuotas:
         return proposed.index
 
 
+def _has_work(led: LedShard) -> bool:
+    return not led.size.is_counted or (led.evictor is not None and led.evictor.has_work)
+
+
 def _is_current(hosted: Hosted, led: LedShard) -> bool:
+    count = counts_of(led.machine).count
+    if count is None or count.quota is not led.size:
+        return False
     is_same = hosted.machine is led.machine and led.machine.descriptor.range_version == led.range_version
     return is_same and hosted.replica.role is Role.LEADER and hosted.replica.term == led.term

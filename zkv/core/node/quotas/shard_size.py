@@ -1,11 +1,5 @@
-"""The exact bytes of a led shard whose table has a quota: one count, and then each change.
+"""What the rows of a shard count for in a quota. An `ExactCount` keeps these sums up to date and stores them."""
 
-Each change costs a read of the old row. Other tables have only the estimates of `RowCounter`.
-"""
-
-from bisect import bisect
-from collections.abc import Iterable
-from itertools import chain
 from typing import Final
 
 from zkv.core.shard.eviction import is_lock_owner
@@ -16,13 +10,10 @@ from zkv.core.shard.key_layout import (
     LARGE_PIECE,
     NEVER_EVICTED,
     ROW_HEADER_BYTES,
-    SPACE_BYTES,
     TTL_BYTES,
-    KvReader,
     WriteBatch,
 )
 from zkv.core.shard.large_values.messages import decode_header
-from zkv.core.shard.space_map import read_slice
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.core.shardmap.table_layouts import Layout, Weight
@@ -85,7 +76,6 @@ class ShardSize:
     """
 
     def __init__(self, machine: ShardStateMachine, layout: Layout) -> None:
-        self.ranges = machine.row_ranges()
         self.size = 0
         self.elsewhere = 0
         self.bookkeeping = 0
@@ -96,15 +86,11 @@ class ShardSize:
         self._start = machine.descriptor.start
         self._end = machine.descriptor.end
         self.is_counted = False
-        self._rows = chain.from_iterable([machine.rows.engine.scan(*one) for one in self.ranges])  # all as of now
 
-    def count(self) -> None:
-        """Count the next rows."""
-        rows, has_more = read_slice(self._rows, SLICE_ROWS)
-        for engine_key, stored in rows:
-            self.add(engine_key[SPACE_BYTES:], stored, 1)
-        self.is_counted = not has_more
+    def settle_all(self) -> None:
+        """Treat all dependents that are counted so far as settled."""
         self._settled = self._settling = self.elsewhere
+        self._arrived = self._arrived_before = 0
 
     @property
     def unsettled(self) -> int:
@@ -153,28 +139,3 @@ class ShardSize:
 
     def _is_elsewhere(self, prefix: bytes) -> bool:
         return prefix < self._start or b"" < self._end < after_prefix(prefix)
-
-
-class ChangeMeter:
-    """Adds the changes of each turn to the sizes of their shards."""
-
-    def __init__(self, engine: KvReader, sizes: Iterable[ShardSize]) -> None:
-        self._engine = engine
-        ranges = sorted([(*one, size) for size in sizes for one in size.ranges], key=lambda one: one[0])
-        self._starts = [start for start, _, _ in ranges]
-        self._ranges = ranges
-
-    def add(self, changes: WriteBatch) -> None:
-        """Update the sizes by the changes of a turn.
-
-        Call it before the engine gets them, because it reads the old rows.
-        """
-        starts, ranges, get = self._starts, self._ranges, self._engine.get
-        for key, stored in changes.items() if starts else ():
-            place = bisect(starts, key) - 1
-            if place >= 0 and key < ranges[place][1]:
-                size, row_key, before = ranges[place][2], key[SPACE_BYTES:], get(key)
-                size.add(row_key, stored, 1)
-                size.add(row_key, before, -1)
-                if before is not None and stored is not None:
-                    size.add_rename(row_key, before, stored, changes)

@@ -4,10 +4,9 @@ from collections.abc import Callable, Iterable
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.node.stats.replica_counts import Size, counts_of
 from zkv.core.node.stats.request_rate import RequestRates
 from zkv.core.node.stats.request_sampler import RequestSampler
-from zkv.core.node.stats.row_counter import RowCounter
-from zkv.core.node.stats.size_histogram import SizeHistogram
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -18,12 +17,10 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.core.shardmap.slots import nearest_split_key
 from zkv.ids import ShardId
 
-_NOTHING = SizeHistogram()
 
-
-def shard_figures(host: MultiRaft[ShardStateMachine], census: RowCounter) -> dict[str, dict[str, object]]:
-    """Statistics by shard number. `rows` is from the last count, `bytes` an estimate; -1: not known yet."""
-    return {str(shard): _figures(one, census, host.now_ms) for shard, one in host.hosted.items()}
+def shard_figures(host: MultiRaft[ShardStateMachine]) -> dict[str, dict[str, object]]:
+    """Statistics by shard number. `rows` and `bytes` are exact unless `estimated`; -1: not known yet."""
+    return {str(shard): _figures(one, host.now_ms) for shard, one in host.hosted.items()}
 
 
 class ShardStatsCollector:
@@ -32,40 +29,38 @@ class ShardStatsCollector:
     def __init__(
         self,
         host: MultiRaft[ShardStateMachine],
-        census: RowCounter,
         asked: RequestSampler,
         shard_map: Callable[[], ShardMap | None] = lambda: None,
     ) -> None:
         self._host = host
-        self._census = census
         self._asked = asked
         self._shard_map = shard_map  # has the delimiters
         self.rates = RequestRates()
         self._write_rates = RequestRates()  # in bytes
 
     def __call__(self) -> tuple[ShardStats, ...]:
-        """The present statistics. A size from before the last change of the range is not included."""
+        """The present statistics."""
         shards = [
-            hosted.machine.descriptor
+            (hosted.machine.descriptor, counts_of(hosted.machine))
             for hosted in self._host.hosted.values()
             if hosted.machine is not None and hosted.replica.role is Role.LEADER
         ]
-        led = {info.shard: info.range_version for info in shards}
+        led = {info.shard: info.range_version for info, _ in shards}
         self.rates.look(self._asked.counts, led, self._host.now_ms)
         self._write_rates.look(self._asked.written, led, self._host.now_ms)
         self._asked.samples.look(led)
         found: list[ShardStats] = []
-        for info in shards:
+        for info, counts in shards:
             shard, range_version = info.shard, info.range_version
-            version, spread = self._census.spreads.get(shard, (-1, _NOTHING))
+            size = counts.size().size
             requests = self.rates.of(shard)
             delimiter = self._delimiter(info)
             cut = cut_groups(info.start, info.end, delimiter)
             sampled, by_load = self._asked.samples.of(shard, delimiter, cut)
             asked = (requests, sampled, _rounded(info, by_load))
-            if version == range_version:
-                by_size = _rounded(info, spread.middle(delimiter, cut))
-                found.append(ShardStats(shard, version, by_size, self._census.bytes_of(shard), *asked))
+            if size >= 0:
+                by_size = _rounded(info, counts.spread().middle(delimiter, cut))
+                found.append(ShardStats(shard, range_version, by_size, size, *asked))
             elif requests >= 0:
                 found.append(ShardStats(shard, range_version, b"", -1, *asked))
         return tuple(found)
@@ -99,8 +94,9 @@ def _rounded(info: ShardDescriptor, at: bytes) -> bytes:
     return nearest_split_key(info, at, b"")
 
 
-def _figures(hosted: LocalReplica[ShardStateMachine], census: RowCounter, now_ms: int) -> dict[str, object]:
+def _figures(hosted: LocalReplica[ShardStateMachine], now_ms: int) -> dict[str, object]:
     replica, machine = hosted.replica, hosted.machine
+    size = Size() if machine is None else counts_of(machine).size()
     return {
         "replica": replica.id,
         "role": replica.role.name.lower(),
@@ -109,8 +105,9 @@ def _figures(hosted: LocalReplica[ShardStateMachine], census: RowCounter, now_ms
         "leader_seen_ms_ago": -1 if replica.leader_seen_ms is None else max(0, now_ms - replica.leader_seen_ms),
         "applied": replica.applied,
         "committed": replica.committed,
-        "rows": census.counted.get(hosted.shard, -1),
-        "bytes": census.bytes_of(hosted.shard),
+        "rows": size.rows,
+        "bytes": size.size,
+        "estimated": size.is_estimate,
         "full": replica.peers_without_disk_space(),
         "sessions": len(machine.sessions) if machine else 0,
     }

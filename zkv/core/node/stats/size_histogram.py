@@ -1,6 +1,6 @@
 """The distribution of the bytes of a shard over its keys, with at most 2 * MARKS_MAX keys."""
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right
 from typing import Final
 
 from zkv.core.shardmap.key_groups import unit_start
@@ -14,21 +14,16 @@ class SizeHistogram:
 
     def __init__(self) -> None:
         self.bytes = 0
-        self._marks: list[tuple[bytes, int]] = []
+        self.marks: list[tuple[bytes, int]] = []
         self._middle: tuple[object, bytes] | None = None  # the arguments and the key; None: not computed yet
 
     def add(self, key: bytes, size: int) -> None:
         """Add `size` bytes at a key."""
-        self._marks.append((key, size))
+        self.marks.append((key, size))
         self.bytes += size
         self._middle = None
-        if len(self._marks) >= 2 * MARKS_MAX:
+        if len(self.marks) >= 2 * MARKS_MAX:
             self._thin()
-
-    def join(self, other: "SizeHistogram") -> None:
-        """Add all bytes of another histogram."""
-        for key, size in other._marks:
-            self.add(key, size)
 
     def middle(self, delimiter: bytes = b"", cut: tuple[bytes, ...] = ()) -> bytes:
         """The known key that is nearest to the middle of the bytes, `shortened`; b"" if there is none.
@@ -41,7 +36,7 @@ class SizeHistogram:
         return self._middle[1]
 
     def _find_middle(self, delimiter: bytes, cut: tuple[bytes, ...]) -> bytes:
-        marks, before = sorted(self._marks), 0
+        marks, before = sorted(self.marks), 0
         if delimiter and marks:
             (_, before), *marks = _by_group(marks, delimiter, cut)
         best, off, previous = b"", self.bytes, b""
@@ -52,23 +47,17 @@ class SizeHistogram:
             before, previous = before + size, key
         return best
 
-    def split(self, at: bytes) -> tuple["SizeHistogram", "SizeHistogram"]:
-        """The parts below the key, and from the key on."""
-        marks = sorted(self._marks)
-        place = bisect_left(marks, (at,))
-        return _of(marks[:place]), _of(marks[place:])
-
     def _thin(self) -> None:
         """Combine small neighbours. The key with more bytes is kept, so that few bytes move to another key."""
-        least = sum(abs(size) for _, size in self._marks) / MARKS_MAX
+        least = sum(abs(size) for _, size in self.marks) / MARKS_MAX
         thinned: list[tuple[bytes, int]] = []
-        for key, size in sorted(self._marks):
+        for key, size in sorted(self.marks):
             if thinned and (thinned[-1][1] < least or size < 0):
                 before, held = thinned[-1]
                 thinned[-1] = (before if held >= abs(size) else key, held + size)
             else:
                 thinned.append((key, size))
-        self._marks = thinned
+        self.marks = thinned
 
 
 def shortened(key: bytes, previous: bytes) -> bytes:
@@ -89,10 +78,3 @@ def _by_group(marks: list[tuple[bytes, int]], delimiter: bytes, cut: tuple[bytes
         group = unit_start(key, delimiter, cut)
         sizes[group] = sizes.get(group, 0) + size
     return list(sizes.items())
-
-
-def _of(marks: list[tuple[bytes, int]]) -> SizeHistogram:
-    spread = SizeHistogram()
-    for key, size in marks:
-        spread.add(key, size)
-    return spread

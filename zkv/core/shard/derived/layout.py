@@ -33,18 +33,17 @@ BACKFILL_KEY: Final = b"kb"
 PREFIX_BYTES: Final = SPACE_BYTES + 1
 _RECORD: Final = b"kr"
 _DERIVED_KINDS: Final = ((b"r", b"s", (SAMPLE, EXPIRY_BY_KEY)), (b"s", b"t", (EXPIRY_BY_TIME, _RECORD)))
-_ROW_WEIGHT: Final = 256  # is added to each size, so that small rows beside large ones are sampled too
-_PRIME: Final = 1_000_003  # a CRC is linear, so its bits alone would sample similar keys unevenly
+ROW_WEIGHT: Final = 256  # is added to each size, so that small rows beside large ones are sampled too
 
 
 def is_sampled(key: bytes, size: int) -> bool:
     """Whether the sample has the row with this partition key. `size`: the bytes of that key and of the stored row."""
-    return crc32(key) % _PRIME * limits.SIZE_SAMPLE_BYTES < (size + _ROW_WEIGHT) * _PRIME
+    return crc32(key) % limits.SIZE_SAMPLE_BYTES < size + ROW_WEIGHT
 
 
 def rows_per_sample(size: int) -> float:
     """For how many rows a sampled row of this size stands."""
-    return max(limits.SIZE_SAMPLE_BYTES / (size + _ROW_WEIGHT), 1.0)
+    return max(limits.SIZE_SAMPLE_BYTES / (size + ROW_WEIGHT), 1.0)
 
 
 def record_key(session_space: int, name: bytes) -> bytes:

@@ -55,6 +55,7 @@ class ExpiryDeletions:
             stored = self._rows.stored(turn, key)
             size += len(stored or b"")
             if stored is None or not stored[FLAGS_AT] & HAS_EXPIRY:
+                self._rows.drop_stale_entry(turn, key)
                 continue
             if self._may_delete(key, stored, entry.horizon_ms):
                 self._delete(turn, key)

@@ -64,6 +64,10 @@ class Expirations:
         if expires_at > self.highest_ms:
             self.highest_ms = expires_at
             self._metadata.put(HIGHEST_RECORD, encode_ms(expires_at))
+        self.indexed(key, expires_at)
+
+    def indexed(self, key: bytes, expires_at: int) -> None:
+        """The expiry index has got an entry."""
         if self.notice is not None:
             self.notice(key, expires_at)
 

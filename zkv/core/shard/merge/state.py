@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from msgspec import structs
 
+from zkv.core.shard.derived.layout import derived_entries
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import VERSION_BYTES, WriteBatch, change_key, numbered_range, row_key, session_key
 from zkv.core.shard.merge.entries import (
@@ -89,6 +90,7 @@ class MergeStateMachine:
                 continue  # not of the source (`ChangeHistory.scan`); a copy would have a wrong expiry time
             if kind == DATA:
                 changes[row_key(absorbing.space, key)] = value
+                changes.update(derived_entries([(row_key(absorbing.space, key), value)]))
             elif kind == CHANGE:
                 changes[change_key(absorbing.space, key)] = value
             else:

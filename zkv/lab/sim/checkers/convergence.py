@@ -6,6 +6,7 @@ from zkv.core.multiraft.interfaces import uncovered_ranges
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.node.readiness import node_problems
 from zkv.core.raft.replica import Role
+from zkv.core.shard.derived.layout import with_derived
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shard.key_layout import numbered_range
 from zkv.core.shard.space_map import scan
@@ -13,6 +14,7 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.messages import NodeAdminState
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, ShardId
+from zkv.lab.sim.checkers.derived_data import derived_errors
 from zkv.lab.sim.processes.cluster import Cluster
 from zkv.lab.sim.processes.node import SimNode
 
@@ -65,7 +67,9 @@ def replica_errors(nodes: Iterable[SimNode]) -> list[str]:
 
     If the replicas are equal, it also describes expired rows that were not deleted.
     """
-    return _unreplaced_voters(nodes) + _open_transactions(nodes) + (replica_differences(nodes) or undeleted_rows(nodes))
+    derived = [error for process in nodes for error in derived_errors(process.node)]
+    rows = replica_differences(nodes) or undeleted_rows(nodes) or derived
+    return _unreplaced_voters(nodes) + _open_transactions(nodes) + rows
 
 
 def _unreplaced_voters(nodes: Iterable[SimNode]) -> list[str]:
@@ -137,7 +141,7 @@ def _leftovers(process: SimNode, shard_map: ShardMap) -> Iterator[str]:
     ranges = [owned for machine in machines for owned in machine.owned_ranges()]
     for _, partial in process.node.host.lifecycle.partial_snapshots.items():  # they may be resumed
         ranges += [numbered_range(kind, partial.space) for kind in (b"r", b"s")]
-    for start, end in uncovered_ranges(ranges, b"r", b"t"):
+    for start, end in with_derived(uncovered_ranges(ranges, b"r", b"t")):
         for key, _ in process.store.engine.scan(start, end):
             yield f"{process.name} still has row {key!r}, which is in no replica's range"
             return

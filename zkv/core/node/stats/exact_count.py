@@ -1,0 +1,164 @@
+"""The exact counts of one replica's rows: one scan in slices, and then each change."""
+
+import msgspec
+
+from zkv.core.message import Message
+from zkv.core.multiraft.work_budget import units_of
+from zkv.core.node.quotas.shard_size import ShardSize
+from zkv.core.node.stats.size_histogram import SizeHistogram
+from zkv.core.shard.derived.layout import record_key
+from zkv.core.shard.key_counts import KeyCounts
+from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, LARGE_PIECE, ROW_HEADER_BYTES, SPACE_BYTES, WriteBatch
+from zkv.core.shard.large_values.rows import owner_of
+from zkv.core.shard.resumable_scan import ResumableScan
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.table_layouts import is_redis_key, layout_of
+
+QuotaTable = tuple[str, bytes]  # the name and the delimiter of a table with a quota
+_ROWS_PER_CHANGE = 16  # following one change costs about as much as counting so many rows again
+
+
+class _Record(Message, frozen=True, gc=False):
+    """The stored fields of an ExactCount. `quota` has the sums of its ShardSize."""
+
+    range_version: int
+    position: bytes | None
+    is_following: bool
+    is_permanent: bool
+    sampled_size: int
+    counts: KeyCounts
+    table: QuotaTable | None
+    quota: tuple[int, int, int]
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_record = msgspec.msgpack.Decoder(_Record).decode
+_decode_marks = msgspec.msgpack.Decoder(list[tuple[bytes, int]]).decode
+
+
+class ExactCount:
+    """The counts of the rows before `position`, or of all rows once that is None, for one range version.
+
+    While the count `is_following`, each change reads the old row, and stores the counts in the same batch. Unless it
+    `is_permanent`, the count stops following when a later scan is cheaper. `sampled_size` is the sample's estimate
+    at that time. `quota` has the sizes that a quota needs, and `spread` the distribution of the bytes.
+    """
+
+    def __init__(self, machine: ShardStateMachine, table: QuotaTable | None) -> None:
+        """Begin a count, which replaces the replica's earlier one."""
+        self.range_version = machine.descriptor.range_version
+        self.position: bytes | None = machine.descriptor.start
+        self.is_following = True
+        self.is_permanent = table is not None
+        self.table = table
+        self.quota = None if table is None else ShardSize(machine, layout_of(*table))
+        self.spread = SizeHistogram()
+        self.keys = self.expiring = self.rows = self.expired = self.size = self.sampled_size = 0
+        self._changes = 0  # since the scan has ended, or `spread` was stored
+        self._machine = machine
+        self._key = record_key(machine.session_space, b"counts")
+        self._spread_key = record_key(machine.session_space, b"spread")
+        machine.rows.follow = self._follow
+
+    @staticmethod
+    def load(machine: ShardStateMachine) -> "ExactCount | None":
+        """Return the stored count of the present range, if there is one. Call it before an entry is applied."""
+        stored = machine.rows.engine.get(record_key(machine.session_space, b"counts"))
+        if stored is None or (record := _decode_record(stored)).range_version != machine.descriptor.range_version:
+            return None
+        count = ExactCount(machine, record.table)
+        count.position, count.is_following = record.position, record.is_following
+        count.is_permanent, count.sampled_size = record.is_permanent, record.sampled_size
+        count.keys, count.expiring, count.rows, count.expired, count.size = record.counts
+        if count.quota is not None:
+            count.quota.size, count.quota.elsewhere, count.quota.bookkeeping = record.quota
+            count.quota.is_counted = record.position is None
+        marks = machine.rows.engine.get(count._spread_key)
+        for key, size in _decode_marks(marks) if marks else []:
+            count.spread.add(key, size)
+        if not count.is_following:
+            machine.rows.follow = None
+        return count
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the counts agree with the present rows before `position`."""
+        return self.is_following and self.range_version == self._machine.descriptor.range_version
+
+    def counts(self) -> KeyCounts:
+        """The counts as clients get them."""
+        return KeyCounts(self.keys, self.expiring, self.rows, self.expired, self.size)
+
+    def scan(self, most: int) -> int:
+        """Count the next rows of the engine, and return the units of work. It stores nothing."""
+        machine, start = self._machine, self.position
+        if start is None:
+            return 0
+        ranges = machine.spaces.ranges(start, machine.descriptor.end)
+        scan = ResumableScan(machine.rows.engine, ranges, machine.rows.tombstones)
+        rows, is_more = scan.read(most)
+        for engine_key, stored in rows:
+            key = engine_key[SPACE_BYTES:]
+            self.spread.add(owner_of(key), self._add(key, stored, 1))
+        self.position = scan.next_key if is_more else None
+        if self.quota is not None:
+            self.quota.is_counted = not is_more
+            self.quota.settle_all()
+        return units_of(rows)
+
+    def store(self, turn: WriteBatch) -> None:
+        """Add the counts and the distribution to the turn's changes."""
+        turn[self._spread_key] = _encode(self.spread.marks)
+        self._store_counts(turn)
+
+    def stop(self, turn: WriteBatch) -> None:
+        """Follow no more changes. The counts are estimates from now on."""
+        self.is_following, self.sampled_size = False, self._machine.rows.sample.size
+        self._machine.rows.follow = None
+        self.store(turn)
+
+    def _follow(self, turn: WriteBatch, changed: WriteBatch) -> None:
+        """Count the rows that a turn has changed. The engine still has the old ones."""
+        position, quota, get = self.position, self.quota, self._machine.rows.engine.get
+        self._changes += len(changed) if position is None else 0
+        is_much = self._changes * _ROWS_PER_CHANGE > self.rows + self.size // 1_024
+        for engine_key, stored in changed.items():
+            key = engine_key[SPACE_BYTES:]
+            if position is not None and key >= position:
+                continue
+            before = get(engine_key)
+            if growth := self._add(key, stored, 1) + self._add(key, before, -1):
+                self.spread.add(owner_of(key), growth)
+            if quota is not None and before is not None and stored is not None:
+                quota.add_rename(key, before, stored, turn)
+        if not is_much:
+            self._store_counts(turn)
+        elif self.is_permanent:
+            self._changes = 0
+            self.store(turn)
+        else:
+            self.stop(turn)
+
+    def _add(self, key: bytes, stored: bytes | None, sign: int) -> int:
+        """Add or subtract a row, and return the change of the size."""
+        if stored is None:
+            return 0
+        size, flags = sign * (len(key) + len(stored)), stored[FLAGS_AT]
+        self.size += size
+        if self.quota is not None:
+            self.quota.add(key, stored, sign)
+        if flags & LARGE_PIECE:
+            return size
+        self.rows += sign
+        if is_redis_key(key, b"" if flags else stored[ROW_HEADER_BYTES : ROW_HEADER_BYTES + 1]):  # markers have no flag
+            self.keys += sign
+            if flags & HAS_EXPIRY:
+                self.expiring += sign
+                self.expired += sign < 0 and self._machine.rows.is_gone(key, stored)
+        return size
+
+    def _store_counts(self, turn: WriteBatch) -> None:
+        quota = self.quota
+        sums = (0, 0, 0) if quota is None else (quota.size, quota.elsewhere, quota.bookkeeping)
+        state = (self.range_version, self.position, self.is_following, self.is_permanent, self.sampled_size)
+        turn[self._key] = _encode(_Record(*state, self.counts(), self.table, sums))

@@ -9,14 +9,15 @@ from typing import Final
 from zkv import limits
 
 SEEK_UNITS: Final = 10  # the cost of opening an iterator
+_TOMBSTONES_UNITS: Final = 1_000
 _KINDS: Final = ("backfill", "counts", "expiry", "history", "uploads", "eviction")
 _SAVED_MS: Final = 20  # unused budget is kept for the time between two turns with timers
 _DEBT_MS: Final = 100
 
 
-def units_of(rows: Sequence[tuple[bytes, bytes]]) -> int:
-    """The cost of a scan that has read these rows."""
-    return SEEK_UNITS + len(rows) + sum([len(value) for _, value in rows]) // 1_024
+def units_of(rows: Sequence[tuple[bytes, bytes]], *, is_cut: bool = False) -> int:
+    """The cost of a scan that has read these rows. `is_cut`: it has ended early because of many tombstones."""
+    return SEEK_UNITS + len(rows) + sum([len(value) for _, value in rows]) // 1_024 + is_cut * _TOMBSTONES_UNITS
 
 
 class WorkBudget:

@@ -79,7 +79,7 @@ class Backfill:
         else:  # an undecided merge has copied these rows
             turn.update(derived_entries(rows))
         self._move_to(start[:SPACE_BYTES] + scan.next_key if is_more else end)
-        return units_of(rows)
+        return units_of(rows, is_cut=is_more and scan.is_paused)
 
     def _first_range(self, replicas: list[LocalReplica[ShardStateMachine]]) -> _Range | None:
         ranges = [

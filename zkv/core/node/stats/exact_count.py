@@ -104,7 +104,7 @@ class ExactCount:
         if self.quota is not None:
             self.quota.is_counted = not is_more
             self.quota.settle_all()
-        return units_of(rows)
+        return units_of(rows, is_cut=is_more and scan.is_paused)
 
     def store(self, turn: WriteBatch) -> None:
         """Add the counts and the distribution to the turn's changes."""

@@ -103,7 +103,7 @@ class ExpiryIndex:
         if valid is None and len(found) == limits.BACKGROUND_ROWS:
             self.floor = found[-1]
         else:
-            self.floor, self.removed = (clock_ms, b"") if valid is None else valid, 0
+            self.floor, self.removed = (clock_ms + 1, b"") if valid is None else valid, 0
         self._store(turn)
         return len(found)
 

@@ -24,6 +24,7 @@ from zkv.ids import NodeId, ReplicaId
 from zkv.lab.sim.environment.network import Network, ReceivedFrame
 from zkv.lab.sim.environment.row_loader import SimulatedRowLoader
 from zkv.lab.sim.environment.world import Clock, InvariantViolation, World
+from zkv.lab.sim.faults.old_format import remove_derived_data
 from zkv.lab.sim.processes.client import target_of
 from zkv.lab.sim.processes.durability import check_durable
 from zkv.lab.sim.processes.heartbeats import idle_frame
@@ -46,6 +47,7 @@ SAMPLED_EVERY = 1  # sample the key of each operation, since a run has few
 RATES_KNOWN_MS = 1_500  # request rates count as known after this time, since runs are short
 _TRANSFER_TIMEOUT_MS = 3_000
 _STOPPING_MS = 20
+_OLD_FORMAT = 0.2  # the share of starts that find no derived data
 _CONTINUING = 0.4  # the share of the runs in which a turn can continue with further messages
 _CONTINUED = 0.2  # the probability, in such a run, that a turn with writes or messages of peers continues
 _CONTINUATIONS_MAX = 2
@@ -104,6 +106,8 @@ class SimNode(StatefulProcess):
             return
         data_dir = self.machine.data_dir
         rng = self.world.rng(f"core {self.name} {self.starts}")
+        if self.world.rng(f"old format {self.name} {self.starts}").random() < _OLD_FORMAT:
+            remove_derived_data(data_dir.engine)
         try:
             self.store = open_store(self, self.machine, rng_of(rng), self._disk_failed)
             twins_rng = copy(rng)

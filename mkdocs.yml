@@ -85,6 +85,7 @@ nav:
       - internals/documents.md
       - internals/cold-reads.md
       - internals/rebalancing.md
+      - internals/derived-data.md
       - internals/decisions.md
       - internals/invariants.md
       - Rules:

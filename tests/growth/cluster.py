@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Coroutine
-from functools import partial
 from typing import Any
 
 from tests.growth.meters import CountingEngine, count_frames, retained_bytes
@@ -13,7 +12,6 @@ from zkv.lab.sim.environment.world import World
 from zkv.lab.sim.gateways.processes import GatewayProcesses
 from zkv.lab.sim.processes.client import SimClient
 from zkv.lab.sim.processes.cluster import Cluster
-from zkv.lab.sim.processes.node import SimNode
 from zkv.lab.sim.report import Report
 
 
@@ -27,7 +25,7 @@ class CountedCluster(Cluster):
         for server in self.servers():
             server.machine.data_dir.engine = CountingEngine(self.counts)
         for node in self.nodes:
-            node.watch = partial(_run_background_work, node)
+            node.old_format_share = 0
         self.start()
         assert self.world.run(10**7, lambda: len(self.serving()) == len(self.nodes))
         self._report = Report(1)
@@ -73,9 +71,3 @@ class CountedCluster(Cluster):
         self._programs.report_unhandled_errors()
         self._programs.end([])
         assert self._report.passed, self._report.result
-
-
-def _run_background_work(node: SimNode) -> None:
-    """Do what a real node does between its turns."""
-    while node.alive and node.node.run_background_work():
-        pass

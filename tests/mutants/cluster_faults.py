@@ -286,9 +286,9 @@ FAULTS = (
         "shard size not updated between two counts",
         "splits by size",
         "a shard that is filled at full speed is split long after it has reached its size limit",
-        (Edit("zkv/core/node/stats/request_sampler.py", "        if size:\n", "        if not size:\n"),),
+        (Edit("zkv/core/shard/derived/size_sample.py", "self.size += sign *", "self.size += 0 *"),),
         seeds=0,
-        tests=("tests/core/node/test_row_counter.py",),
+        tests=("tests/core/node/test_derived_data.py",),
         why="the tables of the simulator are small",
     ),
     Mutant(

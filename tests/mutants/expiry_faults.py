@@ -111,7 +111,7 @@ FAULTS = (
         "rows that the heap has dropped are never searched",
         "34",
         "expired rows fill the disk",
-        (Edit("zkv/core/node/expiry/due_rows.py", "return max(self.unknown_ms, self._scan_at_ms)", "return NEVER_MS"),),
+        (Edit("zkv/core/node/expiry/due_rows.py", "at_ms = self.unread[0]", "at_ms = NEVER_MS"),),
         seeds=0,
         tests=(_SEARCH,),
         why="a seed must draw a small heap, or change a leader before a row expires",

@@ -9,7 +9,7 @@ FAULTS = (
         "size of a shard ignores the old row",
         "53",
         "a cache is evicted far below its quota",
-        (Edit(_QUOTAS + "shard_size.py", "size.add(row_key, before, -1)", "size.add(row_key, before, 0)"),),
+        (Edit("zkv/core/node/stats/exact_count.py", "self._add(key, before, -1)", "0"),),
         seeds=5,
         include=("quota", "quiet"),
     ),

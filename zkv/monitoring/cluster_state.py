@@ -20,7 +20,7 @@ from zkv.ids import NodeId, ShardId
 from zkv.monitoring.coordinators import Coordinator, coordinators_of
 from zkv.monitoring.gateways import TABLE, Gateway, read_gateways
 from zkv.monitoring.live_nodes import LiveNodes
-from zkv.monitoring.process_status import CoordinatorStatus, NodeLoad, NodeStatus, Operator, ShardLoad
+from zkv.monitoring.process_status import CoordinatorStatus, NodeLoad, NodeStatus, Operator, ReplicaStatus, ShardLoad
 
 Row = dict[str, object]
 GATEWAYS_S: Final = 2.0  # the timeout of the steps of `with_gateways`
@@ -98,10 +98,16 @@ class ClusterState:
 
     def key_count(self, shard: ShardDescriptor) -> int | None:
         """Return the row count of the shard's leader, or None if no leader has answered or it has not counted yet."""
+        replica = self._leader_status(shard)
+        return replica.rows if replica is not None and replica.rows >= 0 else None
+
+    def _is_estimated(self, shards: Iterable[ShardDescriptor]) -> bool:
+        return any(one is not None and one.estimated and one.rows >= 0 for one in map(self._leader_status, shards))
+
+    def _leader_status(self, shard: ShardDescriptor) -> ReplicaStatus | None:
         leader = self.live.leader(shard)
         status = self.statuses.get(leader) if leader is not None else None
-        replica = status.shards.get(str(shard.shard)) if status is not None else None
-        return replica.rows if replica is not None and replica.rows >= 0 else None
+        return status.shards.get(str(shard.shard)) if status is not None else None
 
     def shard_bytes(self, shard: ShardId) -> int | None:
         """Return the largest size in bytes that a replica of the shard reports, or None if none has reported one."""
@@ -183,6 +189,7 @@ class ClusterState:
             "shards_without_leader": [shard.shard for shard in shards if self.live.leader(shard) is None],
             "shards_below_replicas": self.under_replicated,
             "keys": sum(count or 0 for count in counts),
+            "keys_estimated": self._is_estimated(shards),
             "shards_not_counted": counts.count(None),
             "disk_bytes": sum(status.log_bytes + status.engine_bytes for status in statuses),
             "memory_bytes": sum(status.memory_bytes for status in statuses),
@@ -254,6 +261,7 @@ class ClusterState:
             "epoch": [shard.range_version, shard.membership.version],
             "state": shard.state.name.lower(),
             "keys": self.key_count(shard),
+            "keys_estimated": self._is_estimated([shard]),
             "one_group": shard.shard in self.coordinator.one_group,
         }
 
@@ -269,6 +277,7 @@ class ClusterState:
             "led": sum(self.live.leader(shard) is not None for shard in shards),
             "below_replicas": sum(shard.shard in self.under_replicated for shard in shards),
             "keys": None if None in counts else sum(count or 0 for count in counts),
+            "keys_estimated": self._is_estimated(shards),
             **self.coordinator.quotas.get(table.name, {}),
         }
 

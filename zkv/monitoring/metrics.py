@@ -47,7 +47,7 @@ def _add_table(metrics: Metrics, state: ClusterState, table: str) -> None:
         ("zkv_table_shards_without_leader", "Shards of the table that serve no reads and writes."): [
             state.live.leader(shard) is None for shard in shards
         ],
-        ("zkv_table_rows", "Rows, as last counted."): [state.key_count(shard) for shard in shards],
+        ("zkv_table_rows", "Rows; estimated for large shards."): [state.key_count(shard) for shard in shards],
         ("zkv_table_bytes", "Estimated size of one copy."): [state.shard_bytes(shard.shard) for shard in shards],
     }
     for (name, meaning), values in by_shard.items():

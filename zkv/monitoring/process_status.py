@@ -15,6 +15,7 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
     term: int
     rows: int = -1
     bytes: int = -1
+    estimated: bool = False  # `rows` and `bytes` are not exact
     replica: int = 0
     applied: int = 0
     leader_seen_ms_ago: int = -1  # -1: no leader since the start of the node

@@ -136,7 +136,7 @@ def test_an_entry_keeps_rows_that_have_changed_or_are_locked() -> None:
         machine.apply(
             Entry(machine.applied.term, machine.applied.index + 1, EntryKind.EVICT_ROWS, payload), changes, None
         )
-        assert [key[SPACE_BYTES:] for key in changes] == deleted
+        assert [key[SPACE_BYTES:] for key in changes if key.startswith(b"r")] == deleted
 
 
 def redis_list(key: bytes, generation: bytes, pages: int) -> list[Put]:

@@ -8,6 +8,7 @@ from tests.core.shard.shards import BOB
 from tests.core.shard.transactions import HOME, MINE, batch, resolve, restart
 from zkv import limits
 from zkv.client.locks import lock_owner
+from zkv.core.multiraft.work_budget import WorkBudget
 from zkv.core.node.quotas.eviction_candidates import Candidates
 from zkv.core.node.read_service import read_page
 from zkv.core.node.read_views.pinned_shard import PinnedShard
@@ -231,7 +232,7 @@ def test_locks_with_old_records_are_never_candidates_for_eviction() -> None:
 
     def candidates() -> list[bytes]:
         search = Candidates(shard.machine, Layout(), needs_ttl=False)
-        assert search.read()
+        assert search.read(WorkBudget(), 0)
         return [one.key for one in search.found]
 
     assert candidates() == []

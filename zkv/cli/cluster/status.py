@@ -156,7 +156,7 @@ def _summary(state: ClusterState) -> list[tuple[str, str]]:
         ("gateways", _gateways_text(state)),
         ("shards", f"{totals['shards']} in {totals['tables']} tables"),
         ("", f"{len(leaderless)} without a leader, {len(under_replicated)} under-replicated"),
-        ("keys", f"{totals['keys']:,}{uncounted}"),
+        ("keys", f"{'~' if totals['keys_estimated'] else ''}{totals['keys']:,}{uncounted}"),
         (
             "bytes",
             f"{human_bytes(disk)} on disk, {human_bytes(memory)} in memory",
@@ -249,8 +249,16 @@ def _number(milliseconds: object) -> str:
     return f"{milliseconds:.2g}" if milliseconds < 10 else f"{milliseconds:.0f}"
 
 
+def marked_estimate(row: Row) -> Row:
+    """Return the row of a table or shard for display, with `~` before an estimated number of keys."""
+    cells = dict(row)
+    if cells.pop("keys_estimated") and row["keys"] is not None:
+        cells["keys"] = f"~{row['keys']:,}"
+    return cells
+
+
 def _shard_cells(row: Row) -> Row:
-    cells = {name: value for name, value in row.items() if name not in ("wanted", "one_group")}
+    cells = {name: value for name, value in marked_estimate(row).items() if name not in ("wanted", "one_group")}
     epoch = row["epoch"]
     assert isinstance(epoch, list)
     readable = {

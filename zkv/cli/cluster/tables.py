@@ -7,7 +7,7 @@ import typer
 
 import zkv
 from zkv.cli import options as o
-from zkv.cli.cluster.status import load_cluster_state, show_shards, table_named
+from zkv.cli.cluster.status import load_cluster_state, marked_estimate, show_shards, table_named
 from zkv.cli.render import human_bytes, print_json, show_rows
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner
@@ -232,6 +232,7 @@ def show(
 
 def _table_cells(rows: list[Row]) -> list[Row]:
     """Return the rows for display. The columns `delimiter` and `quota` appear only if some table has one."""
+    rows = [marked_estimate(row) for row in rows]
     headings = {"led": "with leader", "below_replicas": "under-replicated"}
     hidden = set() if any(row["delimiter"] for row in rows) else {"delimiter"}
     if any("max_bytes" in row for row in rows):

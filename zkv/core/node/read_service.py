@@ -149,7 +149,7 @@ class ReadService:
         machine = self._host.hosted[shard].machine
         assert machine is not None
         keeps_causes = bool(machine.history.keep_ms) and machine.expirations.in_rows
-        return keys_read(machine, entry, with_puts=keeps_causes or shard in self.key_counter.counts)
+        return keys_read(machine, entry, with_puts=keeps_causes or machine.rows.follow is not None)
 
     def read_by_shortcut(
         self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, group: ReadGroup

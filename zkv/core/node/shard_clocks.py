@@ -328,7 +328,8 @@ class ShardClocks:
             is_locked = old[0] <= expirations.clock_ms  # otherwise the row would be deleted
             return min(LOCKED_MS - idle_ms if is_locked else old[0] - clock_ms, _ADVANCE_MS - idle_ms)
         if expirations.is_running:
-            left_ms = min(expirations.highest_ms - clock_ms, _ADVANCE_MS - idle_ms)
+            early_ms = self._readings[hosted.shard].at_ms % _OBSERVE_MS  # so that idle shards share turns and flushes
+            left_ms = min(expirations.highest_ms - clock_ms, _ADVANCE_MS - early_ms - idle_ms)
         if expirations.in_rows:
             left_ms = min(left_ms, self.search.of(hosted, machine).next_ms() - clock_ms)
         return left_ms

@@ -31,7 +31,7 @@ class DueRows:
         self.unread = machine.rows.index.floor
         self._earliest = ExpiryHeap()
         self._urgent = ExpiryHeap()  # rows that requests wait for, and locked ones; the requests bound their number
-        self._ahead_ms = _AHEAD_MS
+        self.ahead_ms = _AHEAD_MS
         machine.expirations.notice = self.add
 
     def close(self) -> None:
@@ -48,7 +48,7 @@ class DueRows:
         elif self._earliest.size < limits.EXPIRY_HEAP_KEYS:
             self._earliest.add(key, expires_at)
         else:
-            self.unread, self._ahead_ms = (expires_at, key), _AHEAD_MS
+            self.unread, self.ahead_ms = (expires_at, key), _AHEAD_MS
             self.unread = min(self.unread, (self._earliest.shrink(limits.EXPIRY_HEAP_KEYS // 2), b""))
 
     def _add_expired(self, key: bytes, clock_ms: int) -> None:
@@ -93,11 +93,11 @@ class DueRows:
 
         The engine must have all applied entries. The state machine reports later writes by `add`.
         """
-        until_ms = horizon_ms + self._ahead_ms
+        until_ms = horizon_ms + self.ahead_ms
         found = self.machine.rows.index.read(self.unread, until_ms, limits.EXPIRY_SCAN_ROWS)
         for expires_at, key in found:
             self._earliest.add(key, expires_at)
         is_more = len(found) == limits.EXPIRY_SCAN_ROWS
         self.unread = (found[-1][0], found[-1][1] + b"\0") if is_more else (until_ms, b"")
-        self._ahead_ms = _AHEAD_MS if found else min(2 * self._ahead_ms, _AHEAD_MS_MAX)
+        self.ahead_ms = _AHEAD_MS if found else min(2 * self.ahead_ms, _AHEAD_MS_MAX)
         return len(found)

@@ -41,10 +41,11 @@ class ExpirySearch:
         """Read ahead in a shard's index if that is due, and return the ms until the next read.
 
         Deletions must keep up with writes, so these reads are limited by turn, and do not wait for the budget.
+        A read may come early, so that idle shards need no turns of their own.
         """
         if self._turn != self._host.turns:
             self._turn, self._turn_units = self._host.turns, 0
-        if due.read_at_ms() <= clock_ms and self._turn_units < _TURN_UNITS:
+        if due.read_at_ms() <= clock_ms + due.ahead_ms // 4 and self._turn_units < _TURN_UNITS:
             units = SEEK_UNITS + due.read(clock_ms)
             self._turn_units += units
             self._host.budget.spend("expiry", units, self._host.now_ms)

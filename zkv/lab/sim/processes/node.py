@@ -47,7 +47,6 @@ SAMPLED_EVERY = 1  # sample the key of each operation, since a run has few
 RATES_KNOWN_MS = 1_500  # request rates count as known after this time, since runs are short
 _TRANSFER_TIMEOUT_MS = 3_000
 _STOPPING_MS = 20
-_OLD_FORMAT = 0.2  # the share of starts that find no derived data
 _CONTINUING = 0.4  # the share of the runs in which a turn can continue with further messages
 _CONTINUED = 0.2  # the probability, in such a run, that a turn with writes or messages of peers continues
 _CONTINUATIONS_MAX = 2
@@ -87,6 +86,7 @@ class SimNode(StatefulProcess):
         self.address = f"{name}:1"
         self._coordinators: tuple[str, ...] = ()  # from the last shard map
         self.may_be_refused = False  # the node was or will be removed from the cluster
+        self.old_format_share = 0.2  # of the starts: they find no derived data
         self.steady_turns = 0
         self._has_twin = has_twin
         self._twin: Twin | None = None
@@ -106,7 +106,7 @@ class SimNode(StatefulProcess):
             return
         data_dir = self.machine.data_dir
         rng = self.world.rng(f"core {self.name} {self.starts}")
-        if self.world.rng(f"old format {self.name} {self.starts}").random() < _OLD_FORMAT:
+        if self.world.rng(f"old format {self.name} {self.starts}").random() < self.old_format_share:
             remove_derived_data(data_dir.engine)
         try:
             self.store = open_store(self, self.machine, rng_of(rng), self._disk_failed)

@@ -167,9 +167,9 @@ def test_new_leader_does_not_pass_the_deleted_entries(monkeypatch: pytest.Monkey
     nodes.write(ExtendTtl(b"late", 5_000))
     nodes.rest()
 
-    def counting_scan(start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def counting_scan(start: bytes, end: bytes, **how: bool) -> Iterator[tuple[bytes, bytes]]:
         passed.extend(key for key in deleted if start <= key < end)
-        return scan(start, end)
+        return scan(start, end, **how)
 
     monkeypatch.setattr(rows, "scan", counting_scan)
     transfer_to(nodes, leader)

@@ -64,7 +64,7 @@ class ReplicaCounts:
             return Size(count.rows, count.size, not count.is_following)
         if not self.has_sample or (sample.is_small and len(sample.sizes) <= _NOISE_SAMPLES):
             return Size()
-        return Size(max(sample.rows, len(self.machine.uploads.by_row)), sample.size)
+        return Size(max(round(sample.rows), len(self.machine.uploads.by_row)), sample.size)
 
     def spread(self) -> SizeHistogram:
         """Return the distribution of the bytes over the keys."""

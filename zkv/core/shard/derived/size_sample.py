@@ -18,7 +18,8 @@ class SizeSample:
 
     def __init__(self) -> None:
         self.sizes: dict[bytes, int] = {}
-        self.rows = self.size = self.changes = 0
+        self.rows = 0.0
+        self.size = self.changes = 0
 
     @property
     def is_small(self) -> bool:
@@ -29,7 +30,7 @@ class SizeSample:
         """Replace the sample by the stored one of these engine ranges of rows, with the changes in `turn`."""
         self.changes += len(self.sizes)
         self.sizes.clear()
-        self.rows = self.size = 0
+        self.rows, self.size = 0.0, 0
         for first, after in ranges:
             start, end = SAMPLE + first[1:], SAMPLE + after[1:]
             entries: WriteBatch = dict(engine.scan(start, end))
@@ -56,7 +57,7 @@ class SizeSample:
 
     def _add(self, key: bytes, size: int, sign: int) -> None:
         self.size += sign * bytes_per_sample(size)
-        self.rows += 0 if is_piece(key) else sign * round(rows_per_sample(size))
+        self.rows += 0.0 if is_piece(key) else sign * rows_per_sample(size)
 
 
 def bytes_per_sample(size: int) -> int:

@@ -155,6 +155,11 @@ class Sessions:
         session = self._look(client)
         return None if session is None else session.results(sequence, 1).get(sequence)
 
+    def peek(self, client: ClientId) -> Session | None:
+        """Return the client's session or None, only for reading. A packed session stays packed."""
+        period = self._period_of(client)
+        return self._used.get(client) if period is None else Session(decode_session(period[client]))
+
     def lowest(self, client: ClientId) -> int:
         """Return the lowest sequence number still accepted from the client; 1 without a session."""
         session = self._look(client)

@@ -30,8 +30,9 @@ class AppliedOnce:
         if not isinstance(machine, ShardStateMachine) or entry.kind != EntryKind.BATCH:
             return
         for group in decode_batch(entry.payload):
+            session = machine.sessions.peek(ClientId(group.client))  # a check must not change the node
             for sequence in sequences_of(group):
-                result = machine.sessions.result(ClientId(group.client), sequence)
+                result = None if session is None else session.results(sequence, 1).get(sequence)
                 if result is None:
                     continue  # rejected, or evicted by a later entry of the same turn
                 shard, known = self._results.setdefault((group.client, sequence), (hosted.shard, result))

@@ -218,3 +218,12 @@ def test_rows_are_stored_although_no_file_can_be_written(on_rocks, tmp_path: Pat
     assert "could not be written" in caplog.text
     with closing(open_engine(shutil.copytree(tmp_path / "rows", tmp_path / "copy"))) as engine:
         assert rows_of(engine) == ascending(0, 200)
+
+
+@pytest.mark.parametrize(("value", "ingestions"), [(b"row", 1), (None, 0)])
+def test_sorted_deletions_are_not_ingested(value: bytes | None, ingestions: int) -> None:
+    engine = ModelEngine(random.Random(1))
+    table = IngestingMemtable(engine, InlineExecutor(), engine, generation_rows=50, clock=lambda: 0.0)
+    table.apply({row_key(1, b"%02d" % number): value for number in range(60)})
+    table.flush()
+    assert engine.ingestions == ingestions

@@ -11,6 +11,7 @@ Until then, reads find the rows in the memtable. If a file cannot be written, th
 import time
 from collections.abc import Callable
 from concurrent.futures import Executor
+from operator import countOf
 from typing import Final
 
 from zkv.storage.disk_reserve import MEMTABLE_BYTES, UNFLUSHED_BYTES
@@ -94,6 +95,8 @@ class IngestingMemtable(Memtable):
 
     def _plan_files(self) -> list[int]:
         """Return `_file_ends` for the active memtable: each long run has a file, and so have the keys between them."""
+        if 2 * countOf(self._active.rows.values(), None) >= len(self._active.rows):
+            return []  # only a flush makes RocksDB compact dense tombstones
         keys, size = self._active.in_order(), sum(map(len, filter(None, self._active.rows.values())))
         rows_min = _RUN_SHARE_MIN * len(keys) / self._share(len(keys), size)
         runs = [(start, end) for start, end in self._order.runs(keys) if end - start >= rows_min]

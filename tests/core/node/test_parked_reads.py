@@ -6,6 +6,9 @@ from tests.core.node.three_nodes import SHARD, Trio
 from zkv import limits
 from zkv.core.multiraft import row_loads
 from zkv.core.node import parked_reads
+from zkv.core.raft.messages import Entry, EntryKind
+from zkv.core.shard import records
+from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, PutWithTtl
 from zkv.core.shard.commands import (
     Delete,
     Operation,
@@ -19,6 +22,7 @@ from zkv.core.shard.commands import (
     WriteGroup,
     Written,
 )
+from zkv.core.shard.derived.layout import EXPIRY_BY_KEY
 from zkv.core.shard.key_layout import SPACE_BYTES, unpack_row
 from zkv.core.shard.request_groups import GroupReply
 
@@ -131,13 +135,12 @@ def test_parked_reads_are_bounded_and_time_out(monkeypatch: pytest.MonkeyPatch) 
 
 def test_entries_wait_in_order_for_their_rows() -> None:
     trio, leader, disk = cold_leader()
-    for group in (write(1, Delete(b"k"), Put(b"other", b"")), write(3, Put(b"k", b"1"))):
+    for group in (write(1, Delete(b"k"), Put(b"other", b"")), write(3, Delete(b"later"))):
         trio.ask(leader, group)
         trio.pass_ms(1_500)
     assert not trio.answers[leader]
-    disk.release()
-    assert [(type(reply), reply.id) for reply in trio.answers[leader]] == [(Written, 1), (Written, 3)]
-    assert disk.loads == [[b"k"]]
+    assert [(type(reply), reply.id) for reply in (disk.release(), disk.release())] == [(Written, 1), (Written, 3)]
+    assert disk.loads == [[b"k"], [b"later"]]
 
 
 def test_entries_stop_waiting_when_they_take_too_much_memory(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -166,3 +169,16 @@ def test_pages_end_early_for_time_and_tombstones(
         pages.append(page)
     assert len(pages) > 1
     assert [row[0] for page in pages for row in page.rows] == sorted(live, reverse=reverse)
+
+
+def test_entries_of_the_expiry_index_are_loaded_too() -> None:
+    trio = Trio()
+    host = trio.machines[trio.leader()].node.host
+    machine = host.hosted[SHARD].machine
+    assert machine is not None
+    machine.expirations.store_in_rows()
+    batch = AtomicBatch(1, (Put(b"a", b""), PutWithTtl(b"b", b"", 9), Delete(b"c")))
+    payload = records.encode([AtomicGroup(1, SHARD, 1, 9_000, bytes(16), 1, -1, False, (batch,))])
+    renewed, deleted = machine.spaces.row_keys([b"b", b"c"])
+    keys = host.loads.keys_read(SHARD, Entry(index=9, term=1, kind=EntryKind.BATCH, payload=payload))
+    assert keys == [deleted, EXPIRY_BY_KEY + renewed[1:], EXPIRY_BY_KEY + deleted[1:]]

@@ -18,6 +18,7 @@ from zkv.storage.memory import MemoryEngine
 SCRATCH: Final = {
     ("TurnState", "number"): "it only tells turns apart, and a full turn ends twice if its flush ends in it",
     ("LocalReplica", "turn"): "it is such a number",
+    ("ExpirySearch", "_turn"): "it is such a number",
     ("LeaderState", "_awaited"): "only shortcut turns use it",
     ("ReadService", "_sent_bytes"): "a full turn clears it before its first read, and a shortcut turn does not use it",
     ("ReadService", "_extra_bytes"): "the same",

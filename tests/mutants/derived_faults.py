@@ -10,6 +10,7 @@ FAULTS = (
         (Edit("zkv/core/shard/derived/expiry_index.py", "if before is not None:", "if before == b'':"),),
         seeds=10,
         include=("expiry",),
+        tests=("tests/core/node/test_derived_data.py",),
     ),
     Mutant(
         "expiry index is not sorted again after a split",
@@ -18,6 +19,7 @@ FAULTS = (
         (Edit("zkv/core/shard/derived/expiry_index.py", "= own.start, _FIRST", "= None, _FIRST"),),
         seeds=20,
         include=("expiry",),
+        tests=("tests/core/node/test_derived_data.py",),
     ),
     Mutant(
         "backfill derives nothing",
@@ -26,5 +28,6 @@ FAULTS = (
         (Edit("zkv/core/node/periodic/backfill.py", "machine.rows.backfill(turn, engine_key, stored)", "pass"),),
         seeds=40,
         include=("expiry", "kill"),
+        tests=("tests/core/node/test_derived_data.py",),
     ),
 )

@@ -1,5 +1,6 @@
 """A simulated cluster without faults or checkers, whose work is counted."""
 
+import asyncio
 from collections import Counter
 from collections.abc import Coroutine
 from typing import Any
@@ -71,3 +72,8 @@ class CountedCluster(Cluster):
         self._programs.report_unhandled_errors()
         self._programs.end([])
         assert self._report.passed, self._report.result
+
+
+async def pass_time(seconds: float) -> None:
+    """In the program of a CountedCluster, let simulated time pass. This does not wait for a real clock."""
+    await asyncio.sleep(seconds)

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.growth.cluster import CountedCluster
+from tests.growth.cluster import CountedCluster, pass_time
 from tests.growth.meters import MEMORY
 from zkv.core.client import admin
 from zkv.lab.sim.gateways.program import Program
@@ -23,7 +23,7 @@ _LIMITS = {
     "zkv.limits.LOG_CACHE_BYTES_PER_NODE_MAX": 20_000,
     "zkv.limits.SESSION_IDLE_MS": 20_000,
     "zkv.limits.CLIENT_ID_MS": 5_000,
-    "zkv.limits.SMALL_SHARD_SAMPLES": 0,
+    "zkv.limits.SMALL_SHARD_SAMPLES": -1,
     "zkv.gateway.redis.protocol.limits.COUNTED_ROWS_MAX": 100,
     "zkv.gateway.redis.protocol.limits.SWEEP_INTERVAL_S": 5,
     "zkv.gateway.redis.protocol.limits.SWEEP_QUIET_BYTES_PER_S": 100,
@@ -53,7 +53,7 @@ def measure(sizes: Sizes) -> dict[str, Counter[str]]:
                 name: _least([cluster.run(operation(_key(number))) for number in range(_REPEATS)])
                 for name, operation in life.operations().items()
             }
-            cluster.run(asyncio.sleep(15))
+            cluster.run(pass_time(15))
             for name, step in life.events().items():
                 counts[name] = cluster.run(step())
                 counts[name][MEMORY] = cluster.memory()
@@ -112,7 +112,7 @@ class _Life:
     def events(self) -> dict[str, Callable[[], Any]]:
         """The steps that include the background work which they cause."""
         return {
-            "idle minute": partial(asyncio.sleep, 60),
+            "idle minute": partial(pass_time, 60),
             "few writes": self._use_tables,
             "change of leader": self._change_leader,
             "absence of a node": self._miss_writes,
@@ -169,7 +169,7 @@ class _Life:
 
         task = program.loop.create_task(write())
         while not task.done():
-            await asyncio.sleep(0.002)
+            await pass_time(0.002)
         task.result()
         program.kill()
         self._cluster.clients.remove(program.name)
@@ -184,7 +184,7 @@ class _Life:
             await self._client.put("brief", _VALUE, table=table, ttl_s=1)
         await self._redis("SET", "first", _VALUE)
         await self._redis("DBSIZE")
-        await asyncio.sleep(10)
+        await pass_time(10)
 
     async def _lead_on(self, node: str) -> None:
         shards = (await self._client.shard_map()).shards
@@ -201,7 +201,7 @@ class _Life:
         node = self._cluster.nodes[2]
         node.kill()
         await _repeat(lambda _: self._client.put("first", _VALUE * 10, table="plain"), range(30))
-        await asyncio.sleep(3)
+        await pass_time(3)
         node.start()
         await self._use_tables()
 
@@ -213,6 +213,6 @@ class _Life:
         for process in (*cluster.servers(), *cluster.gateways):
             process.kill()
             process.start()
-        await asyncio.sleep(5)
+        await pass_time(5)
         self._connection = await cluster.driver.redis(0)
         await self._use_tables()

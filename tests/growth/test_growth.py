@@ -15,7 +15,8 @@ STORED, LAYOUT, PAST = "rows+rows_with_ttl", "shards+tables", "closed_clients+fi
 # Timers and elections differ between two runs. So a count may be higher by a share, and by one of these amounts.
 NOISE_SHARE = 0.2
 NOISE = {ROWS: 10, TOMBSTONES: 30, BYTES_READ: 2_000, MESSAGES: 4, BYTES_SENT: 500, MEMORY: 0}
-EVENTS = ("idle minute", "few writes", "change of leader", "absence of a node", "restart")
+STARTS = ("absence of a node", "restart")
+EVENTS = ("idle minute", "few writes", "change of leader", *STARTS)
 
 
 class Growth(NamedTuple):
@@ -27,15 +28,28 @@ class Growth(NamedTuple):
     reason: str
 
 
+CLEANER = "While a node stores changes for any changefeed, it reads the record of each replica every 5 s."
+SESSIONS = "A replica passes its deleted sessions when it starts, until a compaction removes them."
 EXPECTED = (
     Growth(LAYOUT, EVENTS, {MEMORY: 50_000}, "A shard has three replicas, and an entry in each shard map."),
     Growth(
         LAYOUT,
-        ("change of leader", "absence of a node", "restart"),
+        ("change of leader", *STARTS),
         {ROWS: 50, BYTES_READ: 3_000, MESSAGES: 8, BYTES_SENT: 5_000},
         "Each replica loads its state, and each shard elects a leader and reports it.",
     ),
     Growth(LAYOUT, ("new client",), {BYTES_SENT: 100}, "A client fetches the shard map."),
+    Growth(LAYOUT, ("idle minute",), {ROWS: 36, BYTES_READ: 3_600}, CLEANER),
+    Growth(LAYOUT, ("few writes",), {ROWS: 9, BYTES_READ: 900}, CLEANER),
+    Growth(LAYOUT, STARTS, {TOMBSTONES: 6}, SESSIONS),
+    Growth(PAST, STARTS, {TOMBSTONES: 6}, SESSIONS),
+    Growth(
+        PAST,
+        ("change of leader", "restart"),
+        {TOMBSTONES: 1},
+        "A new leader passes the deleted leases in the expiry index, which forgets them only after SCAN_TOMBSTONES.",
+    ),
+    Growth(STORED, STARTS, {ROWS: 0.03}, "A replica loads its sample, which has one of several hundred rows."),
 )
 
 measure_once = cache(measure)

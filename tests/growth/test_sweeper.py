@@ -1,11 +1,10 @@
 """What the passes of the Redis sweeper cost, and that they still find all garbage."""
 
-import asyncio
 from contextlib import closing
 
 import pytest
 
-from tests.growth.cluster import CountedCluster
+from tests.growth.cluster import CountedCluster, pass_time
 from tests.growth.meters import BYTES_SENT
 from zkv.core.protocol import features
 from zkv.errors import Unavailable
@@ -54,14 +53,14 @@ def test_one_gateway_sweeps_only_after_writes_and_another_takes_over(cluster, pa
     async def run():
         for _ in range(3):
             await send(cluster, ("RPUSH", "list", *ITEMS))
-            await asyncio.sleep(3)
+            await pass_time(3)
         (sweeping,) = [gateway for gateway in cluster.gateways if gateway.client in passes]
         passes.clear()
         sweeping.kill()
-        await asyncio.sleep(8)
+        await pass_time(8)
         assert passes == []
         await send(cluster, ("SET", "list", ""))
-        await asyncio.sleep(4)
+        await pass_time(4)
         assert [*await stored(cluster)] == [r.metadata_key(b"list")]
 
     cluster.run(run())
@@ -74,7 +73,7 @@ def test_a_pass_fetches_no_strings_and_is_paced(cluster, monkeypatch):
     strings = [("SET", f"{{slot}}{number}", "v" * 100_000) for number in range(20)]
     cluster.run(send(cluster, ("RPUSH", "{slot}0", *ITEMS)))
     cluster.run(send(cluster, *strings))
-    cluster.run(asyncio.sleep(1))
+    cluster.run(pass_time(1))
     began_us = cluster.world.now_us
 
     async def sweep():
@@ -95,7 +94,7 @@ def test_garbage_goes_and_live_pages_stay(cluster, monkeypatch, has_old_nodes):
         live = await stored(cluster)
         await send(cluster, *[("RPUSH", key, *ITEMS) for key in ("{kept}deleted", "expired", "trimmed")])
         await send(cluster, ("DEL", "{kept}deleted"), ("EXPIRE", "expired", 5), ("LTRIM", "trimmed", 0, 9))
-        await asyncio.sleep(12)
+        await pass_time(12)
         left = await stored(cluster)
         assert live.items() <= left.items()
         assert len(left) - len(live) < 6
@@ -148,9 +147,9 @@ def test_what_becomes_garbage_without_a_further_write_goes(cluster, write):
     async def run():
         await send(cluster, ("SET", "first", ""))
         await write(cluster)
-        await asyncio.sleep(4)
+        await pass_time(4)
         assert "garbage" in repr(await stored(cluster))
-        await asyncio.sleep(14)
+        await pass_time(14)
         assert "garbage" not in repr(await stored(cluster))
 
     cluster.run(run())
@@ -165,10 +164,10 @@ def test_a_failed_pass_is_repeated(cluster, passes, monkeypatch):
             patch.setattr(ClusterRows, "delete", fail)
             await send(cluster, ("RPUSH", "list", *ITEMS))
             await send(cluster, ("SET", "list", ""))
-            await asyncio.sleep(4)
+            await pass_time(4)
         assert passes
         assert len(await stored(cluster)) > 20
-        await asyncio.sleep(5)
+        await pass_time(5)
         assert len(await stored(cluster)) == 1
 
     cluster.run(run())

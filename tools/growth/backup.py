@@ -15,7 +15,7 @@ from random import Random
 from tempfile import TemporaryDirectory
 
 import zkv
-from tools.growth.pipelines import cpu_s, peak_mb
+from tools.growth.usage import usage_of
 from zkv.testing import Cluster
 
 _TABLE, _COPY = "saved", "restored"
@@ -50,17 +50,17 @@ def measure(cluster: Cluster, name: str, *arguments: str) -> dict[str, bool]:
     """Run the command `zkv NAME`, print its times, and return its target for memory."""
     nodes = [cluster.pid(process) for process in cluster.running() if process.startswith("node")]
     command = [sys.executable, "-m", "zkv", name, *arguments, "--address", cluster.address]
-    began_s, nodes_before_s = time.monotonic(), sum(map(cpu_s, nodes))
+    began_s, nodes_before_s = time.monotonic(), sum(usage_of(pid).cpu_s for pid in nodes)
     command_s = memory_mb = 0.0
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
         while process.poll() is None:
-            command_s = cpu_s(process.pid)
-            with suppress(IndexError):  # a process that has just exited reports no memory
-                memory_mb = peak_mb(process.pid)
+            with suppress(KeyError, OSError):  # a process that has just exited reports no memory
+                used = usage_of(process.pid)
+                command_s, memory_mb = used.cpu_s, used.peak_bytes / 1e6
             time.sleep(_SAMPLE_S)
     if process.returncode:
         raise subprocess.CalledProcessError(process.returncode, command)
-    took_s, nodes_s = time.monotonic() - began_s, sum(map(cpu_s, nodes)) - nodes_before_s
+    took_s, nodes_s = time.monotonic() - began_s, sum(usage_of(pid).cpu_s for pid in nodes) - nodes_before_s
     print(f"{name}: {took_s:.1f} s; CPU time {command_s:.1f} s in the command, {nodes_s:.1f} s in the nodes")
     return {f"peak memory of the {name} {memory_mb:.0f} MB": memory_mb < _MEMORY_MB_MAX}
 

@@ -23,6 +23,9 @@ A shared disk stalls for 20 to 150 ms every few seconds. An inline flush would t
 disk. With several active clients, the thread therefore flushes while the loop waits for it, for at most WAIT_S. That
 costs 45 us of processor time and 0.1 ms per flush (three processes at once), but a stall delays only writes. A
 client that sends only a few requests a second does not count as active, so a stall can delay its reads.
+
+Bulk writes and their compactions can stall a disk for seconds, which would cost a blocked loop its leaderships. So the
+thread also flushes for CALM_AFTER_S after each sign of a busy disk: a large batch, a checkpoint or a stalled flush.
 """
 
 import sys
@@ -41,6 +44,9 @@ from zkv.storage.log import Log
 SWITCH_INTERVAL_S = 0.0002  # how long the flush thread waits before it requests the GIL; see above
 INLINE_BELOW_S = 0.001
 WAIT_S = 0.002
+CALM_AFTER_S = 30.0
+STALL_S = 0.05
+LARGE_BATCH_BYTES = 64 * 1024
 _AVERAGED_FLUSHES = 16
 
 
@@ -134,7 +140,7 @@ class Flusher:
 
     If recent flushes took less than `inline_below_s` and none is in flight, `submit` flushes in the calling thread.
     Such a flush is cheaper than a thread switch, above all at p99 (see the module docstring). With 0 the thread always
-    flushes. With `has_other_clients` the thread flushes and `submit` waits for it, for at most WAIT_S.
+    flushes. With `has_other_clients` or a busy disk, the thread flushes and `submit` waits for at most WAIT_S.
 
     After a failed call, `done` raises its error. Calls submitted after the failed one are dropped, since the log must
     have no gaps. After DiskFull the owner submits them again, beginning with the failed one.
@@ -157,6 +163,7 @@ class Flusher:
         self._submitted = 0
         self._done = 0
         self._cost_s = 0.0
+        self._busy_until_s = 0.0  # 0: the disk is calm
         self._error: StorageError | None = None
         self._dropped_up_to = 0  # calls up to this ticket are not executed
         sys.setswitchinterval(SWITCH_INTERVAL_S)
@@ -206,7 +213,9 @@ class Flusher:
         idle = self._done == self._submitted  # the thread does not use the log
         self._submitted += 1
         is_short = idle and not is_long and self._cost_s < self._inline_below_s
-        if is_short and not self.has_other_clients:
+        if is_long or len(payload) >= LARGE_BATCH_BYTES:
+            self._busy_until_s = self._clock() + CALM_AFTER_S
+        if is_short and not self.has_other_clients and not (self._busy_until_s and self._is_disk_busy()):
             self._needs_signal = True
             self._execute(job, payload, self._submitted)
         else:
@@ -214,6 +223,11 @@ class Flusher:
             if is_short:
                 self._wait_for(self._submitted)
         return self._submitted
+
+    def _is_disk_busy(self) -> bool:
+        if self._clock() >= self._busy_until_s:
+            self._busy_until_s = 0.0
+        return bool(self._busy_until_s)
 
     def _wait_for(self, ticket: int) -> None:
         try:
@@ -243,6 +257,8 @@ class Flusher:
             if job == self._log.write:
                 took_s = self._clock() - started_s
                 self.latencies.total.add(took_s)
+                if took_s >= STALL_S:
+                    self._busy_until_s = started_s + took_s + CALM_AFTER_S
                 cost_s = min(took_s, 2 * self._inline_below_s)  # limit the weight of one stall
                 self._cost_s += (cost_s - self._cost_s) / _AVERAGED_FLUSHES
             self._done = ticket

@@ -10,7 +10,7 @@ from tests.polling import is_readable
 from zkv.core.raft.messages import Entry, LogBatch, LogItem
 from zkv.ids import ReplicaId
 from zkv.net.wakeup import WakeupEvent
-from zkv.server.flusher import Flush, Flusher, InlineFlusher
+from zkv.server.flusher import CALM_AFTER_S, LARGE_BATCH_BYTES, STALL_S, Flush, Flusher, InlineFlusher
 from zkv.storage import recovery
 from zkv.storage.disk import Disk
 from zkv.storage.errors import DiskFull, FlushFailed
@@ -204,6 +204,22 @@ def test_short_flushes_run_inline_and_long_ones_in_thread(tmp_path: Path) -> Non
     log.close()
     assert places == {"fast": {"MainThread"}, "slow": {"flush"}, "fast again": {"MainThread"}}
     assert 0.0001 < flusher.cost_s < 0.0003
+
+
+@pytest.mark.parametrize("sign", ["large batch", "stall"])
+def test_no_flush_blocks_the_loop_while_the_disk_is_busy(tmp_path: Path, sign: str) -> None:
+    disk = SlowDisk()
+    log, _ = Log.open(tmp_path, segment_bytes=100_000, disk=disk)
+    flusher = Flusher(log, inline_below_s=0.001, clock=disk.clock)
+    disk.cost_s = STALL_S if sign == "stall" else 0
+    finished(flusher, flusher.submit(payload(1) if sign == "stall" else bytes(LARGE_BATCH_BYTES)))
+    disk.cost_s = 0
+    for later_s in (CALM_AFTER_S - 1, 2):
+        disk.now_s += later_s
+        finished(flusher, flusher.submit(payload(1)))
+    flusher.close()
+    log.close()
+    assert disk.ran_in[-2:] == ["flush", "MainThread"]
 
 
 def test_submit_with_other_clients_waits_only_for_short_flush(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

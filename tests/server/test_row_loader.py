@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from zkv.core.multiraft.row_loads import RowLoads
-from zkv.server.row_loader import BUDGET_S, INLINE_KEYS, ThreadedRowLoader
+from zkv.server.row_loader import APPLY_BYTES, BUDGET_S, INLINE_KEYS, ThreadedRowLoader
 from zkv.storage.engine import DiskEngine
 from zkv.storage.errors import CorruptionError
 from zkv.storage.memtable import InlineExecutor, Memtable
@@ -64,6 +64,16 @@ def test_threads_read_what_exceeds_the_budget(disk: SlowDisk) -> None:
     disk.now_s += 1
     disk.loader.maintain()
     assert disk.loads.inline_keys == INLINE_KEYS
+
+
+@pytest.mark.parametrize(("size", "took_s"), [(APPLY_BYTES, 0), (1, BUDGET_S)])
+def test_large_entries_wait_for_a_turn_with_time_left(disk: SlowDisk, size: int, took_s: float) -> None:
+    assert disk.loader.admit_entries(size) == 0
+    disk.now_s += took_s
+    ticket = disk.loader.admit_entries(1)
+    assert disk.loader.is_used
+    assert disk.next_turn() == ticket != 0
+    assert disk.loader.admit_entries(5 * APPLY_BYTES) == 0, "each turn applies at least one entry"
 
 
 def test_slow_load_neither_delays_another_nor_restores_an_old_row(disk: SlowDisk) -> None:

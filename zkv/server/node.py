@@ -233,7 +233,7 @@ class NodeProcess:
         self.store.flusher.signal()
         ready = self._poller.ready(self._poll_ms)
         self._turn_started_s = self._latencies.begin_turn()
-        if self._loader.spent_s:
+        if self._loader.is_used:
             self._loader.begin_turn()
         if ready == self._only_router:
             return Received(self._receive_requests(), (), ())

@@ -19,6 +19,7 @@ from zkv.storage.engine import DiskEngine
 from zkv.storage.memtable import Memtable
 
 BUDGET_S: Final = 0.05  # of one turn for all its reads, and of one page of a scan
+APPLY_BYTES: Final = 1024 * 1024  # a turn begins no large entry after so many bytes of them, or after BUDGET_S
 INLINE_KEYS: Final = 64
 _DISK_READ_S: Final = 0.0001  # a slower read has probably waited for the disk
 _DISK_WEIGHT: Final = 10  # such a wait counts more, because threads can overlap it
@@ -40,7 +41,7 @@ class _Load:
 
 
 class ThreadedRowLoader:
-    """Implements `RowLoader` for `loads`. The owner polls `fileno`, and calls `begin_turn` if `spent_s` is not 0.
+    """Implements `RowLoader` for `loads`. The owner polls `fileno`, and calls `begin_turn` if `is_used`.
 
     The threads take a few keys of each load in turn, so a small load does not wait for the end of a large one.
     """
@@ -49,7 +50,10 @@ class ThreadedRowLoader:
         self, loads: RowLoads, rows: Memtable, engine: DiskEngine, clock: Callable[[], float] = perf_counter
     ) -> None:
         self.spent_s = 0.0  # of this turn's budget
+        self.is_used = False  # in this turn
         self.tickets = 0
+        self._applied_bytes = 0  # of large entries in this turn
+        self._applying_since_s = 0.0
         self._loads = loads
         self._rows = rows
         self._engine = engine
@@ -68,7 +72,7 @@ class ThreadedRowLoader:
 
     def begin_turn(self) -> None:
         """Renew the budget."""
-        self.spent_s = 0.0
+        self.spent_s, self._applied_bytes, self.is_used = 0.0, 0, False
 
     def maintain(self) -> None:
         """Let small reads pass again if no turn has used its budget for a while. Call it between turns."""
@@ -99,8 +103,17 @@ class ThreadedRowLoader:
         return load.ticket
 
     def admit_scan(self) -> int:
-        if self.spent_s < BUDGET_S:
-            return 0
+        return 0 if self.spent_s < BUDGET_S else self._ticket_for_next_turn()
+
+    def admit_entries(self, size: int) -> int:
+        if not self._applied_bytes:
+            self._applying_since_s, self.is_used = self._clock(), True
+        elif self._applied_bytes >= APPLY_BYTES or self._clock() - self._applying_since_s >= BUDGET_S:
+            return self._ticket_for_next_turn()
+        self._applied_bytes += size
+        return 0
+
+    def _ticket_for_next_turn(self) -> int:
         self.tickets += 1
         with self._lock:
             self._finish(self.tickets)
@@ -132,6 +145,7 @@ class ThreadedRowLoader:
 
     def _charge(self, seconds: float) -> None:
         self.spent_s += seconds
+        self.is_used = True
         if self.spent_s >= BUDGET_S:
             self._loads.inline_keys, self._careful_until_s = 0, self._clock() + _CAREFUL_S
 

@@ -56,6 +56,9 @@ class HeldDisk:
         self._reported += 1
         return self._reported
 
+    def admit_entries(self, size: int) -> int:
+        return 0
+
     def admit_scan(self) -> int:
         return 0
 

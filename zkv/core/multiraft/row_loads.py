@@ -15,6 +15,8 @@ from zkv.ids import ShardId
 _ANY_KEYS: Final = 1 << 40
 _KEY_BYTES_MIN: Final = 16  # an entry has about this many bytes, or more, for each row that it reads
 _LOAD_KEYS: Final = 1_000  # no further entry joins a load with this many keys
+_SMALL_BYTES: Final = 8 * 1024  # entries of less are applied even in a long turn
+_STEP_BYTES: Final = 256 * 1024  # no further entry joins a step of this size
 _UNAPPLIED_BYTES_MAX: Final = 32 * 1024 * 1024  # of one replica; beyond this, its oldest entries do not wait
 
 
@@ -27,6 +29,10 @@ class RowLoader(Protocol):
 
     def admit_scan(self) -> int:
         """Return 0 if this turn has time for a scan, or else a ticket for `next_finished`."""
+        ...
+
+    def admit_entries(self, size: int) -> int:
+        """Return 0 if this turn has time to apply entries of `size` bytes, or else a ticket for `next_finished`."""
         ...
 
     def next_finished(self) -> int:
@@ -75,22 +81,35 @@ class RowLoads:
     def applicable_index(self, hosted: LocalReplica[M], activate: Callable[[LocalReplica[M]], object]) -> int:
         """Return the index up to which the replica may apply its entries now, and load the rows of the next ones.
 
-        `activate` is called when that load has ended. Its entries then wait for no other load.
+        `activate` is called when that load has ended. Its entries then wait for no other load. Large entries also wait
+        for a turn with time left.
         """
         log = hosted.replica.log
         if self.loader is None or log.bytes_after(log.applied) <= self.inline_keys * _KEY_BYTES_MIN:
             return log.committed
         index, until = max(log.applied, hosted.loaded_to), min(log.committed, log.persisted)
         while index < until and not hosted.is_loading:
-            keys, last = self._next_keys(hosted, index, until)
+            last = index + 1
+            while last < until and log.bytes_between(index, last) < _STEP_BYTES:
+                last += 1
+            size = log.bytes_between(index, last)
+            if size >= _SMALL_BYTES and (ticket := self.loader.admit_entries(size)):
+                self._park(ticket, hosted, index, activate)
+                break
+            keys, last = self._next_keys(hosted, index, last)
             if len(keys) > self.inline_keys and (ticket := self.loader.load(keys)):
-                hosted.is_loading = True
-                self.waiting[ticket] = partial(_entries_loaded, hosted, last, activate)
+                self._park(ticket, hosted, last, activate)
             else:
                 index = last
         while index < until and log.bytes_between(index, until) > _UNAPPLIED_BYTES_MAX:
             index += 1
         return index
+
+    def _park(
+        self, ticket: int, hosted: LocalReplica[M], loaded_to: int, activate: Callable[[LocalReplica[M]], object]
+    ) -> None:
+        hosted.is_loading = True
+        self.waiting[ticket] = partial(_entries_loaded, hosted, loaded_to, activate)
 
     def _next_keys(self, hosted: LocalReplica[M], after: int, until: int) -> tuple[list[bytes], int]:
         """Return the keys for one load from the entries with after < index <= until, and the last index covered."""

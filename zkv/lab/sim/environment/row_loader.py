@@ -39,6 +39,9 @@ class SimulatedRowLoader:
     def admit_scan(self) -> int:
         return self.load([])
 
+    def admit_entries(self, size: int) -> int:
+        return self.load([])
+
     def next_finished(self) -> int:
         return heappop(self._due)[1] if self._due and self._due[0][0] <= self._host.now_ms else 0
 

@@ -10,7 +10,7 @@ FAULTS = (
         "a packed session loses its results",
         "12",
         "a retry after a second is applied again",
-        (Edit("zkv/core/shard/sessions.py", "Session(decode_session(period[client]))", "Session()"),),
+        (Edit("zkv/core/shard/sessions.py", "= Session(decode_session(period[client]))", "= Session()"),),
         tests=_TEST_SESSIONS,
     ),
     Mutant(

@@ -85,7 +85,8 @@ def describe(turn: Turn) -> Iterator[str]:
         if key[:1] == b"t":
             yield f"writes the tombstone of replica {int.from_bytes(key[9:], 'big')}"
     for start, _ in (*turn.effects.delete_now, *turn.effects.delete_later):
-        yield f"deletes the {'rows' if start[:1] == b'r' else 'sessions'} of space {int.from_bytes(start[1:9], 'big')}"
+        if kind := {b"r": "rows", b"s": "sessions", b"p": "changes"}.get(start[:1]):  # not the derived data
+            yield f"deletes the {kind} of space {int.from_bytes(start[1:9], 'big')}"
     if turn.effects.flush_engine:
         yield "flushes its rows"
     for message in turn.coordinator:

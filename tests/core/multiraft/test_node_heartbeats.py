@@ -10,7 +10,7 @@ from tests.core.node.three_nodes import NAMES, Trio
 from zkv import limits
 from zkv.core.multiraft.readiness import STALE_MS, is_caught_up
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.frames import NodeHeartbeat
+from zkv.core.protocol.frames import PeerHeartbeat
 from zkv.core.raft.election import FOREVER_MS, Role
 from zkv.core.raft.messages import AppendRequest, Membership
 from zkv.core.raft.replica import Replica
@@ -84,7 +84,7 @@ def test_followers_of_quiet_leaders_count_as_caught_up() -> None:
 
 def test_node_heartbeats_give_no_lease() -> None:
     trio = ManyShards()
-    trio.lost = lambda source, target, message: not isinstance(message, NodeHeartbeat)
+    trio.lost = lambda source, target, message: not isinstance(message, PeerHeartbeat)
     trio.pass_ms(limits.LEASE_MS + 100)
     assert not any(one.holds_lease_at(trio.now_ms) for one in trio.leaders(*NAMES))
     trio.queue("n1", replace(read(b"k"), shard=trio.quiet_leader().shard))
@@ -152,7 +152,7 @@ def test_older_peer_gets_the_heartbeats_of_each_shard() -> None:
     trio = ManyShards()
     trio.machines["n3"].protocol = 5
     trio.pass_ms(600)
-    assert not trio.messages_in(2_000)["n3", "NodeHeartbeat"]
+    assert not trio.messages_in(2_000)["n3", "PeerHeartbeat"]
     assert all(one.holds_lease_at(trio.now_ms) for one in trio.leaders("n1", "n2"))
 
 

@@ -18,7 +18,7 @@ class Page:
         self.find("#user", user)
 
     def all(self, selector: str, text: str = "") -> list[Any]:
-        script = "return [...document.querySelectorAll(arguments[0])].filter(one => one.checkVisibility() && one.textContent.includes(arguments[1]))"
+        script = "return [...document.querySelectorAll(arguments[0])].filter(one => one.checkVisibility() && one.textContent.includes(arguments[1]))"  # noqa: E501
         return self.browser.execute_script(script, selector, text)
 
     def find(self, selector: str, text: str = "") -> Any:

@@ -1,7 +1,7 @@
 """One heartbeat for each pair of nodes, in place of those of many awake shards.
 
 A node that leads more than BEATING_SHARDS awake shards lets them send heartbeats in rotation. The others are *quiet*:
-they send only what requests need. A `NodeHeartbeat` lists the terms that the node still leads, so that their followers
+they send only what requests need. A `PeerHeartbeat` lists the terms that the node still leads, so that their followers
 do not campaign. The reply lists the followers that agree, so that the leaders do not step down. The rotation repairs
 lost appends, renews staleness bounds, and lets idle shards hibernate.
 
@@ -23,7 +23,7 @@ from zkv.core.multiraft.link_monitor import LinkMonitor
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft, PeerAddress
 from zkv.core.multiraft.readiness import STALE_MS
 from zkv.core.protocol.features import NODE_HEARTBEATS
-from zkv.core.protocol.frames import Contact, NodeHeartbeat
+from zkv.core.protocol.frames import Contact, PeerHeartbeat
 from zkv.core.raft.election import FOREVER_MS
 from zkv.core.raft.leader import LeaderState
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -92,16 +92,16 @@ class NodeHeartbeats:
             if node in known:
                 listed.setdefault((node, known[node][1]), [])
         for address, contacts in listed.items():
-            self._send(address, NodeHeartbeat(tuple(contacts), (), self._requested_grace_ms))
+            self._send(address, PeerHeartbeat(tuple(contacts), (), self._requested_grace_ms))
 
-    def receive(self, heartbeat: NodeHeartbeat, sender: NodeId) -> None:
+    def receive(self, heartbeat: PeerHeartbeat, sender: NodeId) -> None:
         """Count the heartbeat as contact for each replica that it lists with the right term, and reply to leaders."""
         if heartbeat.grace_ms:
             grace_ms = self._gate.peer_grace_ms[sender] = min(heartbeat.grace_ms, limits.ELECTION_GRACE_MS_MAX)
             self._grace_ends_ms[sender] = self._host.now_ms + 2 * self._host.timing.election_ms_min + grace_ms
         agreed = tuple([contact for contact in heartbeat.leads if self._renew_contact(contact)])
         if agreed and (known := self._addresses().get(sender)) is not None:
-            self._send((sender, known[1]), NodeHeartbeat((), agreed, self._requested_grace_ms))
+            self._send((sender, known[1]), PeerHeartbeat((), agreed, self._requested_grace_ms))
         for own, follower, term in heartbeat.follows:
             hosted = self._in_term(own, term)
             leader = hosted.replica.leader_state if hosted is not None else None
@@ -122,7 +122,7 @@ class NodeHeartbeats:
         hosted = self._host.lifecycle.by_replica.get(replica)
         return hosted if hosted is not None and not hosted.installing and hosted.replica.term == term else None
 
-    def _send(self, address: PeerAddress, heartbeat: NodeHeartbeat) -> None:
+    def _send(self, address: PeerAddress, heartbeat: PeerHeartbeat) -> None:
         if self._links.protocol_of(address[0]) >= NODE_HEARTBEATS.since:
             self._host.effects.messages.setdefault(address, []).append(heartbeat)
 

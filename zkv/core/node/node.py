@@ -27,6 +27,7 @@ from zkv.core.node.leader_cache import LeaderCache
 from zkv.core.node.leader_drain import LeaderDrain
 from zkv.core.node.local_map import StoredMap, contains_node, local_map
 from zkv.core.node.merge.merge_driver import MergeDriver
+from zkv.core.node.peer_messages import PeerHandlers, deliver
 from zkv.core.node.pending_requests import ReplyRoute, add_to_peers, peer_address, to_clients
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.periodic.derived_data import DerivedData
@@ -34,7 +35,7 @@ from zkv.core.node.periodic.work import PeriodicWork
 from zkv.core.node.quotas.node_quotas import NodeQuotas
 from zkv.core.node.registration import CoordinatorSession, NodeIdentity
 from zkv.core.node.request_service import RequestService
-from zkv.core.node.rolled_back_directories import check_rolled_back, notify_rolled_back
+from zkv.core.node.rolled_back_directories import notify_rolled_back
 from zkv.core.node.shard_closer import ShardCloser
 from zkv.core.node.split_proposer import SplitProposer
 from zkv.core.node.stats.cpu_reporter import CpuReporter
@@ -48,58 +49,28 @@ from zkv.core.node.turn_contract import NodeConditions, Turn
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyRequest, UserRequest
-from zkv.core.protocol.catch_up import Backlog, CatchUpMessage, LogFloor, LogFloorRequest
-from zkv.core.protocol.frames import (
-    Forward,
-    ForwardReply,
-    NodeHeartbeat,
-    PeerFrame,
-    ReplicaRemoved,
-    ReplicaRolledBack,
-    ReplyFrame,
-    RequestFrame,
-)
+from zkv.core.protocol.frames import Forward, ForwardReply, PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.quotas import UseReply
 from zkv.core.protocol.released_names import with_released_names
-from zkv.core.protocol.transaction_status import TransactionStatus
 from zkv.core.raft.messages import AppendReply, AppendRequest, TimeoutNow, VoteReply, VoteRequest
 from zkv.core.raft.ready import Rng, Timing
 from zkv.core.raft.replica import Role
 from zkv.core.shard.commands import ReadGroup
 from zkv.core.shard.derived.layout import with_derived
 from zkv.core.shard.key_layout import KvReader, WriteBatch
-from zkv.core.shard.merge.messages import (
-    FetchMergeChunk,
-    MergeChunkReply,
-    MergeMessage,
-    MergeOutcome,
-    MergeOutcomeRequest,
-    MergeRejected,
-)
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
-from zkv.core.snapshot.messages import SnapshotMessage
 from zkv.ids import NodeId, ReplicaId, ShardId
 
 _THIS_NODE = NodeId("")
 _NORMAL = NodeConditions()
 _RAFT = (AppendRequest, AppendReply, VoteRequest, VoteReply, TimeoutNow)
-_MERGES = (FetchMergeChunk, MergeChunkReply, MergeRejected, MergeOutcomeRequest, MergeOutcome)
 _SNAPSHOT_TURN_MS = 20  # between two turns while a snapshot is sent or received
 _TIMERS_MS = 20  # between two turns with timers, while messages arrive
 _NOTHING = Turn(Effects())
 _encode = msgspec.msgpack.Encoder().encode
 ClientMessage = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
-_RareMessage = (
-    NodeHeartbeat
-    | ReplicaRolledBack
-    | ReplicaRemoved
-    | TransactionStatus
-    | MergeMessage
-    | SnapshotMessage
-    | CatchUpMessage
-)
 CoordinatorReply = m.Registered | m.RegisteredAgain | m.RegisterRefused | m.HeartbeatAck | m.MapAnswer | PolicyAnswer
 CoordinatorMessage = CoordinatorReply | m.MapRequest | m.NodeCommand | UseReply
 
@@ -174,11 +145,15 @@ class Node:
         self.allows_shortcut = False  # the last turn has left nothing for the next one, and nothing has happened since
         self._continues_turn, self._timers_at_ms = False, 0
         self._coordinator_spoke = True  # since the last turn, so its map or policy may be new
+        self._create_maintenance()
+
+    def _create_maintenance(self) -> None:
+        """Create the parts that keep and change the shards, on timers and on orders of the coordinator."""
         self._heartbeats = NodeHeartbeats(self.host, self.links, self.addresses)
         self._leader_drain, self._full_followers = LeaderDrain(self.host), FullFollowers(self.host)
         self.merge_driver = MergeDriver(
             self.host,
-            identity.node,
+            self.identity.node,
             lambda: self.follower.map,
             self.links.protocol_of,
             self.snapshot_streams.pace,
@@ -194,6 +169,15 @@ class Node:
             splits=self._split_proposer,
             grants=self.service.grants,
             closer=self._shard_closer,
+        )
+        self._peer_handlers = PeerHandlers(
+            self.host,
+            self._heartbeats,
+            self._coordinator_orders,
+            self.transactions,
+            self.catch_up.reports,
+            self.merge_driver,
+            self.snapshot_streams,
         )
 
     def load(self, recovered: Mapping[ReplicaId, RecoveredReplica], now_ms: int) -> None:
@@ -327,23 +311,7 @@ class Node:
                 self.pending.answers.setdefault(ReplyRoute(_THIS_NODE, message.origin), []).extend(message.replies)
             else:
                 self.has_timers = True
-                self._on_peer_message(message, frame.sender)
-
-    def _on_peer_message(self, message: _RareMessage, sender: NodeId) -> None:
-        if isinstance(message, ReplicaRolledBack):
-            check_rolled_back(self.host, message)
-        elif isinstance(message, NodeHeartbeat):
-            self._heartbeats.receive(message, sender)
-        elif isinstance(message, ReplicaRemoved):
-            self._log(self._coordinator_orders.on_replica_removed(message))
-        elif isinstance(message, TransactionStatus):
-            self.transactions.receive(message, sender)
-        elif isinstance(message, LogFloorRequest | LogFloor | Backlog):
-            self.catch_up.reports.receive(message, sender)
-        elif isinstance(message, _MERGES):
-            self.merge_driver.receive(message, sender)
-        else:
-            self.snapshot_streams.receive(message)
+                self._log(deliver(self._peer_handlers, message, frame.sender))
 
     def from_coordinator(self, message: CoordinatorMessage) -> None:
         """Pass on a coordinator's reply, adopt its access policy, answer its request for the map, or run its command.

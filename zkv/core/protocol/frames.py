@@ -84,7 +84,7 @@ class ReplicaRolledBack(Message, tag=28, frozen=True, gc=False):
 Contact = tuple[ReplicaId, ReplicaId, int]  # leader, follower and term
 
 
-class NodeHeartbeat(Message, tag=134, frozen=True, gc=False):
+class PeerHeartbeat(Message, tag=134, frozen=True, gc=False):
     """Node to node, in place of the heartbeats of many shards. It gives no lease (rule 8). Protocol version 6.
 
     The sender still leads the terms in `leads`. A reply returns those that its sender follows, in `follows`.
@@ -98,7 +98,7 @@ class NodeHeartbeat(Message, tag=134, frozen=True, gc=False):
 
 PeerMessage = (
     ReplicaRolledBack
-    | NodeHeartbeat
+    | PeerHeartbeat
     | RaftMessage
     | Forward
     | UserForward

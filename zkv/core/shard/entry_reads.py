@@ -30,8 +30,7 @@ def keys_read(machine: ShardStateMachine, entry: Entry, *, with_puts: bool) -> l
         operations: list[AtomicOperation] = []
         for group in decode_batch(entry.payload):
             if isinstance(group, AtomicGroup):
-                for batch in group.batches:
-                    operations += batch.operations
+                operations += [one for batch in group.batches for one in batch.operations]
             elif with_puts or not _ONLY_PUTS.issuperset(map(type, group.operations)):
                 operations += group.operations
         if not operations:

@@ -1,11 +1,14 @@
 """Reads and committed entries that wait for the disk leave the node running, and get all their checks afterwards."""
 
 import pytest
+from msgspec import structs
 
-from tests.core.node.three_nodes import SHARD, Trio
+from tests.core.node.three_nodes import RIGHT, SHARD, Trio
 from zkv import limits
+from zkv.core.access.rules import AccessPolicy
 from zkv.core.multiraft import row_loads
 from zkv.core.node import parked_reads
+from zkv.core.protocol.access_messages import PolicyAnswer
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard import records
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, PutWithTtl
@@ -69,6 +72,22 @@ class HeldDisk:
         """Measure nothing."""
 
     end_scan = begin_scan
+
+
+class ShortTurns(HeldDisk):
+    """A loader that admits one step of large entries in each turn."""
+
+    used_ms = 0
+
+    def admit_entries(self, size: int) -> int:
+        if self.used_ms != self.trio.now_ms:
+            self.used_ms = self.trio.now_ms
+            return 0
+        self._released += 1
+        return self._released
+
+    def load(self, keys: list[bytes]) -> int:
+        return 0
 
 
 def cold_leader(*, lease_reads: bool = True) -> tuple[Trio, str, HeldDisk]:
@@ -144,6 +163,32 @@ def test_entries_wait_in_order_for_their_rows() -> None:
     assert not trio.answers[leader]
     assert [(type(reply), reply.id) for reply in (disk.release(), disk.release())] == [(Written, 1), (Written, 3)]
     assert disk.loads == [[b"k"], [b"later"]]
+
+
+def test_backlog_of_one_shard_does_not_stop_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(row_loads, "_STEP_BYTES", 1)
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 15_000)  # so that each write is an entry
+    trio = Trio()
+    trio.split(b"f")
+    leader = trio.leader()
+    ShortTurns(trio, leader)
+    busy = [structs.replace(write(first, Put(b"a", bytes(10_000))), range_version=2) for first in range(1, 31)]
+    other = structs.replace(write(31, Put(b"z", bytes(10_000))), shard=RIGHT, range_version=2)
+    replies = trio.answer(leader, *busy, other)
+    assert set(map(type, replies)) == {Written}
+    assert other.id in [reply.id for reply in replies[:5]]
+
+
+@pytest.mark.parametrize("group", [READ, write(1, Put(b"k", bytes(limits.BULK_WRITE_BYTES)))])
+def test_waiting_request_ends_when_rights_change(group: ReadGroup | WriteGroup) -> None:
+    trio, leader, disk = cold_leader()
+    node = trio.machines[leader].node
+    node.service.bulk.is_lagging = lambda hosted: True
+    trio.ask(leader, group)
+    node.from_coordinator(PolicyAnswer(0, AccessPolicy(version=1)))
+    assert outcome(disk.release()) == Reason.UNAVAILABLE
+    trio.pass_ms(2 * limits.BULK_WAIT_MS_MAX)
+    assert len(trio.answers[leader]) == 1
 
 
 def test_entries_stop_waiting_when_they_take_too_much_memory(monkeypatch: pytest.MonkeyPatch) -> None:

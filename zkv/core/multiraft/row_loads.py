@@ -65,9 +65,17 @@ class RowLoads:
         self.inline_keys = _ANY_KEYS
         self.keys_read: Callable[[ShardId, Entry], list[bytes]] = lambda shard, entry: []
         self.waiting: dict[int, Callable[[], None]] = {}  # by ticket
+        self._passed_over: dict[ShardId, None] = {}  # for which a turn had no time at all, the longest wait first
+        self._favored: ShardId | None = None
 
     def run(self) -> None:
-        """Continue the work whose rows are loaded."""
+        """Continue the work whose rows are loaded.
+
+        The shard that has waited longest for a turn's time gets one step, even if busier shards use that time first.
+        """
+        self._favored = next(iter(self._passed_over), None)
+        if self._favored is not None:
+            del self._passed_over[self._favored]
         while self.loader is not None and (ticket := self.loader.next_finished()):
             self.waiting.pop(ticket)()
 
@@ -93,9 +101,14 @@ class RowLoads:
             while last < until and log.bytes_between(index, last) < _STEP_BYTES:
                 last += 1
             size = log.bytes_between(index, last)
-            if size >= _SMALL_BYTES and (ticket := self.loader.admit_entries(size)):
+            if hosted.shard == self._favored:
+                self._favored = None
+            elif size >= _SMALL_BYTES and (ticket := self.loader.admit_entries(size)):
+                if index == log.applied:
+                    self._passed_over[hosted.shard] = None
                 self._park(ticket, hosted, index, activate)
                 break
+            self._passed_over.pop(hosted.shard, None)
             keys, last = self._next_keys(hosted, index, last)
             if len(keys) > self.inline_keys and (ticket := self.loader.load(keys)):
                 self._park(ticket, hosted, last, activate)

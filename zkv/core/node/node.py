@@ -339,7 +339,7 @@ class Node:
                     self._out.coordinator.append(m.MapAnswer(message.id, self.follower.map.snapshot()))
             case PolicyAnswer():
                 if self.access.adopt(message.policy):
-                    self.service.reads.end_waits("the rights of users have changed")
+                    self.service.end_waits("the rights of users have changed")
                     self.service.grants.revoke_all()
                 self._out.coordinator.append(PolicyRequest(0, self.access.version))
             case _ if not self.host.lifecycle.pending_split_children:

@@ -35,6 +35,7 @@ class ParkedReads:
         self._reply = reply
         self._serve = serve
         self._keys = 0
+        self._parked: dict[int, tuple[ReadGroup | ScanGroup, ReplyRoute]] = {}  # by ticket, until they are answered
 
     def takes(self, hosted: Hosted, group: ReadingGroup, route: ReplyRoute) -> bool:
         """Park the read, or refuse it if too many wait. Return False if the caller can serve it now."""
@@ -49,11 +50,21 @@ class ParkedReads:
         ticket = loader.load(_engine_keys(machine, group)) if isinstance(group, ReadGroup) else loader.admit_scan()
         if ticket:
             self._keys += group.count
-            loads.waiting[ticket] = partial(self._resume, group, route, self._host.now_ms + group.budget_ms)
+            self._parked[ticket] = (group, route)
+            loads.waiting[ticket] = partial(self._resume, ticket, group.count, self._host.now_ms + group.budget_ms)
         return bool(ticket)
 
-    def _resume(self, group: ReadGroup | ScanGroup, route: ReplyRoute, deadline_ms: int) -> None:
-        self._keys -= group.count
+    def refuse_all(self, why: str) -> None:
+        """Reject the parked reads, so that their clients repeat them. Their loads continue."""
+        for group, route in self._parked.values():
+            self._reply(route, Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, why))
+        self._parked.clear()
+
+    def _resume(self, ticket: int, keys: int, deadline_ms: int) -> None:
+        self._keys -= keys
+        if ticket not in self._parked:
+            return
+        group, route = self._parked.pop(ticket)
         hosted = self._host.hosted.get(group.shard)
         if self._host.now_ms > deadline_ms:
             self._reply(

@@ -418,10 +418,11 @@ class ReadService:
             self._reply(route, reply)
 
     def end_waits(self, why: str) -> None:
-        """Reject all waits for a changed row and all waiting changefeed reads, with `why` as the detail.
+        """Reject all waits for a changed row, waiting changefeed reads and parked reads, with `why` as the detail.
 
         Their clients repeat them.
         """
+        self._parked.refuse_all(why)
         waiting: list[tuple[ReplyRoute, ReadingGroup]] = [*self.waiters.take_all(), *self.changefeeds.take_all()]
         for route, group in waiting:
             self._refuse(group, route, Reason.UNAVAILABLE, why)

@@ -185,6 +185,11 @@ class RequestService:
         """Reject a request group that has had no effect."""
         self._reply(route, Rejected(group.id, reason, EFFECT_NONE, detail, retry_ms=retry_ms))
 
+    def end_waits(self, why: str) -> None:
+        """Reject the waiting reads and bulk writes. Their clients repeat them, which checks their rights again."""
+        self.reads.end_waits(why)
+        self.bulk.refuse_all(why)
+
     def _serve(
         self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, group: LeaderGroup, route: ReplyRoute
     ) -> None:

@@ -94,6 +94,13 @@ class BulkWrites:
             else:
                 self._host.activate(hosted).wake()  # hibernating followers report no backlog
 
+    def refuse_all(self, why: str) -> None:
+        """Reject the waiting writes, so that their clients repeat them."""
+        for queue in self.waiting.values():
+            for write in queue.writes.values():
+                self._refuse(write, Reason.UNAVAILABLE, why)
+        self.waiting, self._bytes = {}, 0
+
     def _may_hold_keys(self, group: WritingGroup) -> bool:
         """Whether the write may have locks in other shards, or a reservation. Its wait would then delay others."""
         granted = self._grants.shards.get(group.shard)

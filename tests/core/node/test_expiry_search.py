@@ -15,6 +15,7 @@ from zkv import limits
 from zkv.core.node import shard_clocks
 from zkv.core.node.expiry.expiry_heap import ExpiryHeap
 from zkv.core.node.stats.exact_count import ExactCount
+from zkv.core.protocol.messages import TransferLeader
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Page, Put, ScanGroup, Written
 from zkv.core.shard.key_layout import Row
@@ -226,3 +227,17 @@ def test_a_snapshot_passes_deleted_rows_in_several_turns(
     assert sent == [key for key in shard.KEPT if key > (partial_end or b"")]
     assert ends[-1:] == ([partial_end] if partial_end else [])
     shard.check_slices()
+
+
+@pytest.mark.usefixtures("small_limits")
+def test_rows_that_expire_during_a_failed_transfer_are_deleted() -> None:
+    trio = Trio()
+    leader = trio.leader()
+    trio.answer(leader, batch(1, *[PutWithTtl(b"%02d" % number, b"", 100) for number in range(40)]))
+    trio.pass_ms(80)
+    trio.machines[trio.others(leader)[0]].paused = True
+    own, other = (trio.machines[name].node.host.hosted[SHARD].replica for name in (leader, trio.others(leader)[0]))
+    term = own.term
+    trio.machines[leader].node.from_coordinator(TransferLeader(SHARD, other.id))
+    trio.pass_ms(5_000, step_ms=20)
+    assert (own.term, list(trio.machines[leader].rows.scan(b"r", b"s"))) == (term, [])

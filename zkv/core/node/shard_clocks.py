@@ -304,7 +304,7 @@ class ShardClocks:
         entry = replica.propose(EntryKind.EXPIRE, encode(Expire(clock_ms, clock_ms, keys)))
         if entry is None:
             for key in keys:
-                due.add(key, clock_ms)
+                due.awaited(key, clock_ms)  # not `add`: the index has no entry with this time
         return entry
 
     def _advance_if_due(self, hosted: Hosted, machine: ShardStateMachine) -> None:

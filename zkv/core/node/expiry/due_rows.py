@@ -61,7 +61,7 @@ class DueRows:
             self.unread = min(self.unread, self.machine.rows.index.floor)
 
     def awaited(self, key: bytes, expires_at: int) -> None:
-        """A request waits for the row, so it must be deleted on time."""
+        """Name the row at this time, whatever the index says: a request waits for it, or its entry was refused."""
         self._urgent.add(key, expires_at)
 
     def next_ms(self) -> int:

@@ -78,3 +78,12 @@ def test_summary_has_the_ages_of_backups(monkeypatch: pytest.MonkeyPatch) -> Non
     assert ages(leading=True) == {}
     assert ages(leading=True, backups={"full": 1_400, "continuous": 5_003}) == {"full": 3_600, "continuous": 0}
     assert ages(leading=False, backups={"full": 1_400}) is None
+
+
+def test_estimated_counts_are_marked() -> None:
+    snapshot = shard_map([b"m"])
+    answers = statuses(snapshot)
+    answers["node1"]["shards"]["1"]["estimated"] = True  # type: ignore[index]
+    summary, shards = picture_of(state_of(answers, snapshot))
+    assert summary["totals"]["keys_estimated"]  # type: ignore[index]
+    assert [row["keys_estimated"] for row in shards.values()] == [True, False]

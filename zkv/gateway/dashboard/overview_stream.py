@@ -19,6 +19,7 @@ _TOTALS: Final = (
     "tables",
     "shards",
     "keys",
+    "keys_estimated",
     "disk_bytes",
     "memory_bytes",
     "reads_per_s",
@@ -40,7 +41,7 @@ _NODE: Final = (
     "disk_free_bytes",
     "memory_bytes",
 )
-_SHARD: Final = ("shard", "table", "leader", "replicas", "live", "wanted", "keys")
+_SHARD: Final = ("shard", "table", "leader", "replicas", "live", "wanted", "keys", "keys_estimated")
 _BOUND_CHARACTERS_MAX: Final = 40  # of a range: a key can have thousands
 _encode = msgspec.json.Encoder().encode
 ShardRows = Mapping[object, Row]  # by number

@@ -14,6 +14,7 @@ let events = null;
 let seesCluster = false;
 
 const rangeText = range => range.trim() === ".." ? "all keys" : range;
+const keyCount = row => (row.keys_estimated && row.keys != null ? "~" : "") + number(row.keys);
 const stateCell = (state, conditions = []) => [[state, ...conditions].join(", "), state !== "up" || conditions.length ? "bad" : "good"];
 
 function showSummary({totals, warnings, backup_ages_s, nodes, coordinators, gateways, operators}) {
@@ -23,7 +24,7 @@ function showSummary({totals, warnings, backup_ages_s, nodes, coordinators, gate
   for (const node of nodes) if (!colours.has(node.id)) colours.set(node.id, `hsl(${Math.round(colours.size * 222.5 + 215) % 360} 55% 55%)`);
   pairs($("totals"), [
     ["nodes up", `${totals.nodes_up} of ${totals.nodes_up + totals.nodes_down}`], ["tables", number(totals.tables)],
-    ["shards", number(totals.shards)], ["keys", number(totals.keys)],
+    ["shards", number(totals.shards)], ["keys", keyCount(totals)],
     ["disk", bytes(totals.disk_bytes)], ["memory", bytes(totals.memory_bytes)], ...backupFigures(backup_ages_s),
   ]);
   const slowest = name => Math.max(0, ...nodes.map(node => node[name] ?? 0));
@@ -153,7 +154,7 @@ function showShards() {
     ["shard", row => String(row.shard)], ["table", row => row.table], ["range", row => rangeText(row.range)],
     ["leader", row => row.leader ?? ["none", "bad"]],
     ["replicas", row => row.replicas.join(", ")], ["up", row => [`${row.live} of ${row.wanted}`, row.live < row.wanted ? "bad" : ""]],
-    ["keys", row => number(row.keys), "number"],
+    ["keys", keyCount, "number"],
   ], found.slice(0, SHARDS_SHOWN), "no shard fits the filter");
   $("shown").textContent = found.length > SHARDS_SHOWN ? `The first ${SHARDS_SHOWN} of ${number(found.length)} shards.` : "";
 }

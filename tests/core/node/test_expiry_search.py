@@ -233,7 +233,9 @@ def test_a_snapshot_passes_deleted_rows_in_several_turns(
 def test_rows_that_expire_during_a_failed_transfer_are_deleted() -> None:
     trio = Trio()
     leader = trio.leader()
-    trio.answer(leader, batch(1, *[PutWithTtl(b"%02d" % number, b"", 100) for number in range(40)]))
+    trio.answer(leader, batch(1, PutWithTtl(b"first", b"", 100)))
+    trio.pass_ms(2_000, step_ms=20)  # until the index is sorted, which would find the rows again
+    trio.answer(leader, batch(2, *[PutWithTtl(b"%02d" % number, b"", 100) for number in range(40)]))
     trio.pass_ms(80)
     trio.machines[trio.others(leader)[0]].paused = True
     own, other = (trio.machines[name].node.host.hosted[SHARD].replica for name in (leader, trio.others(leader)[0]))

@@ -5,12 +5,13 @@ import pytest
 from tests.core.node.requests import ME, write
 from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import atomic_group
+from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.shard.commands import MAJORITY, Put, Rejected
 from zkv.core.shard.read_views.messages import PauseWrites, ResumeWrites
 from zkv.core.shard.read_views.spares import PageAfter, PinSpare, SharePin, StatePinned
 from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shard.transactions.records import CommitShard, TransactionId
-from zkv.ids import TableId
+from zkv.ids import NodeId, ShardId, TableId
 
 GROUP = (800, SHARD, 1, 5_000, 4_711)
 
@@ -50,6 +51,20 @@ def test_follower_that_has_passed_the_entry_pins_nothing() -> None:
     trio.pass_ms(300)
     assert isinstance(trio.pin(), Rejected)
     assert trio.keys_after(b"") is None
+
+
+def test_request_for_an_unknown_shard_does_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its rights cannot be checked, and a split may create the shard before the next turn."""
+    trio = Paused()
+    spares = trio.machines[trio.follower].node.service.read_views._spares
+    replies: list[GroupReply] = []
+    monkeypatch.setattr(spares, "_reply", lambda _, reply: replies.append(reply))
+    spares.request(
+        PinSpare(800, ShardId(99), 1, 5_000, 4_711, trio.follower, trio.state, ()),
+        ReplyRoute(origin=b"client", node=NodeId("")),
+    )
+    assert not spares.waiting
+    assert [type(reply) for reply in replies] == [Rejected]
 
 
 def test_pin_of_another_state_is_not_read() -> None:

@@ -34,16 +34,12 @@ class QueueHeads:
     """The heads of the queues that were scanned in one replica, by the start of their section. They are not stored.
 
     Invariant: a head has exactly the keys that its range has after all applied entries. So while there are `heads`,
-    the owner reports each change of a row, and calls `clear` if rows arrive in any other way.
+    the owner reports each change of a row. The rows of a merge arrive in a new space, which has no heads.
     """
 
     def __init__(self) -> None:
         self.heads: dict[bytes, _Head] = {}
         self._bytes = 0
-
-    def clear(self) -> None:
-        """Forget all heads."""
-        self.heads, self._bytes = {}, 0
 
     def changed(self, key: bytes, *, exists: bool) -> None:
         """Note that the row with this engine key was written or deleted."""

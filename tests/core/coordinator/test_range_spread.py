@@ -7,6 +7,7 @@ import pytest
 from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create
 from zkv import limits
 from zkv.core.coordinator.schedulers.merges import CHECK_MS
+from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.ids import NodeId
@@ -74,10 +75,21 @@ def test_small_table_keeps_its_one_shard() -> None:
     assert len(cluster.shards_of("t")) == 1
 
 
-@pytest.mark.parametrize(("mib", "setting_mib", "shards"), [(200, 0, 4), (16_000, 0, 24), (200, 512, 1), (900, 64, 16)])
+@pytest.mark.parametrize(
+    ("mib", "setting_mib", "shards"), [(200, 0, 4), (16_000, 0, 24), (200, 512, 1), (900, 64, 16), (200, 1_024, 1)]
+)
 def test_shards_grow_with_their_table_unless_a_size_is_set(mib: int, setting_mib: int, shards: int) -> None:
     cluster = FilledCluster(mib << 20)
     if setting_mib:
         cluster.ask(m.SetSplitThresholds(4, setting_mib << 20))
     cluster.advance(30_000)
     assert len(cluster.shards_of("t")) == shards
+
+
+def test_stored_size_applies_even_if_it_equals_the_default() -> None:
+    cluster = FilledCluster(200 << 20)
+    cluster.ask(m.SetSplitThresholds(4, 2 * limits.SPLIT_BYTES))
+    cluster.ask(m.SetSplitThresholds(5, limits.SPLIT_BYTES))
+    cluster.advance(10_000)
+    assert len(cluster.shards_of("t")) == 1
+    assert CoordinatorState.load(cluster.rows).early_size == limits.SPLIT_BYTES

@@ -98,7 +98,7 @@ def coordinator_stats(
     tuning = (
         structs.asdict(shard_map.tuning)
         | state.thresholds._asdict()
-        | {"gathers": state.gathers, "spreads": state.is_upgraded}
+        | {"gathers": state.gathers, "spreads": state.is_upgraded, "early_split_bytes": state.early_size}
     )
     return {
         "role": "coordinator",

@@ -10,13 +10,12 @@ A range table can split only where it has rows, so it gets these shards as its d
 from math import ceil
 from typing import Final
 
-from zkv import limits
 from zkv.core.shardmap.partitioner import HASH_SLOTS
 
 DEFAULT_SHARDS: Final = 6  # even over 1, 2, 3 and 6 nodes; each further one costs CPU (docs/operate/performance.md)
 SHARDS_PER_NODE: Final = 2
 NODE_SHARDS_MAX: Final = 384  # each table costs so many shards in a large cluster; size and load split it further
-SPREAD_PARTS: Final = 8  # a range table with too few shards splits at this fraction of `early_size`
+SPREAD_PARTS: Final = 8  # a range table with too few shards splits at this fraction of `early_bytes`
 
 
 def default_shards(nodes: int) -> int:
@@ -36,14 +35,6 @@ def slots_max(created: int, nodes: int) -> int:
     A table that was created with fewer than DEFAULT_SHARDS shards has no such limit, and gets HASH_SLOTS.
     """
     return ceil(HASH_SLOTS / _shards_min(nodes)) if created >= DEFAULT_SHARDS else HASH_SLOTS
-
-
-def early_size(split_bytes: int) -> int:
-    """Return the size from which a shard may split to spread its rows, given the cluster's setting `split_bytes`.
-
-    The default is too large for that purpose. Any other size is an operator's choice, and applies unchanged.
-    """
-    return min(limits.EARLY_SPLIT_BYTES, split_bytes) if split_bytes == limits.SPLIT_BYTES else split_bytes
 
 
 def spread_size(early_bytes: int, split_bytes: int, shards: int, nodes: int) -> int:

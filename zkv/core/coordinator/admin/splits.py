@@ -32,8 +32,7 @@ class SplitRequests(PendingRequests[SplitTable | SetSplitThresholds]):
         for pending in self._pending.values():
             request = pending.request
             if isinstance(request, SetSplitThresholds):
-                if not _size_reject_reason(request.bytes):
-                    changeset.put_bounds(_new_thresholds(changeset.bounds, request))
+                _set_thresholds(changeset, request)
                 continue
             table = self._state.map.table(request.name)
             if table is None or pending.plan:
@@ -53,6 +52,7 @@ class SplitRequests(PendingRequests[SplitTable | SetSplitThresholds]):
         if reason:
             return AdminError(request.id, "NotPossible", reason, EFFECT_NONE)
         is_done = _new_thresholds(self._state.thresholds, request) == self._state.thresholds
+        is_done = is_done and (request.bytes < 0 or self._state.is_split_size_set)
         return AdminOk(request.id, self._state.map.version) if is_done else None
 
     def _result(self, pending: PendingRequest[SplitTable | SetSplitThresholds], now_ms: int) -> AdminReply | None:
@@ -85,6 +85,13 @@ class SplitRequests(PendingRequests[SplitTable | SetSplitThresholds]):
         The caller must first check whether the map shows the split.
         """
         return 0 < plan < self._state.counters.operator and plan not in self._state.splits
+
+
+def _set_thresholds(changeset: Changeset, request: SetSplitThresholds) -> None:
+    if not _size_reject_reason(request.bytes):
+        changeset.put_bounds(_new_thresholds(changeset.bounds, request))
+        if request.bytes >= 0:
+            changeset.store_split_size()
 
 
 def _new_thresholds(bounds: SplitMergeThresholds, request: SetSplitThresholds) -> SplitMergeThresholds:

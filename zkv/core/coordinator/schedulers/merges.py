@@ -14,7 +14,7 @@ from zkv.core.coordinator.operators.merge import plan_merge
 from zkv.core.coordinator.schedulers.hash_borders import HashBorders, serving_nodes
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.placement.shard_counts import early_size, spread_size
+from zkv.core.placement.shard_counts import spread_size
 from zkv.core.placement.sliced_work import SlicedWork, Steps, in_slices
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -110,7 +110,7 @@ def _bytes_max(state: CoordinatorState, table: TableInfo, nodes: int) -> int:
     """Return the largest size of a merged shard of the table: far below the size at which it would split again."""
     split_bytes = state.thresholds.split_bytes
     if table.partitioner == Partitioner.RANGE and state.map.tuning.balance:
-        split_bytes = spread_size(early_size(split_bytes), split_bytes, state.map.shard_count(table.table) - 1, nodes)
+        split_bytes = spread_size(state.early_size, split_bytes, state.map.shard_count(table.table) - 1, nodes)
     return bytes_together_max(state.thresholds.merge_bytes, split_bytes)
 
 

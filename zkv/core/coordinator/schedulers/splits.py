@@ -30,7 +30,7 @@ from zkv.core.coordinator.state.indexed_map import IndexedMap, MapCursor
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.replace_plan import Cause, roll_back
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.placement.shard_counts import early_size, spread_size
+from zkv.core.placement.shard_counts import spread_size
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.protocol.spreading import ShardSize
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -89,11 +89,7 @@ class SplitScheduler:
         large = [shard for shard, size in received.items() if self._is_large(size)]
         self._large.difference_update(received)
         self._large.update(large)
-        fast = [
-            shard
-            for shard in too_fast
-            if shard in received and 0 < early_size(state.thresholds.split_bytes) < received[shard].bytes
-        ]
+        fast = [shard for shard in too_fast if shard in received and 0 < state.early_size < received[shard].bytes]
         self._too_fast.difference_update(received)
         self._too_fast.update(fast)
         spreading = [shard for shard, size in received.items() if self._spreads(size, state.map)]
@@ -141,7 +137,8 @@ class SplitScheduler:
     def _wanted(self, changeset: Changeset) -> Iterator[tuple[ShardStats, bytes, str]]:
         """Yield the shards to split, the most urgent first, each with a key and the reason."""
         bounds, committed = changeset.bounds, changeset.committed
-        self._set_split_size(bounds.split_bytes, committed)
+        self._early_size = split_size(changeset.early_size, committed)
+        self._set_split_size(split_size(bounds.split_bytes, committed))
         for size in sorted(map(self.latest.__getitem__, self._large), key=lambda size: (-size.bytes, size.shard)):
             yield size, size.size_split_key, f"its size is {size.bytes} bytes, above {self._split_size}"
         for shard in sorted(self._too_fast) if bounds.split_bytes else ():
@@ -206,10 +203,10 @@ class SplitScheduler:
                 self._too_fast.discard(shard)
                 self._spreading.discard(shard)
                 self._asked_sum -= self._asked.pop(shard, 0)
-        self._set_split_size(state.thresholds.split_bytes, state.map)
+        self._early_size = split_size(state.early_size, state.map)
+        self._set_split_size(split_size(state.thresholds.split_bytes, state.map))
 
-    def _set_split_size(self, setting: int, shard_map: ShardMap) -> None:
-        size, self._early_size = split_size(setting, shard_map), split_size(early_size(setting), shard_map)
+    def _set_split_size(self, size: int) -> None:
         if size != self._split_size:
             self._split_size = size
             self._large = {shard for shard, stats in self.latest.items() if self._is_large(stats)}

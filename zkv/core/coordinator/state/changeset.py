@@ -246,10 +246,20 @@ class Changeset:
         """The thresholds of automatic splits and merges, with pending changes."""
         return self._state.thresholds._replace(**self._bounds)
 
+    @property
+    def early_size(self) -> int:
+        """`CoordinatorState.early_size`, with pending changes."""
+        return self._bounds.get("split_bytes", self._state.early_size)
+
     def put_bounds(self, wanted: SplitMergeThresholds) -> None:
         """Replace the thresholds of automatic splits and merges."""
         current, new = self._state.thresholds._asdict(), wanted._asdict()
-        self._bounds = {name: value for name, value in new.items() if value != current[name]}
+        self._bounds = {name: value for name, value in new.items() if value != current[name] or name in self._bounds}
+
+    def store_split_size(self) -> None:
+        """Record the split size as an operator's choice, even if it equals the default."""
+        if not self._state.is_split_size_set:
+            self._bounds["split_bytes"] = self.bounds.split_bytes
 
     @property
     def access(self) -> AccessPolicy:

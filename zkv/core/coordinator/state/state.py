@@ -206,6 +206,7 @@ class CoordinatorState:
         self.coordinators: dict[NodeId, CoordinatorInfo] = {}  # the wanted members of the coordinator group
         self.merges: dict[int, MergePlan] = {}
         self.thresholds = SplitMergeThresholds()
+        self.is_split_size_set = False  # by an operator, even if it equals the default
         self.access = AccessPolicy()
         self.quotas = Quotas()
         self.gathers = True  # see `schedulers.leader_gathering`
@@ -277,6 +278,7 @@ class CoordinatorState:
         state.map = IndexedMap(MapSnapshot(meta.incarnation, meta.version, meta.cluster, (), (), *everything))
         state.counters = meta.counters
         state.thresholds = SplitMergeThresholds(**bounds)
+        state.is_split_size_set = "split_bytes" in bounds
         state._publish_addresses()
         return state
 
@@ -329,6 +331,7 @@ class CoordinatorState:
         for done in command.finished_merges:
             self.merges.pop(done, None)
         self.thresholds = self.thresholds._replace(**command.bounds())
+        self.is_split_size_set |= command.split_bytes is not None
         self.access = command.access or self.access
         self.quotas = command.quotas or self.quotas
         self.backups = command.backups or self.backups
@@ -348,6 +351,12 @@ class CoordinatorState:
     def protocol_needed(self) -> int:
         """The oldest protocol whose coordinators can read this state and its log."""
         return features.CLUSTER_PROTOCOL.since if self._has_rows_of_protocol_5 else OLDEST_PROTOCOL
+
+    @property
+    def early_size(self) -> int:
+        """The size from which a shard may split to spread its rows. The default split size is too large for that."""
+        size = self.thresholds.split_bytes
+        return size if self.is_split_size_set else min(size, limits.EARLY_SPLIT_BYTES)
 
     def dropped_tables(self) -> set[TableId]:
         """Return the ids of the tables that were dropped, except those dropped long ago."""

@@ -20,7 +20,7 @@ from zkv.core.shard.key_layout import row_key
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ShardId
 from zkv.lab.sim.checkers.derived_data import derived_errors
-from zkv.lab.sim.faults.old_format import remove_derived_data
+from zkv.lab.sim.environment.old_format import remove_derived_data
 
 KEYS = [b"%05d" % number for number in range(600)]
 ROW_BYTES = 5 + 9 + 100

@@ -191,6 +191,24 @@ def test_waiting_request_ends_when_rights_change(group: ReadGroup | WriteGroup) 
     assert len(trio.answers[leader]) == 1
 
 
+def test_leader_outlasts_a_long_turn_of_its_followers_during_bulk_writes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(row_loads, "_STEP_BYTES", 1)
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 15_000)
+    trio = Trio()
+    leader = trio.leader()
+    ShortTurns(trio, leader)
+    trio.answer(leader, *[write(first, Put(b"a", bytes(10_000))) for first in range(1, 5)])
+    trio.pass_ms(300)
+    for name in trio.others(leader):
+        trio.machines[name].paused = True
+    trio.ask(leader, write(5, Put(b"a", b"")))
+    replica = trio.machines[leader].node.host.hosted[SHARD].replica
+    trio.pass_ms(1_000)
+    assert replica.leader_state is not None
+    trio.pass_ms(1_000)
+    assert replica.leader_state is None
+
+
 def test_entries_stop_waiting_when_they_take_too_much_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(row_loads, "_UNAPPLIED_BYTES_MAX", 1_000)
     trio, leader, _ = cold_leader()

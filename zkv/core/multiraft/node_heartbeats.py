@@ -8,7 +8,8 @@ lost appends, renews staleness bounds, and lets idle shards hibernate.
 These messages are no round, so they give no lease and confirm no read (rule 8). They only postpone votes, campaigns and
 step-downs. A leader that has restarted or stepped down is not listed, so its followers time out as usual.
 
-A node whose timers are repeatedly late is overloaded. It waits longer for its peers, and asks them to do the same.
+A node whose timers are repeatedly late, or whose turns lack the time for its entries, is overloaded. It waits longer
+for its peers, and asks them to do the same.
 """
 
 from bisect import bisect_right
@@ -30,6 +31,7 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ReplicaId, ShardId
 
 _OVERLOAD_KEPT_MS: Final = 10_000  # how long a late timer counts
+_BULK_DELAY_MS: Final = 300  # during bulk writes, a turn can take this long before any timer was late
 _GRACE_PER_DELAY: Final = 3  # a round trip waits for the running turn, one of the peer, and the next local one
 _SHARDS_WITHOUT_GRACE: Final = 200  # one request can wake all shards without warning, so each further one adds 1 ms
 _ROTATION_MS_MAX: Final = STALE_MS * 3 // 4  # followers of quiet leaders must not count as lagging
@@ -73,6 +75,7 @@ class NodeHeartbeats:
         self._all, self._unanswered = _Rotation(), _Rotation()
         self._delays: deque[tuple[int, int]] = deque()  # when the timer was late, and by how much
         self._requested_grace_ms = 0
+        self._backlog_until_ms = 0
         self._grace_ends_ms: dict[NodeId, int] = {}
 
     def run(self) -> None:
@@ -134,6 +137,10 @@ class NodeHeartbeats:
         while delays and delays[0][0] < host.now_ms - _OVERLOAD_KEPT_MS:
             delays.popleft()
         delay_ms = sorted([late_ms for _, late_ms in delays])[-3] if len(delays) > 2 else 0
+        if host.loads.has_backlog:
+            host.loads.has_backlog, self._backlog_until_ms = False, host.now_ms + _OVERLOAD_KEPT_MS
+        if host.now_ms < self._backlog_until_ms:
+            delay_ms = max(delay_ms, _BULK_DELAY_MS)
         self._requested_grace_ms = min(_GRACE_PER_DELAY * delay_ms, most_ms)
         self._gate.own_grace_ms = max(self._requested_grace_ms, min(len(host.hosted) - _SHARDS_WITHOUT_GRACE, most_ms))
         for node in [node for node, end_ms in self._grace_ends_ms.items() if end_ms <= host.now_ms]:

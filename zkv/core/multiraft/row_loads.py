@@ -66,6 +66,7 @@ class RowLoads:
         self.keys_read: Callable[[ShardId, Entry], list[bytes]] = lambda shard, entry: []
         self.waiting: dict[int, Callable[[], None]] = {}  # by ticket
         self._passed_over: dict[ShardId, None] = {}  # for which a turn had no time at all, the longest wait first
+        self.has_backlog = False  # a turn has lacked the time for entries since the owner last cleared this
         self._favored: ShardId | None = None
 
     def run(self) -> None:
@@ -95,7 +96,7 @@ class RowLoads:
         log = hosted.replica.log
         if self.loader is None or log.bytes_after(log.applied) <= self.inline_keys * _KEY_BYTES_MIN:
             return log.committed
-        index, until = max(log.applied, hosted.loaded_to), min(log.committed, log.persisted)
+        index, until = log.applied, min(log.committed, log.persisted)
         while index < until and not hosted.is_loading:
             last = index + 1
             while last < until and log.bytes_between(index, last) < _STEP_BYTES:
@@ -106,9 +107,13 @@ class RowLoads:
             elif size >= _SMALL_BYTES and (ticket := self.loader.admit_entries(size)):
                 if index == log.applied:
                     self._passed_over[hosted.shard] = None
-                self._park(ticket, hosted, index, activate)
+                self.has_backlog = True
+                self._park(ticket, hosted, hosted.loaded_to, activate)
                 break
             self._passed_over.pop(hosted.shard, None)
+            if index < hosted.loaded_to:
+                index = min(last, hosted.loaded_to)
+                continue
             keys, last = self._next_keys(hosted, index, last)
             if len(keys) > self.inline_keys and (ticket := self.loader.load(keys)):
                 self._park(ticket, hosted, last, activate)

@@ -18,6 +18,7 @@ from zkv.core.node.large_rows import LARGE_ROW_BYTES, LargeRows
 from zkv.core.node.parked_reads import ParkedReads
 from zkv.core.node.pending_requests import PendingRead, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
+from zkv.core.node.redis_garbage import only_garbage
 from zkv.core.node.redis_key_reads import scan_past_pages, type_and_expiry, without_string
 from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.node.stats.replica_counts import count_keys
@@ -39,7 +40,7 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.entry_reads import keys_read
 from zkv.core.shard.expiry.visibility import ExpiryFilter
-from zkv.core.shard.garbage_scan import ScanGarbage, only_garbage
+from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_layout import FLAGS_AT, LARGE_HEADER, ROW_HEADER_BYTES, SPACE_BYTES, KvReader, WriteBatch

@@ -22,9 +22,9 @@ from zkv.core.protocol.messages import HeartbeatAck
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ReplicaId
 from zkv.lab.sim.environment.network import Network, ReceivedFrame
+from zkv.lab.sim.environment.old_format import remove_derived_data
 from zkv.lab.sim.environment.row_loader import SimulatedRowLoader
 from zkv.lab.sim.environment.world import Clock, InvariantViolation, World
-from zkv.lab.sim.faults.old_format import remove_derived_data
 from zkv.lab.sim.processes.client import target_of
 from zkv.lab.sim.processes.durability import check_durable
 from zkv.lab.sim.processes.heartbeats import idle_frame

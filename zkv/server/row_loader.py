@@ -53,7 +53,7 @@ class ThreadedRowLoader:
         self.is_used = False  # in this turn
         self.tickets = 0
         self._applied_bytes = 0  # of large entries in this turn
-        self._applying_since_s = 0.0
+        self._applying_since_s = self._probed_s = 0.0
         self._loads = loads
         self._rows = rows
         self._engine = engine
@@ -72,7 +72,8 @@ class ThreadedRowLoader:
 
     def begin_turn(self) -> None:
         """Renew the budget."""
-        self.spent_s, self._applied_bytes, self.is_used = 0.0, 0, False
+        self.spent_s = self._probed_s = 0.0
+        self._applied_bytes, self.is_used = 0, False
 
     def maintain(self) -> None:
         """Let small reads pass again if no turn has used its budget for a while. Call it between turns."""
@@ -85,12 +86,12 @@ class ThreadedRowLoader:
         self._wakeup.close()
 
     def load(self, keys: list[bytes]) -> int:
-        missing, size = deque(self._rows.not_in_memory(keys)), 0
+        missing, size = deque(dict.fromkeys(self._rows.not_in_memory(keys))), 0
         while missing and self.spent_s < BUDGET_S:
             size += len(self._rows.get(missing.popleft()) or b"")
             if size > limits.BATCH_BYTES_MAX:  # no reply has more
                 return 0
-        cold = [key for key in missing if self._engine.needs_disk(key)]
+        cold = [key for key in missing if self._needs_thread(key)]
         if not cold:
             return 0
         self.tickets += 1
@@ -135,6 +136,15 @@ class ThreadedRowLoader:
 
     def end_scan(self) -> None:
         self._charge(self._clock() - self._scan_began_s)
+
+    def _needs_thread(self, key: bytes) -> bool:
+        """Ask whether the engine must read the disk. That copies a cached row, so it has a budget of its own."""
+        if self._probed_s >= BUDGET_S:
+            return True
+        began_s = self._clock()
+        is_cold = self._engine.needs_disk(key)
+        self._probed_s += self._clock() - began_s
+        return is_cold
 
     def _timed_get(self, key: bytes) -> bytes | None:
         began_s = self._clock()

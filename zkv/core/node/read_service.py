@@ -118,7 +118,7 @@ class ReadService:
         `is_loaded`, it has waited for the disk already.
         """
         may_park = group.count > self._loads.inline_keys and not (is_loaded or has_waited)
-        if may_park and self._parked.takes(hosted, group, route):
+        if may_park and self._parks(hosted, group, route):
             return
         replica = hosted.replica
         leader = replica.leader_state
@@ -136,6 +136,16 @@ class ReadService:
         received_s = self._pending.latencies.turn_began_s
         queue.reads.append(PendingRead(route, group, self._host.now_ms + group.budget_ms, ticket, received_s))
         self._pending.has_waiting = True
+
+    def _parks(self, hosted: LocalReplica[ShardStateMachine], group: ReadingGroup, route: ReplyRoute) -> bool:
+        """Return True if the read was parked for the disk, or refused. No rows are loaded for a reply without room."""
+        if isinstance(group, ReadGroup) and type(group) is not ReadPiece and (self._large.sizes or self._extra_bytes):
+            known = self._large.size_of(hosted.shard, group.keys, self._host.now_ms)
+            if known and self._refuses_size(group, route, self._sent_bytes.get(route, 0), known):
+                return True
+            if self._extra_bytes.get(route, 0) >= limits.READ_BYTES_PER_TURN:
+                return False
+        return self._parked.takes(hosted, group, route)
 
     def _serve_loaded(
         self, hosted: LocalReplica[ShardStateMachine], group: ReadGroup | ScanGroup, route: ReplyRoute
@@ -195,7 +205,7 @@ class ReadService:
             return False
         if machine.is_guarded and machine.transactions.read_holders(group):
             return False  # a transaction may be committed and not applied here yet; the leader can find out
-        if is_loaded or group.count <= self._loads.inline_keys or not self._parked.takes(hosted, group, route):
+        if is_loaded or group.count <= self._loads.inline_keys or not self._parks(hosted, group, route):
             self._read(hosted, group, route, max(0, self._host.now_ms - complete_ms), may_wait=False)
         return True
 

@@ -111,8 +111,9 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster, capsys: p
     assert (found.returncode, found.stdout) == (0, f"{transfers.done}\n"), "a client of the last release works"
 
 
-@pytest.mark.usefixtures("protocol_4")
-def test_release_0_2_refuses_a_piped_backup_with_a_large_value_before_it_writes(tmp_path: Path) -> None:
+def test_release_0_2_refuses_a_piped_backup_with_a_large_value_before_it_writes(
+    tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
     """In a pipe, the version at the start of the backup stays 1."""
     code, path = extract_release("2a8a7f40", tmp_path), tmp_path / "piped.zkv"
     with Cluster(nodes=1) as source, source.client(timeout_s=30) as client:
@@ -120,6 +121,7 @@ def test_release_0_2_refuses_a_piped_backup_with_a_large_value_before_it_writes(
         client.mput({"a": "small", "b": LARGE}, table="files")
         command = [sys.executable, "-m", "zkv", "backup", "-", "--address", source.address]
         path.write_bytes(subprocess.run(command, capture_output=True, check=True).stdout)
+    request.getfixturevalue("protocol_4")
     with ReleasedCluster(code, gateways=0) as cluster, cluster.client(timeout_s=30) as client:
         command = cluster.released("restore", str(path), "--replace", "--address", cluster.address)
         found = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -1,8 +1,4 @@
-"""Transactions move rows out of tables that are dropped before, during and after an upgrade from the last release.
-
-The last release can undo a commit if its table is dropped and a node stops while the commit record exists. So these
-tests let that happen only after the upgrade.
-"""
+"""Transactions move rows out of tables that are dropped before, during and after an upgrade from the last release."""
 
 import itertools
 import os
@@ -19,7 +15,7 @@ import zkv
 from tests.cluster.released_cluster import LAST_RELEASE, Load, ReleasedCluster, extract_release
 from tests.cluster.waits import wait_until
 from zkv.client.transaction import Transaction
-from zkv.core.shard.descriptor import ShardDescriptor, ShardState
+from zkv.core.shard.descriptor import ShardDescriptor
 
 NODES = ("node1", "node2", "node3")
 PAID = b"paid"
@@ -150,9 +146,7 @@ def test_new_coordinator_finishes_a_drop_that_the_old_one_began(
         cluster.kill(name)
     with pytest.raises((zkv.Unavailable, zkv.Timeout)):
         client.drop_table("staging", timeout_s=1)
-    wait_until(
-        lambda: {shard.state for shard in shards_of(client, "staging")} == {ShardState.DROPPING}, "the drop has begun"
-    )
+    wait_until(lambda: "staging" in client.status()["coordinator"]["waiting_drops"], "the drop has begun")
 
     cluster.kill("coordinator")
     cluster.start_upgraded("coordinator")

@@ -26,6 +26,7 @@ def cluster(monkeypatch):
     lowered = {"SWEEP_INTERVAL_S": 1, "SWEEP_KEYS_MAX": 0, "PAGE_BYTES": 500, "SCAN_ROWS_MAX": 7, "WATCH_S": 6}
     for name, value in (lowered | {"DELETED_PAGES_MAX": 1, "RENAME_COPIED_BYTES": 0, "RENAMED_PAGES_S": 6}).items():
         monkeypatch.setattr(limits, name, value)
+    monkeypatch.setattr(limits, "SWEEP_KEYS_S", 0.25)  # a renewal of the claim can be this much late
     with closing(CountedCluster(("redis",))) as cluster:
         yield cluster
 

@@ -14,6 +14,7 @@ from zkv.core.coordinator.schedulers.splits import split_size
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.coordinator.turn import run_turn
 from zkv.core.message import Message
+from zkv.core.placement.shard_counts import spread_size
 from zkv.core.protocol import messages as m
 from zkv.core.shardmap.messages import NodeState
 from zkv.ids import NodeId
@@ -64,7 +65,9 @@ class CapacitySimulation:
         infos = [node_info(number, rng) for number in range(min(nodes, NODES_MAX - 1))]
         shards = min(max(shards, SHARDS_PER_NODE_MIN * nodes), SHARDS_MAX)
         self._process.restart_after(first_command(self.state, infos, shards, rng))
-        self._model = ModelCluster(split_size(limits.SPLIT_BYTES, self.state.map), rng)
+        early, full = [split_size(size, self.state.map) for size in (self.state.early_size, limits.SPLIT_BYTES)]
+        ranges = self.state.map.shard_count(RANGE_TABLE.table)
+        self._model = ModelCluster(spread_size(early, full, ranges, len(infos)), rng)
         for info in infos:
             self._model.add_node(info, self.state.map.cluster)
         for shard in self.state.map.shards.values():

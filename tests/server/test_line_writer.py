@@ -79,6 +79,7 @@ from zkv.server.logs import begin_logging, dropped_log_lines, log
 from zkv.server.run import run_to_end
 
 limits.LOG_QUEUE_BYTES_MAX = 10_000
+limits.LOG_SIMILAR_LINES_MAX = 200
 line_writer.CLOSE_S, line_writer.PATIENCE_S = map(float, sys.argv[1:])
 begin_logging("n1", "info", "json")
 for number in range(200):

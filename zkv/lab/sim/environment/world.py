@@ -35,10 +35,17 @@ class World:
         self.seed = seed
         self.now_us = 0
         self.events = 0
+        self._first_moment = (0, 0)  # a microsecond, and the first event that has asked for a moment in it
         self._story = story
         self._queue: list[tuple[int, int, Action]] = []
         self._number = 0
         self._hash = blake2b(digest_size=8)
+
+    def moment_ns(self) -> int:
+        """Return the time in nanoseconds, which count the events within a microsecond. It never goes back."""
+        if self._first_moment[0] != self.now_us:
+            self._first_moment = (self.now_us, self.events)
+        return self.now_us * 1_000 + min(self.events - self._first_moment[1], 999)
 
     def rng(self, purpose: str) -> random.Random:
         """Return a new random generator that depends only on the seed and on `purpose`."""

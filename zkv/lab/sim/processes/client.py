@@ -377,7 +377,7 @@ class SimClient(Process):
 
     def moment_ns(self) -> int:
         """Return the simulated time, extended so that it differs between events and keeps their order."""
-        return self.world.now_us * 1_000 + self.world.events % 1_000
+        return self.world.moment_ns()
 
 
 def check_copies(request: KeyRequest[object], receipt: Receipt[object]) -> None:

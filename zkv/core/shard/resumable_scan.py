@@ -103,7 +103,3 @@ class ResumableScan:
             if self._stop < end:
                 self._ranges.appendleft((self._stop, end))
         return rows, bool(self._ranges)
-
-    def pause(self) -> None:
-        """Close the iterator, because an open one keeps the engine from freeing old data."""
-        self._open = None

@@ -110,11 +110,19 @@ def test_what_cannot_have_a_quota_is_refused() -> None:
     assert [table_of(SetQuota(1, names, 5, None)) for names in (("a",), ("a", "b"))] == ["a", CLUSTER]
 
 
-def test_the_first_quota_needs_the_version_of_each_process() -> None:
+def test_the_first_quota_is_accepted_while_the_version_of_a_node_is_unknown() -> None:
     cluster = with_table()
-    cluster.coordinator.requests.set_protocols(lambda: {"node n1": 0})
+    cluster.kill("n1")
+    cluster.start_coordinator()
+    assert isinstance(set_quota(cluster, "shop", 5), m.AdminOk)
+
+
+def test_the_first_quota_needs_a_version_floor() -> None:
+    cluster = with_table()
+    cluster.state.version_floor = None
+    cluster.coordinator.requests.set_protocols(lambda: {"coordinator old": 0})
     refusal = set_quota(cluster, "shop", 5)
-    assert (refusal.error, "node n1 is unknown" in refusal.what) == ("NotPossible", True)
+    assert (refusal.error, "coordinator old is unknown" in refusal.what) == ("NotPossible", True)
     assert not cluster.state.quotas.version
 
 

@@ -17,7 +17,7 @@ from zkv.core.protocol.quotas import QuotaAnswer, WhenFull
 from zkv.core.shard.commands import Put
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES, TTL_BYTES
 from zkv.core.shardmap.partitioner import SLOT_BYTES
-from zkv.errors import NotPossible, QuotaExceeded, TableExists, ZkvError
+from zkv.errors import QuotaExceeded, TableExists, ZkvError
 from zkv.lab.sim.environment.world import MS, InvariantViolation, World
 from zkv.lab.sim.processes.client import SimClient
 from zkv.lab.sim.schedule import Schedule
@@ -29,7 +29,6 @@ _LASTING_MAX: Final = 20  # rows without a TTL in a table that evicts only the o
 _PAUSE_US: Final = 30 * MS
 _OUTSTANDING: Final = 3
 _REQUEST_MS: Final = 3_000
-_REFUSAL_MS: Final = 10_000  # the coordinator waits for unknown versions before it refuses
 _POLL_MS: Final = 300
 
 # A script yields a request and gets the result or a ZkvError. Without a request, it pauses.
@@ -51,8 +50,7 @@ class CacheLoad:
         self._when_full = rng.choice((WhenFull.EVICT, WhenFull.EVICT_TTL))
         self._is_hashed = rng.random() < 0.5
         self._nonce = rng.getrandbits(60)
-        self._is_prepared = self._is_refused = False
-        self._request_ms = _REQUEST_MS
+        self._is_prepared = False
         self._lasting: dict[bytes, bool] = {}  # keys that may have no TTL, and whether that is certain
         self._written = 0
         self.schedule = Schedule(world, rng, _PAUSE_US, self._next)
@@ -79,7 +77,7 @@ class CacheLoad:
         if request is None:
             self._world.after(_POLL_MS * MS, lambda: self._resume(script, None))
         else:
-            self._client.send_admin(request, self._request_ms, lambda result: self._resume(script, result))
+            self._client.send_admin(request, _REQUEST_MS, lambda result: self._resume(script, result))
 
     def _prepare(self) -> Script:
         if self._is_hashed:
@@ -87,9 +85,7 @@ class CacheLoad:
         else:
             created = yield admin.create_table(TABLE, self._nonce, partitioner="range", splits=(b"m",))
         if created is None or isinstance(created, TableExists):
-            result = yield admin.set_quota([TABLE], _QUOTA_BYTES, self._when_full)
-            self._is_prepared = result is None
-            self._is_refused = isinstance(result, NotPossible) and "is unknown" in result.what
+            self._is_prepared = (yield admin.set_quota([TABLE], _QUOTA_BYTES, self._when_full)) is None
 
     def _new_row(self, kind: bytes) -> tuple[bytes, bytes]:
         """Return a new key and value. `kind` becomes the second byte of the key: "t" with a TTL, "n" without."""
@@ -115,12 +111,8 @@ class CacheLoad:
 
     def _check(self) -> Script:
         self.goal, self._is_prepared = "the quota is not set", False  # the map can be lost before a node has it
-        self._is_refused = False
         while not self._is_prepared:
-            if self._is_refused:  # the first quota needs the version of each node, and one was killed for good
-                return
             yield from self._prepare()
-            self._request_ms = _REQUEST_MS if self._is_prepared else _REFUSAL_MS
         yield from self._settle(0)
         for _ in range(_QUOTA_BYTES // 200):
             yield op.mput(dict([self._new_row(b"t") for _ in range(4)]), table=TABLE, ttl_s=_TTL_S)

@@ -6,7 +6,7 @@ from msgspec import structs
 
 from zkv import limits
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
-from zkv.core.coordinator.admin.stated_protocols import all_support, unsupported_reason
+from zkv.core.coordinator.admin.stated_protocols import all_support, of_coordinators, unsupported_reason
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import features
@@ -53,13 +53,11 @@ class QuotaRequests(PendingRequests[SetQuota]):
         return quotas
 
     def _is_supported(self) -> bool:
-        """Whether quotas can be stored. The first one needs a version floor, and the support of all processes.
+        """Whether quotas can be stored. The first one needs a version floor, which shows that coordinators read it.
 
-        After the first quota it is always True, so a process that is down does not matter.
+        Each node that can register has quotas, so a node that is down does not matter.
         """
-        if self._state.quotas.version:
-            return True
-        return self._state.version_floor is not None and all_support(self.protocols(), features.QUOTAS)
+        return bool(self._state.quotas.version) or self._state.version_floor is not None
 
     def _refusal(self, request: SetQuota) -> AdminError | None:
         for name in request.names:
@@ -80,7 +78,8 @@ class QuotaRequests(PendingRequests[SetQuota]):
             return refusal
         if set(self._changed(request).values()) == set(self._state.quotas.tables):
             return AdminOk(request.id, self._state.map.version)
-        if self._is_supported():
+        protocols = of_coordinators(self.protocols())
+        if self._is_supported() or all_support(protocols, features.QUOTAS):
             return None
-        reason = unsupported_reason(self.protocols(), now_ms - pending.since_ms, features.QUOTAS)
+        reason = unsupported_reason(protocols, now_ms - pending.since_ms, features.QUOTAS)
         return AdminError(request.id, "NotPossible", reason, EFFECT_NONE) if reason else None

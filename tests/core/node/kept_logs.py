@@ -92,7 +92,7 @@ class KeepingTrio(Trio):
         self.machines[name].node.host.log_cache.kept.load(self.files[name].scan(), self.bytes_max)
 
     def _after_turn(self, name: str, turn: Turn) -> None:
-        work = self.machines[name].node.host.exchange_kept(self._loaded[name], self.bytes_max)
+        work = self.machines[name].node.host.log_cache.kept.exchange(self._loaded[name], self.bytes_max)
         self._loaded[name] = {} if work is None else self.files[name].run(work)
         for messages in turn.effects.bulk.values():
             self.offers += sum(isinstance(one, SnapshotOffer) for one in messages)

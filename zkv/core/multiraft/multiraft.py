@@ -12,7 +12,6 @@ from typing import Generic
 
 from zkv.core.multiraft.group_commit import GroupCommit
 from zkv.core.multiraft.interfaces import RecoveredReplica
-from zkv.core.multiraft.kept_log import Contents, FileWork
 from zkv.core.multiraft.log_cache import LogCache
 from zkv.core.multiraft.monotonic_clock import MonotonicClock
 from zkv.core.multiraft.replica_lifecycle import FIRST, INITIAL_HARD_STATE, ReplicaLifecycle
@@ -489,7 +488,3 @@ class MultiRaft(Generic[M]):
     def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch:
         """Return the first record of a new log file; see `LogCache.checkpoint`."""
         return self.log_cache.checkpoint(points)
-
-    def exchange_kept(self, loaded: Contents, bytes_max: int) -> FileWork | None:
-        """Return the next work for the files of the kept log; see `KeptLog.exchange`."""
-        return self.log_cache.kept.exchange(loaded, bytes_max)

@@ -184,7 +184,6 @@ class Owner(Protocol):
     def engine_flushed(self) -> None: ...
     def checkpoint_points(self) -> dict[ReplicaId, EntryId]: ...
     def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch: ...
-    def exchange_kept(self, loaded: Contents, bytes_max: int) -> FileWork | None: ...
 
 
 class SimulatedStore:
@@ -290,7 +289,9 @@ class SimulatedStore:
         finished, self._finished = self._finished, False
         return finished
 
-    def run_background_work(self, host: Owner, now_ms: int) -> None:
+    def run_background_work(
+        self, host: Owner, exchange_kept: Callable[[Contents, int], FileWork | None], now_ms: int
+    ) -> None:
         """Do the work between turns: flush the engine, check the free space, and take checkpoints of the log.
 
         It also starts a batch that has waited for a checkpoint, and retries one that found the disk full.
@@ -305,7 +306,7 @@ class SimulatedStore:
                 job, self._found_full = self._found_full, None
                 self._enqueue(job)
         self._maintain_log(host, now_ms)
-        self.kept.run(host.exchange_kept, full=self.full)
+        self.kept.run(exchange_kept, full=self.full)
         if self._held_back is not None:
             batch, self._held_back = self._held_back, None
             self._submit(Kind.BATCH, batch)

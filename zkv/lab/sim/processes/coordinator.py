@@ -223,7 +223,7 @@ class SimCoordinator(StatefulProcess):
 
     def run_background_work(self, now_ms: int) -> None:
         """Let the simulated store do its work between turns, such as engine flushes and log checkpoints."""
-        self.store.run_background_work(self.core.host, now_ms)
+        self.store.run_background_work(self.core.host, self.core.host.log_cache.kept.exchange, now_ms)
 
 
 def info_of(name: str) -> CoordinatorInfo:

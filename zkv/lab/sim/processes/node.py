@@ -324,7 +324,7 @@ class SimNode(StatefulProcess):
 
     def run_background_work(self, now_ms: int) -> None:
         """Let the simulated store do its work between turns, such as engine flushes and log checkpoints."""
-        self.store.run_background_work(self.node.host, now_ms)
+        self.store.run_background_work(self.node.host, self.node.host.log_cache.kept.exchange, now_ms)
 
     def disk_state(self, now_ms: int) -> tuple[bool, bool]:
         """Whether the disk is full, and whether a flush takes too long."""

@@ -10,6 +10,7 @@ from typing import Protocol, TypeVar
 
 from zkv.core.message import Message
 from zkv.core.multiraft.kept_log import Contents, FileWork
+from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.multiraft.turn_state import Effects, PeerAddress
 from zkv.core.node.node import Node
 from zkv.core.node.node_io import NodeIo, Received
@@ -19,8 +20,9 @@ from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol.frames import PeerMessage
 from zkv.core.raft.messages import LogBatch
 from zkv.core.raft.ready import EntryId
+from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ReplicaId
-from zkv.lab.sim.environment.storage import Owner, SimulatedStore
+from zkv.lab.sim.environment.storage import SimulatedStore
 from zkv.lab.sim.environment.world import InvariantViolation
 from zkv.lab.sim.processes.differences import first_difference
 from zkv.storage.memory import MemoryEngine
@@ -95,7 +97,7 @@ class _Answers:
         self.flushed = flushed  # a flush has ended, and the twin has not asked yet
         self.holds_back = False
         self.writes: list[tuple[bool, bool]] = []  # `flushed` and `holds_back` after each batch
-        self.background_work: list[Callable[[Owner], object]] = []
+        self.background_work: list[Callable[[MultiRaft[ShardStateMachine]], object]] = []
         self.disk_state = (False, False)
         self.cpu_times: list[CpuTimes | None] = []
 
@@ -138,7 +140,7 @@ class NodeRecorder(_Actions):
 
     def run_background_work(self, now_ms: int) -> None:
         self.done.append(("run background work",))
-        self._store.run_background_work(self, now_ms)
+        self._store.run_background_work(self, self._exchange_kept, now_ms)
 
     def disk_state(self, now_ms: int) -> tuple[bool, bool]:
         self.answers.disk_state = self._io.disk_state(now_ms)
@@ -184,10 +186,10 @@ class NodeRecorder(_Actions):
     def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch:
         return self._call(lambda host: host.checkpoint(points))
 
-    def exchange_kept(self, loaded: Contents, bytes_max: int) -> FileWork | None:
-        return self._call(lambda host: host.exchange_kept(loaded, bytes_max))
+    def _exchange_kept(self, loaded: Contents, bytes_max: int) -> FileWork | None:
+        return self._call(lambda host: host.log_cache.kept.exchange(loaded, bytes_max))
 
-    def _call(self, work: Callable[[Owner], T]) -> T:
+    def _call(self, work: Callable[[MultiRaft[ShardStateMachine]], T]) -> T:
         self.answers.background_work.append(work)
         result = work(self._host)
         self.done.append(("give the store", result))

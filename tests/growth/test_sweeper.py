@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from tests.growth.cluster import CountedCluster, pass_time
-from tests.growth.meters import BYTES_SENT
+from tests.growth.meters import BYTES_READ, BYTES_SENT, ROWS
 from zkv.core.protocol import features
 from zkv.errors import Unavailable
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
@@ -27,6 +27,7 @@ def cluster(monkeypatch):
     for name, value in (lowered | {"DELETED_PAGES_MAX": 1, "RENAME_COPIED_BYTES": 0, "RENAMED_PAGES_S": 6}).items():
         monkeypatch.setattr(limits, name, value)
     monkeypatch.setattr(limits, "SWEEP_KEYS_S", 0.25)  # a renewal of the claim can be this much late
+    monkeypatch.setattr("zkv.limits.SMALL_SHARD_SAMPLES", -1)  # so that each shard always has its garbage index
     with closing(CountedCluster(("redis",))) as cluster:
         yield cluster
 
@@ -69,7 +70,7 @@ def test_one_gateway_sweeps_only_after_writes_and_another_takes_over(cluster, pa
 
 def test_a_pass_fetches_no_strings_and_is_paced(cluster, monkeypatch):
     monkeypatch.setattr(limits, "SWEEP_INTERVAL_S", 300)
-    monkeypatch.setattr(limits, "SWEEP_BYTES_PER_S", 1_000_000)
+    monkeypatch.setattr(limits, "SWEEP_BYTES_PER_S", 100)
     monkeypatch.setattr("zkv.gateway.redis.engine.sweeper._RESTORE_S", 0)
     strings = [("SET", f"{{slot}}{number}", "v" * 100_000) for number in range(20)]
     cluster.run(send(cluster, ("RPUSH", "{slot}0", *ITEMS)))
@@ -82,6 +83,20 @@ def test_a_pass_fetches_no_strings_and_is_paced(cluster, monkeypatch):
 
     assert cluster.run(sweep())[BYTES_SENT] < 100_000
     assert cluster.world.now_us - began_us > 2_000_000
+
+
+def test_the_nodes_read_no_more_in_a_pass_with_ten_times_the_keys_without_pages(cluster, monkeypatch):
+    monkeypatch.setattr(limits, "SWEEP_INTERVAL_S", 300)
+    cluster.run(send(cluster, ("RPUSH", "list", *ITEMS)))
+    costs = []
+    for count in (20, 200):
+        cluster.run(send(cluster, *[("SET", f"{{list}}{number}", "v" * 100) for number in range(count)]))
+        cluster.run(send(cluster, *[("SETEX", f"cached{number}", 900, "v") for number in range(count)]))
+        cluster.run(send(cluster, *[("HSET", f"small{number}", "field", "v") for number in range(count)]))
+        cluster.run(pass_time(2))
+        costs.append(cluster.run(Sweeper(cluster.client).sweep()))
+    for name, slack in ((ROWS, 10), (BYTES_READ, 500)):  # the simulator ends pages at random
+        assert 0 < costs[1][name] <= costs[0][name] + slack
 
 
 @pytest.mark.parametrize("has_old_nodes", [False, True])

@@ -28,6 +28,7 @@ from zkv.core.shard.commands import (
 from zkv.core.shard.derived.layout import EXPIRY_BY_KEY
 from zkv.core.shard.key_layout import SPACE_BYTES, unpack_row
 from zkv.core.shard.request_groups import GroupReply
+from zkv.core.shardmap.creation_options import with_options
 
 READ = ReadGroup(99, SHARD, 1, 9_000, False, (b"k",))
 
@@ -248,3 +249,21 @@ def test_entries_of_the_expiry_index_are_loaded_too() -> None:
     renewed, deleted = machine.spaces.row_keys([b"b", b"c"])
     keys = host.loads.keys_read(SHARD, Entry(index=9, term=1, kind=EntryKind.BATCH, payload=payload))
     assert keys == [deleted, EXPIRY_BY_KEY + renewed[1:], EXPIRY_BY_KEY + deleted[1:]]
+
+
+@pytest.mark.parametrize(("table", "rows"), [("queues", 2), ("redis-0", 2), ("documents", 3)])
+def test_time_ends_pages_except_of_documents_and_deleted_rows_do_not(
+    table: str, rows: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "SCAN_TOMBSTONES", 1)
+    trio = Trio()
+    leader, known = trio.leader(), trio.map()
+    tables = (structs.replace(known.tables[0], name=table, nonce=with_options(1, replicas_grow=False, delimiter=b"/")),)
+    monkeypatch.setattr(trio, "map", lambda: structs.replace(known, version=2, tables=tables))
+    trio.tell_map(trio.machines[leader])
+    deleted = [one for number in range(20) for one in (Put(b"%d" % number, b""), Delete(b"%d" % number))]
+    trio.answer(leader, write(1, *deleted, *[Put(key, bytes(40_000)) for key in (b"a", b"b", b"c")]))
+    HeldDisk(trio, leader)
+    (page,) = trio.answer(leader, ScanGroup(1, SHARD, 1, 9_000, False, b"", b"", b"", 1_000, False))
+    assert isinstance(page, Page)
+    assert (len(page.rows), page.more) == (rows, rows < 3)

@@ -21,7 +21,7 @@ from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.redis_garbage import only_garbage
 from zkv.core.node.redis_key_reads import scan_past_pages, type_and_expiry, without_string
 from zkv.core.node.shard_clocks import ShardClocks
-from zkv.core.node.stats.replica_counts import count_keys
+from zkv.core.node.stats.replica_counts import count_keys, counts_of
 from zkv.core.node.transactions.locked_reads import LockedReads
 from zkv.core.node.waiting.change_waiters import ChangeWaiters, first_to_expire
 from zkv.core.raft.messages import Entry
@@ -58,7 +58,6 @@ from zkv.core.shardmap.table_layouts import REDIS_HEADER_BYTES, is_of_gateways, 
 from zkv.ids import ShardId
 
 _NEXT_TURN_MS = 5
-_SCAN_STEP_BYTES = 64 * 1024  # a scan looks at its time after each such step
 _VERSION = Struct(">Q").unpack_from  # of a stored row
 
 
@@ -266,14 +265,22 @@ class ReadService:
         self._reply_rows(hosted, group, route, msgspec.structs.replace(page, stale_ms=stale_ms))
 
     def _scan(self, machine: ShardStateMachine, group: ScanGroup, expiry_filter: ExpiryFilter | None) -> Page:
-        """Read one page, and charge its time to the turn. Gateways and the clients of queues expect full pages."""
-        loader, shard_map = self._loads.loader, self._follower.map
+        """Read one page, and charge its time to the turn.
+
+        Time does not end a page of documents: their clients rely on one page for one moment, and compare the ends of
+        repeated pages. Deleted rows end only the pages of ordinary tables and of sweepers: a worker takes an empty page
+        for an empty queue, and a Redis gateway needs a snapshot for KEYS after a short one.
+        """
+        loader, shard_map, is_sweep = self._loads.loader, self._follower.map, type(group) is ScanGarbage
+        index = counts_of(machine).garbage_index() if is_sweep else None
+        rows: KvReader = self._host.rows if index is None else index
         if loader is None:
-            return read_page(machine, self._host.rows, group, expiry_filter)
+            return read_page(machine, rows, group, expiry_filter)
         table = None if shard_map is None else shard_map.tables.get(machine.descriptor.table)
-        may_be_short = table is not None and not table.delimiter and not is_of_gateways(table.name)
+        is_late = None if table is None or table.name == "documents" else loader.is_scan_late
+        is_ordinary = table is not None and not table.delimiter and not is_of_gateways(table.name)
         loader.begin_scan()
-        page = read_page(machine, self._host.rows, group, expiry_filter, loader.is_scan_late if may_be_short else None)
+        page = read_page(machine, rows, group, expiry_filter, is_late, ends_at_deleted=is_ordinary or is_sweep)
         loader.end_scan()
         return page
 
@@ -477,6 +484,8 @@ def read_page(
     group: ScanGroup,
     expiry_filter: ExpiryFilter | None = None,
     is_late: Callable[[], bool] | None = None,
+    *,
+    ends_at_deleted: bool = False,
 ) -> Page:
     """Read one page of a scan, within the shard's range.
 
@@ -484,8 +493,8 @@ def read_page(
     ScanKeys, it has only the metadata rows of Redis keys, cut after their type and expiry time.
 
     A shard with TTLs needs its `expiry_filter`. Expired rows are left out, but count toward the bytes of the page. A
-    forward page also ends after many tombstones of expired rows. With `is_late`, the client accepts any short page. It
-    then ends after many tombstones of any kind in both directions, and when that function returns True.
+    forward page also ends after many tombstones of expired rows. With `ends_at_deleted`, a page ends after many
+    tombstones of any kind in both directions. It also ends when `is_late` returns True.
     """
     own = machine.descriptor
     start = max(own.start, group.start)
@@ -494,14 +503,15 @@ def read_page(
     rows: list[tuple[bytes, int, StoredValue]] = []
     bytes_read, last = 0, b""
     more, flags_show_ttls = False, expiry_filter is None or not expiry_filter.has_old_records
-    tombstones = machine.rows.expired if is_late is None else machine.rows.tombstones
-    low = tombstones.slice_start(start, end) if group.reverse and is_late is not None else start
+    tombstones = machine.rows.tombstones if ends_at_deleted else machine.rows.expired
+    low = tombstones.slice_start(start, end) if group.reverse and ends_at_deleted else start
     stop = end if group.reverse else tombstones.slice_end(start, end)
-    step_end = min(_SCAN_STEP_BYTES, limits.SCAN_PAGE_BYTES_MAX)
+    step = 0 if type(group) is ScanGarbage else limits.SCAN_STEP_BYTES  # each row of an index can need the disk
+    step_end = min(step, limits.SCAN_PAGE_BYTES_MAX)
     only_keys, enough, value_end = False, limit, None
     if type(group) is ScanKeys:
         only_keys, enough, value_end = True, group.enough or limit, ROW_HEADER_BYTES + REDIS_HEADER_BYTES
-    if is_in_queue(start) and machine.is_stored():
+    if is_in_queue(start) and type(group) is not ScanGarbage and machine.is_stored():
         stored_rows = QueueReader(machine.rows.queues, stored_rows, learns=True)
     if only_keys and not group.reverse:
         scanned = scan_past_pages(stored_rows, machine.spaces, start, stop)
@@ -512,7 +522,7 @@ def read_page(
             more = len(rows) == limit or bytes_read > limits.SCAN_PAGE_BYTES_MAX or (is_late is not None and is_late())
             if more:
                 break
-            step_end = min(bytes_read + _SCAN_STEP_BYTES, limits.SCAN_PAGE_BYTES_MAX)
+            step_end = min(bytes_read + step, limits.SCAN_PAGE_BYTES_MAX)
         last = key[SPACE_BYTES:]
         bytes_read += len(key) + len(stored)
         if len(key) > USER_ENGINE_KEY_BYTES_MAX:

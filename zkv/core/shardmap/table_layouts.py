@@ -13,6 +13,7 @@ _NEVER_EVICTED: Final = {
     "redis-channels": "the addresses of gateways",
 }
 _REDIS_KIND_AT: Final = 5  # in a key, after the hash slot
+_REDIS_KEY_OR_PAGE: Final = re.compile(rb"[0-3][0-9a-f]{3}/[hp]")
 _REDIS_COLLECTIONS: Final = b"lhezx"  # the first byte of the metadata row
 REDIS_HEADER_BYTES: Final = 9  # of a metadata row: the type and the time of expiry
 _REDIS_GENERATION_AT: Final = 12  # in the metadata row of a collection, after its length
@@ -227,6 +228,11 @@ def is_redis_key(key: bytes, first: bytes) -> bool:
     `first` is the first byte of the row's value.
     """
     return key.startswith(b"h", _REDIS_KIND_AT) and first != b"w"
+
+
+def is_redis_key_or_page(key: bytes) -> bool:
+    """Whether the key of a row in any table has the form of a Redis metadata row or page."""
+    return _REDIS_KEY_OR_PAGE.match(key) is not None
 
 
 def is_redis_string(key: bytes, first: bytes) -> bool:

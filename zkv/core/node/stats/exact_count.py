@@ -6,6 +6,7 @@ from zkv.core.message import Message
 from zkv.core.multiraft.work_budget import units_of
 from zkv.core.node.quotas.shard_size import ShardSize
 from zkv.core.node.stats.size_histogram import SizeHistogram
+from zkv.core.shard.derived.garbage_index import GarbageIndex
 from zkv.core.shard.derived.layout import record_key
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, LARGE_PIECE, ROW_HEADER_BYTES, SPACE_BYTES, WriteBatch
@@ -41,7 +42,8 @@ class ExactCount:
 
     While the count `is_following`, each change reads the old row, and stores the counts in the same batch. Unless it
     `is_permanent`, the count stops following when a later scan is cheaper. `sampled_size` is the sample's estimate
-    at that time. `quota` has the sizes that a quota needs, and `spread` the distribution of the bytes.
+    at that time. `quota` has the sizes that a quota needs, and `spread` the distribution of the bytes. `garbage`
+    indexes the counted rows, and is stored with the counts.
     """
 
     def __init__(self, machine: ShardStateMachine, table: QuotaTable | None) -> None:
@@ -53,6 +55,7 @@ class ExactCount:
         self.table = table
         self.quota = None if table is None else ShardSize(machine, layout_of(*table))
         self.spread = SizeHistogram()
+        self.garbage = GarbageIndex(machine.rows.engine)
         self.keys = self.expiring = self.rows = self.expired = self.size = self.sampled_size = 0
         self._changes = 0  # since the scan has ended, or `spread` was stored
         self._machine = machine
@@ -101,6 +104,7 @@ class ExactCount:
             key = engine_key[SPACE_BYTES:]
             self.spread.add(owner_of(key), self._add(key, stored, 1))
         self.position = scan.next_key if is_more else None
+        self.garbage.rebuild(machine.spaces.ranges(start, self.position) if self.position else ranges, rows)
         if self.quota is not None:
             self.quota.is_counted = not is_more
             self.quota.settle_all()
@@ -127,6 +131,7 @@ class ExactCount:
             if position is not None and key >= position:
                 continue
             before = get(engine_key)
+            self.garbage.update(engine_key, before, stored)
             if growth := self._add(key, stored, 1) + self._add(key, before, -1):
                 self.spread.add(owner_of(key), growth)
             if quota is not None and before is not None and stored is not None:
@@ -158,6 +163,8 @@ class ExactCount:
         return size
 
     def _store_counts(self, turn: WriteBatch) -> None:
+        turn.update(self.garbage.unstored)
+        self.garbage.unstored.clear()
         quota = self.quota
         sums = (0, 0, 0) if quota is None else (quota.size, quota.elsewhere, quota.bookkeeping)
         state = (self.range_version, self.position, self.is_following, self.is_permanent, self.sampled_size)

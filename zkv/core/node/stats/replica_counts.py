@@ -14,6 +14,7 @@ from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.stats.exact_count import ExactCount, QuotaTable
 from zkv.core.node.stats.size_histogram import SizeHistogram
 from zkv.core.shard.commands import Page, ScanGroup
+from zkv.core.shard.derived.garbage_index import GarbageIndex
 from zkv.core.shard.derived.size_sample import bytes_per_sample
 from zkv.core.shard.key_counts import encode_counts
 from zkv.core.shard.key_layout import KvReader, WriteBatch
@@ -57,6 +58,13 @@ class ReplicaCounts:
         """Whether `count` has rows left to scan."""
         return self.count is not None and self.count.position is not None and self.count.is_current
 
+    def garbage_index(self) -> GarbageIndex | None:
+        """Return the index for sweepers, unless the replica is not counted exactly at present."""
+        count = self.count
+        if count is None or not count.is_current or count.position is not None or count.garbage.unstored:
+            return None
+        return count.garbage
+
     def size(self) -> Size:
         """Return the exact size if it is known, and otherwise the best estimate."""
         count, sample = self._best_count(), self.machine.rows.sample
@@ -82,6 +90,8 @@ class ReplicaCounts:
         machine, count = self.machine, self.count
         is_small = self.has_sample and machine.rows.sample.is_small
         is_quiet, self._counter = machine.counter == self._counter, machine.counter
+        if count is not None and count.garbage.unstored and count.is_current:  # a request has counted rows
+            count.store(turn)
         if count is not None and table is None:
             count.table = count.quota = None
         if table is not None or (is_redis and not is_small) or now_ms < self._asked_until_ms:

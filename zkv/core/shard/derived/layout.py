@@ -1,13 +1,14 @@
 """The engine keys of derived data, and how they follow from rows.
 
     ks + space(8) + partition key   the size of a sampled row
+    kg + space(8) + partition key   a row of a Redis database that can be or leave garbage
     ek + space(8) + partition key   the expiry time under which a row is indexed
     et + space(8) + range version(8) + expiry time(8) + partition key
                                     the same entries in the order of their times
     kr + space(8) + name            a record of one replica, such as its counts
     kb                              the rows of data format 5 that have no derived data yet
 
-The first two kinds have the space and the order of their rows, so splits and merges leave them in place. The next two
+The first three kinds have the space and the order of their rows, so splits and merges leave them in place. The next two
 have the space of the replica's sessions, which no other replica shares.
 """
 
@@ -27,12 +28,13 @@ from zkv.core.shard.key_layout import (
 )
 
 SAMPLE: Final = b"ks"
+GARBAGE: Final = b"kg"
 EXPIRY_BY_KEY: Final = b"ek"
 EXPIRY_BY_TIME: Final = b"et"
 BACKFILL_KEY: Final = b"kb"
 PREFIX_BYTES: Final = SPACE_BYTES + 1
 _RECORD: Final = b"kr"
-_DERIVED_KINDS: Final = ((b"r", b"s", (SAMPLE, EXPIRY_BY_KEY)), (b"s", b"t", (EXPIRY_BY_TIME, _RECORD)))
+_DERIVED_KINDS: Final = ((b"r", b"s", (SAMPLE, GARBAGE, EXPIRY_BY_KEY)), (b"s", b"t", (EXPIRY_BY_TIME, _RECORD)))
 ROW_WEIGHT: Final = 256  # is added to each size, so that small rows beside large ones are sampled too
 
 

@@ -1,11 +1,12 @@
-"""Compares the size samples, expiry indexes and exact counts of a node with its rows."""
+"""Compares the size samples, indexes and exact counts of a node with its rows."""
 
 from collections.abc import Iterator
 
 from zkv.core.node.node import Node
 from zkv.core.node.quotas.shard_size import row_bytes
 from zkv.core.node.stats.replica_counts import counts_of
-from zkv.core.shard.derived.layout import EXPIRY_BY_KEY, PREFIX_BYTES, SAMPLE, is_sampled
+from zkv.core.shard.derived.garbage_index import can_be_garbage
+from zkv.core.shard.derived.layout import EXPIRY_BY_KEY, GARBAGE, PREFIX_BYTES, SAMPLE, is_sampled
 from zkv.core.shard.expiry.visibility import NEVER_MS
 from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, SPACE_BYTES, expiry_of
 from zkv.core.shard.large_values.rows import is_piece
@@ -41,6 +42,8 @@ def _errors(machine: ShardStateMachine) -> Iterator[str]:
         return
     if (count.rows, count.size) != (sum(not is_piece(key) for key in rows), sum(sizes.values())):
         yield "has an exact count that differs from its rows"
+    if _numbers(machine, GARBAGE).keys() != {key for key, stored in rows.items() if can_be_garbage(key, stored)}:
+        yield "has a garbage index that differs from its rows"
     if count.table is not None and count.quota is not None:
         layout = layout_of(*count.table)
         if count.quota.size != sum(row_bytes(layout, key, stored) for key, stored in rows.items()):

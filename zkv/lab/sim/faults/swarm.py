@@ -112,6 +112,7 @@ _SMALL_LIMITS = {
     "SMALL_SHARD_SAMPLES": (0, 4),
     "BACKGROUND_ROWS": (2, 10),
     "BACKGROUND_UNITS_PER_MS": (1, 2),
+    "SCAN_STEP_BYTES": (0, 100),
 }
 
 

@@ -199,6 +199,7 @@ class _Life:
     async def _miss_writes(self) -> None:
         """Let a follower miss more writes than its leader keeps in memory."""
         node = self._cluster.nodes[2]
+        node.machine.data_dir.engine.flush()  # as in `_restart`
         node.kill()
         await _repeat(lambda _: self._client.put("first", _VALUE * 10, table="plain"), range(30))
         await pass_time(3)

@@ -23,7 +23,7 @@ from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import KeyStepAnswer, SetKeyStep
-from zkv.core.protocol.quotas import KnownQuotas, QuotaAnswer, UpgradedUseReply, UseReply, UseReport
+from zkv.core.protocol.quotas import CountingUseReport, KnownQuotas, QuotaAnswer, UpgradedUseReply, UseReply, UseReport
 from zkv.core.protocol.spreading import SpreadAnswer
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.errors import BadFrame
@@ -33,7 +33,8 @@ ClientFrame = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | U
 ToNode: TypeAlias = ClientFrame | PeerFrame
 ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion | ClosedShards
 StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport
-NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | PolicyAnswer | UseReport | KnownQuotas
+_QuotaReport = UseReport | CountingUseReport | KnownQuotas
+NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | PolicyAnswer | _QuotaReport
 GroupFrame = PeerFrame | CoordinatorHello | BootstrapGroup | RemovedFromGroup
 SessionFrame = m.Hello | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame

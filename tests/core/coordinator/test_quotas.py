@@ -7,6 +7,7 @@ from tests.core.coordinator.lost_map import lose_map
 from zkv.core.access.rules import CLUSTER
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.quotas import (
+    CountingUseReport,
     KnownQuotas,
     Quota,
     SetQuota,
@@ -140,6 +141,25 @@ def test_no_row_counts_twice_after_a_change_of_leader_or_a_split() -> None:
     assert report(cluster, "n1", left, 2_000) == cluster.coordinator.table_sizes.quotas()[0][1] == 3_500
     assert reply_to(cluster, "n1", right, 1_900).largest == left.shard
     assert reply_to(cluster, "n1", right, 2_100).largest == right.shard
+
+
+@pytest.mark.parametrize("splits", [False, True])
+@pytest.mark.parametrize(("when_full", "first"), [(WhenFull.REFUSE, 5_100), (WhenFull.EVICT, 4_000)])
+def test_a_lower_bound_does_not_end_refusals(when_full: WhenFull, first: int, splits: bool) -> None:
+    cluster = with_table()
+    set_quota(cluster, "shop", 5_000, when_full)
+    report(cluster, "n1", cluster.shards_of("shop")[0], 5_100)
+    if splits:
+        cluster.ask(m.SplitTable(2, "shop", b"m:"))
+        cluster.run_until(lambda: len(cluster.shards_of("shop")) == 2)
+        report(cluster, "n1", cluster.shards_of("shop")[1], 0)
+    info = cluster.shards_of("shop")[0]
+    for bound, expected in ((4_000, first), (6_000, 6_000)):
+        uses = (ShardUse(info.shard, info.range_version, bound, True),)
+        sent = codec.encode(CountingUseReport(1, cluster.state.quotas.version, uses, (info.shard,)))
+        reply = cluster.coordinator.table_sizes.record(b"n2", codec.decode_to_coordinator(sent))
+        assert reply.tables[0].size == expected
+    assert report(cluster, "n2", info, 3_000) == 3_000
 
 
 def test_a_recovered_map_has_the_newest_quotas_of_the_nodes() -> None:

@@ -150,7 +150,7 @@ def test_scans_pass_deleted_rows_in_slices(monkeypatch: pytest.MonkeyPatch) -> N
         return scan(start, end)
 
     monkeypatch.setattr(machine.rows.engine, "scan", counting_scan)
-    count = ExactCount(machine, None)
+    count = ExactCount(machine, None, machine.descriptor.start)
     while count.position is not None:
         count.scan(1_000)
     assert (count.rows, sum(passed), max(passed)) == (1, 100, 10)

@@ -42,6 +42,8 @@ LAG_REPORTS: Final = Feature(6, "the reports of backlogs, and of the entries tha
 
 SPARE_PINS: Final = Feature(6, "a backup that outlasts the restart of a node")
 
+SIZE_BOUNDS: Final = Feature(6, "a lower bound of the size of a shard that is being counted")
+
 # All accepted peers have these features. The coordinator refuses them only while the version of a process is unknown.
 MOVES: Final = Feature(4, "a move to a named node")
 QUOTAS: Final = Feature(4, "a quota")

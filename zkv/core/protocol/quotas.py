@@ -100,6 +100,12 @@ class UseReport(Message, tag=143, frozen=True, gc=False):
     shards: tuple[ShardUse, ...]
 
 
+class CountingUseReport(UseReport, tag=147, frozen=True, gc=False):
+    """A UseReport in which the sizes of the shards in `counting` are only lower bounds. Protocol version 6."""
+
+    counting: tuple[ShardId, ...]
+
+
 class TableUse(Message, frozen=True, gc=False):
     """The bytes of a table, summed by the coordinator.
 

@@ -20,7 +20,7 @@ from zkv.core.protocol.frames import PeerFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.protocol.key_migration import SetKeyStep
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
-from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseReport
+from zkv.core.protocol.quotas import CountingUseReport, KnownQuotas, QuotaRequest, SetQuota, UseReport
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import ReadChanges
@@ -101,6 +101,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.StatsWithFastWrites: Sender.SERVER,
     m.UnreachablePeers: Sender.SERVER,
     UseReport: Sender.SERVER,
+    CountingUseReport: Sender.SERVER,
     CpuReport: Sender.SERVER,
     ClosedShards: Sender.SERVER,
     KnownQuotas: Sender.SERVER,

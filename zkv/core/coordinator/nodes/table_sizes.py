@@ -11,7 +11,7 @@ from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.message import Message
 from zkv.core.protocol import features
-from zkv.core.protocol.quotas import Quota, ShardUse, TableUse, UpgradedUseReply, UseReply, UseReport
+from zkv.core.protocol.quotas import CountingUseReport, Quota, ShardUse, TableUse, UpgradedUseReply, UseReply, UseReport
 from zkv.core.shardmap.messages import MapDelta
 from zkv.ids import ShardId, TableId
 
@@ -55,11 +55,13 @@ class TableSizes:
         self._confirmed[source] = report.version
         if report.version != quotas.version:
             return UseReply(report.number, quotas)
+        counting = set(report.counting if isinstance(report, CountingUseReport) else ())
         for use in report.shards:
             info = self._state.map.shards.get(use.shard)
             if info is not None:
                 tables[info.table] = None
-                self._count(use.shard, _Counted(info.table, use) if use.range_version == info.range_version else None)
+                counted = _Counted(info.table, use) if use.range_version == info.range_version else None
+                self._count(use.shard, counted, is_exact=use.shard not in counting)
         for table, use in [self._shards[one.shard] for one in report.shards if one.shard in self._shards]:
             if self._evictable_in(use.shard) > self._evictable_in(self._largest.get(table, _NO_SHARD)):
                 self._largest[table] = use.shard
@@ -71,7 +73,7 @@ class TableSizes:
     def map_changed(self, delta: MapDelta) -> None:
         """Forget the sizes of the shards that the delta drops, splits or merges.
 
-        The table's former sum stays as a lower bound until its changed shards have reported.
+        The table's former sum stays as a lower bound until its changed shards have reported exact sizes.
         """
         changed = [
             info
@@ -147,7 +149,7 @@ class TableSizes:
     def _size(self, table: TableId) -> int:
         """Return the bytes of a table.
 
-        After a split or merge, they stay at least as before until the new shards report.
+        After a split or merge, they stay at least as before until the new shards are counted.
         """
         return max(self._sizes[table], self._recounts[table][0] if table in self._recounts else 0)
 
@@ -164,13 +166,16 @@ class TableSizes:
         counted = self._shards.get(shard)
         return counted.use.size if counted is not None and counted.use.can_evict else 0
 
-    def _count(self, shard: ShardId, new: _Counted | None) -> None:
+    def _count(self, shard: ShardId, new: _Counted | None, *, is_exact: bool = True) -> None:
+        if new is not None and not is_exact:
+            self._recounts.setdefault(new.table, (self._sizes[new.table], set()))[1].add(shard)
         for sign, counted in ((-1, self._shards.pop(shard, None)), (1, new)):
             if counted is not None:
                 self._sizes[counted.table] += sign * counted.use.size
                 self._evictable[counted.table] += sign * counted.use.size * counted.use.can_evict
         if new is not None:
             self._shards[shard] = new
+        if new is not None and is_exact:
             _, missing = self._recounts.get(new.table, (0, set()))
             missing.discard(shard)
             if not missing:

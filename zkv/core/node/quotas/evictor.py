@@ -101,6 +101,8 @@ class Evictor:
             return True
         if candidates.found:
             self.can_evict, self._found_ms, self._began_ms = True, now_ms, 0
+        elif not self._size.is_counted:  # only the size shows that the search has passed all rows
+            return True
         elif not self._size.size:
             self.can_evict, self.debt, self._began_ms = True, 0, 0
         elif candidates.barren_bytes >= self._size.size:

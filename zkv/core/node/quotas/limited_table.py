@@ -66,14 +66,18 @@ class LimitedTable:
     def unreported_bytes(self) -> int:
         """By how much the shards have changed since the last report."""
         before = {shard: size for shard, (_, size, _) in self._reported.items()}
-        return sum([abs(self._size(led) - before.get(shard, 0)) for shard, led in self._counted().items()])
+        return sum([abs(self._size(led) - before.get(shard, 0)) for shard, led in self.shards.items()])
 
-    def report(self) -> list[ShardUse]:
-        """Return the sizes of the counted shards.
+    def report(self, *, with_bounds: bool = False) -> list[ShardUse]:
+        """Return the sizes of the counted shards, and `with_bounds` also lower bounds for the others.
 
         Rows whose eviction is proposed are left out, or would be owed twice.
         """
-        self._reported = {shard: (led, self._size(led), _evicted(led)) for shard, led in self._counted().items()}
+        self._reported = {
+            shard: (led, self._size(led), _evicted(led))
+            for shard, led in self.shards.items()
+            if with_bounds or led.size.is_counted
+        }
         return [
             ShardUse(shard, led.range_version, size, led.evictor is None or led.evictor.can_evict)
             for shard, (led, size, _) in self._reported.items()
@@ -122,14 +126,12 @@ class LimitedTable:
         why = ", and has no row to evict" if self.quota.evicts else ""
         return Refusal(Reason.DISK_FULL, f"{ABOVE_QUOTA} of {self.quota.max_bytes} bytes{why}: {self.quota.name}")
 
-    def _counted(self) -> dict[ShardId, LedShard]:
-        return {shard: led for shard, led in self.shards.items() if led.size.is_counted}
-
     def _evicted_bytes(self) -> int:
         return sum(map(_evicted, self.shards.values()))
 
     def _size(self, led: LedShard) -> int:
         size = led.size.size - (led.size.elsewhere if self.has_old_nodes else led.size.unsettled)
+        size += 0 if led.size.uncounted is None else led.size.uncounted.bytes_min
         return max(size - (led.evictor.pending_bytes if led.evictor is not None else 0), 0)
 
 

@@ -16,7 +16,17 @@ from zkv.core.node.quotas.limited_table import LedShard, LimitedTable
 from zkv.core.node.quotas.shard_size import SLICE_ROWS
 from zkv.core.node.request_service import RequestService
 from zkv.core.node.stats.replica_counts import counts_of
-from zkv.core.protocol.quotas import KnownQuotas, Quota, Quotas, UpgradedUseReply, UseReply, UseReport, WhenFull
+from zkv.core.protocol.features import SIZE_BOUNDS
+from zkv.core.protocol.quotas import (
+    CountingUseReport,
+    KnownQuotas,
+    Quota,
+    Quotas,
+    UpgradedUseReply,
+    UseReply,
+    UseReport,
+    WhenFull,
+)
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
 from zkv.core.shard.eviction import EvictRows, encode
@@ -53,6 +63,7 @@ class NodeQuotas:
         service: RequestService,
     ) -> None:
         self.is_active = False
+        self.coordinator_protocol = 0  # the node sets it when it registers
         self.tables: dict[TableId, LimitedTable] = {}
         self._host = host
         self._rows = rows
@@ -176,7 +187,11 @@ class NodeQuotas:
             for led in self._led_shards():
                 led.size.settle()
         self._awaits_reply, self._reported_ms, self._report_at_ms = True, now_ms, now_ms + REPORT_MS
-        shards = tuple([use for table in self.tables.values() for use in table.report()])
+        counting = tuple([led.machine.descriptor.shard for led in self._led_shards() if not led.size.is_counted])
+        with_bounds = bool(counting) and self.coordinator_protocol >= SIZE_BOUNDS.since
+        shards = tuple([use for table in self.tables.values() for use in table.report(with_bounds=with_bounds)])
+        if with_bounds:
+            return CountingUseReport(self._number, self._quotas.version, shards, counting)
         return UseReport(self._number, self._quotas.version, shards)
 
     def _find_led_shards(self) -> None:
@@ -227,11 +242,15 @@ class NodeQuotas:
         self._service.guarded_tables = {number: table for number, table in self.tables.items() if table.is_guarded}
 
     def _work(self, now_ms: int) -> None:
-        """Count or evict for a few steps. One shard works until it must wait, so that few scans are open at a time."""
+        """Count or evict for a few steps. One shard works until it must wait, so that few scans are open at a time.
+
+        A count never waits, so it lets the next shard work after each step.
+        """
         steps = waiting = 0
         while steps < _STEPS and waiting < len(self._busy):
             if self._step(self._busy[0], now_ms):
                 steps += 1
+                self._busy.rotate(0 if self._busy[0].size.is_counted else -1)
             else:
                 waiting += 1
                 self._busy.rotate(-1)
@@ -242,11 +261,12 @@ class NodeQuotas:
         hosted, count = self._host.hosted.get(led.machine.descriptor.shard), counts_of(led.machine).count
         if hosted is None or count is None or not _is_current(hosted, led):
             return False
-        if not led.size.is_counted:  # the quota is not enforced meanwhile, so this does not wait for the budget
+        evicts = led.evictor is not None and self._may_propose(hosted) and led.evictor.step(now_ms, self._host.budget)
+        if not led.size.is_counted:  # the table can exceed its quota meanwhile, so this does not wait for the budget
             self._host.budget.spend("counts", count.scan(SLICE_ROWS), now_ms)
             count.store(self._host.effects.changes)
             return True
-        return led.evictor is not None and self._may_propose(hosted) and led.evictor.step(now_ms, self._host.budget)
+        return evicts
 
     def _may_propose(self, hosted: Hosted) -> bool:
         machine = hosted.machine

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from zkv.core.node.quotas.uncounted_rows import UncountedRows
 from zkv.core.shard.eviction import is_lock_owner
 from zkv.core.shard.key_layout import (
     FLAGS_AT,
@@ -72,10 +73,10 @@ class ShardSize:
     """The exact bytes of one replica, for one version of its range. `size` is complete once `is_counted`.
 
     `elsewhere` is the part of `size` for dependents that may be stored in other shards. `bookkeeping` is the weight of
-    the rows that are bookkeeping and not data.
+    the rows that are bookkeeping and not data. `uncounted` has the rows from `position` on; None: all are counted.
     """
 
-    def __init__(self, machine: ShardStateMachine, layout: Layout) -> None:
+    def __init__(self, machine: ShardStateMachine, layout: Layout, position: bytes | None) -> None:
         self.size = 0
         self.elsewhere = 0
         self.bookkeeping = 0
@@ -85,7 +86,12 @@ class ShardSize:
         self._shard_rows = machine.rows
         self._start = machine.descriptor.start
         self._end = machine.descriptor.end
-        self.is_counted = False
+        self.uncounted = None if position is None else UncountedRows(machine.rows.sample, layout, position)
+
+    @property
+    def is_counted(self) -> bool:
+        """Whether the count has passed all rows."""
+        return self.uncounted is None
 
     def settle_all(self) -> None:
         """Treat all dependents that are counted so far as settled."""

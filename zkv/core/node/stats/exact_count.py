@@ -46,14 +46,14 @@ class ExactCount:
     indexes the counted rows, and is stored with the counts.
     """
 
-    def __init__(self, machine: ShardStateMachine, table: QuotaTable | None) -> None:
-        """Begin a count, which replaces the replica's earlier one."""
+    def __init__(self, machine: ShardStateMachine, table: QuotaTable | None, position: bytes | None) -> None:
+        """Begin a count at `position`. It replaces the replica's earlier one."""
         self.range_version = machine.descriptor.range_version
-        self.position: bytes | None = machine.descriptor.start
+        self.position = position
         self.is_following = True
         self.is_permanent = table is not None
         self.table = table
-        self.quota = None if table is None else ShardSize(machine, layout_of(*table))
+        self.quota = None if table is None else ShardSize(machine, layout_of(*table), position)
         self.spread = SizeHistogram()
         self.garbage = GarbageIndex(machine.rows.engine)
         self.keys = self.expiring = self.rows = self.expired = self.size = self.sampled_size = 0
@@ -69,13 +69,12 @@ class ExactCount:
         stored = machine.rows.engine.get(record_key(machine.session_space, b"counts"))
         if stored is None or (record := _decode_record(stored)).range_version != machine.descriptor.range_version:
             return None
-        count = ExactCount(machine, record.table)
-        count.position, count.is_following = record.position, record.is_following
+        count = ExactCount(machine, record.table, record.position)
+        count.is_following = record.is_following
         count.is_permanent, count.sampled_size = record.is_permanent, record.sampled_size
         count.keys, count.expiring, count.rows, count.expired, count.size = record.counts
         if count.quota is not None:
             count.quota.size, count.quota.elsewhere, count.quota.bookkeeping = record.quota
-            count.quota.is_counted = record.position is None
         marks = machine.rows.engine.get(count._spread_key)
         for key, size in _decode_marks(marks) if marks else []:
             count.spread.add(key, size)
@@ -100,13 +99,16 @@ class ExactCount:
         ranges = machine.spaces.ranges(start, machine.descriptor.end)
         scan = ResumableScan(machine.rows.engine, ranges, machine.rows.tombstones)
         rows, is_more = scan.read(most)
+        uncounted = None if self.quota is None else self.quota.uncounted
         for engine_key, stored in rows:
             key = engine_key[SPACE_BYTES:]
             self.spread.add(owner_of(key), self._add(key, stored, 1))
+            if uncounted is not None:
+                uncounted.remove(key)
         self.position = scan.next_key if is_more else None
         self.garbage.rebuild(machine.spaces.ranges(start, self.position) if self.position else ranges, rows)
-        if self.quota is not None:
-            self.quota.is_counted = not is_more
+        if self.quota is not None and not is_more:
+            self.quota.uncounted = None
             self.quota.settle_all()
         return units_of(rows, is_cut=is_more and scan.is_paused)
 
@@ -129,6 +131,8 @@ class ExactCount:
         for engine_key, stored in changed.items():
             key = engine_key[SPACE_BYTES:]
             if position is not None and key >= position:
+                if quota is not None and quota.uncounted is not None:
+                    quota.uncounted.changed(key)
                 continue
             before = get(engine_key)
             self.garbage.update(engine_key, before, stored)

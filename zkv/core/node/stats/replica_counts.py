@@ -126,7 +126,7 @@ class ReplicaCounts:
         earlier = self._earlier = self._best_count()
         if earlier is not None and earlier.is_following:
             earlier.stop({})  # the new count replaces its record with the next change
-        count = self.count = ExactCount(self.machine, table)
+        count = self.count = ExactCount(self.machine, table, self.machine.descriptor.start)
         return count
 
     def _best_count(self) -> ExactCount | None:

@@ -25,6 +25,7 @@ class SlowDisk:
 
     def __init__(self, real: DiskEngine) -> None:
         self.now_s = 0.0
+        self.read_s = 0.002
         self.real = real
         self.engine = Mock(wraps=real)
         self.loads = RowLoads()
@@ -33,12 +34,12 @@ class SlowDisk:
         self.loader = ThreadedRowLoader(self.loads, self.rows, self.engine, lambda: self.now_s)
 
     def _get(self, key: bytes) -> bytes | None:
-        self.now_s += 0.002
+        self.now_s += self.read_s
         return self.real.get(key)
 
     def next_turn(self) -> int:
         assert select.select([self.loader], [], [], 30)[0]
-        self.loader.begin_turn()
+        self.loader.end_turn()
         return self.loader.next_finished()
 
 
@@ -88,14 +89,25 @@ def test_slow_load_neither_delays_another_nor_restores_an_old_row(disk: SlowDisk
 
     disk.engine.prefetch.side_effect = prefetch
     disk.loader.spent_s = BUDGET_S
-    slow, other = disk.loader.load(KEYS[:1]), disk.loader.load(KEYS[1:])
+    slow = disk.loader.load(KEYS[:1])
     assert has_read.wait(30)
+    other = disk.loader.load(KEYS[1:])
     assert disk.next_turn() == other
     disk.rows.apply({KEYS[0]: b"new"})
     disk.rows.flush()
     may_end.set()
     assert disk.next_turn() == slow
     assert disk.rows.get(KEYS[0]) == b"new"
+
+
+def test_cold_rows_of_a_fast_disk_go_to_threads_and_each_load_ends_once(disk: SlowDisk) -> None:
+    disk.read_s = 0.0001
+    assert disk.loader.load(KEYS[:8]) == 0
+    disk.loader.end_turn()
+    tickets = [disk.loader.load(KEYS[first : first + 3]) for first in range(8, 100, 3)]
+    assert sorted(disk.next_turn() for _ in tickets) == tickets
+    assert sorted(key for call in disk.engine.prefetch.call_args_list for key in call.args[0]) == KEYS[8:]
+    assert disk.engine.get.call_count == 8
 
 
 def test_failed_load_ends(disk: SlowDisk) -> None:

@@ -230,11 +230,11 @@ class NodeProcess:
 
         These are the frames of clients and peers, and the replies and broadcasts of the coordinators.
         """
+        if self._loader.is_used:
+            self._loader.end_turn()
         self.store.flusher.signal()
         ready = self._poller.ready(self._poll_ms)
         self._turn_started_s = self._latencies.begin_turn()
-        if self._loader.is_used:
-            self._loader.begin_turn()
         if ready == self._only_router:
             return Received(self._receive_requests(), (), ())
         if self.store.flusher in ready or self._loader in ready:

@@ -1,13 +1,15 @@
 """Reads cold rows in threads once a turn has used its time for reading. See `zkv.core.multiraft.row_loads`.
 
-A change of threads costs more than a read from a fast disk, so each turn first reads by itself.
+A change of threads costs as much as a read from a fast disk. So a turn first reads by itself, unless recent turns have
+found many rows cold, and a thread takes several keys at once, also of different loads.
 """
 
+import math
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from threading import Lock
+from threading import Condition
 from time import perf_counter
 from typing import Final
 
@@ -21,11 +23,13 @@ from zkv.storage.memtable import Memtable
 BUDGET_S: Final = 0.05  # of one turn for all its reads, and of one page of a scan
 APPLY_BYTES: Final = 1024 * 1024  # a turn begins no large entry after so many bytes of them, or after BUDGET_S
 INLINE_KEYS: Final = 64
-_DISK_READ_S: Final = 0.0001  # a slower read has probably waited for the disk
+_DISK_READ_S: Final = 0.00005  # a slower read has probably waited for the disk
 _DISK_WEIGHT: Final = 10  # such a wait counts more, because threads can overlap it
-_CAREFUL_S: Final = 0.25  # for this long after a turn has used its budget, small reads ask the loader too
+_COLD_WAITS: Final = 8  # so many waits in a turn show cold rows, if they are a third of its reads
+_CAREFUL_S: Final = 0.25  # for this long after cold rows or a used budget, small reads ask the loader too
+_WAIT_S: Final = 0.004
 _THREADS: Final = 16
-_STEP_KEYS_MAX: Final = 8
+_STEP_KEYS: Final = 8
 _LOAD_BYTES_MAX: Final = 4 * limits.BATCH_BYTES_MAX  # more would push the first rows out of the cache
 
 
@@ -34,14 +38,13 @@ class _Load:
 
     def __init__(self, ticket: int, keys: list[bytes]) -> None:
         self.ticket = ticket
-        step = min(len(keys) // _THREADS + 1, _STEP_KEYS_MAX)
-        self.steps = deque([keys[first : first + step] for first in range(0, len(keys), step)])
-        self.unfinished = len(self.steps)
+        self.keys = deque(keys)
+        self.unfinished = len(keys)
         self.size = 0
 
 
 class ThreadedRowLoader:
-    """Implements `RowLoader` for `loads`. The owner polls `fileno`, and calls `begin_turn` if `is_used`.
+    """Implements `RowLoader` for `loads`. The owner polls `fileno`, and before that calls `end_turn` if `is_used`.
 
     The threads take a few keys of each load in turn, so a small load does not wait for the end of a large one.
     """
@@ -52,6 +55,8 @@ class ThreadedRowLoader:
         self.spent_s = 0.0  # of this turn's budget
         self.is_used = False  # in this turn
         self.tickets = 0
+        self._reads = self._waits = 0  # of the event loop in this turn
+        self._is_cold = False  # threads read all rows that need the disk
         self._applied_bytes = 0  # of large entries in this turn
         self._applying_since_s = self._probed_s = 0.0
         self._loads = loads
@@ -60,8 +65,11 @@ class ThreadedRowLoader:
         self._clock = clock
         self._careful_until_s = self._scan_began_s = 0.0
         self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="read")
-        self._lock = Lock()  # for the loads, the finished tickets and the event
+        self._lock = Condition()  # for the loads, the finished tickets and the event; notified when no load is left
+        self._unfinished = 0  # loads
+        self._may_wait = False  # this turn has begun all of them
         self._queue: deque[_Load] = deque()
+        self._room = 0  # for further keys, in the steps that no thread has begun
         self._finished: deque[int] = deque()
         self._wakeup = WakeupEvent()  # set while there are finished tickets
         loads.loader, loads.inline_keys, rows.read_stored = self, INLINE_KEYS, self._timed_get
@@ -70,15 +78,23 @@ class ThreadedRowLoader:
         """Return a descriptor that is readable while waiting work can continue."""
         return self._wakeup.fileno()
 
-    def begin_turn(self) -> None:
-        """Renew the budget."""
+    def end_turn(self) -> None:
+        """Renew the budget, and wait briefly for the turn's loads, unless earlier ones were unfinished at their start.
+
+        With a fast disk, one turn then continues all of them, and a client gets its replies in one frame.
+        """
+        if self._may_wait:
+            self._may_wait = False
+            with self._lock:
+                self._lock.wait_for(lambda: not self._unfinished, _WAIT_S)
         self.spent_s = self._probed_s = 0.0
-        self._applied_bytes, self.is_used = 0, False
+        self._applied_bytes = self._reads = self._waits = 0
+        self.is_used = False
 
     def maintain(self) -> None:
         """Let small reads pass again if no turn has used its budget for a while. Call it between turns."""
         if not self._loads.inline_keys and self._clock() >= self._careful_until_s:
-            self._loads.inline_keys = INLINE_KEYS
+            self._loads.inline_keys, self._is_cold = INLINE_KEYS, False
 
     def close(self) -> None:
         """Drop the loads that have not begun, and wait for the threads. The engine is closed afterwards."""
@@ -87,7 +103,7 @@ class ThreadedRowLoader:
 
     def load(self, keys: list[bytes]) -> int:
         missing, size = deque(dict.fromkeys(self._rows.not_in_memory(keys))), 0
-        while missing and self.spent_s < BUDGET_S:
+        while missing and self.spent_s < BUDGET_S and not self._is_cold:
             size += len(self._rows.get(missing.popleft()) or b"")
             if size > limits.BATCH_BYTES_MAX:  # no reply has more
                 return 0
@@ -96,9 +112,12 @@ class ThreadedRowLoader:
             return 0
         self.tickets += 1
         load = _Load(self.tickets, cold)
-        steps = len(load.steps)
         with self._lock:
+            self._may_wait |= not self._unfinished
+            self._unfinished += 1
             self._queue.append(load)
+            steps = math.ceil((len(cold) - self._room) / _STEP_KEYS)
+            self._room += steps * _STEP_KEYS - len(cold)
         for _ in range(steps):
             self._threads.submit(self._read_step)
         return load.ticket
@@ -144,38 +163,59 @@ class ThreadedRowLoader:
         began_s = self._clock()
         is_cold = self._engine.needs_disk(key)
         self._probed_s += self._clock() - began_s
+        self.is_used = True
         return is_cold
 
     def _timed_get(self, key: bytes) -> bytes | None:
         began_s = self._clock()
         value = self._engine.get(key)
         took_s = self._clock() - began_s
-        self._charge(took_s if took_s < _DISK_READ_S else took_s * _DISK_WEIGHT)
+        self._reads += 1
+        if took_s >= _DISK_READ_S:
+            took_s *= _DISK_WEIGHT
+            self._waits += 1
+            if self._waits >= _COLD_WAITS and 3 * self._waits >= self._reads:
+                self._is_cold = True
+                self._become_careful()
+        self._charge(took_s)
         return value
 
     def _charge(self, seconds: float) -> None:
         self.spent_s += seconds
         self.is_used = True
         if self.spent_s >= BUDGET_S:
-            self._loads.inline_keys, self._careful_until_s = 0, self._clock() + _CAREFUL_S
+            self._become_careful()
+
+    def _become_careful(self) -> None:
+        self._loads.inline_keys, self._careful_until_s = 0, self._clock() + _CAREFUL_S
 
     def _read_step(self) -> None:
-        """Read a few keys of the next load, in one of the threads."""
-        with self._lock:
-            load = self._queue.popleft()
-            keys = load.steps.popleft()
-            if load.steps:
-                self._queue.append(load)
-        size = 0
+        """Read a few keys of the next loads, in one of the threads."""
+        taken, size = self._take_step(), 0
         try:
             with suppress(StorageError):  # the event loop meets damage itself, when it reads the row
-                size = self._engine.prefetch(keys) if load.size < _LOAD_BYTES_MAX else 0
+                size = self._engine.prefetch([key for load, key in taken if load.size < _LOAD_BYTES_MAX])
         finally:
             with self._lock:
-                load.size += size
-                load.unfinished -= 1
-                if not load.unfinished:
-                    self._finish(load.ticket)
+                for load, _ in taken:
+                    load.size += size // len(taken)
+                    load.unfinished -= 1
+                    if not load.unfinished:
+                        self._unfinished -= 1
+                        self._finish(load.ticket)
+                if not self._unfinished:
+                    self._lock.notify()
+
+    def _take_step(self) -> list[tuple[_Load, bytes]]:
+        taken: list[tuple[_Load, bytes]] = []
+        with self._lock:
+            while self._queue and len(taken) < _STEP_KEYS:
+                load = self._queue.popleft()
+                taken += [(load, load.keys.popleft()) for _ in range(min(len(load.keys), _STEP_KEYS - len(taken)))]
+                if load.keys:
+                    self._queue.append(load)
+            self._room -= _STEP_KEYS - len(taken)
+        return taken
 
     def _finish(self, ticket: int) -> None:
         self._finished.append(ticket)

@@ -10,7 +10,7 @@ import pytest
 
 from zkv.storage.disk import Disk
 from zkv.storage.errors import FlushFailed
-from zkv.storage.whole_files import whole_file
+from zkv.storage.whole_files import UNFLUSHED_BYTES_MAX, whole_file
 
 pytestmark = pytest.mark.interpreted
 FULL_FLUSH = 51
@@ -39,6 +39,14 @@ def test_file_and_its_name_are_flushed_as_far_as_the_file_system_can(
     with whole_file(str(tmp_path / "a")) as file:
         file.write(b"1")
     assert calls == [expected, expected]
+
+
+def test_large_file_is_flushed_as_it_grows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    calls = calls_on_macos(monkeypatch)
+    with whole_file(str(tmp_path / "a")) as file:
+        for _ in range(5):
+            file.write(bytes(UNFLUSHED_BYTES_MAX // 2))
+        assert calls == [FULL_FLUSH] * 2
 
 
 def test_failed_flush_leaves_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

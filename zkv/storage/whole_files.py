@@ -1,15 +1,31 @@
 """Files that get their name only when they are complete."""
 
+import io
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from secrets import token_hex
-from typing import BinaryIO, Final
+from typing import Any, BinaryIO, Final
 
 from zkv.storage.flushing import flush_fully
 
 UNFINISHED: Final = ".part"
+UNFLUSHED_BYTES_MAX: Final = 16 * 1024 * 1024
+
+
+class _FlushingFile(io.FileIO):
+    """A file that is flushed as it grows. Gigabytes at once would stall the log of a node on the same disk."""
+
+    _unflushed = 0
+
+    def write(self, data: Any, /) -> int:
+        if self._unflushed >= UNFLUSHED_BYTES_MAX:
+            flush_fully(self.fileno(), allow_fsync=True)
+            self._unflushed = 0
+        written = super().write(data)
+        self._unflushed += written
+        return written
 
 
 @contextmanager
@@ -26,7 +42,8 @@ def whole_file(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
     target = Path(path).resolve()
     part = target.with_name(f"{target.name}.{token_hex(4)}{UNFINISHED}")  # another process can write the same file
     try:
-        with open(part, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+        raw = _FlushingFile(str(part), "xb", opener=lambda name, flags: os.open(name, flags, mode))
+        with io.BufferedWriter(raw) as file:
             yield file
             file.flush()
             flush_fully(file.fileno(), allow_fsync=True)

@@ -12,9 +12,9 @@ the last batch looks like a torn tail until a later record exists. An idle log t
 reported as corruption, never read as missing data.)
 
 Space is allocated with fallocate when a segment is created, so a full disk is detected only there. Zeros are written 1
-MiB ahead. Measured on ext4 (virtio disk, batches of 8.4 kB, one fdatasync each, three runs): a flush takes 0.12-0.15 ms
-into zero-filled space, 0.20-0.25 ms into space that is only allocated, and 0.21-0.25 ms without either. With batches of
-400 bytes it takes 0.14, 0.15 and 0.21 ms. Filling 32 MiB at once takes 18-24 ms, 1 MiB about 0.7 ms.
+MiB ahead of small batches. Measured on ext4 (virtio disk, batches of 8.4 kB, one fdatasync each, three runs): a flush
+takes 0.12-0.15 ms into zero-filled space, 0.20-0.25 ms into space that is only allocated, and 0.21-0.25 ms without
+either. With batches of 400 bytes it takes 0.14, 0.15 and 0.21 ms. Filling 32 MiB at once takes 18-24 ms, 1 MiB 0.7 ms.
 
 Obsolete segments are truncated step by step. If the file system is mounted with `discard`, deleting 32 MiB delays every
 flush on that disk by 13-17 ms. Some of the next flushes take 30-50 ms longer. One step takes 0.3-0.7 ms.

@@ -44,6 +44,7 @@ WRITE_BUFFER_BYTES = 1024 * 1024 * 1024  # never full: the owner decides when to
 _OPEN_FILES_MAX = 65_536
 _RESUME_BYTES = 8 * 1024 * 1024  # with this much free space, RocksDB repeats a flush that found none
 _FILES_PER_LEVEL = 4  # in the first level
+_LEVEL_FACTOR = 5  # compactions write a tenth less than with 10, and the files need a tenth more space
 _BLOCK_BYTES = 16 * 1024  # with LZ4, compactions take a fifth less CPU time than with 4 KiB and Snappy
 _MANIFEST_BYTES_MAX = 16 * 1024 * 1024
 _DENSE_TOMBSTONES = 16_384  # a file is compacted if it has so many among twice as many neighbouring keys
@@ -271,6 +272,8 @@ def _options(level_bytes: int, cache_bytes: int = BLOCK_CACHE_BYTES) -> rocksdic
     options.set_write_buffer_size(_RESUME_BYTES)
     options.set_disable_auto_compactions(True)  # until it is known that they fit
     options.set_max_bytes_for_level_base(level_bytes)
+    if level_bytes == LEVEL_BYTES_MAX:  # a small disk needs the space
+        options.set_max_bytes_for_level_multiplier(_LEVEL_FACTOR)
     options.set_target_file_size_base(level_bytes // _FILES_PER_LEVEL)
     options.set_max_compaction_bytes(LEVELS_PER_COMPACTION * level_bytes)
     options.set_max_open_files(_open_files_max())

@@ -8,6 +8,7 @@ from zkv.storage.errors import DiskFull
 from zkv.storage.segment_format import HEADER_BYTES, SegmentHeader
 
 ZERO_AHEAD_BYTES = 1024 * 1024
+_LARGE_RECORD_BYTES = 64 * 1024  # for such records, writing each byte twice costs more than the zeros save
 SUFFIX = ".log"
 UNFINISHED_SUFFIX = ".new"
 
@@ -86,7 +87,7 @@ class SegmentFile:
 
     def _write(self, parts: list[bytes]) -> None:
         end = self.end + sum(map(len, parts))
-        if end > self._filled:
+        if end > self._filled and end - self.end < _LARGE_RECORD_BYTES:
             ahead = min(end + ZERO_AHEAD_BYTES, self.size)
             self._disk.zero(self._file, end, ahead)
             self._filled = ahead

@@ -88,6 +88,16 @@ def test_idle_moment_between_two_chunks_does_not_end_a_file() -> None:
     assert (engine.ingestions, engine.durable) == (1, ascending(0, 100))
 
 
+def test_requested_flush_covers_a_range_deletion_after_an_ingestion() -> None:
+    engine = ModelEngine(random.Random(1))
+    memtable = engine.memtable()
+    memtable.apply(ascending(0, 20))
+    memtable.delete_range(row_key(2, b""), row_key(2, b"00010"))
+    flush = memtable.request_flush()
+    settle(memtable)
+    assert (engine.ingestions, memtable.is_flushed(flush), engine.durable) == (1, True, ascending(10, 20))
+
+
 def test_sorted_rows_that_arrive_slowly_are_not_collected() -> None:
     engine = ModelEngine(random.Random(1))
     memtable = engine.memtable()

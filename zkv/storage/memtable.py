@@ -158,6 +158,7 @@ class Memtable:
         try:
             self._write_all()  # first, so that no older row is written after the deletion
             self._engine.delete_range(start, end)
+            self._written, self._number = self._number, self._number + 1  # so that no earlier flush counts for it
         except EngineWaits:
             self._found_no_space()
             self.apply({key: None for key, _ in self.scan(start, end)})

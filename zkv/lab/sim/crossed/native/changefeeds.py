@@ -8,7 +8,7 @@ from zkv.core.client.changefeeds.changefeed import Change, Changefeed
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.shard.large_values.messages import LargeValue
-from zkv.errors import ZkvError
+from zkv.errors import HistoryGone, ZkvError
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.coverage import Place
 from zkv.lab.sim.crossed.native.model import Found, Model, Operation
@@ -49,7 +49,12 @@ class Consumer:
         if self._reading is None:
             feed = Changefeed(self._table, prefix=None, keep_s=_KEEP_S, after=None)
             reading = _Reading(feed, self._scene.now_ns())
-            yield feed.start_request()
+            try:
+                yield feed.start_request()
+            except HistoryGone:
+                if self._scene.is_dropped(self._table, reading.asked_ns):
+                    return
+                raise
             reading.begun_ns, self._reading = self._scene.now_ns(), reading
         with self._scene.coverage.using(matrix.CHANGEFEEDS, [Place(self._table)]):
             yield from self._read_next(self._reading, is_resumed=worker.rng.random() < 0.1)

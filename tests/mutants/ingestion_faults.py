@@ -2,10 +2,12 @@
 
 from tests.mutants.mutant import Edit, Mutant
 
+_KINDS = ("crossed", "large data", "plain writes", "TTLs", "full disk", "total outage")
 
-def _fault(name: str, breaks: str, old: str, new: str) -> Mutant:
+
+def _fault(name: str, breaks: str, old: str, new: str, why: str = "") -> Mutant:
     edits, tests = (Edit("zkv/storage/ingestion.py", old, new),), ("tests/storage/test_ingestion.py",)
-    return Mutant(name, "3", breaks, edits, seeds=0, tests=tests, why="the simulated engine has no memtable")
+    return Mutant(name, "3", breaks, edits, seeds=0 if why else 40, tests=tests, why=why, include=_KINDS)
 
 
 FAULTS = (
@@ -14,6 +16,7 @@ FAULTS = (
         "a crash keeps an applied index, but not all rows before it",
         "            self._engine.flush()\n",
         "",
+        why="the flush at the freeze must fail, the files must then find space, and a crash must follow soon",
     ),
     _fault(
         "each file of a memtable ingested alone",

@@ -5,7 +5,7 @@ from tests.mutants.mutant import Edit, Mutant
 _MEMTABLE = "zkv/storage/memtable.py"
 _TEST_MEMTABLE = "tests/storage/test_memtable_without_space.py"
 _TEST_FOLLOWERS = "tests/core/node/test_full_followers.py"
-_NO_ENGINE = "the simulator has no memtable and no files of an engine"
+_NO_ENGINE = "a simulated engine refuses no write and no awaited flush, and never flushes on its own"
 
 
 def _fault(name: str, breaks: str, edit: Edit, test: str, why: str = _NO_ENGINE) -> Mutant:

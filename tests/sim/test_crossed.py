@@ -6,9 +6,14 @@ import pytest
 
 from tests.sim.traces import traces_in_another_process
 from zkv.cli.main import run
+from zkv.core.node.catch_up.streams import LogStreams
+from zkv.core.node.parked_reads import ParkedReads
+from zkv.core.shard.derived.expiry_index import ExpiryIndex
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.loads import KINDS
 from zkv.lab.sim.crossed.matrix import EVENTS, REASONS, USES, Matrix
+from zkv.lab.sim.crossed.settings import LARGE_DATA
+from zkv.lab.sim.environment.ingesting_engine import _StoredRows
 from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.run import simulate
 
@@ -21,6 +26,28 @@ def test_uses_pass_under_events(uses: tuple[str, ...]) -> None:
     assert (report.result, report.failures) == ("passed", [])
     assert [use for use in uses if f"{use} done" not in report.outcomes] == []
     assert report.coverage
+
+
+@pytest.mark.slow
+@pytest.mark.interpreted
+def test_large_data_reaches_its_mechanisms(monkeypatch: pytest.MonkeyPatch) -> None:
+    def watch(owner: type, name: str) -> None:
+        def watched(*arguments: object) -> object:
+            if result := original(*arguments):
+                missed.pop(owner, None)
+            return result
+
+        original = getattr(owner, name)
+        monkeypatch.setattr(owner, name, watched)
+
+    missed = {_StoredRows: "ingest", LogStreams: "_read_ahead", ParkedReads: "takes", ExpiryIndex: "sort_some"}
+    for owner, name in missed.items():
+        watch(owner, name)
+    kinds = (LARGE_DATA, matrix.PLAIN_WRITES, matrix.TTLS, matrix.SPLIT, matrix.FULL_DISK, matrix.LEADER_CHANGE)
+    for seed in range(1, _SEEDS_MAX + 1):
+        if missed:
+            assert simulate(seed, Plan(crossed=True, bursts=2, include=kinds)).failures == []
+    assert not missed
 
 
 def test_each_use_belongs_to_one_kind_of_load() -> None:

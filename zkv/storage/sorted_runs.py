@@ -7,11 +7,10 @@ never what is stored.
 from bisect import bisect_left
 from itertools import compress, count, islice, pairwise
 from operator import gt
-from typing import Final
 
 from zkv.core.shard.key_layout import SPACE_BYTES, WriteBatch, numbered_range
 
-_ROWS_PER_DESCENT: Final = 8  # random keys have 2
+ROWS_PER_DESCENT = 8  # random keys have 2; the simulator lowers it
 
 
 class SortedRuns:
@@ -30,7 +29,7 @@ class SortedRuns:
             self._descents += sum(map(gt, new[1:] + self._arrived[-1:], new))
             self._arrived += new[::-1]
             self._seen = len(self._rows)
-        return self._descents * _ROWS_PER_DESCENT < len(self._arrived)
+        return self._descents * ROWS_PER_DESCENT < len(self._arrived)
 
     def runs(self, keys: list[bytes]) -> list[tuple[int, int]]:
         """Return [start, end) of each run in `keys`, the sorted keys of the memtable, or [] for unsorted rows.

@@ -14,7 +14,16 @@ from zkv.lab.sim.crossed.aiming import Aiming
 from zkv.lab.sim.crossed.events import EVENTS
 from zkv.lab.sim.crossed.loads import draw_load
 from zkv.lab.sim.crossed.scene import WAIT_US, Load, Scene, persist
-from zkv.lab.sim.crossed.settings import LARGE_QUOTA, USERS, create_user, draw_settings, set_large_quotas
+from zkv.lab.sim.crossed.settings import (
+    LARGE_DATA,
+    LARGE_QUOTA,
+    USERS,
+    create_user,
+    draw_settings,
+    large_data_limits,
+    set_large_quotas,
+    simulate_large_data,
+)
 from zkv.lab.sim.environment.world import MS, SECOND, World
 from zkv.lab.sim.faults.injector import FaultInjector
 from zkv.lab.sim.faults.swarm import FAULT_KINDS, READ_CACHE, Swarm, draw
@@ -40,12 +49,15 @@ class CrossedRun:
         self._plan = plan
         self._kind, self._uses = draw_load(world.rng("load"), plan)
         self.limits = self._kind.limits(world.rng("limits"), self._uses)
+        settings = draw_settings(world, plan)
+        if LARGE_DATA in settings:
+            self.limits |= large_data_limits(world.rng(f"limits of {LARGE_DATA}"))
         swarm = replace(_draw_swarm(world, plan), limits=self.limits)
         swarm = with_short_delays(world, swarm) if plan.lone else swarm
         self._testbed = testbed = Testbed(
             world, swarm, nodes=_NODES, coordinators=plan.coordinators, has_twins=plan.twins
         )
-        self._scene = Scene(testbed, self.report, lone=plan.lone, settings=draw_settings(world, plan))
+        self._scene = Scene(testbed, self.report, lone=plan.lone, settings=settings)
         self._injector = FaultInjector(testbed.cluster, swarm, plan.skip, self._join, testbed.order, lambda rng: "")
         self._load: Load | None = None
         self._aiming: Aiming | None = None
@@ -65,6 +77,8 @@ class CrossedRun:
         """
         scene, testbed = self._scene, self._testbed
         self.world.log(f"seed {self.report.seed}: {', '.join(self._kinds())}")
+        if LARGE_DATA in scene.settings:
+            simulate_large_data(scene)
         self._start_cluster()
         if USERS in scene.settings:
             scene.complete("the creation of a user", create_user())

@@ -1,6 +1,7 @@
-"""Users and quotas for some crossed runs with lone callers, because shortcuts must work in such clusters too."""
+"""The settings of some crossed runs: large data, and users and quotas, with which shortcuts must work too."""
 
 from functools import partial
+from random import Random
 from typing import Final
 
 from zkv.core.access.rules import ALL_TABLES, Right
@@ -12,23 +13,51 @@ from zkv.core.protocol.connection_string import Credentials
 from zkv.core.protocol.quotas import WhenFull
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.scene import Scene, persist
+from zkv.lab.sim.environment.ingesting_engine import IngestingEngine
+from zkv.lab.sim.environment.row_loader import SimulatedRowLoader
 from zkv.lab.sim.environment.world import World
 from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.processes.node import SimNode
 
+LARGE_DATA: Final = "large data"  # nodes ingest files, have cold rows, and catch up from the kept log
 LARGE_QUOTA: Final = "large quota"  # each table has a quota that it does not reach
 USERS: Final = "users"  # the native clients log in
 USER: Final = Credentials("worker", "password")
-_SHARE: Final = 0.3  # the share of the runs with lone callers that have each setting
+_SHARE: Final = 0.3  # the share of the runs that have each setting, among those that allow it
 _QUOTA_BYTES: Final = 1 << 30
 _ROLE: Final = "writers"
 
 
 def draw_settings(world: World, plan: Plan) -> list[str]:
-    """Return which of LARGE_QUOTA and USERS this run has: by chance with lone callers, or as the plan says."""
-    drawn = [
-        name for name in (LARGE_QUOTA, USERS) if name in plan.include or world.rng(name).random() < _SHARE * plan.lone
-    ]
+    """Return the settings that this run has: by chance, or as the plan says.
+
+    Quotas and users are drawn only beside lone callers. A run with twins never has large data.
+    """
+    shares = {LARGE_QUOTA: _SHARE * plan.lone, USERS: _SHARE * plan.lone} | ({} if plan.twins else {LARGE_DATA: _SHARE})
+    drawn = [name for name, share in shares.items() if name in plan.include or world.rng(name).random() < share]
     return [name for name in drawn if name not in plan.without]
+
+
+def large_data_limits(rng: Random) -> dict[str, int]:
+    """Draw limits with which entries soon leave the memory, and rows in any order count as sorted."""
+    return {
+        "LOG_CACHE_BYTES_PER_NODE_MAX": rng.choice([500, 2_000]),
+        "KEPT_LOG_FILE_BYTES": rng.choice([500, 5_000]),
+        "zkv.storage.sorted_runs.ROWS_PER_DESCENT": 1,
+    }
+
+
+def simulate_large_data(scene: Scene) -> None:
+    """Give each node cold rows and an engine that ingests files. The nodes must not have started yet."""
+    for node in scene.cluster.nodes:
+        data_dir, rng = node.machine.data_dir, scene.world.rng(f"{LARGE_DATA} {node.name}")
+        data_dir.engine = IngestingEngine(data_dir.disk, rng)
+        node.on_lifecycle_change(partial(_add_row_loader, node, rng))
+
+
+def _add_row_loader(node: SimNode, rng: Random) -> None:
+    if node.host.loads.loader is None:
+        SimulatedRowLoader(node.host, rng)
 
 
 def create_user() -> Steps[None]:

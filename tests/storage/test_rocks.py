@@ -18,6 +18,7 @@ from zkv.storage.disk_reserve import Pressure
 from zkv.storage.engine import BLOCK_CACHE_BYTES
 from zkv.storage.errors import DiskFull, EngineWaits, OutOfFiles
 from zkv.storage.rocks import WRITE_BUFFER_BYTES, RocksEngine, storage_error
+from zkv.storage.rocks_space import FLUSHES_PER_COMPACTION
 
 ROWS = 240_000
 VALUE = b"v" * 1_000
@@ -50,6 +51,7 @@ OUT_OF_FILES = """
 import os, resource, sys
 from pathlib import Path
 from zkv.storage.rocks import RocksEngine
+from zkv.storage.rocks_space import FLUSHES_PER_COMPACTION
 engine = RocksEngine(Path(sys.argv[1]))
 engine.apply({b"a": b"1"})
 resource.setrlimit(resource.RLIMIT_NOFILE, (3, 100))
@@ -177,3 +179,13 @@ def test_reverse_scan_does_not_read_the_tombstones_below_its_range(tmp_path: Pat
         beside = engine.cached_bytes()
         assert list(engine.scan(b"", b"zz", reverse=True)) == [(b"z", b"1")]
         assert engine.cached_bytes() > 5 * beside
+
+
+def test_blocks_of_replaced_files_leave_the_cache(tmp_path: Path) -> None:
+    rows = {b"r%04d" % number: VALUE for number in range(1_000)}
+    with closing(RocksEngine(tmp_path)) as engine:
+        for _ in range(FLUSHES_PER_COMPACTION):
+            engine.apply(dict(rows))
+            engine.flush()
+            assert all(map(engine.get, rows))
+        wait_until(lambda: engine.cached_bytes() < 3_000_000, "the cache has dropped the old blocks")

@@ -49,6 +49,8 @@ _BLOCK_BYTES = 16 * 1024  # with LZ4, compactions take a fifth less CPU time tha
 _MANIFEST_BYTES_MAX = 16 * 1024 * 1024
 _DENSE_TOMBSTONES = 16_384  # a file is compacted if it has so many among twice as many neighbouring keys
 _SKIPPED_KEYS_MAX = 1_000  # after so many tombstones, a reverse scan checks whether its range has another row
+# The blocks of a deleted file leave the cache at once. Otherwise overwrites of a few rows fill all of it in time.
+_UNCACHE = {"uncache_aggressiveness": "300"}
 _UNLIMITED_FILES = 1_000_000
 # RocksDB passes on the messages of the system, which depend on the C library.
 _DISK_FULL_TEXTS = tuple(map(os.strerror, sorted(disk.FULL)))
@@ -81,7 +83,7 @@ class RocksEngine:
         try:
             self.space = RocksSpace(db, self._write, level_bytes)
             compactions = self.space.compaction_option(shutil.disk_usage(directory).free)
-            db.set_options({"write_buffer_size": str(WRITE_BUFFER_BYTES), **compactions})
+            db.set_options({"write_buffer_size": str(WRITE_BUFFER_BYTES), **_UNCACHE, **compactions})
         except Exception as error:
             with suppress(Exception):
                 db.close()

@@ -1,6 +1,8 @@
 """Each test breaks one invariant by a planted bug. Some seed must detect it and name the invariant."""
 
 from collections.abc import Callable
+from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -27,13 +29,14 @@ def lose_results(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def apply_retries_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """Apply retries again, but return stored results to the checker."""
-    results = Session.results
+    results, peek = Session.results, Sessions.peek
+
+    def with_results(sessions, client):
+        session = peek(sessions, client)
+        return session and SimpleNamespace(results=partial(results, session))
+
     monkeypatch.setattr(Session, "results", lambda session, first, count: {})
-    monkeypatch.setattr(
-        Sessions,
-        "result",
-        lambda sessions, client, sequence: results(sessions._sessions[client], sequence, 1).get(sequence),
-    )
+    monkeypatch.setattr(Sessions, "peek", with_results)
 
 
 def commit_without_majority(monkeypatch: pytest.MonkeyPatch) -> None:

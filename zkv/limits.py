@@ -291,10 +291,15 @@ GATHER_AFTER_MS = 2_000  # The leaders gather after the nodes have competed for 
 GATHER_HOLD_MS = 90_000  # After this long without competition, the leaders spread again.
 IDLE_CPU_REPORT_MS = 10_000  # A node at rest reports its processor use at this interval.
 
+# Health.
+LAG_MS_MAX = 3_000  # A voter lags if it needs longer to apply what is committed.
+
 # Disk.
 LOG_SEGMENT_BYTES = 32 * 1024 * 1024
 LOG_CHECKPOINT_BYTES = 64 * 1024 * 1024  # A checkpoint begins when the log has grown by this much since the last one.
 DISK_STALL_MS = 1_000  # If a flush takes longer, the node transfers its leaderships.
+DISK_HUNG_MS = 5_000  # If a flush takes longer, the process is not ready, and the cluster is not healthy.
+DISK_TEST_MS = 5_000  # A process that has flushed nothing for this long tests its disk.
 # On each node, a full table accepts bookkeeping writes up to its quota plus this much (rule 53).
 BOOKKEEPING_BYTES = 1024 * 1024
 # On a full disk, renewals and bookkeeping can use this much of the reserve (rule 6).

@@ -24,6 +24,7 @@ SMALL = {
     "pipelines": ("--mb 5", ""),
     "quota": ("--quota-mb 20 --written-mb 40", "size"),
     "redis_import": ("redis-server --keys 10000", ""),
+    "rolling_restart": ("--missed-mb 10", ""),
     "ttl_keys": ("--keys 20000", "rate of writes|memory|before their expiry"),
 }
 

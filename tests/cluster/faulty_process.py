@@ -1,6 +1,7 @@
 """Runs zkv with a simulated hardware fault: python -m tests.cluster.faulty_process FAULT VALUE -- ARGUMENTS OF ZKV...
 
 flush FILE     every fdatasync fails with EIO once FILE exists
+hang FILE      every fdatasync takes 10 ms, so that it runs in a thread, and waits while FILE exists
 slow SECONDS   every fdatasync takes this much longer
 clock SECONDS  the wall clock is behind by SECONDS, and the boot clock starts with the process, as after a reboot
 """
@@ -37,6 +38,19 @@ def slow_flushes(delay_s: float) -> None:
     os.fdatasync = slow  # type: ignore[assignment]  # all callers pass a descriptor
 
 
+def hang_flushes(trigger: Path) -> None:
+    """Simulate a disk that stops answering."""
+    fdatasync = os.fdatasync
+
+    def hanging(file: int) -> None:
+        time.sleep(0.01)
+        while trigger.exists():
+            time.sleep(0.01)
+        fdatasync(file)
+
+    os.fdatasync = hanging  # type: ignore[assignment]  # all callers pass a descriptor
+
+
 def set_clocks_back(seconds: float) -> None:
     """Simulate a machine with an empty clock battery."""
     wall_clock, boot_clock = time.time, time.clock_gettime_ns
@@ -50,6 +64,8 @@ if __name__ == "__main__":
     fault, value, _, *arguments = sys.argv[1:]
     if fault == "flush":
         fail_flushes(Path(value))
+    elif fault == "hang":
+        hang_flushes(Path(value))
     elif fault == "slow":
         slow_flushes(float(value))
     else:

@@ -1,6 +1,7 @@
 """`zkv status` and `zkv health` of a real cluster with a slow node, failed nodes and no coordinator."""
 
 import json
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -88,3 +89,39 @@ def test_status_without_coordinator_and_majority_names_no_failed_node_as_leader(
     assert f"was {cluster.address_of('node2')}" in screen
     assert "node2 does not answer; its last message came " in screen
     cluster.start("coordinator", "node2", "node3")
+
+
+@pytest.mark.release
+def test_next_node_may_stop_once_health_succeeds() -> None:
+    with Cluster(nodes=3) as cluster, cluster.client(timeout_s=30.0) as client:
+        assert run(cluster, "tune", "--rate", str(2 << 20))[0] == 0
+        cluster.terminate("node3")
+        for first in range(0, 30_000, 500):
+            client.mput({f"row{number}": os.urandom(4_000) for number in range(first, first + 500)})
+        missed = {shard: one["applied"] for shard, one in client.status()["node1"]["shards"].items()}
+        cluster.start("node3")
+        assert run(cluster, "health", "--wait", "120")[0] == 0
+        replicas = client.status()["node3"]["shards"]
+        assert [shard for shard, index in missed.items() if replicas[shard]["applied"] < index] == []
+        cluster.terminate("node2")
+        client.mput({f"new{number}": "x" for number in range(100)})
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("name", ["node3", "coordinator"])
+def test_hung_disk_is_not_healthy(cluster: Cluster, tmp_path: Path, name: str) -> None:
+    cluster.kill(name)
+    trigger = tmp_path / "hangs"
+    command = with_fault("hang", trigger, cluster.command(name))
+    with Supervised(name, command, tmp_path / "log"), cluster.client(timeout_s=30.0) as client:
+        assert run(cluster, "health", "--wait", "60")[0] == 0
+        for number in range(20):  # the first flushes run in the event loop, where a hang silences the process
+            client.create_table(f"{name}-{number}", shards=1)
+        trigger.touch()
+        try:
+            client.put("key", "value")
+            wait_until(lambda: f"{name} hangs: no flush" in run(cluster, "health")[1], "the disk is named")
+        finally:
+            trigger.unlink()
+        assert run(cluster, "health", "--wait", "60")[0] == 0
+    cluster.start(name)

@@ -22,13 +22,11 @@ def state_of(fake: FakeCluster, statuses: dict[str, NodeStatus]) -> ClusterState
     return ClusterState(ShardMap(fake.map), statuses, ["coordinator"], silent, coordinator, ages_ms)
 
 
-def answers(
-    fake: FakeCluster, *nodes: str, leader: str = "", term: int = 1, applied: int = 10
-) -> dict[str, NodeStatus]:
+def answers(fake: FakeCluster, *nodes: str, leader: str = "", term: int = 1) -> dict[str, NodeStatus]:
     """The status of these nodes. `leader` leads all shards."""
 
     def status(node: str) -> NodeStatus:
-        replica = ReplicaStatus("leader" if node == leader else "follower", term, applied=applied)
+        replica = ReplicaStatus("leader" if node == leader else "follower", term, applied=10)
         return NodeStatus(shards={str(info.shard): replica for info in fake.map.shards})
 
     return {node: status(node) for node in nodes}
@@ -86,12 +84,6 @@ def test_leader_of_an_old_term_is_not_shown() -> None:
     fake = serving_cluster(*NODES)
     elected = answers(fake, "n1", leader="n1", term=50) | answers(fake, "n2", "n3", leader="n2", term=51)
     assert {row["leader"] for row in state_of(fake, elected).shard_rows()} == {"n2"}
-
-
-def test_copy_that_is_far_behind_is_missing() -> None:
-    fake = serving_cluster(*NODES)
-    statuses = answers(fake, "n1", "n2", leader="n1", term=9, applied=50_000) | answers(fake, "n3", term=9, applied=10)
-    assert "the copy on n3 is 49,990 log entries behind" in "\n".join(missing_parts(state_of(fake, statuses)))
 
 
 def test_problem_of_silent_node_states_the_age_of_its_last_message() -> None:

@@ -115,3 +115,19 @@ def test_only_a_problem_that_lasts_ends_readiness() -> None:
     problems = {ShardId(2): "second"}
     assert readiness.unready_reason(10 + TOLERATED_MS) == ""
     assert readiness.unready_reason(10 + 2 * TOLERATED_MS) == "second"
+
+
+def test_each_shard_must_once_be_close_to_its_leader() -> None:
+    as_of_ms = {ShardId(1): 0, ShardId(2): 60_000}
+    readiness = Readiness(lambda since_ms: {one: f"{one} lags" for one, ms in as_of_ms.items() if ms < (since_ms or 0)})
+    assert readiness.unready_reason(60_000) == "1 lags"
+    assert readiness.unready_reason(90_000) == "1 lags"
+    as_of_ms[ShardId(1)] = 90_000
+    assert readiness.unready_reason(90_001) == ""
+
+
+def test_process_is_not_ready_while_its_disk_hangs() -> None:
+    readiness = Readiness(lambda since_ms: {})
+    assert readiness.unready_reason(0, flush_wait_ms=2_000) == ""
+    assert "hangs: no flush has finished for 7 s" in readiness.unready_reason(5_000, flush_wait_ms=7_000)
+    assert readiness.unready_reason(5_001) == ""

@@ -106,8 +106,7 @@ COMMANDS: Final = {
         "cluster.health",
         "health",
         _CLUSTER,
-        "Check that every shard has a leader and all its copies, no coordinator or gateway is down,"
-        " and no disk is full.",
+        "Check that any one node may stop now.",
     ),
     "alerts": _Command("cluster.alerts", "alerts", _CLUSTER, "Print the alert rules for Prometheus."),
     "shards": _Command("cluster.status", "shards", _CLUSTER, "List the shards with range, leader and replicas."),

@@ -43,6 +43,7 @@ class ClusterState:
     heartbeat_ages_ms: Mapping[str, int] = field(default_factory=dict)  # time since the last message, by node
     members: list[Coordinator] = field(default_factory=list)  # of the coordinator group
     gateways: list[Gateway] | None = None  # None: not read
+    goals: Mapping[ShardId, int] = field(default_factory=dict)  # see `lagging_copies`
 
     @cached_property
     def live(self) -> LiveNodes:

@@ -6,7 +6,6 @@ only the nodes that have answered count as up.
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Final
 
 from zkv.core.raft.messages import Member
 from zkv.core.raft.quorum import majority
@@ -16,8 +15,6 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, ShardId
 from zkv.monitoring.durations import human_duration
 from zkv.monitoring.process_status import NodeStatus, ReplicaStatus
-
-LAG_MAX: Final = 1_000  # log entries by which a copy may be behind; the statuses are read one after the other
 
 
 @dataclass(frozen=True)
@@ -81,10 +78,6 @@ class LiveNodes:
     def wanted(self, shard: ShardDescriptor) -> int:
         """Return the replica count of the shard's table; 0 for a shard that is being dropped."""
         return 0 if shard.state == ShardState.DROPPING else self.map.tables[shard.table].replicas
-
-    def lagging(self, shard: ShardDescriptor) -> Iterator[tuple[NodeId, int]]:
-        """Yield each node whose copy of the shard lags by more than LAG_MAX log entries, with the number of entries."""
-        return ((node, entries) for node, entries in self.lags(shard) if entries > LAG_MAX)
 
     def lags(self, shard: ShardDescriptor) -> Iterator[tuple[NodeId, int]]:
         """Yield the node of each voter that has answered, and its lag in applied entries behind the furthest."""

@@ -5,12 +5,14 @@ from typing import Final
 
 from zkv.core.coordinator.nodes.reachability import describe_unreachable
 from zkv.core.coordinator.operators.recovery import needs_recovery, recovery_advice
+from zkv.core.multiraft.readiness import hung_disk
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.slow_nodes import Slowness
 from zkv.errors import DISK_FULL_ADVICE
 from zkv.ids import NodeId, ShardId
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.durations import human_duration
+from zkv.monitoring.lagging_copies import Lag, lagging_coordinators, lagging_nodes
 from zkv.monitoring.process_status import NodeStatus
 
 _LISTED_MAX: Final = 10  # shards in one line of `problems`
@@ -24,11 +26,11 @@ _SLOW: Final = {
 def all_missing(state: ClusterState) -> list[str]:
     """Return a line for each reason why the cluster is not healthy, or an empty list if it is healthy.
 
-    The reasons are full disks, missing leaders, missing or lagging copies, silent nodes, and missing coordinators and
+    The reasons are faults of running processes, missing leaders and copies, silent nodes, and missing coordinators and
     gateways.
     """
     parts = [*missing_parts(state), *_silent_nodes(state), *_missing_coordinators(state), *_missing_gateways(state)]
-    return [_full_disk(name) for name, status in sorted(state.statuses.items()) if status.disk_full] + parts
+    return [*_process_faults(state), *parts]
 
 
 def warnings(state: ClusterState) -> list[str]:
@@ -54,7 +56,7 @@ def absent_node_lines(state: ClusterState) -> Iterator[str]:
 
 
 def missing_parts(state: ClusterState) -> Iterator[str]:
-    """Yield a line for each shard without a leader, and for each with too few or lagging copies.
+    """Yield a line for each shard without a leader, and for each with too few copies.
 
     Shards that only lack the copy on a node that is not up share one line for that node. Shards that are being dropped
     give no line. A cluster without shards gives one line if no node is up.
@@ -73,15 +75,12 @@ def missing_parts(state: ClusterState) -> Iterator[str]:
             yield f"{name} has no leader" + (f", and {copies} of {wanted} copies{not_up}" if copies < wanted else "")
         elif copies < wanted and not absent:
             yield f"{name} has {copies} of {wanted} copies"
-        for node, entries in state.live.lagging(shard):
-            yield f"{name}: the copy on {node} is {entries:,} log entries behind"
 
 
 def problems(state: ClusterState) -> Iterator[str]:
     """Yield lines that name the cluster's faults: first of shards, then of coordinators, nodes and gateways.
 
-    Shards with the same fault share a line. Unlike `all_missing`, this names slow nodes and disks that fill up, but no
-    lagging copies.
+    Shards with the same fault share a line. Unlike `all_missing`, this names slow nodes and disks that fill up.
     """
     leaderless = [id for id, shard in sorted(state.map.shards.items()) if state.live.leader(shard) is None]
     if leaderless:
@@ -97,9 +96,41 @@ def problems(state: ClusterState) -> Iterator[str]:
     for table, reason in sorted(state.coordinator.waiting_drops.items()):
         yield f"the drop of table {table} waits: {reason}; after a loss for good, see `zkv recover drop {table}`"
     yield from _missing_coordinators(state)
+    yield from _process_faults(state)
     for name in sorted(state.map.nodes):
         yield from _node_problems(state, name)
     yield from _missing_gateways(state)
+
+
+def _process_faults(state: ClusterState) -> Iterator[str]:
+    """Yield the reasons why a majority cannot count on a coordinator or node, although it runs."""
+    for member in state.members:
+        if member.status is not None and member.status.disk_full:
+            yield f"coordinator {member.name} has a full disk; free space on it, or enlarge it"
+        if member.status is not None and (hung := hung_disk(f"coordinator {member.name}", member.status.flush_wait_ms)):
+            yield hung
+    for coordinator, versions in lagging_coordinators(state):
+        yield f"coordinator {coordinator} has not caught up; versions of the shard map left: {versions:,}"
+    lags = lagging_nodes(state)
+    for name, node in sorted(state.map.nodes.items()):
+        status = state.statuses.get(name, NodeStatus())
+        if reporters := state.unreachable_by(name):
+            yield describe_unreachable(name, node.address, reporters)
+        if status.disk_full:
+            yield _full_disk(name)
+        if hung := hung_disk(name, status.flush_wait_ms):
+            yield hung
+        if status.damaged_shards:
+            yield f"{name} has damaged rows in {_shards(sorted(status.damaged_shards))}; its log shows the repair"
+        if name in lags:
+            yield _lag_text(name, lags[name])
+
+
+def _lag_text(node: str, lags: list[Lag]) -> str:
+    shards, entries = _shards([lag.shard for lag in lags]), sum(lag.entries for lag in lags)
+    snapshots = [lag.snapshot_bytes for lag in lags if lag.snapshot_bytes is not None]
+    rest = f"; left of running snapshots: {sum(snapshots) / 2**20:,.1f} MiB" if snapshots else ""
+    return f"{node} has not caught up in {shards}; log entries left: {entries:,}{rest}"
 
 
 def _missing_coordinators(state: ClusterState) -> Iterator[str]:
@@ -134,15 +165,9 @@ def _missing_gateways(state: ClusterState) -> Iterator[str]:
 
 def _node_problems(state: ClusterState, name: NodeId) -> Iterator[str]:
     status, liveness = state.statuses.get(name), state.live.state(name)
-    if reporters := state.unreachable_by(name):
-        yield describe_unreachable(name, state.map.nodes[name].address, reporters)
-    elif liveness == "down":
-        yield f"{name} is down{_last_heartbeat(state, name)}"
-    elif status is None:
-        yield f"{name} does not answer{_last_heartbeat(state, name)}"
-    if status is not None and status.disk_full:
-        yield _full_disk(name)
-    elif status is not None and status.disk_low:
+    if (liveness == "down" or status is None) and not state.unreachable_by(name):
+        yield f"{name} {'is down' if liveness == 'down' else 'does not answer'}{_last_heartbeat(state, name)}"
+    if status is not None and status.disk_low and not status.disk_full:
         yield _low_disk(name, status)
     if name in state.slow_nodes:
         yield f"{name} is slow: {_slowness_text(state.slow_nodes[name])}"

@@ -19,6 +19,7 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
     replica: int = 0
     applied: int = 0
     leader_seen_ms_ago: int = -1  # -1: no leader since the start of the node
+    committed: int = 0
 
 
 class SnapshotTransfer(msgspec.Struct, frozen=True):
@@ -123,6 +124,8 @@ class CoordinatorStatus(msgspec.Struct, frozen=True):
     restarts: int | None = None
     memory_bytes: int | None = None
     disk_free_bytes: int | None = None
+    disk_full: bool = False
+    flush_wait_ms: int = 0
 
 
 class LatencySummary(msgspec.Struct, frozen=True):
@@ -148,6 +151,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
     writes_per_s: int = 0
     disk_full: bool = False
     disk_low: bool = False
+    flush_wait_ms: int = 0  # the age of the unfinished flush
+    damaged_shards: tuple[ShardId, ...] = ()
     disk_reserve_bytes: int | None = None
     disk_free_bytes: int | None = None
     disk_total_bytes: int | None = None

@@ -126,6 +126,7 @@ class CoordinatorProcess:
         self.store.data_dir.write_pid()
         self._migration.serving()
         self._restarts = self.store.data_dir.count_start()
+        self.store.watch.start()
         tune_gc()
         probes.begin(self._interruptions.wake)
         log.info("coordinator %s listens on %s and publishes on %s", *self._addresses())
@@ -259,7 +260,7 @@ class CoordinatorProcess:
     def _unready_reason(self) -> str:
         if self._interruptions.stopping_since_ms is not None:
             return STOPPING
-        return self._readiness.unready_reason(self.core.host.now_ms)
+        return self._readiness.unready_reason(self.core.host.now_ms, self.store.flush_wait_ms(self._now_ms))
 
     def _stopped(self) -> bool:
         """Whether a stop was requested and leadership is transferred, or the transfer timed out."""

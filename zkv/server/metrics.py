@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 
 from zkv import __version__
+from zkv.net.clock import now_ms
 from zkv.net.send_buffer import ClientSendBuffers
 from zkv.server.logs import dropped_log_lines
 from zkv.server.store import Store
@@ -66,7 +67,6 @@ class NodeMetrics:
             "compactions_lag": self._store.engine.compactions_lag,
             "flushes": self._store.flushes,
             "flushed_bytes": self._store.log.position,
-            "disk_full": self._store.full,
             "disk_low": self._store.full or self._store.space.pressure is Pressure.LOW,
             "disk_reserve_bytes": self._store.space.reserve_bytes,
             "bad_frames": self.bad_frames,
@@ -90,6 +90,8 @@ def process_gauges(store: Store, began_s: float, restarts: int) -> dict[str, int
         "cpu_s": time.process_time(),  # of all threads
         "disk_free_bytes": store.data_dir.free_bytes(),
         "disk_total_bytes": store.data_dir.total_bytes(),
+        "disk_full": store.full,
+        "flush_wait_ms": store.flush_wait_ms(now_ms()),
         "uptime_s": round(time.monotonic() - began_s),
         "restarts": restarts,
         "dropped_log_lines": dropped_log_lines(),

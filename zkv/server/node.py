@@ -155,6 +155,7 @@ class NodeProcess:
         self.store.data_dir.write_pid()
         self._migration.serving()
         self.gauges.restarts = self.store.data_dir.count_start()
+        self.store.watch.start()
         tune_gc()
         probes.begin(self._interruptions.wake)
         log.info("node %s listens on %s", self.settings.id, self.settings.listen)
@@ -436,7 +437,7 @@ class NodeProcess:
     def _unready_reason(self) -> str:
         if self._interruptions.stopping_since_ms is not None:
             return STOPPING
-        return self._readiness.unready_reason(self.node.host.now_ms)
+        return self._readiness.unready_reason(self.node.host.now_ms, self.store.flush_wait_ms(self._now_ms))
 
     def _stopped(self) -> bool:
         """Whether a stop was requested and all leaderships are transferred, or the transfer timed out."""

@@ -12,6 +12,7 @@ from zkv.core.raft.messages import LogBatch
 from zkv.core.raft.ready import EntryId
 from zkv.ids import ReplicaId
 from zkv.server.disk_space import CHECK_MS, DiskSpace, when_space_allows
+from zkv.server.disk_watch import DiskWatch
 from zkv.server.flusher import INLINE_BELOW_S, Flush, Flusher, InlineFlusher
 from zkv.server.kept_log_worker import KeptLogWorker
 from zkv.storage.data_dir import DataDir
@@ -83,6 +84,7 @@ class Store:
         self.space = DiskSpace(data_dir, self.log, self.engine, rows.space, sizes, self.kept.files)
         self.flusher: Flush = Flusher(self.log, inline_below_s=INLINE_BELOW_S) if threaded else InlineFlusher(self.log)
         self.flushes = 0
+        self.watch = DiskWatch(data_dir.path, lambda: self.flushes)
         self.cache_bytes = cache_bytes
         self.disk_engine = rows  # without the memtable, for threads that prefetch rows
         self._in_flight: tuple[int, bytes] | None = None  # ticket and batch
@@ -130,6 +132,11 @@ class Store:
     def is_disk_stalled(self, now_ms: int) -> bool:
         """Whether the flush of the current log batch has been running for DISK_STALL_MS or longer."""
         return self._in_flight is not None and now_ms - self._flushed_ms >= limits.DISK_STALL_MS
+
+    def flush_wait_ms(self, now_ms: int) -> int:
+        """Return for how long the current log batch or test of the disk has waited for its flush, or 0."""
+        starts_ms = (self._flushed_ms if self._in_flight is not None else None, self.watch.waits_since_ms, now_ms)
+        return now_ms - min(start_ms for start_ms in starts_ms if start_ms is not None)
 
     @property
     def write_stalled(self) -> bool:
@@ -262,6 +269,7 @@ class Store:
 
     def close(self) -> None:
         """Stop cleanly: finish the writes in flight, then flush the engine. Raises FlushFailed."""
+        self.watch.close()
         try:
             self.flusher.close()
         except DiskFull:  # the batch was never acknowledged

@@ -1,4 +1,4 @@
-"""`zkv health`: check that every shard has a leader and all its copies, no process is down, and no disk is full."""
+"""`zkv health`: check that any one node may stop now."""
 
 import sys
 import time
@@ -30,7 +30,10 @@ def health(
     timeout: o.TimeoutOption = o.TIMEOUT_S,
     as_json: o.JsonOption = False,
 ) -> None:
-    """Check that every shard has a leader and all its copies, no coordinator or gateway is down, and no disk is full.
+    """Check that any one node may stop now.
+
+    Every shard must have a leader and all its copies, and no copy may lag or be damaged. No coordinator or gateway may
+    be down, and no disk may be full or hang. A table with fewer than three replicas still needs each of its nodes.
 
     Prints a line for each missing part, and a warning for each disk that fills up. The shards that only lack the
     copy on a failed node share one line.

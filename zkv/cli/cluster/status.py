@@ -1,5 +1,6 @@
 """`zkv status`, and its parts `zkv nodes` and `zkv shards`."""
 
+import time
 from typing import Annotated
 
 import typer
@@ -16,6 +17,7 @@ from zkv.errors import NoSuchTable
 from zkv.monitoring.cluster_state import GATEWAYS_S, ClusterState, Row, short_range, state_of, with_gateways
 from zkv.monitoring.durations import human_duration
 from zkv.monitoring.gateways import TABLE
+from zkv.monitoring.lagging_copies import read_until_caught_up
 from zkv.monitoring.problems import absent_node_lines, all_missing, problems, shards_of_absent_nodes
 from zkv.monitoring.upgrade_release_checks import reminder
 
@@ -285,8 +287,9 @@ def load_cluster_state(client: zkv.Client) -> ClusterState:
 
 
 def load_whole_state(client: zkv.Client) -> ClusterState:
-    """Read the shard map, the status of every process, and the reports of the gateways.
+    """Read the shard map, the status of every process, and the reports of the gateways. Find the voters that lag.
 
     The result's `gateways` is None if their table cannot be read or accepts no writes.
     """
-    return run(client.ask, with_gateways(load_cluster_state(client)), GATEWAYS_S)
+    state = read_until_caught_up(lambda: load_cluster_state(client), time.monotonic, time.sleep)
+    return run(client.ask, with_gateways(state), GATEWAYS_S)

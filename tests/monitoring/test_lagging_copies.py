@@ -1,0 +1,71 @@
+"""A cluster is healthy only if a majority can count on each running process (rule 68)."""
+
+from collections.abc import Callable
+
+import pytest
+
+from tests.core.coordinator.fake_cluster import serving_cluster
+from tests.monitoring.clusters import NODES, Answers, answers_of, state_with
+from zkv.monitoring.cluster_state import ClusterState
+from zkv.monitoring.lagging_copies import read_until_caught_up
+from zkv.monitoring.problems import all_missing, problems
+
+
+def check(change: Callable[[Answers, float], object]) -> tuple[list[str], float]:
+    """Return the lines of health and the time that it took. `change` gets the answers and the time of each reading."""
+    fake, pauses = serving_cluster(*NODES), list[float]()
+
+    def read() -> ClusterState:
+        answers = answers_of(fake)
+        change(answers, sum(pauses))
+        return state_with(fake, answers)
+
+    state = read_until_caught_up(read, lambda: sum(pauses), pauses.append)
+    assert list(problems(state)) == all_missing(state)
+    return all_missing(state), sum(pauses)
+
+
+def test_idle_cluster_needs_one_reading() -> None:
+    assert check(lambda answers, _: None) == ([], 0)
+
+
+@pytest.mark.parametrize("entries_per_s", [1, 50_000])
+@pytest.mark.parametrize(("lag_s", "is_healthy"), [(2, True), (5, False)])
+def test_lag_is_measured_in_time(entries_per_s: int, lag_s: int, is_healthy: bool) -> None:
+    def write(answers: Answers, now_s: float) -> None:
+        for node, behind_s in zip(NODES, (0, 0, lag_s), strict=True):
+            answers[node]["shards"]["1"]["applied"] = int(100 + now_s - behind_s) * entries_per_s
+
+    line = f"n3 has not caught up in shard 1; log entries left: {lag_s * entries_per_s:,}"
+    assert check(write)[0] == ([] if is_healthy else [line])
+
+
+def test_voter_without_a_replica_lags() -> None:
+    lines, _ = check(lambda answers, _: answers["n2"]["shards"].pop("2"))
+    assert lines == ["n2 has not caught up in shard 2; log entries left: 10"]
+
+
+def test_entries_that_no_voter_has_applied_count() -> None:
+    assert len(check(lambda answers, _: answers["n1"]["shards"]["1"].update(committed=11))[0]) == 3
+
+
+def test_snapshot_counts_only_for_a_voter() -> None:
+    streams = [{"shard": 1, "to": node, "bytes": 1 << 20, "of": 5 << 20} for node in ("n2", "n4")]
+    lines, _ = check(lambda answers, _: answers["n1"].update(transfers=streams))
+    assert lines == ["n2 has not caught up in shard 1; log entries left: 0; left of running snapshots: 4.0 MiB"]
+
+
+@pytest.mark.parametrize(
+    ("process", "fields", "start"),
+    [
+        ("n2", {"flush_wait_ms": 30_000}, "the disk of n2 hangs: no flush has finished for 30 s"),
+        ("n2", {"damaged_shards": [3, 1]}, "n2 has damaged rows in shards 1 3"),
+        ("c2:7400", {"flush_wait_ms": 30_000}, "the disk of coordinator c2 hangs"),
+        ("c2:7400", {"disk_full": True}, "coordinator c2 has a full disk"),
+        ("c2:7400", {"map_version": 1}, "coordinator c2 has not caught up"),
+        ("c1:7400", {"nodes": [{"node": "n2", "unreachable_by": ["n1"]}]}, "n2 is not reachable at "),
+    ],
+)
+def test_fault_of_a_running_process_is_named(process: str, fields: dict[str, object], start: str) -> None:
+    (line,), _ = check(lambda answers, _: answers[process].update(fields))
+    assert line.startswith(start)

@@ -70,7 +70,7 @@ FIELDS: Final = (
     ),
     _Field("disk_free_bytes", "zkv_disk_free_bytes", "gauge", "Free space on the disk of the data directory."),
     _Field("disk_total_bytes", "zkv_disk_size_bytes", "gauge", "Size of the disk of the data directory."),
-    _Field("disk_full", "zkv_disk_full", "gauge", "1 if the node refuses writes because its disk is full."),
+    _Field("disk_full", "zkv_disk_full", "gauge", "1 if the disk is full. A node then refuses writes."),
     _Field("disk_low", "zkv_disk_low", "gauge", "1 if the disk has little room left above the node's reserve."),
     _Field("disk_reserve_bytes", "zkv_disk_reserve_bytes", "gauge", "Free space below which the node refuses writes."),
     _Field("kept_log_bytes", "zkv_kept_log_bytes", "gauge", "Size of the log that is kept for lagging replicas."),

@@ -16,6 +16,7 @@ from weakref import WeakKeyDictionary
 from greenlet import getcurrent, greenlet
 
 from zkv.core.client.request import Request
+from zkv.core.client.steps import Together
 from zkv.documents import limits
 from zkv.documents.errors import LIMITS_OF_PYTHON, refusal_for
 from zkv.documents.meter import CURRENT, Meter, NotBrief
@@ -29,11 +30,15 @@ _CHECK_S: Final = 0.05  # between two checks of an operation that waits for a th
 
 
 async def run_metered(
-    steps: Steps[T], ask: Callable[[Request[Any]], Awaitable[Any]], check: Callable[[], object] = bool
+    steps: Steps[T],
+    ask: Callable[[Request[Any]], Awaitable[Any]],
+    check: Callable[[], object] = bool,
+    on_error: Callable[[ZkvError], object] = bool,
 ) -> T:
     """Run an operation in time slices, between which other tasks run, and return its result.
 
     `ask` answers its requests. `check` is called between slices, and raises ZkvError if the operation must end.
+    `on_error` gets the error of each request, even if the operation then handles it.
     """
     meter = _LoopMeter(steps, check)
     try:
@@ -47,6 +52,10 @@ async def run_metered(
                 meter.value = await ask(meter.request)
             except ZkvError as error:
                 meter.error = error
+                on_error(error)
+                continue
+            if type(meter.request) is Together:
+                _report_errors(meter.value, on_error)
     except ZkvError as error:
         raise error.with_traceback(None) from error.__cause__  # its frames can have large values
     except LIMITS_OF_PYTHON as error:
@@ -54,6 +63,12 @@ async def run_metered(
     except BaseException:  # a cancelled task keeps this frame, and other updates can wait for the operation
         steps.close()
         raise
+
+
+def _report_errors(answers: list[object], on_error: Callable[[ZkvError], object]) -> None:
+    for answer in answers:
+        if isinstance(answer, ZkvError):
+            on_error(answer)
 
 
 class _LoopMeter(Meter):

@@ -31,7 +31,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.transactions.transaction import DocumentTransaction
-from zkv.errors import AccessDeniedError
+from zkv.errors import AccessDeniedError, ZkvError
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.caller import Caller
 from zkv.gateway.access.logins import Login
@@ -461,4 +461,8 @@ class Call:
             steps = self.transaction.within(steps)
         elif self.snapshot is not None:
             steps = self.snapshot.documents.within(steps)
-        return run_steps(self.gateway.client, steps, self.allowance)
+        return run_steps(self.gateway.client, steps, self.allowance, self._request_failed)
+
+    def _request_failed(self, error: ZkvError) -> None:
+        if error.effect != "none":
+            self.gateway.times.may_commit_later(self)

@@ -32,6 +32,7 @@ from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
 from zkv.documents.store.changes.cluster_time import (
+    COMMIT_MS_MAX,
     is_before,
     is_reading_time,
     is_surely_earlier,
@@ -49,12 +50,10 @@ from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retention_times import KEEP_CHANGES_S
 from zkv.errors import HistoryGone, NoSuchTable, TableExists, ZkvError
-from zkv.limits import TIMEOUT_EXTENSION_MS_MAX
 
 _STAMP_BYTES: Final = 8
 _FUTURE_MS_MAX: Final = 1_000  # a later time is refused, because the stream would have the events before it
 _CANDIDATES: Final = 8  # checkpoints in one request
-_COMMIT_MS_MAX: Final = TIMEOUT_EXTENSION_MS_MAX + 60_000  # with the timeout of one request, and different clocks
 _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
 
 
@@ -197,7 +196,7 @@ class _Search:
                 self._last_seen = event
                 return True
             self._repeat_resumed()
-        return stamp > 0 and key_group not in self._resumed and is_before(stamp, self._stamp, _COMMIT_MS_MAX)
+        return stamp > 0 and key_group not in self._resumed and is_before(stamp, self._stamp, COMMIT_MS_MAX)
 
     def _repeat_resumed(self) -> None:
         """Make the stream repeat the events whose stamp is one increment before the start time.

@@ -21,6 +21,7 @@ from typing import Final
 from bson import Timestamp
 
 from zkv.documents.store.layout import limits
+from zkv.limits import TIMEOUT_EXTENSION_MS_MAX
 
 _NO_TAG: Final = 0
 _TAG_OF_CLIENTS: Final = 1
@@ -34,6 +35,7 @@ _INCREMENTS_PER_MS: Final = 16 * _TICK  # a process that takes more stamps runs 
 _FIRST_INCREMENT: Final = _INCREMENTS_PER_MS  # the time of a write without a stamp has a lower one
 _OF_READING: Final = 1_000_000
 SKEW_MS_MAX: Final = 30_000  # how far the clocks of two gateways can differ before `clock_comparison` notices it
+COMMIT_MS_MAX: Final = TIMEOUT_EXTENSION_MS_MAX + 60_000  # with the timeout of one request, and different clocks
 
 
 class Moment:

@@ -93,7 +93,7 @@ class _GatewayLoop(asyncio.SelectorEventLoop):
 
     async def create_server(self, protocol_factory: Any, host: Any = None, port: Any = None, **_: Any) -> Any:
         self.protocols[port] = protocol_factory
-        return SimpleNamespace(close=lambda: None)
+        return SimpleNamespace(close=lambda: None, sockets=(), start_serving=partial(asyncio.sleep, 0))
 
 
 class _CopiedFrame(zmq.Frame):

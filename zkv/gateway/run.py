@@ -6,6 +6,7 @@ import logging
 import os
 import signal
 import socket
+import sys
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
@@ -15,23 +16,34 @@ from typing import Any, Final, TypeVar
 
 import zkv
 from zkv.client.aio import AsyncClient
+from zkv.core.cluster_clock import ClusterClock
 from zkv.core.protocol.addresses import is_loopback
 from zkv.errors import AccessDeniedError, StartError, Timeout, Unavailable, ZkvError
 from zkv.gateway import client_log, limits
 from zkv.gateway.access.access import Access, AccessOptions
 from zkv.gateway.access.tls_connections import Accept, NewProtocol, accept_plain
+from zkv.gateway.background import keep_running
+from zkv.gateway.clock import GatewayClock
 from zkv.gateway.probes import GatewayProbes, Supervision
 from zkv.gateway.read_cache import count_in_budget
 from zkv.gateway.service import ClosesServers, Listener, Service, load_service
 from zkv.gateway.status_reports import Reporter
 from zkv.gateway.stopping import drain
+from zkv.net import machine
 from zkv.net.dns import RESOLVER
+from zkv.net.sockets import KEEPALIVE_S
+from zkv.server.metrics import machine_id
 from zkv.server.metrics_endpoint import metrics_endpoint
 from zkv.server.process_tuning import raise_open_files_limit, tune_gc, tune_malloc
 
 log = logging.getLogger("zkv")
 T = TypeVar("T")
 _BACKLOG: Final = 2_048  # connections that wait while the gateway is busy; with more, clients wait seconds longer
+_KEEPALIVE_OPTIONS: Final = (
+    "TCP_KEEPALIVE" if sys.platform == "darwin" else "TCP_KEEPIDLE",
+    "TCP_KEEPINTVL",
+    "TCP_KEEPCNT",
+)
 
 
 def run(serving: Coroutine[Any, Any, None]) -> None:
@@ -80,9 +92,10 @@ async def serve(
         if not connecting.done():
             connecting.cancel()
             return
-        client, access = await connecting
+        client, access, clock = await connecting
         stack.enter_context(RESOLVER.without_waiting())
         reporter = Reporter(client, (await client.shard_map()).cluster, supervision.name, listeners, access)
+        reporter.clock = clock
         services: dict[str, Service | Reporter] = {"reporter": reporter}
         stack.push_async_callback(_stop_all, services)
         loop.set_exception_handler(_log_unhandled)
@@ -138,14 +151,19 @@ def _warn_if_exposed(listeners: Mapping[str, Sequence[Listener]], access: Access
 
 async def _connect(
     stack: AsyncExitStack, connect: Callable[[], Awaitable[AsyncClient]], access_options: AccessOptions
-) -> tuple[AsyncClient, Access]:
-    """Connect and read the users as soon as the cluster answers. `stack` closes the client and stops the `Access`."""
+) -> tuple[AsyncClient, Access, ClusterClock]:
+    """Connect, read the users and adopt the cluster's time as soon as the cluster answers. `stack` ends all that."""
     client = await stack.enter_async_context(await _answered(connect))
     count_in_budget(client)
+    clock = GatewayClock(client, machine_id(), machine.wall_s)
+    stack.callback(setattr, machine, "wall_s", machine.wall_s)
+    machine.wall_s = clock.wall_s  # before the users are read, because their rules keep this function
     access = Access(client.access_rules, access_options)
     stack.callback(access.stop)
     await _answered(access.start)
-    return client, access
+    await clock.start()
+    stack.callback(keep_running("clocks", clock.keep_comparing).cancel)
+    return client, access, clock.state
 
 
 async def _answered(ask: Callable[[], Awaitable[T]]) -> T:
@@ -207,18 +225,29 @@ async def _new_server(
     service: Service, address: Listener, accept: Callable[[NewProtocol], asyncio.Protocol], *, only_free: bool
 ) -> asyncio.Server | None:
     host = None if address.host == "*" else address.host.strip("[]")
-    loop = asyncio.get_running_loop()
 
     def connection() -> asyncio.Protocol:
         return accept(lambda: service.connection(address))
 
     try:
-        return await loop.create_server(connection, host, address.port, backlog=_BACKLOG)
+        return await _with_keepalives(connection, host, address.port)
     except OSError as error:
         if error.errno == errno.EADDRNOTAVAIL and host == "localhost":  # it also means ::1, which the host lacks
-            return await loop.create_server(connection, "127.0.0.1", address.port, backlog=_BACKLOG)
+            return await _with_keepalives(connection, "127.0.0.1", address.port)
         if only_free and error.errno == errno.EADDRINUSE:
             return None
         is_name_error = isinstance(error, socket.gaierror)
         reason = error.strerror if is_name_error or error.errno is None else os.strerror(error.errno)
         raise StartError(f"cannot listen on {address}: {reason}", advice="free the port or choose another") from error
+
+
+async def _with_keepalives(connection: NewProtocol, host: str | None, port: int) -> asyncio.Server:
+    """Open a server whose connections inherit TCP keepalives, so that no NAT forgets a client that waits."""
+    loop = asyncio.get_running_loop()
+    server = await loop.create_server(connection, host, port, backlog=_BACKLOG, start_serving=False)
+    for listening in server.sockets:
+        listening.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for option, value in zip(_KEEPALIVE_OPTIONS, KEEPALIVE_S, strict=True):
+            listening.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+    await server.start_serving()
+    return server

@@ -15,6 +15,7 @@ import msgspec
 from zkv import __version__
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
+from zkv.core.cluster_clock import ClusterClock
 from zkv.errors import ConditionFailed, NoSuchTable, StartError, ZkvError
 from zkv.gateway.access.access import Access
 from zkv.gateway.background import keep_running
@@ -67,6 +68,7 @@ class Reporter:
         self._began_s = machine.monotonic_s()
         renewal = Renewal(gateways.KEPT_S, gateways.REPORT_S, gateways.REPORT_S)
         self._presence = Presence(client, lambda: {self._key: msgspec.json.encode(self.report()).decode()}, renewal)
+        self.clock: ClusterClock | None = None
         self._may_replace = False
         self._task: asyncio.Task[None] | None = None
 
@@ -85,6 +87,7 @@ class Reporter:
             certificate_expiry_s=certificate.expiry_s() if certificate is not None else None,
             dropped_log_lines=dropped_log_lines(),
             lost_audit_events=audit.lost if audit is not None else 0,
+            clock_ahead_s=round(self.clock.ahead_s, 3) if self.clock is not None else 0.0,
         )
 
     @property

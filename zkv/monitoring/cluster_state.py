@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 
 from zkv.core.client.steps import Steps
+from zkv.core.cluster_clock import Reading, readings_in
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import MapSnapshot, NodeAdminState, NodeInfo, Partitioner, TableInfo
 from zkv.core.shardmap.partitioner import HASH_SLOTS
@@ -43,6 +44,7 @@ class ClusterState:
     heartbeat_ages_ms: Mapping[str, int] = field(default_factory=dict)  # time since the last message, by node
     members: list[Coordinator] = field(default_factory=list)  # of the coordinator group
     gateways: list[Gateway] | None = None  # None: not read
+    clocks: list[Reading] = field(default_factory=list)  # of the nodes and coordinators
     goals: Mapping[ShardId, int] = field(default_factory=dict)  # see `lagging_copies`
 
     @cached_property
@@ -300,7 +302,16 @@ def state_of(answers: Mapping[str, Mapping[str, object] | None], snapshot: MapSn
     unreachable = [name for name, status in answers.items() if status is None and name in shard_map.nodes]
     unreachable += [member.name for member in members if member.status is None]
     ages_ms = heartbeat_ages(known.values(), statuses.values())
-    return ClusterState(shard_map, statuses, coordinators, sorted(unreachable), coordinator, ages_ms, members)
+    return ClusterState(
+        shard_map,
+        statuses,
+        coordinators,
+        sorted(unreachable),
+        coordinator,
+        ages_ms,
+        members,
+        clocks=readings_in(answers.values()),
+    )
 
 
 def with_gateways(state: ClusterState) -> Steps[ClusterState]:

@@ -48,6 +48,7 @@ class GatewayReport(msgspec.Struct, frozen=True):
     is_stopped: bool = False
     dropped_log_lines: _Count = 0
     lost_audit_events: _Count = 0
+    clock_ahead_s: float = 0.0  # the error of its machine's clock; 0 while the gateway uses that clock
 
     def ports(self) -> dict[str, set[tuple[str, bool]]]:
         """Return the gateway's ports by protocol, each with whether it is on loopback.

@@ -22,7 +22,7 @@ def _temporary_file() -> BinaryIO:
     return tempfile.TemporaryFile(buffering=0, prefix="zkv-")
 
 
-wall_s: Callable[[], float] = time.time  # since 1970; it can be set at any time
+wall_s: Callable[[], float] = time.time  # since 1970; it can jump; a gateway puts the cluster's time here
 monotonic_s: Callable[[], float] = partial(time.clock_gettime, CLOCK)  # includes suspended time, unlike asyncio's
 random: Callable[[], float] = _random.random  # at least 0, less than 1; predictable
 token_bytes: Callable[[int], bytes] = secrets.token_bytes  # unpredictable

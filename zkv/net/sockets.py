@@ -28,7 +28,7 @@ _BACKLOG = 1024
 _SOCKETS_MAX = 8_192  # a client takes three for each of up to 1,000 nodes; libzmq allows 1,023 by default
 _CLOSE_MS = 500  # time to send queued messages at a clean stop
 # Idle time, interval and number of probes. Frees the descriptor of a vanished peer after two minutes.
-_KEEPALIVE_S = (60, 10, 6)
+KEEPALIVE_S = (60, 10, 6)
 _UNACKNOWLEDGED_MS_MAX = 120_000
 _BROADCAST_KEEPALIVE_S = (5, 2, 3)  # there is a beacon every second, so probes are rare
 _TEMPORARY_ERRORS: Final = frozenset(
@@ -211,7 +211,7 @@ def _socket(where: zmq.Context[zmq.Socket[bytes]], kind: int, messages: int) -> 
 
 def _bind(socket: zmq.Socket[bytes], address: str) -> None:
     socket.setsockopt(zmq.BACKLOG, _BACKLOG)
-    _set_keepalive(socket, *_KEEPALIVE_S)
+    _set_keepalive(socket, *KEEPALIVE_S)
     # TCP sends no keepalive probe while data is unacknowledged, as a broadcast to a vanished subscriber always is.
     socket.setsockopt(zmq.TCP_MAXRT, _UNACKNOWLEDGED_MS_MAX)
     keys = _keys.get(socket.context)

@@ -32,7 +32,7 @@ from zkv.server.audit import AuditLog
 from zkv.server.interruptions import Interruptions
 from zkv.server.key_migration import KeyMigration
 from zkv.server.logs import log_lines, report_left_out_lines
-from zkv.server.metrics import process_gauges
+from zkv.server.metrics import clock_metric, process_gauges
 from zkv.server.peer_links import PeerLinks
 from zkv.server.probes import STOPPING, Probes
 from zkv.server.process_tuning import tune_gc
@@ -97,6 +97,7 @@ class CoordinatorProcess:
             new_cluster=settings.new_cluster,
         )
         self.core.driver.search.expected_nodes = settings.expect_nodes
+        self.core.driver.read_clock = partial(clock_metric, f"coordinator {settings.id}")
         self._allow_users()
         if self._access is not None:
             self.core.driver.access.clients.host_of = self._access.host_of

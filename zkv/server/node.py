@@ -43,7 +43,7 @@ from zkv.server.interruptions import Interruptions
 from zkv.server.key_migration import KeyMigration
 from zkv.server.latencies import NodeLatencies
 from zkv.server.logs import log_lines, report_left_out_lines
-from zkv.server.metrics import NodeMetrics
+from zkv.server.metrics import NodeMetrics, clock_metric
 from zkv.server.peer_links import PeerLinks
 from zkv.server.probes import STOPPING, Probes
 from zkv.server.process_tuning import tune_gc
@@ -120,6 +120,7 @@ class NodeProcess:
             self.node.pending.latencies, self.store.flusher.latencies, self.peers.round_trips, self.node.follower
         )
         self.link = CoordinatorLink(self.context, settings.join, self._poller)
+        self.node.read_clock = partial(clock_metric, settings.id)
         self._run_queue = RunQueueDelay()
         self.node.registration.cpu.read_times = CpuMeter(self._run_queue.total_s).read
         self._throttle = SnapshotThrottle(self.node.snapshot_streams, self._run_queue)

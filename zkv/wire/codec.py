@@ -29,14 +29,14 @@ from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersio
 from zkv.errors import BadFrame
 from zkv.wire.version_handshake import decode_incompatible_hello
 
-ClientFrame = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
+ClientFrame = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | Login | UserRequest
 ToNode: TypeAlias = ClientFrame | PeerFrame
 ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion | ClosedShards
 StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport
 _QuotaReport = UseReport | CountingUseReport | KnownQuotas
 NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | PolicyAnswer | _QuotaReport
 GroupFrame = PeerFrame | CoordinatorHello | BootstrapGroup | RemovedFromGroup
-SessionFrame = m.Hello | Login | UserRequest
+SessionFrame = m.Hello | m.ClockRequest | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame
 RegisterReply = m.Registered | m.RegisteredAgain | m.RegisterRefused
 NodeReply = RegisterReply | m.HeartbeatAck | m.MapAnswer | PolicyAnswer | NotLeader

@@ -8,7 +8,7 @@ import msgspec
 from zkv import limits
 from zkv.core.access.rules import AccessRules
 from zkv.core.client.operations import Bytes, all_of, key_bytes, plain_bytes
-from zkv.core.client.request import AdminRequest
+from zkv.core.client.request import AdminRequest, ClocksRequest
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
@@ -266,6 +266,14 @@ def _node_change(node: str, action: str, heir: str, weight: float | None, zone: 
 def status() -> AdminRequest[dict[str, Statistics | None]]:
     """Read the statistics of every node and coordinator, by id; None for one that does not reply."""
     return AdminRequest(all_nodes=True)
+
+
+def clocks() -> AdminRequest[dict[str, Statistics | None]]:
+    """Read the metric `clock` of the coordinators and of up to CONNECTED_NODES_MAX nodes, by address.
+
+    The result has None for a process that does not reply, and no metric for one of release 0.4.0.
+    """
+    return ClocksRequest(all_nodes=True)
 
 
 def access_rules() -> AdminRequest[AccessRules]:

@@ -1,14 +1,16 @@
 """Admin requests in flight: commands for the coordinator, statistics, and the shard map. They are not batched."""
 
+from itertools import islice
 from typing import Final
 
 import msgspec
 
-from zkv import errors
+from zkv import errors, limits
 from zkv.core.access.rules import AccessRules
 from zkv.core.client.admin import Statistics
 from zkv.core.client.attempts import NEVER
-from zkv.core.client.request import AdminCommand, AdminRequest
+from zkv.core.client.endpoints import Endpoint
+from zkv.core.client.request import AdminCommand, AdminRequest, ClocksRequest
 from zkv.core.client.retry_policy import DEADLINE_MARGIN_MS, NO_CLUSTER_ADVICE, pause_ms
 from zkv.core.client.state import ClientState
 from zkv.core.protocol import features, versions
@@ -223,12 +225,13 @@ class AdminCalls:
             self._results.complete(call.request.token, self._rules)
             self._forget(call)
 
-    def stats_received(self, answer: m.StatusAnswer, name: str) -> None:
-        """Store the statistics of the process `name` in the request that asked for them; None if they are invalid."""
+    def stats_received(self, answer: m.StatusAnswer, endpoint: Endpoint) -> None:
+        """Store the statistics of a process in the request that asked for them; None if they are invalid."""
         call = self._in_flight.pop(answer.id, None)
         if call is None or answer.id not in call.unanswered:
             return
         call.unanswered.discard(answer.id)
+        name = endpoint.address if isinstance(call.request, ClocksRequest) else endpoint.node or endpoint.address
         try:
             call.stats[name] = _stats_decoder.decode(answer.metrics)
         except ValueError:
@@ -332,21 +335,30 @@ class AdminCalls:
     def _request_stats(self, call: _Call, now_ms: int) -> None:
         shard_map = self._map_cache.map
         assert shard_map is not None
-        for info in shard_map.nodes.values():
-            self._endpoints.use(info, now_ms)
-        endpoints = self._endpoints.by_address.values()
+        only_clocks = isinstance(call.request, ClocksRequest)
+        nodes = islice(shard_map.nodes.values(), limits.CONNECTED_NODES_MAX if only_clocks else None)
+        used = [self._endpoints.use(info, now_ms) for info in nodes]
+        endpoints = list(self._endpoints.by_address.values())
+        if only_clocks:
+            endpoints = [one for one in endpoints if one.role == "coordinator" or one in used]
         connecting = any(not one.connected or not (one.cluster or one.reject_reason) for one in endpoints)
         if connecting and now_ms - call.submitted_ms < CONNECT_MS:
             call.next_ms = now_ms + _CONNECT_POLL_MS
             return
         call.tries = 1
-        call.stats = dict.fromkeys(shard_map.nodes)
+        call.stats = dict.fromkeys(
+            [one.address for one in endpoints] if only_clocks else list(map(str, shard_map.nodes))
+        )
         for endpoint in endpoints:
-            if endpoint.usable and self._endpoints.is_own(endpoint):
+            if not endpoint.usable or not self._endpoints.is_own(endpoint):
+                continue
+            if only_clocks and 0 < endpoint.protocol < features.CLOCK_READINGS.since:
+                call.stats[endpoint.address] = {}
+            elif endpoint.protocol or not only_clocks:
                 number = self._new_id()
                 self._in_flight[number] = call
                 call.unanswered.add(number)
-                self._outbox.add_message(endpoint.address, m.StatsRequest(number))
+                self._outbox.add_message(endpoint.address, (m.ClockRequest if only_clocks else m.StatsRequest)(number))
         call.next_ms = now_ms + STATS_MS
 
     def _awaits_reply(self, call: _Call) -> bool:

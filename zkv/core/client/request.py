@@ -338,3 +338,9 @@ class AdminRequest(Request[T_co]):
         self.command = command
         self.all_nodes = all_nodes
         self.database = database
+
+
+class ClocksRequest(AdminRequest[T_co]):
+    """A request with `all_nodes` that reads only the clocks, and in a large cluster only those of some nodes."""
+
+    __slots__ = ()

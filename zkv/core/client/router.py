@@ -282,7 +282,7 @@ class Router:
             case PolicyAnswer():
                 self._admin.policy_received(message)
             case m.StatusAnswer():
-                self._admin.stats_received(message, endpoint.node or address)
+                self._admin.stats_received(message, endpoint)
 
     def on_broadcast(self, message: MapDelta | MapVersion | CoordinatorAddresses, now_ms: int) -> None:
         """Apply a coordinator's broadcast to the shard map. If it shows a missed change, request the whole map."""

@@ -129,6 +129,7 @@ class PlacementDriver:
         self.received: dict[str, int] = {}  # number of received messages by type
         self.search = ClusterSearch(name, given, rng)
         self._gauges = gauges
+        self.read_clock: Callable[[], dict[str, object]] = dict  # returns the metric `clock`
         self._statuses = SlowReplies()
         self._plans = SlowReplies()
         self._leading = False
@@ -348,6 +349,8 @@ class PlacementDriver:
         match message:
             case m.Hello():
                 self._outbox.append((source, self._welcome(message)))
+            case m.ClockRequest():
+                self._outbox.append((source, m.StatusAnswer(message.id, msgspec.msgpack.encode(self.read_clock()))))
             case m.StatsRequest():
                 self._outbox += self._statuses.submit(source, message.id, partial(self._status, message))
             case m.MapRequest() if not self._answers_clients:
@@ -456,7 +459,7 @@ class PlacementDriver:
             **self._gauges(),
         }
         yield len(shards)
-        return m.StatusAnswer(request.id, msgspec.msgpack.encode(statistics))
+        return m.StatusAnswer(request.id, msgspec.msgpack.encode({**statistics, **self.read_clock()}))
 
     def _next_command(self) -> MapCommand | None:
         """Collect the changes of all schedulers and pending requests in one map command. None: there are none.

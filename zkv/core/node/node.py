@@ -137,6 +137,7 @@ class Node:
         self.registration = CoordinatorSession(identity, self.sizes, DeletedVersions(rows), cpu)
         self.counts: dict[str, int] = {}
         self._gauges = gauges
+        self.read_clock: Callable[[], dict[str, object]] = dict  # returns the metric `clock`
         self.access = UserAccess(rng, rows, self.host, self.follower)
         self.frames = ClientFrames(self.service, self.follower, self.access, backlogged_clients)
         self._out = Turn(self.host.effects)
@@ -269,8 +270,10 @@ class Node:
                 self._answer_status(origin, message, lambda table: True)
 
     def _answer_status(self, origin: bytes, request: m.StatsRequest, may_read: Callable[[str], bool]) -> None:
-        keys = hot_keys(self.request_sampler.samples, self.sizes.rates, self.follower.map, may_read)
-        status = self.figures() | {"requested_keys": keys}
+        status = self.read_clock()
+        if not isinstance(request, m.ClockRequest):
+            keys = hot_keys(self.request_sampler.samples, self.sizes.rates, self.follower.map, may_read)
+            status = {**self.figures(), "requested_keys": keys, **status}
         self._out.answers.append((origin, m.StatusAnswer(request.id, _encode(status))))
 
     def read_by_shortcut(self, origin: bytes, frame: RequestFrame) -> ReplyFrame | None:

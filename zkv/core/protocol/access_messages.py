@@ -125,7 +125,7 @@ SettingFrame = (
     ChangeFrame | SetQuota | QuotaRequest | SetGathering | RecordBackup | AllowSpreading | SpreadRequest | CutGroup
 )
 AdminFrame = TableFrame | SettingFrame | m.PlanRequest | MoveReplica | MoveLeadership | PolicyFrame
-ClientRequest = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | AdminFrame
+ClientRequest = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | AdminFrame
 
 
 class UserRequest(Message, tag=96, frozen=True, gc=False):

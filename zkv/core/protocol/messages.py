@@ -126,6 +126,10 @@ class StatsRequest(Message, tag=48, frozen=True, gc=False):
     id: int
 
 
+class ClockRequest(StatsRequest, tag=190, frozen=True, gc=False):
+    """Client to a node or a coordinator: request only the metric `clock`, its time of day. Protocol version 6."""
+
+
 class StatusAnswer(Message, tag=49, frozen=True, gc=False):
     """Metrics by name: a msgpack map of str -> int | float | str | map | list. For people and tests, without schema."""
 

@@ -58,6 +58,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     a.UserRequest: Sender.ANY,  # the request inside needs its own right
     m.MapRequest: Sender.USER,
     m.StatsRequest: Sender.USER,
+    m.ClockRequest: Sender.USER,
     QuotaRequest: Sender.USER,
     SpreadRequest: Sender.USER,
     RequestFrame: Sender.USER,  # each request group needs its own right

@@ -14,6 +14,7 @@ from zkv.gateway.mongo.command_table import Needs, command
 from zkv.gateway.mongo.commands.logins import speculative
 from zkv.gateway.mongo.frames import EXHAUST_ALLOWED
 from zkv.gateway.mongo.replica_set import NAME
+from zkv.net import machine
 
 MAX_WIRE_VERSION: Final = 21  # of MongoDB 7.0
 _TERM: Final = Int64(1)
@@ -74,7 +75,7 @@ def _state(call: Call, primary_field: str) -> dict[str, Any]:
     replica_set, address = call.gateway.replica_set, call.peer.address
     topology = replica_set.topology
     is_primary = address == topology.primary
-    now = datetime.now(UTC)
+    now = datetime.fromtimestamp(machine.wall_s(), UTC)
     version = {"processId": replica_set.process, "counter": Int64(replica_set.changes)}
     if call.peer.is_mongos:
         return {primary_field: True, "msg": "isdbgrid", "topologyVersion": version}
@@ -100,7 +101,7 @@ def _abilities(call: Call, *, is_legacy: bool) -> dict[str, Any]:
         "maxBsonObjectSize": store_limits.DOCUMENT_BYTES_MAX,
         "maxMessageSizeBytes": limits.MESSAGE_BYTES_MAX,
         "maxWriteBatchSize": limits.WRITE_BATCH_MAX,
-        "localTime": datetime.now(UTC),
+        "localTime": datetime.fromtimestamp(machine.wall_s(), UTC),
         "logicalSessionTimeoutMinutes": limits.SESSION_MINUTES,
         "connectionId": call.peer.id,
         "minWireVersion": 0,

@@ -39,6 +39,7 @@ LEADER_CHANGE: Final = "leader change"
 DROP: Final = "drop"
 FLUSH: Final = "flush"
 RENAME: Final = "rename"
+WRONG_CLOCK: Final = "wrong clock"
 QUOTA: Final = "quota"
 EVICTION: Final = "eviction"
 FULL_DISK: Final = "full disk"
@@ -53,6 +54,7 @@ EVENTS: Final = (
     DROP,
     FLUSH,
     RENAME,
+    WRONG_CLOCK,
     QUOTA,
     EVICTION,
     FULL_DISK,
@@ -70,6 +72,7 @@ REASONS: Final[dict[Cell, str]] = {
         "only gateways flush and rename, in tables that no other client may write",
     ),
     (DOCUMENTS, EVICTION): "the coordinator refuses a quota that evicts documents",
+    **dict.fromkeys(product(NATIVE_USES, (WRONG_CLOCK,)), "only gateways decide by the time of day"),
 }
 
 

@@ -15,6 +15,7 @@ Action = Callable[[], None]
 MS = 1_000  # microseconds, the unit of true time
 SECOND = 1_000_000
 MINUTE_MS = 60_000
+_WALL_S = 1_700_000_000  # in 2023
 
 
 class InvariantViolation(Exception):
@@ -46,6 +47,10 @@ class World:
         if self._first_moment[0] != self.now_us:
             self._first_moment = (self.now_us, self.events)
         return self.now_us * 1_000 + min(self.events - self._first_moment[1], 999)
+
+    def wall_s(self) -> float:
+        """Return the true time of day, in seconds since 1970."""
+        return _WALL_S + self.now_us / SECOND
 
     def rng(self, purpose: str) -> random.Random:
         """Return a new random generator that depends only on the seed and on `purpose`."""
@@ -104,6 +109,11 @@ class Clock:
         self.rate = rate
         self.jumped = False  # it has jumped since the process last read it
         self.went_back = False  # it has ever gone back
+        self.ahead_s = 0  # the error of the time of day
+
+    def wall_s(self) -> float:
+        """Return the time of day of the process's machine."""
+        return self._world.wall_s() + self.ahead_s
 
     def now_ms(self) -> int:
         """Return the time that this clock shows now."""

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from zkv.errors import ZkvError
+from zkv.gateway.clock import GatewayClock
 from zkv.gateway.redis.commands.scripts.worker_handles import LocalWorker
 from zkv.gateway.redis.server.topology.listeners import Roles
 from zkv.gateway.service import Listener, Service, load_service
@@ -42,6 +43,10 @@ class SimGateway(Program):
         return len(self._services) == len(self._protocols)
 
     async def _start_services(self) -> None:
+        clock = GatewayClock(self.client, self.name, self.process.clock.wall_s)
+        self.wall_s = clock.wall_s
+        await clock.start()
+        self.loop.create_task(clock.keep_comparing())
         for name in self._protocols:
             while name not in self._services:
                 redis = {"new_worker": LocalWorker, "roles": self._roles, "job_lists": [JOB_LIST.encode()]}

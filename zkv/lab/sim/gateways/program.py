@@ -16,7 +16,6 @@ from zkv.lab.sim.gateways.event_loop import SimulatedLoop
 from zkv.lab.sim.processes.client import SimClient
 from zkv.net.machine import Machine
 
-_WALL_S = 1_700_000_000  # in 2023; all programs have the same wall clock
 _TIMEOUT_MS = 5_000
 
 
@@ -42,7 +41,8 @@ class Program:
         def now_s() -> float:
             return world.now_us / SECOND
 
-        own = Machine(lambda: _WALL_S + now_s(), now_s, rng.random, rng.randbytes)
+        self.wall_s: Callable[[], float] = self.process.clock.wall_s  # a gateway replaces it
+        own = Machine(lambda: self.wall_s(), now_s, rng.random, rng.randbytes)
         self.process.own_machine = own
         self.loop = SimulatedLoop(world, own, self.process.wake, self._unhandled)
         self.client: AsyncClient = _Client(_Io(self.process, self.loop))

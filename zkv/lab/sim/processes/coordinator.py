@@ -85,6 +85,7 @@ class SimCoordinator(StatefulProcess):
         )
         self.core.driver.search.settings = self.initial_settings
         self.core.driver.requests.users.has_keys = True  # so it accepts users
+        self.core.driver.read_clock = self.read_clock
         if self.has_fast_balancing:
             _balance_fast(self.core.driver.replica_scheduler.range_balance)
         self.core.load(self.store.recovered, self.clock.now_ms())

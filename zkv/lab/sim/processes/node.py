@@ -138,6 +138,7 @@ class SimNode(StatefulProcess):
         node.host.log_cache.kept.load(self.store.kept.found, self.store.kept.bytes_max)
         node.request_sampler.every, node.sizes.rates.known_ms = SAMPLED_EVERY, RATES_KNOWN_MS
         node.registration.cpu.read_times = self.cpu_times
+        node.read_clock = self.read_clock
         if self._has_cold_rows:
             SimulatedRowLoader(node.host, Random(rng.random()))
         return node

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
+from zkv.core.cluster_clock import Reading
 from zkv.core.multiraft.link_monitor import BULK_LINK, RAFT_LINK
 from zkv.core.raft.ready import Timing
 from zkv.lab.sim.environment.network import Network, ReceivedFrame
@@ -236,6 +237,10 @@ class StatefulProcess(Process):
         super().__init__(world, network, name, clock)
         self.machine = machine
         self._stopping_ms: int | None = None
+
+    def read_clock(self) -> dict[str, object]:
+        """Return the metric `clock`. Each process has a clock of its own."""
+        return {"clock": Reading(self.name, self.name, self.clock.wall_s())._asdict()}
 
     def kill(self, *, power: bool = False) -> None:
         """Simulate `kill -9`, or with `power` a power failure of the machine."""

@@ -19,6 +19,7 @@ from zkv.lab.sim.crossed.coverage import Place, Shard
 from zkv.lab.sim.crossed.gateways.documents import Documents
 from zkv.lab.sim.crossed.gateways.trees import Trees
 from zkv.lab.sim.crossed.gateways.use import Use
+from zkv.lab.sim.crossed.gateways.wrong_clocks import skew_clock
 from zkv.lab.sim.crossed.points import Points
 from zkv.lab.sim.crossed.scene import Event, Scene
 from zkv.lab.sim.gateways.processes import GatewayProcesses
@@ -62,10 +63,11 @@ class GatewayLoad:
 
     @property
     def events(self) -> Mapping[str, Event]:
-        """The events that this load adds or replaces: flushes, renames, splits that may cut, and backup points."""
+        """The events that this load adds or replaces, such as flushes, wrong clocks, and splits that may cut."""
         return {
             matrix.FLUSH: partial(self._command, matrix.FLUSH),
             matrix.RENAME: partial(self._command, matrix.RENAME),
+            matrix.WRONG_CLOCK: partial(skew_clock, self._processes.gateways),
             matrix.SPLIT: self._split,
             matrix.BACKUP_POINT: self._points.take,
         }

@@ -1,0 +1,44 @@
+"""The event that gives one process a wrong time of day, and its check of the gateways' time (rule 77)."""
+
+from collections.abc import Sequence
+from random import Random
+from typing import Final
+
+from zkv.core.client.steps import Pause, Steps
+from zkv.lab.sim.crossed import matrix
+from zkv.lab.sim.crossed.coverage import Place, Shard
+from zkv.lab.sim.crossed.scene import Scene
+from zkv.lab.sim.gateways.gateway import SimGateway
+
+_ERRORS_S: Final = (7_200, 1_000_000)  # more than the TTLs of the uses, so their models notice an early expiry too
+_ERROR_S_MAX: Final = 4.0  # of a gateway's time: the tolerance, and the longest comparison
+_CHECKS: Final = (3, 15)
+_CHECK_S: Final = 0.1
+
+
+def skew_clock(gateways: Sequence[SimGateway], scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Set the clock of a gateway, or less often of a server, wrong for a while, unless one is wrong already.
+
+    In half of the calls, a gateway starts meanwhile. The run fails if a serving gateway has a wrong time.
+    """
+    gateway, servers = rng.choice(gateways), scene.cluster.servers()
+    if any(process.clock.ahead_s for process in (*servers, *[one.process for one in gateways])):
+        return
+    victim = gateway.process if rng.random() < 0.7 else rng.choice(servers)
+    with scene.coverage.occurring(matrix.WRONG_CLOCK, scene.shards(Place(shard.table))) as occurrence:
+        victim.clock.ahead_s = rng.choice((1, 1, -1)) * rng.randrange(*_ERRORS_S)
+        scene.world.log(f"the clock of {victim.name} is {victim.clock.ahead_s} s ahead")
+        if rng.random() < 0.5:
+            scene.world.log(f"{gateway.name} is killed, and starts again")
+            gateway.kill()
+            gateway.start()
+        for _ in range(rng.choice(_CHECKS)):
+            yield Pause(_CHECK_S)
+            if wrong := [one.name for one in gateways if _has_wrong_time(one, scene)]:
+                scene.report.fail(f"{wrong[0]} has followed the wrong clock of {victim.name}")
+                break
+        victim.clock.ahead_s, occurrence.took_effect = 0, True
+
+
+def _has_wrong_time(gateway: SimGateway, scene: Scene) -> bool:
+    return gateway.is_serving and abs(gateway.wall_s() - scene.world.wall_s()) > _ERROR_S_MAX

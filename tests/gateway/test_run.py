@@ -1,8 +1,10 @@
 import asyncio
 import resource
 import socket
+from contextlib import closing
 
 import pytest
+import uvloop
 
 from zkv.errors import StartError
 from zkv.gateway.run import listen_on_all, run
@@ -28,6 +30,23 @@ def test_addresses_in_use_are_skipped_and_reported(caplog):
         assert asyncio.run(listen([taken, Listener("127.0.0.1", 0)])) == 1
     (warning,) = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
     assert warning == f"redis: not at {taken}: in use; `zkv gateway --redis HOST:PORT` serves another port"
+
+
+@pytest.mark.parametrize("run_loop", [asyncio.run, uvloop.run])
+def test_accepted_connections_send_keepalives(run_loop):
+    async def options():
+        accepted = asyncio.get_running_loop().create_future()
+
+        class Accepted(asyncio.Protocol):
+            connection_made = accepted.set_result
+
+        addresses = [Listener("127.0.0.1", 0)]
+        (server,) = await listen_on_all(Silent(), "redis", addresses, accept=lambda *_: Accepted(), only_free=False)
+        with closing(server), socket.create_connection(server.sockets[0].getsockname()), closing(await accepted) as one:
+            read = one.get_extra_info("socket").getsockopt
+            return read(socket.SOL_SOCKET, socket.SO_KEEPALIVE), read(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)
+
+    assert run_loop(options()) == (1, 60)
 
 
 def test_address_in_use_is_refused_without_only_free():

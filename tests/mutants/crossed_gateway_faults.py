@@ -6,6 +6,14 @@ _QUOTAS = "zkv/core/node/quotas/"
 
 FAULTS = (
     Mutant(
+        "gateway uses the clock of its machine",
+        "77",
+        "one wrong clock expires live keys",
+        (Edit("zkv/gateway/clock.py", "self._monotonic_s() + self.state.offset_s", "self._own_wall_s()"),),
+        seeds=10,
+        include=("crossed", "Redis trees", "wrong clock"),
+    ),
+    Mutant(
         "markers of one bucket stand for a unique index",
         "41",
         "a transaction sees two moments of a sharded collection",

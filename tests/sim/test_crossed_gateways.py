@@ -70,7 +70,7 @@ def test_unique_index_follows_its_collection_through_a_rename() -> None:
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("event", [matrix.FLUSH, matrix.RENAME, matrix.BACKUP_POINT])
+@pytest.mark.parametrize("event", [matrix.FLUSH, matrix.RENAME, matrix.WRONG_CLOCK, matrix.BACKUP_POINT])
 @pytest.mark.parametrize("use", matrix.GATEWAY_USES)
 def test_event_hits_the_use_and_the_seed_passes(use: str, event: str) -> None:
     report = simulate(1, Plan(crossed=True, include=(use, event)))

@@ -10,6 +10,7 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.slow_nodes import Slowness
 from zkv.errors import DISK_FULL_ADVICE
 from zkv.ids import NodeId, ShardId
+from zkv.monitoring.clocks import wrong_clocks
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.durations import human_duration
 from zkv.monitoring.lagging_copies import Lag, lagging_coordinators, lagging_nodes
@@ -34,9 +35,10 @@ def all_missing(state: ClusterState) -> list[str]:
 
 
 def warnings(state: ClusterState) -> list[str]:
-    """Return a line for each disk that will soon be full."""
+    """Return a line for each disk that will soon be full, and for each wrong clock."""
     statuses = sorted(state.statuses.items())
-    return [_low_disk(name, status) for name, status in statuses if status.disk_low and not status.disk_full]
+    disks = [_low_disk(name, status) for name, status in statuses if status.disk_low and not status.disk_full]
+    return disks + wrong_clocks(state.clocks, state.gateways or ())
 
 
 def shards_of_absent_nodes(state: ClusterState) -> dict[NodeId, list[ShardId]]:
@@ -100,6 +102,7 @@ def problems(state: ClusterState) -> Iterator[str]:
     for name in sorted(state.map.nodes):
         yield from _node_problems(state, name)
     yield from _missing_gateways(state)
+    yield from wrong_clocks(state.clocks, state.gateways or ())
 
 
 def _process_faults(state: ClusterState) -> Iterator[str]:

@@ -9,11 +9,12 @@ from bson import Binary, Int64, Timestamp
 
 from tests.gateway.mongo.held_writes import hold_first_write, insert
 from tests.gateway.mongo.secured import Document, Secured, frame
-from zkv.core.client.request import SCAN, KeyRequest
+from zkv.core.client.request import SCAN, AtomicRequest, CommitRequest, KeyRequest
 from zkv.core.client.scan import VersionedRow
 from zkv.documents.errors import Code
-from zkv.documents.store.changes.cluster_time import Clock, is_before, stamp_of, timestamp_of, wall_ms
+from zkv.documents.store.changes.cluster_time import COMMIT_MS_MAX, Clock, is_before, stamp_of, timestamp_of, wall_ms
 from zkv.documents.store.layout.keys import GATEWAY_MEMBERS
+from zkv.errors import Timeout
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.time_limits import Allowance, run_steps
@@ -54,6 +55,40 @@ def test_a_write_in_progress_is_not_before_the_time_of_a_reply(
     assert 1 in watch(shop, startAtOperationTime=read["$clusterTime"]["clusterTime"])
     for time in (read["operationTime"], read["$clusterTime"]["clusterTime"], snapshot["atClusterTime"]):
         assert 1 in watch(shop, startAtOperationTime=Timestamp(time.time, time.inc + 1))
+
+
+@pytest.mark.parametrize("kind", ["insert", "limited insert", "upsert", "findAndModify", "transaction"])
+def test_a_write_that_commits_after_its_timeout_is_not_before_the_time_of_a_read(
+    shop: Secured, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    session = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1), "autocommit": False}
+    commands: dict[str, Document] = {
+        "insert": insert(1),
+        "limited insert": insert(1) | {"maxTimeMS": 60_000, "ordered": False},
+        "upsert": {"update": "people", "updates": [{"q": {"_id": 1}, "u": {"$inc": {"n": 1}}, "upsert": True}]},
+        "findAndModify": {"findAndModify": "people", "query": {"_id": 1}, "update": {"n": 1}, "upsert": True},
+        "transaction": {"commitTransaction": 1, "$db": "admin", **session},
+    }
+    if kind == "transaction":
+        shop.ok("admin", insert(1) | session | {"startTransaction": True})
+    late, ask, wall_s = [], shop.ask, machine.wall_s
+
+    async def time_out(request: Any, **options: object) -> Any:
+        if isinstance(request, AtomicRequest | CommitRequest) and len(request.items) > 1 and not late:
+            late.append(request)
+            raise Timeout("no commit in time", effect="unknown")
+        return await ask(request, **options)
+
+    monkeypatch.setattr(shop, "ask", time_out)
+    shop.run("admin", commands[kind])
+    read = shop.ok("admin", {"find": "people"})
+    assert [one["_id"] for one in read["cursor"]["firstBatch"]] == [0]
+    shop.memory.ask(*late)
+    assert watch(shop, startAtOperationTime=read["operationTime"]) == [1]
+
+    monkeypatch.setattr(machine, "wall_s", lambda: wall_s() + COMMIT_MS_MAX / 1_000 + 1)
+    shop.ok("admin", insert(2))
+    assert watch(shop, startAtOperationTime=shop.ok("admin", {"find": "people"})["operationTime"]) == []
 
 
 def test_a_gateway_that_has_not_joined_shares_no_tag_with_one_that_is_alone(

@@ -148,9 +148,9 @@ class AccessDeniedError(ZkvError):
 
 
 class Overloaded(ZkvError):
-    """A node or gateway cannot take the request now, because one of its queues, its memory or its disk is full.
+    """A node or gateway cannot take the request now, because one of its queues or its memory is full.
 
-    For a full disk, the text begins with "disk full". `retry_ms` is the node's hint how long to wait before a retry.
+    `retry_ms` is the node's hint how long to wait before a retry.
     """
 
     advice = "slow down and try again"
@@ -158,6 +158,15 @@ class Overloaded(ZkvError):
     def __init__(self, what: str, *, effect: Effect = "none", retry_ms: int = 100, advice: str | None = None) -> None:
         super().__init__(what, effect=effect, advice=advice)
         self.retry_ms = retry_ms
+
+
+class OutOfDiskSpace(Overloaded):
+    """The disks of a shard are full, and the write needs space. The text contains "disk full".
+
+    A retry fails too, until space is freed. Reads and deletions still work.
+    """
+
+    advice = DISK_FULL_ADVICE
 
 
 class ProtocolError(ZkvError):

@@ -302,7 +302,7 @@ DISK_HUNG_MS = 5_000  # If a flush takes longer, the process is not ready, and t
 DISK_TEST_MS = 5_000  # A process that has flushed nothing for this long tests its disk.
 # On each node, a full table accepts bookkeeping writes up to its quota plus this much (rule 53).
 BOOKKEEPING_BYTES = 1024 * 1024
-# On a full disk, renewals and bookkeeping can use this much of the reserve (rule 6).
+# On a full disk, the rows of renewals, bookkeeping and overwrites can take this much of the reserve (rule 6).
 FULL_DISK_BOOKKEEPING_BYTES = 8 * 1024 * 1024
 # A node keeps at least this much disk space free. The reserve grows with the data (rule 6).
 DISK_RESERVE_BYTES = 64 * 1024 * 1024

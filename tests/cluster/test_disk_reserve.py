@@ -94,14 +94,14 @@ def test_health_and_errors_name_the_full_disk(small_disk: SmallDisk) -> None:
         wait_until(lambda: shows_full(cluster, "node1"), "the node reports a full disk")
         full = health(cluster)
         assert (full.returncode, full.stdout.startswith("node1 has a full disk")) == (1, True)
-        with pytest.raises(zkv.Overloaded, match=MESSAGE):
+        with pytest.raises(zkv.OutOfDiskSpace, match=MESSAGE):
             client.put("key", "value")
         with pytest.raises(redis.OutOfMemoryError, match=MESSAGE):
             cache.set("key", "value")
         with pytest.raises(pymongo.errors.OperationFailure, match=MESSAGE):
             mongo.shop.people.insert_one({"_id": 2})
         request = urllib.request.Request(f"{cluster.http_url}/v1/tables/default/keys/key", b"value", method="PUT")
-        with pytest.raises(urllib.error.HTTPError, match="429") as refused:
+        with pytest.raises(urllib.error.HTTPError, match="507") as refused:
             urllib.request.urlopen(request)
         with refused.value as response:
             problem = json.load(response)

@@ -42,7 +42,7 @@ def test_full_disk_rejects_writes_and_serves_reads(small_disk: SmallDisk) -> Non
         client.put("key", "before")
         small_disk.fill(left=limits.DISK_RESERVE_BYTES // 2)
         wait_until(lambda: shows_full(cluster, "node1"), "the node reports a full disk")
-        with pytest.raises(zkv.Overloaded, match="disk is full") as refused:
+        with pytest.raises(zkv.OutOfDiskSpace, match="disk is full") as refused:
             client.put("key", "refused")
         assert refused.value.effect == "none"
         assert client.get("key") == b"before"

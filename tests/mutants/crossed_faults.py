@@ -40,7 +40,7 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/shardmap/table_layouts.py",
-                'return _QueueLayout() if delimiter == b"/" else Layout()',
+                'return _QueueLayout(has_queues=True) if delimiter == b"/" else Layout()',
                 "return Layout()",
             ),
             Edit(

@@ -29,6 +29,7 @@ EXIT_CODES: dict[type[errors.ZkvError], int] = {
     errors.LeaseLost: FAILED,
     errors.NoSuchTable: FAILED,
     errors.NotPossible: FAILED,
+    errors.OutOfDiskSpace: FAILED,
     errors.Overloaded: FAILED,
     errors.ProtocolError: FAILED,
     errors.QuotaExceeded: FAILED,

@@ -90,11 +90,6 @@ class Reporter:
             clock_ahead_s=round(self.clock.ahead_s, 3) if self.clock is not None else 0.0,
         )
 
-    @property
-    def failure(self) -> ZkvError | None:
-        """The error with which the last renewal of the report failed, or None if it succeeded."""
-        return self._presence.failure
-
     def start(self) -> None:
         """Register this reporter in REPORTERS, and start the task that writes the report until `stop`."""
         REPORTERS[self._client] = self

@@ -96,7 +96,7 @@ PATHS: list[tuple[str, Fault, type[errors.ZkvError], str]] = [
     ("timeout at the leader after the append", reject(Reason.TIMEOUT, 2), errors.Timeout, "unknown"),
     ("timeout at the leader before the append", reject(Reason.TIMEOUT, 0), errors.Timeout, "none"),
     ("not on every replica", reject(Reason.LEVEL_NOT_REACHED, 1), errors.Timeout, "done"),
-    ("disk full", reject(Reason.DISK_FULL), errors.Overloaded, "none"),
+    ("disk full", reject(Reason.DISK_FULL), errors.OutOfDiskSpace, "none"),
     ("too large", reject(Reason.TOO_LARGE), errors.TooLarge, "none"),
     ("a bad request", reject(Reason.BAD_REQUEST), errors.InvalidRequest, "none"),
     (
@@ -108,7 +108,7 @@ PATHS: list[tuple[str, Fault, type[errors.ZkvError], str]] = [
     (
         "a lost reply, then disk full",
         in_order(lose(REPLY_LOST), reject(Reason.DISK_FULL)),
-        errors.Overloaded,
+        errors.OutOfDiskSpace,
         "unknown",
     ),
     (

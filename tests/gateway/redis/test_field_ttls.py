@@ -10,7 +10,7 @@ from tests.gateway.redis import dumps
 from tests.gateway.redis.dumps import file_bytes
 from tests.gateway.redis.keyspace_events import taken_events
 from zkv.core.shard.atomic_batch import PutLarge
-from zkv.errors import Overloaded
+from zkv.errors import OutOfDiskSpace
 from zkv.gateway.redis.engine.executor import Executor
 from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.gateway.redis.model import rows as r
@@ -270,7 +270,7 @@ def test_a_large_value_with_a_relative_ttl_is_uploaded_once(redis, remote, rows,
 @pytest.fixture
 def full_disk(expired, rows, monkeypatch):
     async def commit(*_):
-        raise Overloaded("the leader's disk is full", effect="none")
+        raise OutOfDiskSpace("the leader's disk is full", effect="none")
 
     monkeypatch.setattr(rows, "commit", commit)
 

@@ -3,12 +3,12 @@
 import pytest
 
 from zkv.core.shard.commands import Delete
-from zkv.errors import Overloaded, QuotaExceeded
+from zkv.errors import OutOfDiskSpace, QuotaExceeded
 from zkv.gateway.redis.commands.registry import COMMANDS
 from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
 
 
-@pytest.mark.parametrize("refusal", [QuotaExceeded, Overloaded])
+@pytest.mark.parametrize("refusal", [QuotaExceeded, OutOfDiskSpace])
 def test_a_deletion_is_not_refused_with_the_write_of_another_client(redis, rows, loop, refusal):
     commit, sizes = rows.commit, []
 

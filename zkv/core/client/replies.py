@@ -31,7 +31,6 @@ from zkv.core.shard.commands import (
     EFFECT_UNKNOWN,
     REPLY_LIMIT,
     Page,
-    Put,
     Reason,
     Rejected,
     Values,
@@ -268,8 +267,8 @@ class ReplyHandler:
                 self._renumber(part, rule, rejection, now_ms)
             case RetryAction.HALVE:
                 self._halve(part, rule, rejection, now_ms, shared=shared)
-            case RetryAction.FAIL if shared and _may_pass_alone(part, rejection, rule):
-                part.alone = True  # a full node accepts deletes, but not in a request group with other writes
+            case RetryAction.FAIL if shared and rejection.reason is Reason.DISK_FULL:
+                part.alone = True  # a full table or disk refuses a whole request group for one write that adds data
                 self._routing.place(part, now_ms)
             case RetryAction.FAIL if rejection.reason is Reason.WRONG_CLUSTER and effect_of(part) == "none":
                 self._results.part_done(part, self._endpoints.rejection())
@@ -326,14 +325,3 @@ class ReplyHandler:
         node = shard_map.nodes.get(leader.node) if shard_map is not None and leader is not None else None
         endpoint = self._endpoints.by_address.get(node.address) if node is not None else None
         return endpoint is not None and endpoint.usable and endpoint.address != attempt.address
-
-
-def _may_pass_alone(part: SubRequest, rejection: Rejected, rule: RetryRule) -> bool:
-    """Whether a write that was refused in a shared request group may succeed alone.
-
-    That holds for every write after QuotaExceeded, because a table above its quota accepts writes that add no data.
-    After a full disk, which accepts deletes and their bookkeeping, it holds unless the part has only simple puts.
-    """
-    if rule.error is QuotaExceeded:
-        return True
-    return rejection.reason is Reason.DISK_FULL and any(type(item) is not Put for item in part.items)

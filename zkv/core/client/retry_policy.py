@@ -13,11 +13,11 @@ from zkv.core.client.request import WRITE
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_UNKNOWN, Reason
 from zkv.errors import (
-    DISK_FULL_ADVICE,
     AccessDeniedError,
     Effect,
     HistoryGone,
     InvalidRequest,
+    OutOfDiskSpace,
     Overloaded,
     ProtocolError,
     Timeout,
@@ -63,7 +63,7 @@ RULES: Final[dict[Reason, RetryRule]] = {
     Reason.STALE_RANGE: RetryRule(RetryAction.REROUTE, Unavailable, refresh_map=True),
     Reason.NO_SHARD: RetryRule(RetryAction.PAUSE, Unavailable, refresh_map=True),
     Reason.OVERLOADED: RetryRule(RetryAction.PAUSE, Overloaded),
-    Reason.DISK_FULL: RetryRule(RetryAction.FAIL, Overloaded),
+    Reason.DISK_FULL: RetryRule(RetryAction.FAIL, OutOfDiskSpace),
     Reason.UNAVAILABLE: RetryRule(RetryAction.PAUSE, Unavailable),
     Reason.TIMEOUT: RetryRule(RetryAction.PAUSE, Timeout),
     Reason.SESSION_EXPIRED: RetryRule(RetryAction.RENUMBER, Unavailable),
@@ -124,8 +124,8 @@ def rejection_error(part: SubRequest, effect: int, rule: RetryRule) -> ZkvError:
         return Timeout(
             part.detail, effect="done", advice="the write is committed, but on fewer replicas than requested"
         )
-    if rule == RULES[Reason.DISK_FULL]:
-        return Overloaded(f"disk full ({part.detail})", effect=effect_of(part), advice=DISK_FULL_ADVICE)
+    if rule.error is OutOfDiskSpace:
+        return OutOfDiskSpace(f"disk full ({part.detail})", effect=effect_of(part))
     if rule.error is Overloaded:
         return Overloaded(part.detail, effect=effect_of(part))
     advice = "the client does not retry it; read the key to check" if part.outcome_unknown else None

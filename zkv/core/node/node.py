@@ -132,6 +132,7 @@ class Node:
             self.host, self.snapshot_streams, self.links.protocol_of, partial(shard_bytes, self.host)
         )
         self.service.bulk.is_lagging = self.catch_up.is_lagging
+        self.service.disk_allowance.lacks_space = self.catch_up.reports.lacks_space
         self.sizes = ShardStatsCollector(self.host, self.request_sampler, lambda: self.follower.map)
         cpu = CpuReporter(identity.node, self.requests_served, self._can_lead)
         self.registration = CoordinatorSession(identity, self.sizes, DeletedVersions(rows), cpu)

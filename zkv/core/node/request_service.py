@@ -15,7 +15,7 @@ from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.leader_cache import LeaderCache, is_removed
 from zkv.core.node.pending_requests import PendingReplication, PendingWrite, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
-from zkv.core.node.quotas.full_disk import FullDisk
+from zkv.core.node.quotas.disk_allowance import DiskAllowance
 from zkv.core.node.quotas.limited_table import LimitedTable
 from zkv.core.node.read_service import ReadService
 from zkv.core.node.read_views.read_views import ReadViews
@@ -118,7 +118,7 @@ class RequestService:
         self.guarded_tables: dict[TableId, LimitedTable] = {}  # whose quota refuses or slows writes
         self.session_cleaner = SessionCleaner(host, self.read_views)
         self._upload_cleaner = UploadCleaner(host, self.read_views)
-        self._full_disk = FullDisk(follower)
+        self.disk_allowance = DiskAllowance(host, follower)
         self._host = host
         self._pending = pending
         self._reply = pending.answer
@@ -245,11 +245,11 @@ class RequestService:
         cost = size + OPERATION_BYTES * len(group.operations)
         if (cost >= limits.BULK_WRITE_BYTES or self.bulk.waiting) and self.bulk.delays(hosted, group, route, cost):
             return
-        if disk_full_reason and not self._full_disk.accepts(machine, group):
+        if self.disk_allowance.charges:
+            self.disk_allowance.review(len(group.operations))
+        if disk_full_reason and not self.disk_allowance.accepts(hosted, machine, group):
             self.refuse(group, route, Reason.DISK_FULL, disk_full_reason)
             return
-        if self._full_disk.debts and not disk_full_reason:
-            self._full_disk.debts.pop(hosted.shard, None)
         table = self.guarded_tables.get(machine.descriptor.table) if self.guarded_tables else None
         if table is not None and (refusal := table.refusal(machine, group, size)) is not None:
             self.refuse(group, route, refusal.reason, refusal.detail, retry_ms=refusal.retry_ms)

@@ -1,4 +1,4 @@
-"""Checks a request group of writes before its leader accepts it: size, write level, disk space and support."""
+"""Checks a request group of writes before its leader accepts it: size, write level and support."""
 
 from collections.abc import Callable, Iterable
 
@@ -12,15 +12,11 @@ from zkv.core.shard.atomic_batch import (
     Append,
     AtomicBatch,
     AtomicGroup,
-    CheckRange,
-    CheckVersion,
-    EndUpload,
     ExtendTtl,
     PartGroup,
-    ReleaseLocks,
 )
 from zkv.core.shard.changefeed.messages import ReadChanges
-from zkv.core.shard.commands import ALL, MAJORITY, Delete, WriteGroup, invalid_write_level
+from zkv.core.shard.commands import ALL, MAJORITY, WriteGroup, invalid_write_level
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.key_reads import WithoutValues
@@ -57,17 +53,6 @@ def level_reject_reason(group: WritingGroup, voters: int) -> str:
 
 def _has_upload_step(batch: AtomicBatch) -> bool:
     return not UPLOAD_STEPS.isdisjoint(map(type, batch.operations))
-
-
-def needs_no_space(group: WritingGroup) -> bool:
-    """Whether the request group only deletes, checks conditions, or ends locks or uploads.
-
-    A full disk allows such operations.
-    """
-    return all(
-        isinstance(operation, Delete | CheckVersion | CheckRange | ReleaseLocks | EndUpload)
-        for operation in group.operations
-    )
 
 
 def ttl_reject_reason(group: AtomicGroup) -> str:

@@ -22,10 +22,17 @@ class Backlog(Message, tag=117, frozen=True, gc=False):
     """Node to the nodes that lead its replicas, repeated while it has a backlog, and once more at its end.
 
     `in_memory`: entries wait to be applied, or rows wait for the engine. `compactions`: the engine's compactions lag.
+    `lacks_space`: the disk has only the part of its reserve left that it needs to free space (rule 6).
     """
 
     in_memory: bool
     compactions: bool
+    lacks_space: bool
+
+    @property
+    def lags(self) -> bool:
+        """Whether bulk writes must wait for the node."""
+        return self.in_memory or self.compactions
 
 
 CatchUpMessage = LogFloorRequest | LogFloor | Backlog

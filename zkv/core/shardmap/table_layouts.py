@@ -12,6 +12,11 @@ _NEVER_EVICTED: Final = {
     "redis-16": "Redis's scripts and functions",
     "redis-channels": "the addresses of gateways",
 }
+_GATEWAY_ROWS: Final[dict[str, tuple[bytes, ...]]] = {
+    "documents": (b"gateways/",),
+    "gateway-settings": (b"cluster/", b"sentinel/", b"status/", b"sweeper/", b"used/"),
+    "redis-16": (b"flushes/",),
+}
 _REDIS_KIND_AT: Final = 5  # in a key, after the hash slot
 _REDIS_KEY_OR_PAGE: Final = re.compile(rb"[0-3][0-9a-f]{3}/[hp]")
 _REDIS_COLLECTIONS: Final = b"lhezx"  # the first byte of the metadata row
@@ -21,6 +26,7 @@ _REDIS_GENERATION_BYTES: Final = 8  # the slot of the pages follows if it is not
 _REDIS_WITH_PAGES: Final = (b"\xc4\x08", b"\xc4\x0d")  # these two lengths in msgpack
 _NIL: Final = b"\xc0"  # in msgpack
 _REDIS_LISTS_MAX: Final = 3  # of a collection
+_REDIS_ROOT_BYTES: Final = 64  # more than a list needs beside its items when they return to the metadata row
 _PAGE_BYTES_MAX: Final = 2**42  # so that no row makes a sum too large for a message
 _DOCUMENT_DATA: Final = re.compile(rb"[0-9a-f]{16,17}/(?:[diu]|o(?!\xff{3}))")  # not the pieces of sessions
 _DOCUMENT_SESSION: Final = re.compile(rb"[0-9a-f]{16}!?[0-9a-f]?/s")
@@ -49,10 +55,20 @@ class Layout:
 
     The subclasses know the tables of the Redis gateway, of documents and of queues. There, some rows are dependents,
     which are part of another row's value. Others are bookkeeping, which even a full table must accept.
+
+    `has_queues`: workers move rows or elements before they delete them. `gateway_rows`: see `is_of_gateway`.
     """
 
-    def __init__(self, *, has_dependents: bool = False) -> None:
+    def __init__(
+        self, gateway_rows: tuple[bytes, ...] = (), *, has_dependents: bool = False, has_queues: bool = False
+    ) -> None:
         self.has_dependents = has_dependents
+        self.has_queues = has_queues
+        self._gateway_rows = gateway_rows
+
+    def is_of_gateway(self, key: bytes) -> bool:
+        """Whether a gateway must write the row in order to serve, or to drop tables. Such rows are few."""
+        return key.startswith(self._gateway_rows)
 
     def is_dependent(self, key: bytes) -> bool:
         """Whether the row is a part of another one's value. It counts in that row, and is evicted only after it."""
@@ -92,7 +108,7 @@ class Layout:
 
     def weight(self, key: bytes, value: bytes) -> Weight:
         """Return the bytes that a row counts as data and as bookkeeping in a full table. Not for large values."""
-        return Weight(len(key) + len(value))
+        return Weight() if self.is_of_gateway(key) else Weight(len(key) + len(value))
 
     def is_temporary(self, key: bytes) -> bool:
         """Whether pieces uploaded for this key are a temporary copy that a deletion needs.
@@ -128,7 +144,8 @@ class _RedisLayout(Layout):
     def weight(self, key: bytes, value: bytes) -> Weight:
         """Weigh a Redis row. Keyspace events weigh nothing, because each commit replaces those of its slot.
 
-        Of a stream, only the entries are data: consumers must write the rest in order to read it.
+        Of a stream, only the entries are data: consumers must write the rest in order to read it. The root
+        of a paged list has a fixed weight, because the removal of an item can enlarge it.
         """
         if self.is_marker(key, value):
             return Weight(bookkeeping=len(key) + len(value))
@@ -136,8 +153,11 @@ class _RedisLayout(Layout):
             return Weight()
         lists = _redis_lists(key, value)
         size = len(key) + len(value) + sum([paged for _, paged in lists])
-        data = len(key) + sum(lists[0]) if lists and value[:1] == b"x" else size
-        return Weight(data, size - data)
+        bookkeeping = 0
+        if lists and value[:1] == b"x":
+            bookkeeping, lists = size - len(key) - sum(lists[0]), lists[:1]
+        roots = sum([root - _REDIS_ROOT_BYTES for root, paged in lists if paged])
+        return Weight(size - bookkeeping - roots, bookkeeping)
 
     def is_temporary(self, key: bytes) -> bool:
         return key[_REDIS_KIND_AT:] == b"r"  # the copy of a popped element
@@ -216,10 +236,12 @@ def layout_of(table: str, delimiter: bytes = b"") -> Layout:
     the base class.
     """
     if is_redis_database(table):
-        return _RedisLayout(has_dependents=True)
+        return _RedisLayout(has_dependents=True, has_queues=True)
     if table == "documents":
-        return _DocumentLayout()
-    return _QueueLayout() if delimiter == b"/" else Layout()
+        return _DocumentLayout(_GATEWAY_ROWS[table])
+    if table in _GATEWAY_ROWS:
+        return Layout(_GATEWAY_ROWS[table])
+    return _QueueLayout(has_queues=True) if delimiter == b"/" else Layout()
 
 
 def is_redis_key(key: bytes, first: bytes) -> bool:

@@ -10,7 +10,7 @@ from bson.raw_bson import RawBSONDocument
 
 from zkv.documents.errors import Code
 from zkv.documents.store.layout.bson_codec import encode
-from zkv.errors import AccessDeniedError, InvalidRequest, Timeout, Unavailable, ZkvError
+from zkv.errors import AccessDeniedError, InvalidRequest, OutOfDiskSpace, Timeout, Unavailable, ZkvError
 from zkv.gateway.access.logins import Login
 from zkv.gateway.dashboard.sources import changed
 from zkv.gateway.mongo.call import Gateway, Peer
@@ -80,6 +80,8 @@ def _error(failure: Mapping[str, Any], *, is_commit: bool) -> ZkvError:
         return changed()
     if code == Code.MaxTimeMSExpired:
         return Timeout("the search takes too long", advice="use a narrower filter")
+    if code == Code.OutOfDiskSpace and what.startswith("disk full"):
+        return OutOfDiskSpace(what.partition(";")[0])
     if code in _TEMPORARY:
         return Unavailable(what, effect="unknown" if is_commit else "none")
     return InvalidRequest(what, advice="correct the text")

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import hiredis
 
-from zkv.errors import AccessDeniedError, InvalidRequest, Overloaded, QuotaExceeded, TooLarge, Unavailable, ZkvError
+from zkv.errors import AccessDeniedError, InvalidRequest, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
 from zkv.gateway.access.logins import Login
 from zkv.gateway.dashboard.sources import changed
 from zkv.gateway.http import limits
@@ -19,7 +19,7 @@ _ERRORS: Final[dict[str, Callable[[str], ZkvError]]] = {
     "NOPERM": AccessDeniedError,
     "NOAUTH": AccessDeniedError,
     "LOADING": Unavailable,
-    "OOM": lambda what: QuotaExceeded(what) if "'maxmemory'" in what else Overloaded(what, retry_ms=1_000),
+    "OOM": lambda what: QuotaExceeded(what) if "'maxmemory'" in what else OutOfDiskSpace(what),
     "UNKNOWN": lambda what: Unavailable(what, effect="unknown", advice="read the key to see"),
     "WRONGTYPE": lambda what: changed("got another type"),
 }

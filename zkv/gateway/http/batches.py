@@ -11,7 +11,7 @@ from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
 from zkv.core.client.request import Request as ClientRequest
 from zkv.core.client.retry_policy import is_temporary, not_sent
-from zkv.errors import InvalidRequest, ZkvError
+from zkv.errors import InvalidRequest, OutOfDiskSpace, ZkvError
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import large_bodies, rows
 from zkv.gateway.http.call import Call
@@ -80,7 +80,8 @@ class _Batch:
         if not requests:
             await asyncio.sleep(0)
         outcomes = await asyncio.gather(*map(self._client.ask, requests), return_exceptions=True)
-        if faults := [one for one in outcomes if isinstance(one, ZkvError) and is_temporary(one)]:
+        failures = [one for one in outcomes if isinstance(one, ZkvError)]
+        if faults := [one for one in failures if is_temporary(one) and not isinstance(one, OutOfDiskSpace)]:
             self._unsent = not_sent(faults[0])
         sent = iter(outcomes)
         return deque([refusal if refusal and type(one) is rows.Get else next(sent) for one in operations])

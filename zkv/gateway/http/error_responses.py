@@ -47,6 +47,7 @@ _STATUSES: Final[dict[type[ZkvError], HTTPStatus]] = {
     errors.ConditionFailed: HTTPStatus.PRECONDITION_FAILED,
     errors.TooLarge: HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
     errors.QuotaExceeded: HTTPStatus.INSUFFICIENT_STORAGE,
+    errors.OutOfDiskSpace: HTTPStatus.INSUFFICIENT_STORAGE,
     errors.Overloaded: HTTPStatus.TOO_MANY_REQUESTS,
     errors.Unavailable: HTTPStatus.SERVICE_UNAVAILABLE,
     errors.ValueReplaced: HTTPStatus.SERVICE_UNAVAILABLE,

@@ -4,11 +4,13 @@ from enum import Enum
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.layout.retryable_writes import StoredRefusal
 from zkv.errors import (
     AccessDeniedError,
     Conflict,
     InvalidRequest,
     NoSuchTable,
+    OutOfDiskSpace,
     Overloaded,
     QuotaExceeded,
     Timeout,
@@ -23,6 +25,8 @@ _CODES: Final[dict[type[ZkvError], Code]] = {
     Killed: Code.Interrupted,
     Unavailable: Code.HostUnreachable,
     Timeout: Code.HostUnreachable,
+    OutOfDiskSpace: Code.OutOfDiskSpace,
+    StoredRefusal: Code.OutOfDiskSpace,
     Overloaded: Code.IngressRequestRateLimitExceeded,
     QuotaExceeded: Code.OutOfDiskSpace,
     NoSuchTable: Code.NamespaceNotFound,
@@ -69,13 +73,22 @@ def _refusal_for(error: ZkvError, repetition: Repetition, *, has_time_limit: boo
     code = next((code for kind, code in _CODES.items() if isinstance(error, kind)), Code.InternalError)
     if isinstance(error, Timeout) and has_time_limit:
         code = Code.MaxTimeMSExpired
-    elif isinstance(error, Overloaded) and error.effect != "none" and repetition == Repetition.NONE:
+    elif code == Code.IngressRequestRateLimitExceeded and error.effect != "none" and repetition == Repetition.NONE:
         code = Code.HostUnreachable  # the code of an overload tells drivers to send the command again
-    if isinstance(error, Unavailable | Timeout | Overloaded) and repetition in (Repetition.WRITE, Repetition.COMMIT):
+    elif code == Code.OutOfDiskSpace and error.effect != "none" and repetition == Repetition.COMMIT:
+        code = Code.HostUnreachable  # drivers take a lasting error of a commit for an abort
+    if _leaves_outcome_open(error, repetition):
         error = ZkvError(error.what, effect="unknown", advice=error.advice)  # an earlier attempt may have committed
     if isinstance(error, NoSuchTable):  # a command creates the table if it needs one
         error = ZkvError("the table of all collections was dropped during the command", effect=error.effect)
     return DocumentError(str(error), code, effect=error.effect)
+
+
+def _leaves_outcome_open(error: ZkvError, repetition: Repetition) -> bool:
+    """Whether the error describes only this attempt of a command that a driver may have sent before."""
+    if isinstance(error, OutOfDiskSpace | QuotaExceeded):  # only one attempt of a commit has the transaction's writes
+        return repetition == Repetition.WRITE
+    return isinstance(error, Unavailable | Timeout | Overloaded) and repetition in (Repetition.WRITE, Repetition.COMMIT)
 
 
 def _labels(code: int, repetition: Repetition) -> list[str]:

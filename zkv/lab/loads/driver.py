@@ -12,6 +12,7 @@ DATABASE: Final = "load"  # the database of all collections
 
 # MongoDB's codes for a gateway or cluster that is not available, and for a transaction or `$out` that was rolled back.
 _PASSING_CODES: Final = frozenset({6, 43, 89, 91, 112, 125, 189, 251, 262, 462, 10107, 11600, 11602})
+_OUT_OF_DISK_SPACE: Final = 14031
 
 
 class ErrorReply(NamedTuple):
@@ -39,7 +40,7 @@ class Refused(Exception):
 def checked(reply: Mapping[str, Any]) -> Document:
     """Return the reply to a MongoDB command if it has no error.
 
-    A temporary error raises Unanswered, and any other error raises Refused.
+    A temporary error or a lack of space raises Unanswered, and any other error raises Refused.
     """
     error = next(iter(reply.get("writeErrors", ())), reply.get("writeConcernError")) if reply["ok"] else reply
     if error is None:
@@ -47,6 +48,8 @@ def checked(reply: Mapping[str, Any]) -> Document:
     code, what = error["code"], error["errmsg"]
     if "TransientTransactionError" in reply.get("errorLabels", ()):
         raise Unanswered(what, "none")
+    if code == _OUT_OF_DISK_SPACE:
+        raise Unanswered(what, "none" if "nothing was written" in what else "unknown")
     raise Unanswered(what) if code in _PASSING_CODES else Refused(what, code)
 
 

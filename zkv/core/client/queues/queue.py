@@ -19,7 +19,15 @@ from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.atomic_batch import ANY_VERSION, Append, AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Put
-from zkv.errors import AccessDeniedError, InvalidRequest, NoSuchTable, QuotaExceeded, TableExists, ZkvError
+from zkv.errors import (
+    AccessDeniedError,
+    InvalidRequest,
+    NoSuchTable,
+    OutOfDiskSpace,
+    QuotaExceeded,
+    TableExists,
+    ZkvError,
+)
 
 T = TypeVar("T")
 _ID_BYTES: Final = 12
@@ -159,7 +167,7 @@ class WorkQueue(Generic[T]):
         yield from self._require_table()
         try:
             return (yield self._rows.batch(CheckVersion(key, ANY_VERSION), Delete(key), then)) is not None
-        except QuotaExceeded:  # without the dead letter, the batch looks like a new job
+        except (QuotaExceeded, OutOfDiskSpace):  # without the dead letter, the batch looks like a new job
             if (yield ops.get(key, table=self._rows.table)) is not None:
                 raise
             return False

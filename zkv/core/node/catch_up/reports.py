@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from zkv import limits
-from zkv.core.multiraft.multiraft import MultiRaft
+from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol import features
 from zkv.core.protocol.catch_up import Backlog, CatchUpMessage, LogFloor, LogFloorRequest
@@ -18,7 +18,7 @@ from zkv.core.raft.replica import Replica
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId
 
-NO_BACKLOG: Final = Backlog(False, False)
+NO_BACKLOG: Final = Backlog(False, False, False)
 _BACKLOG_MS: Final = 100  # between two reports of a backlog
 _BACKLOG_VALID_MS: Final = 600
 _RELEASE_MS: Final = 2_000  # between two checks whether the kept entries are still needed
@@ -43,6 +43,19 @@ class LagReports:
         backlog, until_ms = self._backlogs.get(node, (NO_BACKLOG, 0))
         return backlog if self._host.now_ms < until_ms else NO_BACKLOG
 
+    def lacks_space(self, hosted: LocalReplica[ShardStateMachine]) -> bool:
+        """Whether this node has reported `Backlog.lacks_space`, or a full follower that gets the shard's writes.
+
+        The last report counts, because hibernating followers send none. A follower that cannot report lacks space.
+        """
+        leader = hosted.replica.leader_state
+        peers = list(leader.peers.values()) if leader is not None and hosted.replica.lacks_disk_quorum() else []
+        return self.own.lacks_space or any(
+            not self._understands(peer.member) or self._backlogs.get(peer.member.node, (NO_BACKLOG, 0))[0].lacks_space
+            for peer in peers
+            if peer.disk_full
+        )
+
     def run(self, conditions: NodeConditions) -> None:
         """Send the reports and requests that are due, and release the kept entries that no member needs."""
         now_ms, added = self._host.now_ms, self._host.log_cache.added_bytes
@@ -50,7 +63,8 @@ class LagReports:
             return
         self._due_ms = now_ms + _BACKLOG_MS
         has_grown = (added - self._asked_at_bytes) * _REQUESTS_PER_CACHE >= limits.LOG_CACHE_BYTES_PER_NODE_MAX
-        if has_grown or conditions.engine_backlogged or conditions.compactions_lag or self.own != NO_BACKLOG:
+        has_backlog = conditions.engine_backlogged or conditions.compactions_lag or conditions.refuses_snapshots
+        if has_grown or has_backlog or self.own != NO_BACKLOG:
             self._report_backlog(conditions)
         kept, replicas = self._kept, self._host.lifecycle.by_replica
         if has_grown:
@@ -98,7 +112,7 @@ class LagReports:
         logs = [replica.log for replica in awake]
         unapplied = sum([log.bytes_between(log.applied, min(log.committed, log.persisted)) for log in logs])
         in_memory = conditions.engine_backlogged or unapplied > limits.LAG_BYTES_MAX
-        before, self.own = self.own, Backlog(in_memory, conditions.compactions_lag)
+        before, self.own = self.own, Backlog(in_memory, conditions.compactions_lag, conditions.refuses_snapshots)
         if before == self.own == NO_BACKLOG:
             return
         leaders = [replica.leader_member for replica in awake if replica.leader_state is None]

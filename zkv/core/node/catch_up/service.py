@@ -6,7 +6,7 @@ from typing import Final
 from zkv import limits
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.multiraft.snapshots import SnapshotStreams
-from zkv.core.node.catch_up.reports import NO_BACKLOG, LagReports
+from zkv.core.node.catch_up.reports import LagReports
 from zkv.core.node.catch_up.streams import Hosted, LogStreams
 from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.raft.progress import Phase, Progress
@@ -49,9 +49,8 @@ class CatchUp:
         if self._host.now_ms >= self._measure_at_ms:
             self._measure()
         nodes = [peer.member.node for peer in leader.peers.values() if self._is_live(peer)]
-        return self.reports.own != NO_BACKLOG or any(
-            self._lag_bytes.get(node, 0) >= limits.LAG_BYTES_MAX or self.reports.backlog_of(node) != NO_BACKLOG
-            for node in nodes
+        return self.reports.own.lags or any(
+            self._lag_bytes.get(node, 0) >= limits.LAG_BYTES_MAX or self.reports.backlog_of(node).lags for node in nodes
         )
 
     def _is_live(self, peer: Progress) -> bool:

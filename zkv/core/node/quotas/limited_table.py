@@ -4,7 +4,8 @@ from typing import Final, NamedTuple
 
 from zkv import limits
 from zkv.core.node.quotas.evictor import Evictor
-from zkv.core.node.quotas.full_table import FullTable
+from zkv.core.node.quotas.full_rule import FullRule
+from zkv.core.node.quotas.growth import Growth
 from zkv.core.node.quotas.shard_size import ShardSize
 from zkv.core.node.refusals import Refusal
 from zkv.core.protocol.quotas import Quota, ShardUse, TableUse
@@ -43,7 +44,8 @@ class LimitedTable:
         self.has_old_nodes = False
         self.shards: dict[ShardId, LedShard] = {}
         self._use: TableUse | None = None
-        self._full = FullTable(self.layout)
+        self._rule = FullRule()
+        self._bookkeeping = 0  # its bytes at this node, with the batches of the request group that is being checked
         self._reported: dict[ShardId, tuple[LedShard, int, int]] = {}  # its size and its evicted bytes at that time
         self._written: int | None = None  # bytes since writes are slowed, plus half of those evicted before
 
@@ -118,13 +120,23 @@ class LimitedTable:
         if self._written is not None and self._written < self._evicted_bytes() // 2:
             self._written += size
             return None
-        bookkeeping = sum([led.size.bookkeeping for led in self.shards.values()])
-        if self._full.accepts(machine, group, bookkeeping, self.quota.max_bytes + limits.BOOKKEEPING_BYTES):
+        self._bookkeeping = sum([led.size.bookkeeping for led in self.shards.values()])
+        if self._rule.accepts(machine, self.layout, group, self._take):
             return None
         if not self.is_full:
             return _SLOWED
         why = ", and has no row to evict" if self.quota.evicts else ""
         return Refusal(Reason.DISK_FULL, f"{ABOVE_QUOTA} of {self.quota.max_bytes} bytes{why}: {self.quota.name}")
+
+    def _take(self, growth: Growth) -> bool:
+        """Count the bookkeeping of a batch, and return whether it fits the table's allowance.
+
+        That is twice as large for batches that free data, so that other writers cannot prevent the claim of a job.
+        """
+        room = (self.quota.max_bytes + limits.BOOKKEEPING_BYTES) * (2 if growth.frees else 1) - self._bookkeeping
+        fits = growth.bookkeeping <= max(room, -growth.data, 0)
+        self._bookkeeping += growth.bookkeeping if fits else 0
+        return fits
 
     def _evicted_bytes(self) -> int:
         return sum(map(_evicted, self.shards.values()))

@@ -29,6 +29,7 @@ from zkv.documents.store.layout.large_values import read_pieces
 from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retention_times import PLACEHOLDER_TTL_MS, SESSION_TTL_MS
+from zkv.errors import ZkvError
 
 Answer = Mapping[str, Any]
 Outcome = Answer | DocumentError  # of a statement
@@ -67,6 +68,15 @@ class OutdatedNumber(DocumentError):
         super().__init__(what, Code.TransactionTooOld, effect="unknown")
 
 
+class StoredRefusal(ZkvError):
+    """A full table or disk has refused a statement. The session's row says so, which ends each attempt there."""
+
+
+def refusal_outcome(error: ZkvError) -> DocumentError:
+    """Return the outcome to store for a refused statement, so that `SessionRow.outcome` raises StoredRefusal."""
+    return DocumentError(error.what, Code.OutOfDiskSpace, details={"advice": error.advice})
+
+
 class SessionRow(NamedTuple):
     """The content of a session's row in one bucket: the outcomes of the session's last write, for one user.
 
@@ -92,7 +102,8 @@ class SessionRow(NamedTuple):
     def outcome(self, number: int, statement: int) -> Outcome | None:
         """Return the stored answer or error of a statement of the write `number`, or None if none is stored.
 
-        If the stored answer has expired, an error says so. Raises OutdatedNumber if the row is of a later write.
+        If the stored answer has expired, an error says so. Raises OutdatedNumber if the row is of a later write,
+        and StoredRefusal, whose effect is unknown if other statements precede this one.
         """
         if self.number > number:
             raise OutdatedNumber(number, self.number)
@@ -107,6 +118,8 @@ class SessionRow(NamedTuple):
                 return cast(Answer, part["a"][name])
             if name in part.get("e", ()):
                 error = part["e"][name]
+                if advice := error["details"].get("advice"):
+                    raise StoredRefusal(error["what"], effect="unknown" if statement else "none", advice=advice)
                 return DocumentError(error["what"], error["code"], details=error["details"])
         if code == _OTHER:
             what = f"the answer to txnNumber {number} has expired"

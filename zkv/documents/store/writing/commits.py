@@ -32,6 +32,7 @@ from zkv.documents.store.layout.retryable_writes import (
     Outcome,
     RetryableWrite,
     read_sessions,
+    refusal_outcome,
     store_placeholders,
 )
 from zkv.documents.store.layout.stored_documents import Stored
@@ -42,7 +43,7 @@ from zkv.documents.store.writing.reservation_after_conflicts import Contention
 from zkv.documents.store.writing.retries_after_drop import read_former, without_collection
 from zkv.documents.store.writing.row_operations import Change, NewMultikey, operations_of, record, shared_entries
 from zkv.documents.store.writing.unique_keys import duplicate
-from zkv.errors import NoSuchTable, TooLarge, Unavailable
+from zkv.errors import NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
 
 T = TypeVar("T")
 _WITH_VALUE: Final = (PutIf, PutWithTtl)
@@ -87,6 +88,15 @@ class Recorded(NamedTuple):
     outcomes: Mapping[int, Outcome]
 
 
+class _NoRoom(Exception):
+    """A full table or disk has refused a commit with these outcomes of retryable writes. Nothing was written."""
+
+    def __init__(self, error: ZkvError, recorded: Sequence[Recorded]) -> None:
+        super().__init__(error.what)
+        self.error = error
+        self.recorded = recorded
+
+
 def _nothing() -> Steps[None]:
     yield from ()
 
@@ -124,6 +134,9 @@ def until_done(
                 contention.add(found.documents)
             except Interfered:
                 pass
+            except _NoRoom as refused:
+                assert collection is not None
+                yield from _store_refusal(state, collection, refused, retry)
             except NewMultikey as found:
                 assert collection is not None
                 yield from mark_multikey(state, collection, found)
@@ -137,6 +150,20 @@ def until_done(
             raise Unavailable(what, effect="unknown") from error
         raise WriteConflict(what) from error
     return None
+
+
+def _store_refusal(
+    state: StoreState, collection: Collection, refused: _NoRoom, retry: RetryableWrite | None
+) -> Steps[None]:
+    """Try once to store a refusal as the outcome of its first statement, where the next attempt finds it.
+
+    Until then, an attempt at another gateway can take effect. Raises the refusal if it cannot be stored.
+    """
+    own = next((item for item in refused.recorded if item.write is retry), None)
+    if own is None:  # the commit was shared with other callers
+        raise refused.error from None
+    recorded = own._replace(outcomes={min(own.outcomes): refusal_outcome(refused.error)})
+    yield from commit(state, collection, [collection.roots.index(_prefix(own.key))], (), [recorded])
 
 
 def commit_changes(
@@ -224,6 +251,10 @@ def _commit_all(
     try:
         operations = [*conditions, *operations_of(collection, changes, owners, fields if journal is None else None)]
         failed = yield from commit(state, collection, buckets, operations, recorded, in_parts=in_parts)
+    except (OutOfDiskSpace, QuotaExceeded) as error:
+        if recorded and error.effect == "none":
+            raise _NoRoom(error, recorded) from error
+        raise
     except TooLarge as error:
         if isinstance(error, DocumentError) and error.code == Code.TransactionTooLarge:
             raise  # smaller batches do not help

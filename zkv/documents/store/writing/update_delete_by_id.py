@@ -24,7 +24,7 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, kind_of
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.retryable_writes import Answer, Outcome, OutdatedNumber, RetryableWrite
+from zkv.documents.store.layout.retryable_writes import Answer, Outcome, OutdatedNumber, RetryableWrite, StoredRefusal
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.large_documents import read_documents
 from zkv.documents.store.writing.commits import (
@@ -82,14 +82,14 @@ class Job:
         assert self.outcome is not None
         return self.outcome
 
-    def stored_outcome(self, prefix: bytes) -> Outcome | None:
+    def stored_outcome(self, prefix: bytes) -> Answer | ZkvError | None:
         """Return the outcome that an earlier attempt has stored under `prefix`, if it is known without a read.
 
-        The result is None otherwise, and for a write that is not retryable. OutdatedNumber is returned, not raised.
+        The result is None otherwise, and for a write that is not retryable. Errors are returned, not raised.
         """
         try:
             return self.retry.outcome(self.retry.key(prefix), self.statement) if self.retry is not None else None
-        except OutdatedNumber as error:
+        except (OutdatedNumber, StoredRefusal) as error:
             return error
 
     def run(

@@ -1,6 +1,6 @@
 """Decides which reply a client gets for an error of the cluster: LOADING, UNKNOWN or OOM."""
 
-from zkv.errors import Overloaded, QuotaExceeded, StorageError, Timeout, Unavailable, ZkvError
+from zkv.errors import OutOfDiskSpace, QuotaExceeded, StorageError, Timeout, Unavailable, ZkvError
 from zkv.gateway.redis.protocol.replies import RedisError
 
 
@@ -25,8 +25,8 @@ def is_outage(error: ZkvError) -> bool:
 
 
 def is_full_disk(error: object) -> bool:
-    """Whether the error counts as a full disk: any StorageError, or an Overloaded whose text names the disk."""
-    return isinstance(error, StorageError) or (isinstance(error, Overloaded) and "disk" in error.what)
+    """Whether the error counts as a full disk: OutOfDiskSpace, or any StorageError."""
+    return isinstance(error, OutOfDiskSpace | StorageError)
 
 
 def lacks_room(error: ZkvError) -> bool:

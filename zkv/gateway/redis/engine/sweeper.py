@@ -36,7 +36,7 @@ from zkv.gateway.redis.model.row_store import PagesOfKey, RowAddress, version_of
 from zkv.gateway.redis.model.tables import DATABASES, scan_pages, table_name
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import RedisError
-from zkv.gateway.status_reports import REPORTERS
+from zkv.gateway.service import SETTINGS_TABLE
 from zkv.net import machine
 
 log = logging.getLogger("zkv")
@@ -76,21 +76,22 @@ class Sweeper:
             await self.sweep_keys()
 
     async def _keep_making_passes(self) -> None:
-        """Make the passes that are due. While a disk is full, no claim can be stored, so each gateway makes all."""
+        """Make the passes that are due. While a disk is full, each gateway makes all passes, and more often."""
         schedule, pass_s = SweepSchedule(self._client), machine.monotonic_s()
         while True:
-            await asyncio.sleep(until_multiple_s(min(limits.SWEEP_KEYS_S, limits.SWEEP_INTERVAL_S)))
-            is_full = self._is_disk_full()
-            if machine.monotonic_s() - pass_s >= min(
-                limits.SWEEP_INTERVAL_S, limits.SWEEP_FULL_DISK_S if is_full else inf
-            ):
+            await asyncio.sleep(min(limits.SWEEP_FULL_DISK_S, limits.SWEEP_INTERVAL_S))
+            is_full = await self._is_disk_full()
+            if is_full or machine.monotonic_s() - pass_s >= limits.SWEEP_INTERVAL_S:
                 await (self.sweep() if is_full else self._claim_and_sweep(schedule))
                 pass_s = machine.monotonic_s()
 
-    def _is_disk_full(self) -> bool:
-        """Whether the gateway's own status reports fail for a full disk, which shows it even if no client writes."""
-        reporter = REPORTERS.get(self._client)
-        return reporter is not None and is_full_disk(reporter.failure)
+    async def _is_disk_full(self) -> bool:
+        """Whether full disks refuse a new row beside the gateway's reports. Its condition never holds."""
+        try:
+            await self._client.put(b"probe", b"", table=SETTINGS_TABLE, if_version=2**62, timeout_s=limits.REQUEST_S)
+        except ZkvError as error:
+            return is_full_disk(error)
+        return False
 
     async def _claim_and_sweep(self, schedule: SweepSchedule) -> None:
         try:

@@ -263,8 +263,10 @@ class SimNode(StatefulProcess):
         return True
 
     def conditions(self) -> NodeConditions:
-        """Return the conditions of the process that the core must know: here only whether the engine is backlogged."""
-        return NodeConditions(engine_backlogged=self.store.backlogged)
+        """Return the conditions of the process that the core must know: a backlog, and a disk without any space."""
+        return NodeConditions(
+            engine_backlogged=self.store.backlogged, refuses_snapshots=self.machine.data_dir.disk.full
+        )
 
     def reply(self, client: bytes, message: Message) -> None:
         """Send a message to a client."""

@@ -320,7 +320,7 @@ def _passing(effect: Effect) -> Iterator[None]:
     try:
         yield
     except Refused as error:
-        if error.code in (Code.OutOfDiskSpace, Code.QueryPlanKilled, Code.IndexBuildAborted):
+        if error.code in (Code.QueryPlanKilled, Code.IndexBuildAborted):
             raise Unanswered(str(error), effect) from error
         if error.code == Code.NamespaceNotFound:  # the table was dropped, perhaps after other clients saw the write
             raise Unanswered(str(error)) from error

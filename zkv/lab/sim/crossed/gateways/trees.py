@@ -16,7 +16,7 @@ from zkv.errors import ZkvError
 from zkv.gateway.redis.model.rows import SLOT_BYTES, metadata_key
 from zkv.gateway.redis.model.tables import table_name
 from zkv.lab.loads.backups import restore
-from zkv.lab.loads.driver import Unanswered, Words
+from zkv.lab.loads.driver import ErrorReply, Unanswered, Words
 from zkv.lab.loads.load import Step, WrongReply, persist
 from zkv.lab.loads.redis_load import RedisLoad, result_of
 from zkv.lab.sim.backups import State as Rows
@@ -35,6 +35,7 @@ _CLIENTS: Final = 3
 _TTL_S: Final = "3600"  # longer than a run
 _QUOTAS_BYTES: Final = (200, 1_000)  # less than one key, and less than all
 _EVICTION_S: Final = 20  # how long eviction may take to bring a database within its quota
+_NEED_NO_ROOM: Final = ("DEL", "HDEL", "LTRIM", "ZREMRANGEBYRANK")
 _POLL_S: Final = 0.25
 
 
@@ -92,6 +93,8 @@ class Trees(Use, RedisLoad):
         if len(value.elements) < _ELEMENTS // 2:
             expiry = [source._replace(name="EXPIRE", arguments=(_TTL_S,))] if draw < 0.4 else []
             return [self._addition(family, source, _ELEMENTS), *expiry]
+        if draw < 0.15:
+            return [_trim(family, source, value.elements[:1])]
         if draw < 0.4:
             return [_trim(family, source, value.elements[: self.rng.choice((1, 6))]), self._addition(family, other, 2)]
         if draw < 0.6:
@@ -140,7 +143,10 @@ class Trees(Use, RedisLoad):
         for command in commands:
             lines += [("SELECT", command.database + offset), (command.name, command.key, *command.arguments)]
         if len(commands) == 1:
-            replies = [*map(result_of, await self.pipeline(lines))]
+            replies = await self.pipeline(lines)
+            if commands[0].name in _NEED_NO_ROOM and isinstance(replies[1], ErrorReply) and "OOM" in replies[1].text:
+                raise WrongReply(f"a full table or disk has refused {commands[0]}: {replies[1].text}")
+            replies = [*map(result_of, replies)]
         elif not isinstance(replies := result_of((await self.pipeline([("MULTI",), *lines, ("EXEC",)]))[-1]), list):
             raise WrongReply(f"EXEC of {lines} returned {replies}")
         return [*map(comparable, commands, replies[1::2])]

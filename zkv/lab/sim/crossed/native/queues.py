@@ -11,7 +11,7 @@ from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.steps import Pause, Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.commands import Put
-from zkv.errors import LeaseLost, QuotaExceeded, ZkvError
+from zkv.errors import LeaseLost, OutOfDiskSpace, QuotaExceeded, ZkvError
 from zkv.lab.checkers.serializability import Key
 from zkv.lab.checkers.work_queue import Attempt, JobHistory, job_findings
 from zkv.lab.sim.backups import State
@@ -32,7 +32,7 @@ _BACKLOG: Final = 4  # jobs that workers leave in the queue, so that an event fi
 class Queues:
     """Puts and works on the jobs of one queue, and checks their histories at the end.
 
-    In most runs no job is delayed, and jobs fail only while puts are refused for a quota. That tests whether a full
+    In most runs no job is delayed, and jobs fail only while puts are refused for space. That tests whether a full
     table can still create the rows that only a retry needs.
     """
 
@@ -43,7 +43,7 @@ class Queues:
         self._acks: list[tuple[JobHistory, Attempt, Operation]] = []  # acknowledgements in transactions
         self._queues: dict[str, WorkQueue[str]] = {}
         self._is_delaying = scene.world.rng("queue").random() < 0.3
-        self._is_full = False  # the last put has met a quota
+        self._is_full = False  # the last put has met a quota or a full disk
         self._waiting = 0
 
     def _queue(self, client: SimClient) -> WorkQueue[str]:
@@ -77,7 +77,7 @@ class Queues:
                 yield from self._commit(worker, operation, transaction)
         except ZkvError as error:
             job.put = error.effect
-            self._is_full = isinstance(error, QuotaExceeded)
+            self._is_full = isinstance(error, QuotaExceeded | OutOfDiskSpace)
             raise
         job.put, self._waiting, self._is_full = "done", self._waiting + 1, False
 
@@ -91,7 +91,7 @@ class Queues:
 
     def _work(self, worker: Worker) -> Steps[None]:
         rng, queue = worker.rng, self._queue(worker.client)
-        with _despite_quota("a claim"):
+        with _even_if_full("a claim"):
             held = yield from queue.claim(rng.choice([0, 0.2]))
         if held is None:
             self._waiting = 0
@@ -104,14 +104,14 @@ class Queues:
             return
         attempt.exclusive_ns = min(attempt.exclusive_ns, self._scene.now_ns())
         if draw < (0.7 if self._is_full else 0.4 if self._is_delaying else 0):
-            with _despite_quota("the end of a failed job"):
+            with _even_if_full("the end of a failed job"):
                 yield from held.leave(RuntimeError("the job has failed"))
                 if held.failure is not None:
                     raise held.failure
             return
         with self._acknowledging(attempt):
             if rng.random() < 0.5:
-                with _despite_quota("an acknowledgement"):
+                with _even_if_full("an acknowledgement"):
                     yield from held.ack()
             else:
                 transaction, operation = TransactionBuffer(), worker.begin("effect")
@@ -175,9 +175,9 @@ class Queues:
 
 
 @contextmanager
-def _despite_quota(what: str) -> Iterator[None]:
-    """Fail the run if a quota refuses a request of the block. Workers must be able to empty a full queue."""
+def _even_if_full(what: str) -> Iterator[None]:
+    """Fail the run if a full table or disk refuses a request of the block. Workers must be able to empty a queue."""
     try:
         yield
-    except QuotaExceeded as error:
-        raise InvariantViolation(f"a full table has refused {what}: {error}") from error
+    except (QuotaExceeded, OutOfDiskSpace) as error:
+        raise InvariantViolation(f"a full table or disk has refused {what}: {error}") from error

@@ -1,0 +1,69 @@
+"""The rule for full tables and full disks: a batch passes if it adds no data, and fits an allowance (rule 6)."""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from zkv.core.node.quotas.growth import Growth
+from zkv.core.shard.atomic_batch import AtomicGroup, AtomicOperation, CheckRange, CheckVersion, PutWithTtl
+from zkv.core.shard.commands import Delete, PutIf
+from zkv.core.shard.key_layout import VERSION_BYTES
+from zkv.core.shard.request_groups import WritingGroup
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.table_layouts import Layout
+
+_CREDIT_BYTES: Final = 64 * 1024
+
+
+class FullRule:
+    """Decides at one node which writes a full table accepts, or its shards with full disks.
+
+    A batch that moves data, such as a pop that keeps a copy, can add a few bytes. Without it, a full list would stay
+    full. Such batches use up a credit, which deletions restore.
+    """
+
+    def __init__(self) -> None:
+        self._credit = _CREDIT_BYTES
+
+    def accepts(
+        self, machine: ShardStateMachine, layout: Layout, group: WritingGroup, take: Callable[[Growth], bool]
+    ) -> bool:
+        """Whether every batch of the request group may be written. The changes of this turn are not considered.
+
+        `take` charges a batch to the allowance of the table or the disks, and returns whether it fits.
+        """
+        credit = self._credit
+        for operations in _batches_of(group):
+            growth = Growth(machine, layout, operations)
+            if growth.data <= (credit if growth.frees else 0) and take(growth):
+                credit = min(credit - growth.data, _CREDIT_BYTES)
+            elif not _is_outdated(machine, operations):
+                return False
+        self._credit = credit
+        return True
+
+
+def _batches_of(group: WritingGroup) -> Sequence[Sequence[AtomicOperation]]:
+    """The operations of the request group that take effect together: each atomic batch, or each single operation."""
+    if isinstance(group, AtomicGroup):
+        return [batch.operations for batch in group.batches]
+    return [(operation,) for operation in group.operations]
+
+
+def _is_outdated(machine: ShardStateMachine, operations: Sequence[AtomicOperation]) -> bool:
+    """Whether a row was replaced or deleted since the version that a condition requires.
+
+    Then the batch writes nothing, and its caller must learn why. In this way, a worker learns that another worker has
+    taken its job. A write that is repeated through another gateway learns that its first attempt has taken effect.
+    """
+    written: set[bytes] = set()
+    for one in operations:
+        if isinstance(one, CheckRange):
+            continue
+        if isinstance(one, PutIf | PutWithTtl | CheckVersion | Delete) and one.version >= 0 and one.key not in written:
+            row = machine.rows.get({}, machine.partition(one.key))
+            if row is None and 0 < one.version <= machine.counter:  # no later write gets this version
+                return True
+            if row is not None and int.from_bytes(row[:VERSION_BYTES], "big") > one.version:
+                return True
+        written.add(one.key)
+    return False

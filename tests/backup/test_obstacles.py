@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from zkv import limits
 from zkv.backup.format import ArchivedTable
 from zkv.backup.obstacles import TableSize, require_disk_space
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import NotPossible
 from zkv.monitoring.process_status import NodeStatus, ReplicaStatus
 
+RESERVE = 1 << 30
 NODES = ("n1", "n2", "n3")
 MAP: Any = SimpleNamespace(
     nodes=[SimpleNamespace(node=node, accepts_replicas=True) for node in NODES],
@@ -37,7 +37,7 @@ MAP: Any = SimpleNamespace(
 def test_majority_of_the_compressed_rows_must_fit(free: tuple[int | None, ...], freed: int, fits: bool) -> None:
     shards = {"1": ReplicaStatus("leader", 1, bytes=freed), "2": ReplicaStatus("leader", 1, bytes=10**9)}
     statuses = {
-        node: NodeStatus(shards, engine_bytes=500, disk_free_bytes=size + limits.DISK_RESERVE_BYTES)
+        node: NodeStatus(shards, engine_bytes=500, disk_free_bytes=size + RESERVE, disk_reserve_bytes=RESERVE)
         for node, size in zip(NODES, free, strict=True)
         if size is not None
     }
@@ -48,8 +48,21 @@ def test_majority_of_the_compressed_rows_must_fit(free: tuple[int | None, ...], 
 
 def test_space_of_deleted_rows_counts_as_freed() -> None:
     shards = {"1": ReplicaStatus("leader", 1, bytes=0), "2": ReplicaStatus("leader", 1, bytes=400)}
-    statuses = dict.fromkeys(NODES, NodeStatus(shards, engine_bytes=500, disk_free_bytes=limits.DISK_RESERVE_BYTES))
+    statuses = dict.fromkeys(
+        NODES, NodeStatus(shards, engine_bytes=500, disk_free_bytes=RESERVE, disk_reserve_bytes=RESERVE)
+    )
     table = ArchivedTable("dropped", Partitioner.HASH, 0, b"", 1, ())
     require_disk_space(MAP, statuses, {table: TableSize(rows=1_000, saved=100)}, ["dropped"])
     with pytest.raises(NotPossible, match="too full"):
         require_disk_space(MAP, statuses, {table: TableSize(rows=1_000, saved=200)}, ["dropped"])
+
+
+@pytest.mark.parametrize(("freed", "fits"), [(1_000, False), (100 << 20, True)])
+def test_drop_on_a_full_disk_must_free_enough_to_end_that_state(freed: int, fits: bool) -> None:
+    shards = {"1": ReplicaStatus("leader", 1, bytes=freed)}
+    status = NodeStatus(
+        shards, engine_bytes=10**9, disk_full=True, disk_free_bytes=RESERVE + 500, disk_reserve_bytes=RESERVE
+    )
+    tables = {ArchivedTable("dropped", Partitioner.HASH, 0, b"", 1, ()): TableSize(rows=1_000, saved=100)}
+    with nullcontext() if fits else pytest.raises(NotPossible, match="too full"):
+        require_disk_space(MAP, dict.fromkeys(NODES, status), tables, ["dropped"])

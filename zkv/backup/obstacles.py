@@ -18,6 +18,7 @@ from zkv.core.shardmap.messages import MapSnapshot, NodeAdminState, NodeState
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.errors import NotPossible, QuotaExceeded, Unavailable
 from zkv.monitoring.process_status import NodeStatus
+from zkv.storage.disk_reserve import file_sizes
 
 _RAISE_QUOTA: Final = "raise the quota with `zkv table set NAME --max-bytes N`"
 
@@ -76,7 +77,7 @@ def require_majorities(shard_map: MapSnapshot, dropped: Collection[str]) -> None
         for node in shard_map.nodes
         if node.state != NodeState.UP and node.admin_state != NodeAdminState.REMOVED
     }
-    for name, info in _shards(shard_map, dropped):
+    for name, info in shards_of(shard_map, dropped):
         voters = info.membership.voters
         awaited = sorted([one.node for one in voters if (one.node, one.incarnation) in down])
         if len(awaited) >= majority(len(voters)):
@@ -90,39 +91,59 @@ def require_disk_space(
     tables: Mapping[ArchivedTable, TableSize],
     dropped: Collection[str],
 ) -> None:
-    """Raise NotPossible if the disks clearly lack the space for a majority of the restored replicas.
+    """Raise NotPossible if the disks clearly lack the space for the restored rows, even after the drops."""
+    if missing := missing_bytes(shard_map, statuses, tables, dropped):
+        what = f"the disks are too full: even after the drop, the rows would need at least {missing} bytes more"
+        raise NotPossible(what, advice="free disk space or add nodes; to try anyway, drop the tables first")
 
-    The space of the tables in `dropped` counts as free. The estimates are optimistic, so a doubtful case passes.
+
+def missing_bytes(
+    shard_map: MapSnapshot,
+    statuses: Mapping[str, NodeStatus],
+    tables: Mapping[ArchivedTable, TableSize],
+    dropped: Collection[str] | None,
+) -> int:
+    """Return how much disk space is missing for a majority of the restored replicas. The estimate is low.
+
+    The space of deleted rows and of the tables in `dropped` counts as free. With None, only what is free now counts.
     """
     nodes = [node.node for node in shard_map.nodes if node.accepts_replicas]
-    shards = {str(info.shard) for _, info in _shards(shard_map, dropped)}
+    shards = {str(info.shard) for _, info in shards_of(shard_map, dropped or ())}
     usual, one_replica = min(len(nodes), limits.DEFAULT_REPLICAS), sum([size.on_disk for size in tables.values()])
-    needed = sum([size.on_disk * majority(table.replicas or usual) for table, size in tables.items()])
-    room = 0
+    missing = sum([size.on_disk * majority(table.replicas or usual) for table, size in tables.items()])
     for status in [statuses.get(node, NodeStatus()) for node in nodes]:
-        if status.disk_free_bytes is None:
-            room += one_replica
-        else:
-            room += min(
-                max(status.disk_free_bytes + _freed(status, shards) - limits.DISK_RESERVE_BYTES, 0), one_replica
-            )
-    if room < needed:
-        what = f"the disks are too full: the rows need at least {needed} bytes, and would have {room} after the drop"
-        raise NotPossible(what, advice="free disk space or add nodes; to try anyway, drop the tables first")
+        room = _room(status, 0 if dropped is None else _freed(status, shards))
+        missing -= one_replica if room is None else min(room, one_replica)
+    return max(missing, 0)
+
+
+def _room(status: NodeStatus, freed: int) -> int | None:
+    """Return how many bytes a node accepts once it has freed so many, or None if that is unknown."""
+    if status.disk_free_bytes is None or status.disk_reserve_bytes is None:
+        return None
+    room = status.disk_free_bytes + status.kept_log_bytes - status.disk_reserve_bytes
+    if not status.disk_full:
+        return max(room + freed, 0)
+    room = min(room, 0) + freed
+    return room if room >= file_sizes(status.disk_total_bytes or 0).segment_bytes else 0  # see `pressure_of`
 
 
 def _freed(status: NodeStatus, dropped: Collection[str]) -> int:
     """Return a high estimate of the disk space that a node gains when the shards in `dropped` are deleted.
 
-    The estimate includes the space of deleted rows that the engine's files still occupy.
+    The estimate includes the space of deleted rows that the engine's files still occupy, unless the disk is full:
+    the node has then tried to free that space already.
     """
     sizes = [replica.bytes for shard, replica in status.shards.items() if shard in dropped]
     if min(sizes, default=0) < 0:  # some are not counted yet
         return status.engine_bytes
+    if status.disk_full:
+        return min(sum(sizes), status.engine_bytes)
     kept = sum([max(replica.bytes, 0) for shard, replica in status.shards.items() if shard not in dropped])
     return max(sum(sizes), status.engine_bytes - kept)
 
 
-def _shards(shard_map: MapSnapshot, tables: Collection[str]) -> list[tuple[str, ShardDescriptor]]:
+def shards_of(shard_map: MapSnapshot, tables: Collection[str]) -> list[tuple[str, ShardDescriptor]]:
+    """Return the shards of the tables with these names, each with its table's name."""
     names = {info.table: info.name for info in shard_map.tables if info.name in tables}
     return [(names[info.table], info) for info in shard_map.shards if info.table in names]

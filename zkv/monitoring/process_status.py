@@ -18,6 +18,7 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
     estimated: bool = False  # `rows` and `bytes` are not exact
     replica: int = 0
     applied: int = 0
+    last_version: int = 0  # the highest that the shard has given to a row
     leader_seen_ms_ago: int = -1  # -1: no leader since the start of the node
     committed: int = 0
 
@@ -146,6 +147,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     shards: dict[str, ReplicaStatus] = {}
     memory_bytes: int = 0
     log_bytes: int = 0
+    kept_log_bytes: int = 0
     engine_bytes: int = 0
     reads_per_s: int = 0
     writes_per_s: int = 0

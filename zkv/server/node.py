@@ -48,6 +48,7 @@ from zkv.server.peer_links import PeerLinks
 from zkv.server.probes import STOPPING, Probes
 from zkv.server.process_tuning import tune_gc
 from zkv.server.row_loader import ThreadedRowLoader
+from zkv.server.scrubber import Scrubber
 from zkv.server.settings import NodeSettings
 from zkv.server.snapshot_throttle import RunQueueDelay, SnapshotThrottle
 from zkv.server.store import Store
@@ -114,6 +115,7 @@ class NodeProcess:
             self.node.access.clients.host_of = self._access.host_of
             self._access.has_users = lambda: self.node.access.clients.rules.has_users
         self._loader = ThreadedRowLoader(self.node.host.loads, self.store.engine, self.store.disk_engine)
+        self.scrubber = Scrubber(data_dir.rows_path, data_dir.path / "scrub")
         self._shortcuts = NodeShortcuts(self.node, self)
         self.peers = PeerLinks(self.context, identity.node, self.node.links)
         self._latencies = NodeLatencies(
@@ -216,6 +218,8 @@ class NodeProcess:
             self.store.flusher.has_other_clients = active > 1
             self._frames_by_client.clear()
             report_left_out_lines()
+            if not store.is_disk_stalled(now):
+                self.scrubber.maintain(node.registration.scrub, now)
 
     def _poll_timeout_ms(self, now: int) -> int:
         """Return the longest wait for the next message."""
@@ -431,7 +435,7 @@ class NodeProcess:
     def _statistics(self) -> dict[str, object]:
         lost = self._audit.lost if self._audit is not None else 0
         counts = {"lost_audit_events": lost, "steady_turns": self._shortcuts.count, "row_loads": self._loader.tickets}
-        return {**self.gauges.figures(), **self._latencies.statistics(), **counts}
+        return {**self.gauges.figures(), **self._latencies.statistics(), **self.scrubber.figures(), **counts}
 
     # Stopping --------------------------------------------------------------------------------------------------------
 
@@ -466,6 +470,7 @@ class NodeProcess:
         sockets.close(self.router, clean=True)
         self.context.term()
         self._run_queue.close()
+        self.scrubber.close()
         self._loader.close()
         self.store.close()
 

@@ -5,6 +5,7 @@
   pid             of that process, for operators and scripts
   starts          the number of starts of the process
   key_step        how far it has moved to keys (`zkv.server.key_migration`)
+  scrub           how far the check of the rows has come (`scrub`)
   spare           space that a start needs; deleted if a start finds the disk full
   failed          the reason why the last process exited for good, if it did
   log/  rows/     the segments of the log, the files of the engine

@@ -24,6 +24,7 @@ from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import KeyStepAnswer, SetKeyStep
 from zkv.core.protocol.quotas import CountingUseReport, KnownQuotas, QuotaAnswer, UpgradedUseReply, UseReply, UseReport
+from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.protocol.spreading import SpreadAnswer
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.errors import BadFrame
@@ -40,7 +41,7 @@ SessionFrame = m.Hello | m.ClockRequest | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame
 RegisterReply = m.Registered | m.RegisteredAgain | m.RegisterRefused
 NodeReply = RegisterReply | m.HeartbeatAck | m.MapAnswer | PolicyAnswer | NotLeader
-FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | UseReply | UpgradedUseReply
+FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | UseReply | UpgradedUseReply | ScrubSettings
 AdminReply = (
     m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | SpreadAnswer | PolicyAnswer | NotLeader
 )

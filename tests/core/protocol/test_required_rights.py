@@ -22,6 +22,7 @@ from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_for
+from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutPiece
 from zkv.core.shard.changefeed.messages import ReadChanges
@@ -99,6 +100,7 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (m.CancelOperator(1, 1), ADMINS),
     (m.ChangeSettings(1), ADMINS),
     (RecordBackup(1, "full", 5), ADMINS),
+    (SetScrub(1, 0, 0), ADMINS),
     (SetGathering(1, is_on=False), ADMINS),
     (ChangeCoordinators(1, "add", COORDINATOR), ADMINS),
     (m.RecoverMap(1, 1), ADMINS),
@@ -135,6 +137,8 @@ GROUP_REQUESTS: list[tuple[Group, set[str]]] = [
     (SnapshotPage(*GROUP, 1, NODE, 1), READERS),
     (RenewSnapshot(*GROUP, 1, NODE, True), READERS),
     (spares.SharePin(*GROUP, 1, NODE), READERS),
+    (spares.PinDigest(*GROUP, 1, NODE, spares.PinnedState(1, 1, 1), ()), READERS),
+    (spares.ReadDigest(*GROUP, 1, NODE), READERS),
     (spares.PinSpare(*GROUP, 1, NODE, spares.PinnedState(1, 1, 1), ()), READERS),
     (spares.PageAfter(*GROUP, 1, NODE, spares.PinnedState(1, 1, 1), b""), READERS),
     (spares.ReleasePin(*GROUP, 1, NODE), READERS),

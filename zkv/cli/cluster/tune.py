@@ -1,4 +1,4 @@
-"""`zkv tune`: show or change the settings of the balancer."""
+"""`zkv tune`: show or change the settings of the balancer and of the scrub."""
 
 from typing import Annotated, Literal
 
@@ -11,6 +11,20 @@ from zkv.cli.render import print_json, show_fields
 from zkv.core.client import admin
 from zkv.core.client.request import AdminRequest
 from zkv.errors import InvalidRequest
+
+HotOption = Annotated[
+    str | None,
+    typer.Option(
+        metavar="REQUESTS|off", help="Split shards above this request rate, if they are a large part of a node's load."
+    ),
+]
+ScrubOption = Annotated[
+    str | None,
+    typer.Option(metavar="BYTES|off", help="Bytes per second at which a node reads its rows to find damage."),
+]
+ScrubEveryOption = Annotated[
+    int | None, typer.Option(metavar="SECONDS", min=0, help="Least time between the starts of two scrubs of a node.")
+]
 
 
 def tune(
@@ -37,13 +51,7 @@ def tune(
     merge: Annotated[
         str | None, typer.Option(metavar="BYTES|off", help="Merge cold neighbours up to this size.")
     ] = None,
-    hot: Annotated[
-        str | None,
-        typer.Option(
-            metavar="REQUESTS|off",
-            help="Split shards above this request rate, if they are a large part of a node's load.",
-        ),
-    ] = None,
+    hot: HotOption = None,
     hot_for: Annotated[
         float | None, typer.Option(metavar="SECONDS", min=0, help="Time above --hot before a shard is split.")
     ] = None,
@@ -55,11 +63,13 @@ def tune(
         Literal["on", "off"] | None, typer.Option(help="Move leaders to one of the nodes that compete for cores.")
     ] = None,
     spread: Annotated[Literal["on"] | None, typer.Option(help="As `zkv upgrade finish`, without its checks.")] = None,
+    scrub: ScrubOption = None,
+    scrub_every: ScrubEveryOption = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
     as_json: o.JsonOption = False,
 ) -> None:
-    """Show or change the settings of the balancer.
+    """Show or change the settings of the balancer and of the scrub.
 
     The settings cover balancing, the rebuild of lost replicas, and automatic splits and merges. Without options,
     the command shows them. The grace period begins again when another coordinator becomes leader.
@@ -86,6 +96,8 @@ def tune(
         requests.append(admin.set_merge_delay(cold))
     if gather is not None:
         requests.append(admin.set_gathering(is_on=gather == "on"))
+    if (scrub, scrub_every) != (None, None):
+        requests.append(admin.set_scrub(_number_or_off("--scrub", scrub), scrub_every))
     if spread is not None:
         requests.append(admin.finish_upgrade())
     _apply(requests, address, timeout, as_json=as_json)
@@ -117,6 +129,8 @@ def _tuning_of(client: zkv.Client) -> dict[str, object]:
         "cold_s": None if (cold_ms := state.threshold("cold_ms")) is None else cold_ms / 1_000,
         "gather": None if (gathers := state.threshold("gathers")) is None else "on" if gathers else "off",
         "spread": None if (spreads := state.threshold("spreads")) is None else "on" if spreads else "off",
+        "scrub_bytes_per_s": state.threshold("scrub_bytes_per_s"),
+        "scrub_every_s": state.threshold("scrub_every_s"),
     }
 
 

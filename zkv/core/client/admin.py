@@ -16,6 +16,7 @@ from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota, WhenFull
+from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadAnswer, SpreadRequest
 from zkv.core.shardmap.creation_options import with_options
 from zkv.core.shardmap.database_drops import DatabaseLook
@@ -122,6 +123,13 @@ def quotas() -> AdminRequest[QuotaAnswer]:
 def set_gathering(*, is_on: bool) -> AdminRequest[None]:
     """Set whether the leaders of nodes that compete for the cores of a machine move to one of them."""
     return AdminRequest(SetGathering(0, is_on))
+
+
+def set_scrub(bytes_per_s: int | None, every_s: int | None) -> AdminRequest[None]:
+    """Set how fast each node reads its rows to find damage (0: not at all), and how often. None: unchanged."""
+    _number(bytes_per_s or 0, "the rate of the scrub")
+    _number(every_s or 0, "the time between two scrubs")
+    return AdminRequest(SetScrub(0, bytes_per_s, every_s))
 
 
 def finish_upgrade() -> AdminRequest[None]:

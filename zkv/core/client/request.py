@@ -14,6 +14,7 @@ from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
+from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, SpreadRequest
 from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks
 from zkv.core.shard.transactions.records import CommitShard, Participant
@@ -47,6 +48,7 @@ AdminCommand = (
     | MoveReplica
     | MoveLeadership
     | SetGathering
+    | SetScrub
     | RecordBackup
     | AllowSpreading
     | SpreadRequest

@@ -8,6 +8,7 @@ from zkv.core.protocol.drops import ClosedShards, ForceDrop
 from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseReport
+from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, SpreadRequest
 
 TableMessage = m.CreateTable | m.DropTable | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
@@ -17,6 +18,7 @@ ChangeMessage = (
     | m.ChangeSettings
     | ChangeCoordinators
     | SetGathering
+    | SetScrub
     | RecordBackup
     | AllowSpreading
 )

@@ -495,6 +495,7 @@ class PlacementDriver:
         update_tables(changeset, self.requests.tables, self.default_table, self.liveness.now_ms)
         self.requests.quotas.apply_to(changeset)
         self.requests.gathering.apply_to(changeset)
+        self.requests.scrub.apply_to(changeset)
         self.requests.upgrade.apply_to(changeset)
         self.requests.backups.apply_to(changeset)
         return changeset.command()

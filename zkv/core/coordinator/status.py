@@ -14,6 +14,7 @@ from zkv.core.coordinator.state.replace_plan import OperatorRow, merge_row, oper
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.placement.sliced_work import Steps, in_slices
 from zkv.core.protocol.released_names import with_released_names
+from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.messages import NodeInfo, NodeState
@@ -95,9 +96,11 @@ def coordinator_stats(
     shard_map = state.map
     reporters = reachability.reporters_by_node()
     doubtful = _may_lack_voters(shard_map)
+    scrub = state.scrub or ScrubSettings()
     tuning = (
         structs.asdict(shard_map.tuning)
         | state.thresholds._asdict()
+        | {"scrub_bytes_per_s": scrub.bytes_per_s, "scrub_every_s": scrub.every_s}
         | {"gathers": state.gathers, "spreads": state.is_upgraded, "early_split_bytes": state.early_size}
     )
     return {

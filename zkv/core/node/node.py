@@ -52,6 +52,7 @@ from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyRequest
 from zkv.core.protocol.frames import Forward, ForwardReply, PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.quotas import UseReply
 from zkv.core.protocol.released_names import with_released_names
+from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.raft.messages import AppendReply, AppendRequest, TimeoutNow, VoteReply, VoteRequest
 from zkv.core.raft.ready import Rng, Timing
 from zkv.core.raft.replica import Role
@@ -72,7 +73,7 @@ _NOTHING = Turn(Effects())
 _encode = msgspec.msgpack.Encoder().encode
 ClientMessage = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
 CoordinatorReply = m.Registered | m.RegisteredAgain | m.RegisterRefused | m.HeartbeatAck | m.MapAnswer | PolicyAnswer
-CoordinatorMessage = CoordinatorReply | m.MapRequest | m.NodeCommand | UseReply
+CoordinatorMessage = CoordinatorReply | m.MapRequest | m.NodeCommand | UseReply | ScrubSettings
 
 
 class Node:
@@ -334,6 +335,8 @@ class Node:
                 self._on_refused(message.what)
             case m.HeartbeatAck():
                 self.registration.on_heartbeat_ack(message)
+            case ScrubSettings():
+                self.registration.scrub = message
             case m.MapAnswer():
                 if message.map.cluster == self.cluster:
                     self.follower.on_snapshot(message.map)

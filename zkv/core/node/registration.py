@@ -26,6 +26,7 @@ from zkv.core.protocol.messages import (
     VersionedDeletion,
     VersionedHeartbeat,
 )
+from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.raft.replica import Role
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ReplicaId, ShardId
@@ -68,6 +69,7 @@ class CoordinatorSession:
         self.registered = False
         self.was_accepted = False  # since the process started
         self._refusal = ""  # why the last registration was refused; "" after an accepted one
+        self.scrub = ScrubSettings(bytes_per_s=0)  # until a coordinator is reached
         self._number = 0
         self._first_number: int | None = 1  # of the heartbeats since the registration; None: one is acknowledged
         self._scan_at_ms = 0
@@ -136,6 +138,7 @@ class CoordinatorSession:
             self.restart()
             return
         if self._first_number is not None and message.number >= self._first_number:
+            self.scrub = ScrubSettings()  # other settings follow this message
             self._first_number = None
         for number in [number for number in self._sent if number <= message.number]:
             self._acknowledged |= self._sent.pop(number)

@@ -19,6 +19,7 @@ from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
+from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 
 SaslData = Annotated[bytes, Meta(max_length=MESSAGE_BYTES_MAX)]
@@ -122,7 +123,15 @@ DropFrame = m.DropTable | m.DropTableById | ForceDrop
 TableFrame = m.CreateTable | DropFrame | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
 ChangeFrame = m.ChangeNode | m.CancelOperator | m.ChangeSettings | ChangeCoordinators | m.RecoverMap | m.RecoverShard
 SettingFrame = (
-    ChangeFrame | SetQuota | QuotaRequest | SetGathering | RecordBackup | AllowSpreading | SpreadRequest | CutGroup
+    ChangeFrame
+    | SetQuota
+    | QuotaRequest
+    | SetGathering
+    | SetScrub
+    | RecordBackup
+    | AllowSpreading
+    | SpreadRequest
+    | CutGroup
 )
 AdminFrame = TableFrame | SettingFrame | m.PlanRequest | MoveReplica | MoveLeadership | PolicyFrame
 ClientRequest = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | AdminFrame

@@ -21,6 +21,7 @@ from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.protocol.key_migration import SetKeyStep
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import CountingUseReport, KnownQuotas, QuotaRequest, SetQuota, UseReport
+from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import ReadChanges
@@ -76,6 +77,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     AllowSpreading: Right.ADMIN,
     CutGroup: Right.ADMIN,
     SetGathering: Right.ADMIN,
+    SetScrub: Right.ADMIN,
     RecordBackup: Right.ADMIN,  # a reader could otherwise silence the alert
     ChangeCoordinators: Right.ADMIN,
     m.RecoverMap: Right.ADMIN,
@@ -137,6 +139,8 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     spares.PageAfter: Right.READ,
     spares.ReleasePin: Right.READ,
     spares.KeepPieces: Right.READ,
+    spares.PinDigest: Right.READ,
+    spares.ReadDigest: Right.READ,
     large.ReadHeaders: Right.READ,
     large.ReadHeadersWithTtl: Right.READ,
     large.ScanHeaders: Right.READ,

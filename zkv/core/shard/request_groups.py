@@ -26,7 +26,7 @@ from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import HeaderReads, ReadPiece, SnapshotHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, SnapshotReply
-from zkv.core.shard.read_views.spares import SpareGroup, StatePinned
+from zkv.core.shard.read_views.spares import Digest, SpareGroup, StatePinned
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 
 WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
@@ -38,7 +38,8 @@ _OfPins = PinnedGroup | SnapshotHeaders | SpareGroup
 Group = LeaderGroup | _OfPins | RenewLease | ReleaseGrants | Reserve | EndReservation
 _Changes = Changes | CausedChanges
 _OfGrants = Granted | Renewed | Invalidate | Reserved
-GroupReply = Written | Values | Page | Changed | _Changes | SnapshotReply | StatePinned | Rejected | _OfGrants
+PinReply = SnapshotReply | StatePinned | Digest
+GroupReply = Written | Values | Page | Changed | _Changes | PinReply | Rejected | _OfGrants
 
 
 def entry_bytes(group: WritingGroup) -> int:

@@ -10,7 +10,7 @@ from zkv.core.client.read_views.spares import SharedShard, Spares
 from zkv.core.client.request import Request
 from zkv.core.client.state import ClientState
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin, ShardPosition
-from zkv.core.client.transactions.shard_calls import CallResult, ShardCall, ShardCalls
+from zkv.core.client.transactions.shard_calls import CallResult, DigestCall, ShardCall, ShardCalls
 from zkv.core.client.transactions.snapshot_requests import (
     CloseRequest,
     EntryPage,
@@ -40,7 +40,7 @@ from zkv.core.shard.read_views.messages import (
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.core.shardmap.messages import NodeState, TableInfo
-from zkv.errors import AccessDeniedError, NoSuchTable, SnapshotGone, Timeout, Unavailable, ZkvError
+from zkv.errors import AccessDeniedError, NoSuchTable, NotPossible, SnapshotGone, Timeout, Unavailable, ZkvError
 from zkv.ids import NodeId, ShardId, TableId
 
 RENEW_MS: Final = KEPT_MS // 6
@@ -142,11 +142,26 @@ class ReadViews:
             self._openings.append(_Opening(request, now_ms))
         elif isinstance(request, PageRequest):
             self._read(request, now_ms)
+        elif isinstance(request, DigestCall):
+            self._send_for_digest(request)
         else:
             assert isinstance(request, CloseRequest)
             kept = self._kept.pop(request.snapshot, None)
             self._renew(request.snapshot, kept.nodes if kept is not None else {}, is_open=False)
             self._results.complete(request.token, None)
+
+    def _send_for_digest(self, request: DigestCall) -> None:
+        done = partial(self._results.complete, request.token)
+        if request.kind is RenewSnapshot:
+            self._calls.notify(request.info, request.node, request.make)
+            done(None)
+        elif self._calls.has_older_node():
+            done(NotPossible("a node of an older release cannot hash its replicas", advice="upgrade all nodes first"))
+        else:
+            deadline_ms = min(request.deadline_ms, self._now_ms + request.limit_ms)
+            call = ShardCall(request.info, request.node, request.make, done, deadline_ms)
+            call.ends_if_rejected = True
+            self._calls.start(call, self._now_ms)
 
     def receive(self, reply: GroupReply, now_ms: int) -> bool:
         """Pass a reply to the snapshot call that awaits it. Returns False if there is no such call."""

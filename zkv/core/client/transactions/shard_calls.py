@@ -5,6 +5,7 @@ from typing import Final
 
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.endpoints import RequestTarget
+from zkv.core.client.request import Request
 from zkv.core.client.retry_policy import attempt_ms, budget_of
 from zkv.core.client.state import ClientState
 from zkv.core.protocol import features
@@ -12,9 +13,9 @@ from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.shard.commands import GROUP_BYTES, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.large_values.read_groups import IN_PIECES
-from zkv.core.shard.read_views.messages import PauseWrites, PinChangesAndClock, PinnedGroup, SnapshotReply
-from zkv.core.shard.read_views.spares import SpareGroup, StatePinned
-from zkv.core.shard.request_groups import GroupReply
+from zkv.core.shard.read_views.messages import PauseWrites, PinChangesAndClock, PinnedGroup
+from zkv.core.shard.read_views.spares import SpareGroup
+from zkv.core.shard.request_groups import GroupReply, PinReply
 from zkv.errors import AccessDeniedError
 from zkv.ids import NodeId
 
@@ -22,7 +23,7 @@ _FIRST_ID: Final = 1 << 62  # above the ids of all attempts, with which these sh
 _UNREACHABLE_MS: Final = 20
 
 MakeGroup = Callable[[int, int], PauseWrites | PinnedGroup | SpareGroup]  # gets the id and the remaining time
-CallResult = SnapshotReply | StatePinned | AccessDeniedError | str  # the reply, or why there is none
+CallResult = PinReply | AccessDeniedError | str  # the reply, or why there is none
 Done = Callable[[CallResult], None]
 
 
@@ -44,6 +45,34 @@ class ShardCall:
         self.next_ms = 0
         self.lost = 0  # attempts without a reply
         self.detail = ""
+
+
+class DigestCall(Request[object]):
+    """One step of a Verification, whose result is a CallResult. A rejection ends it, and so does `limit_ms`.
+
+    It sends a message of this `kind` as a ShardCall does, with `fields` after the budget.
+    """
+
+    __slots__ = ("fields", "info", "kind", "limit_ms", "node")
+
+    def __init__(
+        self,
+        info: ShardDescriptor,
+        node: NodeId,
+        kind: Callable[..., PauseWrites | PinnedGroup | SpareGroup],
+        fields: tuple[object, ...],
+        limit_ms: int = NEVER,
+    ) -> None:
+        super().__init__()
+        self.info = info
+        self.node = node
+        self.kind = kind
+        self.fields = fields
+        self.limit_ms = limit_ms
+
+    def make(self, number: int, budget_ms: int) -> PauseWrites | PinnedGroup | SpareGroup:
+        """Build the message for one attempt."""
+        return self.kind(number, self.info.shard, self.info.range_version, budget_ms, *self.fields)
 
 
 class ShardCalls:
@@ -102,7 +131,7 @@ class ShardCalls:
         if call is None:
             return False
         if not isinstance(reply, Rejected):
-            if isinstance(reply, SnapshotReply | StatePinned):
+            if isinstance(reply, PinReply):
                 self._end(call, reply)
             return True
         if reply.descriptor is not None:

@@ -14,6 +14,7 @@ from zkv.core.coordinator.admin.moves import MoveRequests
 from zkv.core.coordinator.admin.nodes import NodeRequests
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequests
 from zkv.core.coordinator.admin.quotas import QuotaRequests
+from zkv.core.coordinator.admin.scrubbing import ScrubRequests
 from zkv.core.coordinator.admin.splits import SplitRequests
 from zkv.core.coordinator.admin.tables import TableRequests
 from zkv.core.coordinator.admin.upgraded_flag import UpgradeRequests
@@ -34,6 +35,7 @@ from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import SetQuota
+from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading
 from zkv.core.raft.ready import Rng
 
@@ -64,6 +66,7 @@ class AdminRequests:
         self.users = UserRequests(state, rng)
         self.quotas = QuotaRequests(state)
         self.gathering = GatheringRequests(state)
+        self.scrub = ScrubRequests(state)
         self.upgrade = UpgradeRequests(state)
         self.backups = BackupRequests(state)
         self._all: tuple[PendingRequests[Any], ...] = (
@@ -77,6 +80,7 @@ class AdminRequests:
             self.users,
             self.quotas,
             self.gathering,
+            self.scrub,
             self.upgrade,
             self.backups,
         )
@@ -107,6 +111,8 @@ class AdminRequests:
                 return self.quotas.submit(source, message, now_ms)
             case SetGathering():
                 return self.gathering.submit(source, message, now_ms)
+            case SetScrub():
+                return self.scrub.submit(source, message, now_ms)
             case RecordBackup():
                 return self.backups.submit(source, message, now_ms)
             case AllowSpreading():

@@ -21,6 +21,7 @@ from zkv.core.coordinator.state.state import (
 from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.protocol.quotas import Quota, Quotas
+from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, members_of
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, NodeInfo, TableInfo
@@ -60,6 +61,7 @@ class Changeset:
         self._forgotten: dict[TableId, None] = {}
         self._coordinators: tuple[CoordinatorInfo, ...] = ()
         self._quotas: Quotas | None = None
+        self._scrub: ScrubSettings | None = None
         self._gathers: bool | None = None
         self._is_upgraded: bool | None = None
         self._backups: BackupTimes | None = None
@@ -290,6 +292,10 @@ class Changeset:
         if table not in self._closed_tables:
             self._closed_tables += (table,)
 
+    def put_scrub(self, settings: ScrubSettings) -> None:
+        """Replace the settings of the scrub."""
+        self._scrub = settings if settings != self._state.scrub else None
+
     def put_gathers(self, *, is_on: bool) -> None:
         """Set whether leaders gather."""
         self._gathers = is_on if is_on != self._state.gathers else None
@@ -392,6 +398,7 @@ class Changeset:
             finished_merges=tuple(self._finished_merges),
             access=self._access,
             quotas=self._quotas,
+            scrub=self._scrub,
             gathers=self._gathers,
             spreads=self._is_upgraded,
             backups=self._backups,

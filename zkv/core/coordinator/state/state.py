@@ -21,6 +21,7 @@ from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.quotas import Quotas
+from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, NodeInfo, Partitioner, TableInfo
@@ -37,11 +38,12 @@ _ACCESS: Final = b"ca"
 _VERSION_FLOOR: Final = b"cv"
 _QUOTAS: Final = b"ck"
 _GATHERS: Final = b"cl"
+_SCRUB: Final = b"cx"
 _SPREADS: Final = b"cr"
 _BACKUPS: Final = b"cz"
 _PROTOCOL: Final = b"cf"
 _CLOSED_TABLES: Final = b"cd"
-_ADDED_FIELDS: Final = (2, 5)  # how many of the last fields of MapCommand came with protocol 5, and with protocol 4
+_ADDED_FIELDS: Final = (1, 2, 5)  # how many of the last fields of MapCommand came with protocols 6, 5 and 4
 _START, _END = b"c", b"d"
 DROPPED_SETTINGS_MAX: Final = 256  # creation requests of dropped tables, kept to recognise a late retry
 IDS_PER_RECOVERY: Final = 2**32  # more than a cluster assigns between two recoveries of its map
@@ -137,6 +139,7 @@ class MapCommand(Message, frozen=True, gc=False):
     backups: BackupTimes | None = None
     protocol: int | None = None
     closed_tables: tuple[TableId, ...] | None = None
+    scrub: ScrubSettings | None = None
 
     def bounds(self) -> dict[str, int]:
         """Return the thresholds of splits and merges that this command changes, by name."""
@@ -210,6 +213,7 @@ class CoordinatorState:
         self.access = AccessPolicy()
         self.quotas = Quotas()
         self.gathers = True  # see `schedulers.leader_gathering`
+        self.scrub: ScrubSettings | None = None  # None: an operator has never set them
         self.is_upgraded = False  # see `admin.upgrade`
         self.backups: BackupTimes = {}
         self.version_floor: int | None = None  # see `first_versions`
@@ -245,6 +249,8 @@ class CoordinatorState:
                     state.quotas = _quotas.decode(value)
                 case b"cl":
                     state.gathers = bool(value[0])
+                case b"cx":
+                    state.scrub = msgspec.msgpack.decode(value, type=ScrubSettings)
                 case b"cr":
                     state.is_upgraded = True
                 case b"cz":
@@ -334,6 +340,7 @@ class CoordinatorState:
         self.is_split_size_set |= command.split_bytes is not None
         self.access = command.access or self.access
         self.quotas = command.quotas or self.quotas
+        self.scrub = command.scrub or self.scrub
         self.backups = command.backups or self.backups
         self.is_upgraded = self.is_upgraded or bool(command.spreads)
         if command.gathers is not None:
@@ -350,6 +357,8 @@ class CoordinatorState:
     @property
     def protocol_needed(self) -> int:
         """The oldest protocol whose coordinators can read this state and its log."""
+        if self.scrub is not None:
+            return features.SCRUB_SETTINGS.since
         return features.CLUSTER_PROTOCOL.since if self._has_rows_of_protocol_5 else OLDEST_PROTOCOL
 
     @property
@@ -397,6 +406,8 @@ class CoordinatorState:
         changes.update((prefixed_key(_MERGE, number), None) for number in command.finished_merges)
         if command.quotas is not None:
             changes[_QUOTAS] = encode(command.quotas)
+        if command.scrub is not None:
+            changes[_SCRUB] = encode(command.scrub)
         if command.gathers is not None:
             changes[_GATHERS] = bytes([command.gathers])
         if command.backups is not None:

@@ -38,7 +38,15 @@ from zkv.core.shard.read_views.messages import (
     WritesPaused,
     WritesResumed,
 )
-from zkv.core.shard.read_views.spares import KeepPieces, PageAfter, PinSpare, ReleasePin, SharePin, SpareGroup
+from zkv.core.shard.read_views.spares import (
+    KeepPieces,
+    PageAfter,
+    PinSpare,
+    ReadDigest,
+    ReleasePin,
+    SharePin,
+    SpareGroup,
+)
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ShardId, TableId
@@ -179,6 +187,8 @@ class ReadViews:
             self._spares.share(pin, group, route)
         elif isinstance(group, PinSpare):
             self._spares.request(group, route)
+        elif isinstance(group, ReadDigest):
+            self._spares.read_digest(pin, group, route)
         elif isinstance(group, ReleasePin) and pin is not None:
             pin.shard.release()  # the pin stays, because the client may not have read its large values yet
         elif isinstance(group, KeepPieces) and pin is None:

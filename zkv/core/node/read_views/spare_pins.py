@@ -6,9 +6,18 @@ from typing import NamedTuple
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.read_views.pin import PINNED_MAX, TOO_MANY, Pin, PinKey
+from zkv.core.node.read_views.pinned_digest import PinnedDigest
 from zkv.core.node.read_views.pinned_shard import PinnedShard
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
-from zkv.core.shard.read_views.spares import KeepPieces, PinnedState, PinSpare, SharePin, StatePinned
+from zkv.core.shard.read_views.spares import (
+    KeepPieces,
+    PinDigest,
+    PinnedState,
+    PinSpare,
+    ReadDigest,
+    SharePin,
+    StatePinned,
+)
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import TableId
@@ -23,7 +32,7 @@ class _Waiting(NamedTuple):
 
 
 class SparePins:
-    """The part of `ReadViews` that only backups use. Both work on the same `pins`, which last for `kept_ms`.
+    """The part of `ReadViews` for backups and digests. Both work on the same `pins`, which last for `kept_ms`.
 
     `kept_pieces` has the snapshots and tables of backups whose pins this node lacks, each with the time of its end.
     """
@@ -67,6 +76,15 @@ class SparePins:
         deadline_ms = self._host.now_ms + min(group.budget_ms, self._kept_ms)
         self.waiting[group.snapshot, group.shard] = _Waiting(group, route, deadline_ms)
 
+    def read_digest(self, pin: Pin | None, group: ReadDigest, route: ReplyRoute) -> None:
+        """Hash the next rows of the pin, and reply."""
+        reply = pin.shard.advance(group.id) if pin is not None and isinstance(pin.shard, PinnedDigest) else None
+        if pin is None or reply is None:
+            self._refuse(group, route, "the rows are no longer pinned")
+            return
+        pin.until_ms = self._host.now_ms + self._kept_ms
+        self._reply(route, reply)
+
     def keep_pieces(self, group: KeepPieces) -> None:
         """Record that a backup may still read replaced large values of the shard's table."""
         hosted = self._host.hosted.get(group.shard)
@@ -100,7 +118,8 @@ class SparePins:
             if applied.index < group.state.entry or host.effects.changes:  # the engine lacks such changes
                 return False
             if PinnedState(applied.index, applied.term, machine.counter) == group.state:
-                shard = PinnedShard(machine, host.rows, applied)
+                kind = PinnedDigest if isinstance(group, PinDigest) else PinnedShard
+                shard = kind(machine, host.rows, applied)
                 shard.open(group.committed)
                 self._pins[key] = Pin(shard, machine.descriptor.table, host.now_ms, host.now_ms + self._kept_ms, True)
         pin = self._pins.get(key)
@@ -114,5 +133,5 @@ class SparePins:
         pin.ends_on_full_disk = not self._is_disk_full()
         self._reply(route, StatePinned(group.id, pin.shard.state))
 
-    def _refuse(self, group: SharePin | PinSpare, route: ReplyRoute, detail: str) -> None:
+    def _refuse(self, group: SharePin | PinSpare | ReadDigest, route: ReplyRoute, detail: str) -> None:
         self._reply(route, Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, detail))

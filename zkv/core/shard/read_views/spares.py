@@ -3,6 +3,8 @@
 A pin ends with its process. So while the writes are paused, a backup asks each leader which state it has pinned
 (SharePin), and lets the followers pin the same state (PinSpare). It then reads by key (PageAfter), so that any of these
 nodes can continue where another has stopped.
+
+`zkv verify` pins that state on all voters (PinDigest), and compares their digests (ReadDigest).
 """
 
 from typing import NamedTuple
@@ -53,6 +55,22 @@ class KeepPieces(PinnedRequest, tag=154, frozen=True, gc=False):
     """Keep the replaced large values of the shard's table, even if a restart has ended the pin. There is no reply."""
 
 
+class PinDigest(PinSpare, tag=155, frozen=True, gc=False):
+    """As PinSpare, for any replica, and the pin has a digest in place of pages."""
+
+
+class ReadDigest(PinnedRequest, tag=156, frozen=True, gc=False):
+    """Hash some further rows of a PinDigest, and keep that pin for another KEPT_MS."""
+
+
+class Digest(Message, tag=156, frozen=True, gc=False):
+    """The reply to ReadDigest: so many `rows` are hashed. `digest` is b"" until all are."""
+
+    id: int
+    rows: int
+    digest: bytes
+
+
 class StatePinned(Message, tag=150, frozen=True, gc=False):
     """The reply to SharePin and PinSpare: the node has pinned this state."""
 
@@ -60,4 +78,4 @@ class StatePinned(Message, tag=150, frozen=True, gc=False):
     state: PinnedState
 
 
-SpareGroup = SharePin | PinSpare | PageAfter | ReleasePin | KeepPieces
+SpareGroup = SharePin | PinSpare | PageAfter | ReleasePin | KeepPieces | PinDigest | ReadDigest

@@ -1,0 +1,27 @@
+"""The settings of the scrub, in which each node reads its rows to find damage. Protocol version 6."""
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from zkv.core.message import Message
+
+Amount = Annotated[int, Meta(ge=0)]
+
+
+class ScrubSettings(Message, tag=176, frozen=True, gc=False):
+    """Coordinator to node, with each HeartbeatAck once an operator has changed the settings.
+
+    A node reads `bytes_per_s`, or nothing for 0. `every_s` is the least time between the starts of two scrubs.
+    """
+
+    bytes_per_s: Amount = 1024 * 1024
+    every_s: Amount = 24 * 3_600
+
+
+class SetScrub(Message, tag=175, frozen=True, gc=False):
+    """Client to coordinator: change the ScrubSettings. None: unchanged."""
+
+    id: int
+    bytes_per_s: Amount | None
+    every_s: Amount | None

@@ -1,0 +1,92 @@
+"""Starts the process that scrubs a node's rows (`zkv.storage.scrub`) when that is due, and reports its result."""
+
+import logging
+import os
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from zkv.core.protocol.scrubbing import ScrubSettings
+from zkv.storage import scrub
+from zkv.storage.errors import CorruptionError
+
+_RETRY_MS: Final = 600_000
+
+log = logging.getLogger("zkv.store")
+
+
+class Scrubber:
+    """Runs at most one scrub of the engine in `rows`. `file` has its Progress. A new directory counts as scrubbed."""
+
+    def __init__(self, rows: Path, file: Path) -> None:
+        self._rows = rows
+        self._file = file.absolute()
+        self._child: subprocess.Popen[bytes] | None = None
+        self._bytes_per_s = 0  # of the child
+        self._retry_at_ms = 0
+        self._progress = scrub.Progress.load(file)
+        if not file.exists():
+            self._postpone()
+
+    def maintain(self, settings: ScrubSettings, now_ms: int) -> None:
+        """Start, stop or finish a scrub. Raises CorruptionError if it has found damage."""
+        child = self._child
+        if child is not None:
+            has_ended = child.poll() is not None
+            self._progress = scrub.Progress.load(self._file)
+            if has_ended:
+                self._finish(child, now_ms)
+            elif settings.bytes_per_s != self._bytes_per_s:
+                self.close()
+        elif settings.bytes_per_s and now_ms >= self._retry_at_ms and self._is_due(settings):
+            self._start(settings.bytes_per_s, now_ms)
+
+    def figures(self) -> dict[str, object]:
+        """Return the fields for the node's status."""
+        return {"scrubbed_bytes": self._progress.read_bytes, "scrub_passed_s": self._progress.passed_s}
+
+    def close(self) -> None:
+        """End the running process. The next one continues after its last step."""
+        if self._child is not None:
+            self._child.kill()
+            self._child.communicate()
+            self._child = None
+
+    def _is_due(self, settings: ScrubSettings) -> bool:
+        elapsed_s = abs(time.time() - self._progress.began_s)  # the clock may have been far ahead
+        return self._progress.position is not None or elapsed_s >= settings.every_s
+
+    def _start(self, bytes_per_s: int, now_ms: int) -> None:
+        self._bytes_per_s = bytes_per_s
+        program = f"from {scrub.__name__} import main; main()"
+        try:
+            self._child = subprocess.Popen(
+                [sys.executable, "-P", "-c", program, str(self._file), str(bytes_per_s)],
+                cwd=self._rows,
+                env=os.environ | {"PYTHONPATH": os.pathsep.join([str(Path(one).absolute()) for one in sys.path])},
+                stdin=subprocess.PIPE,  # its end stops the child if the node is killed
+                stderr=subprocess.PIPE,
+            )
+        except OSError as error:
+            self._failed(str(error), now_ms)
+
+    def _finish(self, child: subprocess.Popen[bytes], now_ms: int) -> None:
+        self._child = None
+        message = child.communicate()[1].decode(errors="replace").strip()
+        if child.returncode == scrub.FOUND_DAMAGE:
+            self._postpone()  # the repair reads all rows, and damage that it must keep is not reported again at once
+            raise CorruptionError(f"the scrub has found damage: {message}")
+        if child.returncode:
+            self._failed(message or f"exit code {child.returncode}", now_ms)
+
+    def _postpone(self) -> None:
+        self._progress.began_s, self._progress.position = time.time(), None
+        with suppress(OSError):  # the disk may be full
+            self._progress.save(self._file)
+
+    def _failed(self, reason: str, now_ms: int) -> None:
+        self._retry_at_ms = now_ms + _RETRY_MS
+        log.warning("the scrub of the rows has failed, and continues in %d minutes: %s", _RETRY_MS // 60_000, reason)

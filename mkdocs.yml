@@ -63,6 +63,7 @@ nav:
       - operate/console.md
       - operate/cluster.md
       - operate/backup.md
+      - operate/restore.md
       - operate/point-in-time.md
       - operate/import.md
       - operate/upgrade.md

@@ -165,7 +165,7 @@ def test_interrupted_restore_names_the_next_step(
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
-        patch.setattr("zkv.backup.restoring.create_table", interrupt)
+        patch.setattr("zkv.backup.staging.create_from", interrupt)
         assert run(["restore", path, "--replace", *address]) == 130
     assert "the same command with --replace" in capsys.readouterr().err
     assert run(["restore", path, "--replace", *address]) == 0
@@ -187,6 +187,7 @@ def test_restore_replaces_a_table_that_a_gateway_creates_meanwhile(
             client.put("gateway", "1", table="east")
         create_table(own, table, timeout_s)
 
+    monkeypatch.setattr("zkv.backup.staging.StagedTables.why_impossible", lambda _: "an old process")
     monkeypatch.setattr("zkv.backup.restoring.create_table", create)
     assert run(["restore", path, "--replace", *address]) == 0
     assert created == ["east"]

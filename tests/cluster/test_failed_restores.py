@@ -1,4 +1,4 @@
-"""`zkv restore --replace` refuses before its first drop, or names the dropped tables, which a repetition completes."""
+"""`zkv restore --replace` changes nothing before its switch. If it must drop first, a failure names the lost tables."""
 
 import os
 import shutil
@@ -13,13 +13,14 @@ import pytest
 
 import zkv
 from tests.cluster import users
-from tests.cluster.full_disks import shows_full
+from tests.cluster.full_disks import figure, shows_full
 from tests.cluster.waits import wait_until
 from tests.small_disk import SmallDisk
-from zkv import limits
 from zkv.backup.format import ArchivedRow, ArchivedTable, Header, HeaderWithQuotas, Rows
 from zkv.backup.restoring import Restore
 from zkv.backup.saving import write_archive
+from zkv.backup.staging import StagedTables
+from zkv.backup.tables import raise_versions
 from zkv.cli.main import run
 from zkv.client import documents
 from zkv.core.client import admin
@@ -55,6 +56,15 @@ def client(cluster: Cluster) -> Iterator[zkv.Client]:
     with cluster.client(timeout_s=30) as client:
         fill(client)
         yield client
+
+
+@pytest.fixture
+def _drops_first(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(StagedTables, "why_impossible", lambda _: "an old process")
+
+
+def staged_tables(client: zkv.Client) -> list[str]:
+    return [info.name for info in client.shard_map().tables if info.name.startswith("zkv-")]
 
 
 def fill(client: zkv.Client, replicas: int = 1) -> None:
@@ -169,13 +179,14 @@ def test_coordinator_that_is_slow_to_name_the_quotas_stops_the_restore(
     assert contents(client) == [OLD, OLD]
 
 
-def test_disk_that_is_full_before_or_after_the_drop(
+def test_disk_that_is_full_before_or_during_the_load(
     small_disk: SmallDisk, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     prepare = Restore.prepare_tables
 
     def set_full(is_full: bool) -> None:
-        small_disk.fill(left=limits.DISK_RESERVE_BYTES // 2) if is_full else small_disk.make_room()
+        left = figure(cluster, "node1", "disk_reserve_bytes") - (1 << 20)
+        small_disk.fill(left=left) if is_full else small_disk.make_room()
         wait_until(lambda: shows_full(cluster, "node1") == is_full, "the node reports its disk")
 
     def prepare_and_fill(job: Restore) -> None:
@@ -193,12 +204,62 @@ def test_disk_that_is_full_before_or_after_the_drop(
         with monkeypatch.context() as patch:
             patch.setattr(Restore, "prepare_tables", prepare_and_fill)
             assert run([*words, "--timeout", "3"]) != 0
-        assert "were dropped, and are incomplete: east, redis-1" in capsys.readouterr().err
+        assert "cannot hold both copies" in capsys.readouterr().err
+        assert contents(client) == [OLD, OLD]
         set_full(False)
         assert run(words) == 0
         assert contents(client) == [SAVED, SAVED]
 
 
+def test_disk_with_room_for_one_copy(small_disk: SmallDisk, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with Cluster(nodes=1, data=small_disk.path / "data") as cluster, cluster.client(timeout_s=30) as client:
+        fill(client)
+        for number in range(120):
+            client.put(str(number), os.urandom(500_000), table="east")
+        small_disk.fill(left=figure(cluster, "node1", "disk_reserve_bytes") - (16 << 20))
+        wait_until(lambda: shows_full(cluster, "node1"), "the node reports its disk")
+        assert run(restore_words(tmp_path, cluster.address)) == 0
+        assert "the old tables are dropped first" in capsys.readouterr().err
+        assert contents(client) == [SAVED, SAVED]
+
+
+def test_old_tables_serve_until_the_switch(
+    cluster: Cluster, client: zkv.Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    switch, versions = StagedTables.switch, []
+    raise_versions(client, "east", 1 << 50, 30)
+
+    def use_and_switch(staged: StagedTables, without_quota: list[str]) -> None:
+        assert contents(client) == [OLD, OLD]
+        versions.append(client.put("000", "meanwhile", table="east"))
+        with client.snapshot() as snapshot:
+            assert sorted(snapshot.contents.tables) == client.tables() == ["default", *NAMES]
+        switch(staged, without_quota)
+
+    monkeypatch.setattr(StagedTables, "switch", use_and_switch)
+    assert run(restore_words(tmp_path, cluster.address)) == 0
+    assert (contents(client), staged_tables(client)) == ([SAVED, SAVED], [])
+    assert client.get_entry("000", table="east").version > versions[0]
+
+
+def test_failure_before_the_switch_changes_nothing(
+    cluster: Cluster,
+    client: zkv.Client,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    client.drop_table("redis-1")
+    client.ask(admin.set_quota(["east"], 5_000, WhenFull.REFUSE)).result()
+    monkeypatch.setattr(StagedTables, "switch", Mock(side_effect=zkv.Unavailable("no")))
+    assert run(restore_words(tmp_path, cluster.address, Quota("east", 10**6))) != 0
+    assert "no table was changed" in capsys.readouterr().err
+    wait_until(lambda: not staged_tables(client), "the staged tables are dropped")
+    assert (dict(client.scan(table="east")), client.tables()) == (OLD, ["default", "east"])
+    assert [quota for quota, _ in client.ask(admin.quotas()).result().tables] == [Quota("east", 5_000)]
+
+
+@pytest.mark.usefixtures("_drops_first")
 @pytest.mark.parametrize("fault", ["damaged", "unreadable"])
 def test_source_that_fails_after_the_drop(
     cluster: Cluster,
@@ -227,6 +288,7 @@ def test_source_that_fails_after_the_drop(
     assert contents(client) == [SAVED, SAVED]
 
 
+@pytest.mark.usefixtures("_drops_first")
 def test_failure_after_rows_in_new_tables_does_not_say_that_nothing_was_written(
     cluster: Cluster, client: zkv.Client, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -246,9 +308,10 @@ def test_repetition_completes_a_killed_restore(
 ) -> None:
     words = restore_words(tmp_path, cluster.address)
     ended = subprocess.run([sys.executable, "-c", SIGNALLED, str(number.value), *words], capture_output=True, text=True)
-    assert ("were dropped, and are incomplete: east, redis-1" in ended.stderr) == (number == signal.SIGTERM)
-    assert contents(client) == [{}, {}]
+    assert ("no table was changed" in ended.stderr) == (number == signal.SIGTERM)
+    assert contents(client) == [OLD, OLD]
     assert run(words) == 0
+    wait_until(lambda: not staged_tables(client), "the staged tables are dropped")
     assert contents(client) == [SAVED, SAVED]
 
 
@@ -280,7 +343,7 @@ def test_table_whose_majority_has_lost_its_disks_is_replaced(tmp_path: Path) -> 
         assert contents(client) == [SAVED, SAVED]
 
 
-def test_login_and_rights_are_checked_with_the_restored_users(tmp_path: Path) -> None:
+def test_users_are_restored_after_the_switch_and_rights_are_checked_before(tmp_path: Path) -> None:
     def as_ann(words: list[str]) -> subprocess.CompletedProcess[str]:
         return subprocess.run([sys.executable, "-m", "zkv", *words], capture_output=True, text=True)
 
@@ -291,16 +354,20 @@ def test_login_and_rights_are_checked_with_the_restored_users(tmp_path: Path) ->
         assert users.command(cluster, "backup", str(tmp_path / "b.zkv")).returncode == 0
         assert users.command(cluster, "user", "passwd", "ann", password="another password").returncode == 0
         address = users.target(cluster, password="another%20password")
-        ended = as_ann(["restore", str(tmp_path / "b.zkv"), "--replace", "--address", address])
+        words = ["restore", str(tmp_path / "b.zkv"), "--replace", "--address", address]
+        policy = client.access_rules().policy
+        killed = subprocess.run([sys.executable, "-c", SIGNALLED, str(signal.SIGKILL.value), *words])
+        assert (killed.returncode, client.access_rules().policy) == (-signal.SIGKILL, policy)
+        client.put("later", "row", table="east")
+        as_ann(words)
         assert contents(client) == [OLD, OLD]
-        assert "the login of ann is refused" in ended.stderr
 
         for change in (["grant", "owners", "admin", "east"], ["grant", "owners", "admin", "redis-1"]):
             assert users.command(cluster, "role", *change).returncode == 0
         assert users.command(cluster, "role", "revoke", "owners", "admin", "*").returncode == 0
         ended = as_ann(restore_words(tmp_path, users.target(cluster), Quota("redis-2", 10**6)))
         assert contents(client) == [OLD, OLD]
-        assert "no table was dropped" in ended.stderr
+        assert "no right to administer table redis-2" in ended.stderr
 
 
 def test_right_to_write_collections_is_checked_before_a_table_is_dropped(tmp_path: Path) -> None:

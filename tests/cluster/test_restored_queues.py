@@ -34,7 +34,10 @@ def test_delay_that_begins_before_the_rows_arrive_counts_from_the_saved_time(
 
         monkeypatch.setattr(Restore, "prepare_tables", prepare_and_read_the_time)
         assert run(["restore", path, "--replace", *address]) == 0
-        assert times_ms[0] >= AGE_MS
+        times_ms.append(run_steps(client.ask, QueueRows("work", "mail").now_ms(), 30))
+        client.drop_table("work")
+        assert run(["restore", path, *address]) == 0
+        assert min(times_ms) >= AGE_MS
 
 
 @pytest.mark.release

@@ -60,7 +60,7 @@ FAULTS = (
         "versions begin again after a drop",
         "37",
         "a cached row or a fencing token of the dropped table matches a row of the new one",
-        (Edit(_FIRST_VERSIONS, "return max(changeset.version_floor, self._reported) + 1", "return 1"),),
+        (Edit(_FIRST_VERSIONS, "return highest + 1", "return 1"),),
         seeds=0,
         tests=(_TEST_DROPS,),
         why="the simulator's clients keep no version across a drop",

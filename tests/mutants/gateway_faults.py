@@ -339,8 +339,8 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/coordinator/admin/first_versions.py",
-                "if changeset.version_floor is None or not self._may_have_existed(name):",
-                "if True:",
+                "(floor is None or not self._may_have_existed(request.name))",
+                "True",
             ),
         ),
         include=("redis model", "quiet"),

@@ -5,7 +5,7 @@ The reports describe the present cluster, not the saved one. Without its report,
 A restore that ends between the drop and the writes loses the reports; running gateways then write theirs again.
 """
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import contextmanager, suppress
 
 import msgspec
@@ -17,13 +17,13 @@ from zkv.monitoring import gateways
 
 
 @contextmanager
-def keeping_reports(client: zkv.Client, table: str) -> Iterator[None]:
-    """Read the reports before a block that drops and creates `table`, and write them with their ages after it.
+def keeping_reports(client: zkv.Client, tables: Container[str]) -> Iterator[None]:
+    """Read the reports before a block that replaces these tables, and write them with their ages after it.
 
-    A newer report stays. For any table but that of the reports, this does nothing.
+    A newer report stays. Without the table of the reports, this does nothing.
     """
     cluster, known = 0, list[gateways.Gateway]()
-    if table == gateways.TABLE:
+    if gateways.TABLE in tables:
         with suppress(ZkvError):
             cluster = client.shard_map().cluster
             known = run(client.ask, gateways.read_gateways(cluster))
@@ -31,4 +31,4 @@ def keeping_reports(client: zkv.Client, table: str) -> Iterator[None]:
     for gateway in known:
         key, value = gateways.key_of(cluster, gateway.report.name), msgspec.json.encode(gateway.report)
         with suppress(ZkvError):
-            client.put(key, value, table=table, if_version=0, ttl_s=gateways.KEPT_S - gateway.silent_s)
+            client.put(key, value, table=gateways.TABLE, if_version=0, ttl_s=gateways.KEPT_S - gateway.silent_s)

@@ -4,10 +4,14 @@ A restore that fails after the drop has destroyed the old rows without replacing
 one foreseeable cause of such a failure, and raises a ZkvError if it finds that cause.
 """
 
+import time
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+import msgspec
+
+import zkv
 from zkv import limits
 from zkv.backup.format import ArchivedTable, Content, LargePart
 from zkv.core.protocol.quotas import Quota
@@ -20,6 +24,7 @@ from zkv.errors import NotPossible, QuotaExceeded, Unavailable
 from zkv.monitoring.process_status import NodeStatus
 from zkv.storage.disk_reserve import file_sizes
 
+_POLL_S: Final = 0.5
 _RAISE_QUOTA: Final = "raise the quota with `zkv table set NAME --max-bytes N`"
 
 
@@ -83,6 +88,23 @@ def require_majorities(shard_map: MapSnapshot, dropped: Collection[str]) -> None
         if len(awaited) >= majority(len(voters)):
             what = f"the table {name} cannot be dropped: a majority of its replicas is on nodes that are down"
             raise Unavailable(what, advice=f"start or remove {', '.join(awaited)}")
+
+
+def node_statuses(client: zkv.Client) -> dict[str, NodeStatus]:
+    """Return the status of each node that replies."""
+    answers, nodes = client.status(), [node.node for node in client.shard_map().nodes]
+    return {node: msgspec.convert(answers[node], NodeStatus) for node in nodes if answers.get(node) is not None}
+
+
+def await_disk_space(client: zkv.Client, tables: Mapping[ArchivedTable, TableSize], timeout_s: float) -> None:
+    """Wait until the nodes have freed enough space of dropped tables, or have freed nothing for `timeout_s`."""
+    most_free, end_s = -1, 0.0
+    while missing_bytes(client.shard_map(), statuses := node_statuses(client), tables, None):
+        if (free := sum([status.disk_free_bytes or 0 for status in statuses.values()])) > most_free:
+            most_free, end_s = free, time.monotonic() + timeout_s
+        if time.monotonic() > end_s:
+            return  # the sizes are estimates, so the writes decide
+        time.sleep(_POLL_S)
 
 
 def require_disk_space(

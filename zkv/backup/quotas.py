@@ -43,6 +43,12 @@ def restorable_quotas(client: zkv.Client, quotas: Iterable[Quota], restored: Con
     return [one for one in quotas if one.name not in others or next(client.scan(table=one.name, limit=1), None) is None]
 
 
+def require_rights(client: zkv.Client, quotas: Iterable[Quota], restored: Container[str]) -> None:
+    """Raise AccessDeniedError unless the client may set the quotas of the tables that are not restored."""
+    for name in [quota.name for quota in quotas if quota.name not in restored]:
+        client.ask(admin.set_quota([name], None, None)).result()  # changes nothing
+
+
 def restore_quotas(client: zkv.Client, quotas: Iterable[Quota], *, with_limits: bool) -> None:
     """Set the saved quotas in the cluster, or without `with_limits` set them with no limit on the bytes.
 

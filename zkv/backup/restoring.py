@@ -2,10 +2,8 @@
 
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from typing import Final, NamedTuple
-
-import msgspec
 
 import zkv
 from zkv.backup import obstacles
@@ -16,21 +14,27 @@ from zkv.backup.gateway_reports import keeping_reports
 from zkv.backup.obstacles import TableSize
 from zkv.backup.page_order import PageOrder
 from zkv.backup.queues import RestoredQueues, saved_clocks
-from zkv.backup.quotas import present_quotas, quotas_with_sizes, restorable_quotas, restore_quotas
+from zkv.backup.quotas import present_quotas, quotas_with_sizes, require_rights, restorable_quotas, restore_quotas
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.selection import Selection
+from zkv.backup.staging import StagedTables
 from zkv.backup.tables import create_table, raise_versions, require_admin, require_nodes, restored_version_floor
-from zkv.backup.users import restore_access
+from zkv.backup.users import has_users, restore_access
 from zkv.client import documents
 from zkv.core.protocol.quotas import Quota
 from zkv.core.shardmap.table_layouts import is_redis_database
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.documents.store.operations.collection_restores import SavedCatalogue, SavedCollection
-from zkv.documents.store.operations.restores import SavedRow, follows_pieces, is_restored_last, restore_catalogue
-from zkv.errors import NoSuchTable, TableExists, ZkvError
+from zkv.documents.store.operations.restores import (
+    SavedRow,
+    follows_pieces,
+    is_restored_last,
+    restore_catalogue,
+    rows_to_restore,
+)
+from zkv.errors import NoSuchTable, OutOfDiskSpace, TableExists, ZkvError
 from zkv.monitoring import gateways
-from zkv.monitoring.process_status import NodeStatus
 
 _ROWS_AT_A_TIME: Final = 100
 
@@ -85,11 +89,12 @@ class Restore:
     """One restore of a checked backup into a cluster.
 
     The constructor writes nothing. It compares the backup with the cluster, and raises TableExists if something needs
-    `replace`, or an error of `obstacles`. Then the caller runs `restore_users`, `prepare_tables` and `write`, in this
-    order.
+    `replace`, or an error of `obstacles`. Then the caller runs `restore_users`, and in the block of `running` first
+    `prepare_tables` and then `write`.
 
-    A table cannot be renamed, so an old table is dropped before the first restored row is written. Therefore everything
-    that can be refused comes before the first drop, and a later error says which tables are lost.
+    With `replace`, the rows go to staged tables, which replace the present ones at the end. If that is impossible,
+    `why_drops_first` has the reason, and the old tables are dropped before the first row is written. Everything that
+    can be refused then comes before the first drop, and a later error says which tables are lost.
 
     `replaced` names the tables and collections that will lose their rows. `skipped` names the tables whose saved quotas
     will not be set.
@@ -103,7 +108,7 @@ class Restore:
         self._dropped = [table.name for table in present if table.name not in self._usable]
         if self._dropped and not replace:
             what = f"the cluster has tables of the backup already: {', '.join(self._dropped)}"
-            raise TableExists(what, advice="--replace drops them first")
+            raise TableExists(what, advice="--replace replaces them")
         self._collections = CollectionWriter(client, checked.collections)
         self._queues = RestoredQueues(client)
         self._quotas = restorable_quotas(client, checked.quotas, {table.name for table in checked.tables.values()})
@@ -113,7 +118,14 @@ class Restore:
         self._lost: dict[str, None] = {}  # the tables that it can have dropped
         self._has_written = False
         self._large: list[ArchivedRow] = []  # the rows of documents that wait for their pieces
+        self._sizes = {table: checked.sizes[table.name] for table in checked.tables.values()}
+        self._staged: StagedTables | None = None
+        self._leftovers: list[str] = []  # staged by earlier restores
+        self._has_restored_users = False
+        self.why_drops_first = ""
         self._require_no_obstacles()
+        if replace and checked.tables:
+            self._choose_way(StagedTables(client, list(self._sizes), timeout_s))
 
     def _require_no_obstacles(self) -> None:
         client, sizes = self._client, self._checked.sizes
@@ -126,58 +138,85 @@ class Restore:
         if self._checked.collections:
             size = sum([saved.size for saved in self._checked.collections.values()])
             obstacles.require_room_for_collections(quotas_with_sizes(client, self._timeout_s), size)
-        answers, shard_map = client.status(), client.shard_map()
-        nodes = [node.node for node in shard_map.nodes if node.accepts_replicas and answers.get(node.node) is not None]
-        statuses: dict[str, NodeStatus] = {node: msgspec.convert(answers[node], NodeStatus) for node in nodes}
-        obstacles.require_majorities(shard_map, self._dropped)
-        tables = {table: sizes[table.name] for table in self._checked.tables.values()}
-        obstacles.require_disk_space(shard_map, statuses, tables, self._dropped)
+        obstacles.require_majorities(client.shard_map(), self._dropped)
+
+    def _choose_way(self, staged: StagedTables) -> None:
+        """Use the staged tables if possible. Raises NotPossible if the rows would not even fit after a drop."""
+        why, self._leftovers = staged.why_impossible(), staged.leftovers()
+        if self._dropped:
+            disks = self._client.shard_map(), obstacles.node_statuses(self._client), self._sizes
+            obstacles.require_disk_space(*disks, [*self._dropped, *self._leftovers])
+            if obstacles.missing_bytes(*disks, self._leftovers):
+                why = "the disks lack the space for both the old and the restored rows"
+            self.why_drops_first = why
+        self._staged = None if why else staged
 
     def restore_users(self) -> None:
-        """Restore the users and roles.
+        """Restore the users and roles, unless they can wait for the switch.
 
-        This comes first, so that gateways require a login before any row is readable.
+        The first users of a cluster cannot wait, because gateways must require a login before any row is readable.
         """
-        restore_access(self._client, self._checked.access, replace=self._replace)
+        access = self._checked.access
+        if (access.users or access.roles) and (self._staged is None or not has_users(self._client)):
+            restore_access(self._client, access, replace=self._replace)
+            self._has_restored_users = True
+
+    def running(self) -> AbstractContextManager[None]:
+        """Keep the staged tables during the block, and drop them if it ends before their switch."""
+        return nullcontext() if self._staged is None else self._staged.kept()
 
     def prepare_tables(self) -> None:
-        """Create the missing tables for the restored rows, and drop and recreate the replaced ones.
+        """Create the tables for the restored rows, with versions above all versions of the saved cluster."""
+        floor = restored_version_floor(self._checked.header, int(time.time()))
+        if self._staged is None:
+            self._prepare_in_place(floor)
+            return
+        require_writable(self._client, self._checked.collections)
+        require_rights(self._client, self._quotas, self._staged.names)
+        with self.begun():
+            self._staged.create(floor)  # the coordinator then drops the leftovers
+            obstacles.await_disk_space(self._client, self._sizes, self._timeout_s)
+
+    def _prepare_in_place(self, floor: int) -> None:
+        """Create the missing tables, and drop and recreate the replaced ones.
 
         Without `replace`, an existing empty table is used as it is. This also lifts the limits of the quotas to be
-        restored, writes the clocks of queues, and raises each table's versions above all versions of the saved cluster.
+        restored, and writes the clocks of queues.
         """
-        floor = restored_version_floor(self._checked.header, int(time.time()))
         replaced = [table for table in self._checked.tables.values() if table.name in self._dropped]
         for table in replaced:
             require_admin(self._client, table, self._timeout_s)
         if replaced:
             require_writable(self._client, self._checked.collections)
         with self.begun():
+            for name in self._leftovers:
+                with suppress(NoSuchTable):
+                    self._client.drop_table(name, timeout_s=self._timeout_s)
             for table in self._checked.tables.values():
                 if table.name not in self._dropped and table.name not in self._usable:
                     self._create(table)  # first, so that a refusal loses no rows
-                if table.name not in self._dropped:
-                    self._start_queue_clocks(table)
             restore_quotas(self._client, self._quotas, with_limits=False)  # likewise
             for table in replaced:
-                with keeping_reports(self._client, table.name):
+                with keeping_reports(self._client, [table.name]):
                     self._drop(table)
                     self._create(table)
-                self._start_queue_clocks(table)
+            if replaced:
+                obstacles.await_disk_space(self._client, self._sizes, self._timeout_s)
             for table in self._checked.tables.values():
+                self._start_queue_clocks(table)
                 raise_versions(self._client, table.name, floor, self._timeout_s)
                 self._queues.note_early_jobs(table)
 
     def write(self, archive: Archive, writer: RowWriter, report: Report) -> int:
         """Write the selected rows of the backup, and return their number. `report` gets the number so far.
 
-        This then completes the restore: it writes the catalogue of documents, gives the collections their final names,
-        and sets the quotas. A failed write raises its ZkvError. After an interruption, this returns the number of rows
-        read so far, and leaves the restore incomplete.
+        This then completes the restore. A failed write raises its ZkvError. After an interruption, this returns the
+        number of rows read so far, and leaves the restore incomplete.
         """
         rows, order = 0, PageOrder()
         last: list[SavedRow] = []
         self._has_written = True
+        writer.staged_names = {} if self._staged is None else self._staged.names
         with self._collections.temporary():
             for table, piece in self._selected(archive, writer):
                 self._write_piece(writer, table, order.split(table.name, piece)[0], last)
@@ -187,11 +226,26 @@ class Restore:
             self._write_all(writer, DOCUMENTS, self._large)
             if order.has_late and not writer.stops:
                 self._write_late(archive, writer, order.owners)
+            if self._staged is not None and not writer.stops:
+                catalogue = [ArchivedRow(key, value, 0, ttl_ms) for key, value, ttl_ms in rows_to_restore(last)]
+                self._write_all(writer, DOCUMENTS, catalogue)
             if not writer.stops:
-                documents.run(self._client.ask, restore_catalogue(last, documents.environment))
-                self._collections.finish(replace=self._replace)
-                restore_quotas(self._client, self._quotas, with_limits=True)
+                self._complete(last)
         return rows
+
+    def _complete(self, catalogue: list[SavedRow]) -> None:
+        """Show the written tables and collections to clients, and set the quotas.
+
+        The users come last, because they can change the password or the rights of this client.
+        """
+        if self._staged is None:
+            documents.run(self._client.ask, restore_catalogue(catalogue, documents.environment))
+        else:
+            self._staged.switch([quota.name for quota in self._quotas])
+        self._collections.finish(replace=self._replace)
+        restore_quotas(self._client, self._quotas, with_limits=True)
+        if not self._has_restored_users:
+            restore_access(self._client, self._checked.access, replace=self._replace)
 
     @property
     def unfinished(self) -> str:
@@ -202,9 +256,19 @@ class Restore:
         if not self._checked.tables:
             return "each collection is restored or unchanged: repeat the command"
         state = "no table was dropped, but the restore is incomplete"
-        if self._lost:
+        if self._staged is not None:
+            state = self._staged_state(self._staged)
+        elif self._lost:
             state = f"these tables were dropped, and are incomplete: {', '.join(self._lost)}"
         return f"{state}; the same command with --replace and the backup {self._checked.source} completes the restore"
+
+    def _staged_state(self, staged: StagedTables) -> str:
+        rest = "quotas, users and single collections may not be restored"
+        if staged.has_switched:
+            return f"the tables are restored, but {rest}"
+        if staged.may_have_switched:
+            return f"all rows are loaded, and the cluster finishes a switch that has begun, but {rest}"
+        return f"no table was changed{', but the users are restored' if self._has_restored_users else ''}"
 
     def _selected(self, archive: Archive, writer: RowWriter) -> Iterator[tuple[ArchivedTable, Content]]:
         """Yield the selected pieces of the backup with their tables, under their new names, until the writer stops."""
@@ -254,13 +318,19 @@ class Restore:
     def begun(self) -> Iterator[None]:
         """Make each ZkvError or OSError of the block say what state the restore leaves, and how to complete it.
 
-        That text replaces the advice of a ZkvError, whose effect becomes "unknown" once a drop or a write has begun.
+        That text replaces the advice of a ZkvError, whose effect becomes "unknown" once a table can have changed.
         """
         try:
             yield
         except ZkvError as error:
-            stated = error.with_effect("unknown" if self._lost or self._has_written else error.effect)
+            staged = self._staged
+            if staged is None:
+                stated = error.with_effect("unknown" if self._lost or self._has_written else error.effect)
+            else:
+                stated = error.with_effect("unknown" if staged.may_have_switched else "none")
             stated.advice = self.unfinished
+            if staged is not None and not staged.may_have_switched and isinstance(error, OutOfDiskSpace):
+                stated.advice += "; if the disks cannot hold both copies, drop the old tables first"
             raise stated from None
         except OSError as error:
             error.strerror = f"{error.strerror or error}; {self.unfinished}"

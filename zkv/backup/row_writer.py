@@ -4,7 +4,7 @@ Requests in flight can take effect in any order. So the pages of a Redis key are
 rows are acknowledged: a gateway's sweeper deletes pages to which no stored row refers (rule 66).
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -24,11 +24,12 @@ class RowWriter:
     """Sends restored rows without waiting for each reply. `finish` waits for all replies.
 
     `failure` is the first error of a request. After an error or an interruption, `stops` tells the caller to pass no
-    more rows.
+    more rows. The rows of a table in `staged_names` go to its staged table.
     """
 
     def __init__(self, driver: CallbackClient, is_interrupted: Callable[[], bool]) -> None:
         self.failure: ZkvError | None = None
+        self.staged_names: Mapping[str, str] = {}
         self._driver = driver
         self._is_interrupted = is_interrupted
         self._upload: Upload | None = None
@@ -66,6 +67,7 @@ class RowWriter:
         return not self.stops
 
     def _write(self, table: str, rows: Sequence[ArchivedRow]) -> None:
+        table = self.staged_names.get(table, table)
         lasting = {row.key: row.value for row in rows if not row.ttl_ms}
         expiring = {row.key: (row.value, row.ttl_ms) for row in rows if row.ttl_ms}
         requests = [ops.mput_with_ttls(expiring, table=table)] if expiring else []
@@ -79,9 +81,9 @@ class RowWriter:
 
         After the last part, write the row that refers to the value. Raises ZkvError.
         """
-        row = part.row
+        row, name = part.row, self.staged_names.get(table, table)
         if self._upload is None or not part.start:
-            self._upload = Upload(row.key, table=table)
+            self._upload = Upload(row.key, table=name)
         self._driver.run(self._upload.write(row.value))
         if part.is_last:
             value = self._driver.run(self._upload.finish())
@@ -89,7 +91,7 @@ class RowWriter:
                 self._has_new_metadata = True
             elif is_redis_database(table) and not self._await_metadata():
                 return
-            self._submit([ops.put(row.key, value, table=table, ttl_s=row.ttl_ms / 1_000 or None)], 1)
+            self._submit([ops.put(row.key, value, table=name, ttl_s=row.ttl_ms / 1_000 or None)], 1)
 
     def keep_up(self) -> None:
         """Let the client send pending requests and read the replies that have arrived, without waiting.

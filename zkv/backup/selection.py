@@ -9,6 +9,7 @@ from zkv.backup.format import ArchivedTable, Header, HeaderWithQuotas
 from zkv.core.client import admin
 from zkv.core.protocol.quotas import Quota
 from zkv.core.shardmap.table_layouts import is_of_gateways, is_redis_database
+from zkv.core.staged_names import staged
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.errors import InvalidRequest
 
@@ -51,7 +52,7 @@ class Selection(NamedTuple):
         return {
             place: structs.replace(table, name=self.new_name or table.name)
             for place, table in enumerate(header.tables)
-            if self.is_all or table.name in self.tables
+            if table.name in self.tables or (self.is_all and not staged(table.name))  # release 0.4.0 saves those too
         }
 
     def quotas_of(self, header: Header) -> list[Quota]:

@@ -9,8 +9,9 @@ import zkv
 from zkv import limits
 from zkv.backup.format import ArchivedTable, Header
 from zkv.core.client import admin
-from zkv.core.client.request import WRITE, AtomicRequest
+from zkv.core.client.request import WRITE, AdminRequest, AtomicRequest
 from zkv.core.client.transactions.open_snapshot import ShardPin
+from zkv.core.protocol.messages import CreateTable
 from zkv.core.shard.atomic_batch import RaiseVersion
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -68,26 +69,35 @@ def require_admin(client: zkv.Client, table: ArchivedTable, timeout_s: float) ->
 
 
 def create_table(client: zkv.Client, table: ArchivedTable, timeout_s: float) -> None:
-    """Create a table with its saved options and shards.
+    """Create a table with its saved options and shards."""
+    create_from(client, creation_of(table), table, timeout_s)
 
-    A saved split point inside a key group cannot be given at the creation. The key group is cut there afterwards, if
-    the cluster allows cuts.
-    """
-    cuts = [key for key in table.splits if table.delimiter and group_start(key, table.delimiter) != key]
-    request = admin.create_table(
+
+def creation_of(table: ArchivedTable) -> AdminRequest[None]:
+    """Return the request that creates a table with its saved options, and the split points between key groups."""
+    return admin.create_table(
         table.name,
         randbits(62),
         partitioner="range" if table.partitioner == Partitioner.RANGE else "hash",
         replicas=table.replicas or None,
         shards=table.shards or None,
-        splits=sorted(set(table.splits).difference(cuts)),
+        splits=sorted(set(table.splits).difference(_cuts(table))),
         delimiter=table.delimiter or None,
         is_restored=True,
     )
+
+
+def _cuts(table: ArchivedTable) -> list[bytes]:
+    return [key for key in table.splits if table.delimiter and group_start(key, table.delimiter) != key]
+
+
+def create_from(client: zkv.Client, request: AdminRequest[None], table: ArchivedTable, timeout_s: float) -> None:
+    """Send the request that creates a table. Then cut its key groups at the saved points, if the cluster allows it."""
+    assert isinstance(request.command, CreateTable)
     client.ask(request, timeout_s=timeout_s).result()
-    if cuts and client.ask(admin.spreading(), timeout_s=timeout_s).result().is_on:
+    if (cuts := _cuts(table)) and client.ask(admin.spreading(), timeout_s=timeout_s).result().is_on:
         for key in cuts:
-            client.ask(admin.cut_group(table.name, key), timeout_s=timeout_s).result()
+            client.ask(admin.cut_group(request.command.name, key), timeout_s=timeout_s).result()
 
 
 def restored_version_floor(header: Header, now_s: int) -> int:

@@ -32,6 +32,15 @@ def archived_access(client: zkv.Client) -> ArchivedAccess | None:
     return ArchivedAccess(tuple(users), policy.roles)
 
 
+def has_users(client: zkv.Client) -> bool:
+    """Whether the cluster has users. Raises ZkvError, also if this client has no right to change them."""
+    try:
+        return client.access_rules().has_users
+    except ZkvError as error:
+        error.advice = _ADVICE
+        raise
+
+
 def restore_access(client: zkv.Client, access: ArchivedAccess, *, replace: bool) -> None:
     """Create the saved roles and users. Those of the cluster that the backup does not name stay as they are.
 

@@ -18,7 +18,7 @@ from zkv.core.protocol.quotas import (
     UseReport,
     WhenFull,
 )
-from zkv.core.protocol.required_rights import table_of
+from zkv.core.protocol.required_rights import tables_of
 from zkv.core.shardmap.creation_options import with_options
 from zkv.wire import codec
 
@@ -108,7 +108,7 @@ def test_what_cannot_have_a_quota_is_refused() -> None:
     assert set_quota(cluster, "absent", 5).error == "NoSuchTable"
     assert set_quota(cluster, "documents", 5, WhenFull.EVICT).error == "InvalidRequest"
     assert isinstance(set_quota(cluster, "documents", 5), m.AdminOk)
-    assert [table_of(SetQuota(1, names, 5, None)) for names in (("a",), ("a", "b"))] == ["a", CLUSTER]
+    assert [tables_of(SetQuota(1, names, 5, None)) for names in (("a",), ("a", "b"))] == [["a"], [CLUSTER]]
 
 
 def test_the_first_quota_is_accepted_while_the_version_of_a_node_is_unknown() -> None:

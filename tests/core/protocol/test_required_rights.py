@@ -24,6 +24,7 @@ from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_for
 from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
+from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutPiece
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
@@ -86,6 +87,10 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (m.CreateTable(1, 1, "orders", Partitioner.HASH, 3, 0), TABLE_ADMINS),
     (m.DropTable(1, "orders"), TABLE_ADMINS),
     (m.DropTableById(1, "orders", 2), TABLE_ADMINS),
+    (StageTable(1, 1, "zkv-load-0123abcd.orders", Partitioner.HASH, 3, 0), TABLE_ADMINS),
+    (RenewStaging(1, "zkv-load-0123abcd.orders"), TABLE_ADMINS),
+    (SwitchTables(1, {"zkv-load-0123abcd.orders": TableId(2)}, 0), TABLE_ADMINS),
+    (SwitchTables(1, {"zkv-load-0123abcd.orders": TableId(2), "zkv-load-0123abcd.other": TableId(3)}, 0), ADMINS),
     (m.SplitTable(1, "orders", b"k"), TABLE_ADMINS),
     (CutGroup(1, "orders", b"k"), TABLE_ADMINS),
     (m.MergeTable(1, "orders", b"k"), TABLE_ADMINS),

@@ -24,6 +24,7 @@ from zkv.core.client.transactions.snapshot_requests import (
 )
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.core.staged_names import staged
 from zkv.errors import NoSuchTable, SnapshotGone, Unavailable, ValueReplaced, ZkvError
 
 _SHARDS_AT_A_TIME: Final = 16  # each with a page of up to 1 MiB
@@ -80,7 +81,7 @@ def _check_tables(snapshot: OpenSnapshot) -> Steps[None]:
     shard_map = yield from result_of(admin.shard_map())
     dropping = {info.table for info in shard_map.shards if info.state is ShardState.DROPPING}
     for info in shard_map.tables:
-        if info.table not in snapshot.positions and info.table not in dropping:
+        if info.table not in snapshot.positions and info.table not in dropping and not staged(info.name):
             raise Unavailable(f"table {info.name!r} was created meanwhile")
 
 

@@ -47,7 +47,8 @@ def restore(
     """Create the users, roles and tables of a backup, with all rows.
 
     The whole backup is checked first. The cluster may serve other tables meanwhile. Tables that exist and have rows are
-    refused without --replace, which asks on a terminal. After an interruption, repeat the command with --replace.
+    refused without --replace, which asks on a terminal. It keeps the old rows until the new ones are complete, or says
+    beforehand why it cannot. After an interruption, repeat the command with --replace.
 
     Example: zkv restore monday.zkv
     Example: zkv restore backups/ --table orders --as old-orders
@@ -86,10 +87,13 @@ def restore_archive(
         for saved in [one.collection for one in checked.collections.values()]:
             for name in [index.name for index in saved.indexes if not index.is_ready]:
                 note(f"zkv: the index {name} of {saved.namespace} is not restored: it was still being built")
+        if job.why_drops_first:
+            note(f"zkv: the old tables are dropped first, and are lost if the restore fails: {job.why_drops_first}")
         if replace and not yes:
             _confirm(job, checked)
         job.restore_users()
-        rows = _write(job, archive, address, timeout_s)
+        with job.running():
+            rows = _write(job, archive, address, timeout_s)
     tables, names = [one.name for one in checked.tables.values()], [user.name for user in checked.access.users]
     collections = [*map(str, checked.collections)]
     if as_json:
@@ -109,7 +113,7 @@ def _confirm(job: Restore, checked: Checked) -> None:
 
 
 def _write(job: Restore, archive: Archive, address: str, timeout_s: float) -> int:
-    """Drop and create the tables of a restore, write their rows, and return the number of rows.
+    """Create the tables of a restore, write their rows, and return the number of rows.
 
     After Ctrl-C or SIGTERM, it prints how to complete the restore and raises typer.Exit.
     """

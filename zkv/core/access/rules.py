@@ -14,6 +14,7 @@ from msgspec import Meta
 from zkv import limits
 from zkv.core.access.scram import Verifier
 from zkv.core.message import Message
+from zkv.core.staged_names import final_name
 
 CLUSTER: Final = ""  # in place of a table: the nodes, users and settings of the cluster. Only the pattern * covers it.
 ALL_TABLES: Final = "*"
@@ -194,4 +195,5 @@ class AccessRules:
         if found is None:
             return False
         grants = [grant for role in found.roles for grant in self._roles.get(role, ())]
-        return any(_RANKS[grant.right] >= _RANKS[right] and fnmatchcase(table, grant.tables) for grant in grants)
+        name = final_name(table)
+        return any(_RANKS[grant.right] >= _RANKS[right] and fnmatchcase(name, grant.tables) for grant in grants)

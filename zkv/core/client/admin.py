@@ -18,6 +18,7 @@ from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota, WhenFull
 from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadAnswer, SpreadRequest
+from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shardmap.creation_options import with_options
 from zkv.core.shardmap.database_drops import DatabaseLook
 from zkv.core.shardmap.messages import MapSnapshot, Name, Partitioner
@@ -86,6 +87,25 @@ def drop_table(name: str) -> AdminRequest[None]:
 def drop_table_by_id(name: str, table: TableId) -> AdminRequest[None]:
     """Drop the table with this id. If a later table has taken the name, it stays, and the result is NoSuchTable."""
     return AdminRequest(m.DropTableById(0, _table_name(name), table))
+
+
+def stage_table(creation: AdminRequest[None], name: str, highest_version: int) -> AdminRequest[None]:
+    """Create a staged table with this name and the options of a `create_table`. See `StageTable`."""
+    assert isinstance(creation.command, m.CreateTable)
+    fields = msgspec.structs.asdict(creation.command) | {"name": _table_name(name)}
+    return AdminRequest(StageTable(**fields, highest_version=highest_version))
+
+
+def renew_staging(name: str) -> AdminRequest[None]:
+    """Keep the staged tables of a restore for another lease. See `RenewStaging`."""
+    return AdminRequest(RenewStaging(0, _table_name(name)))
+
+
+def switch_tables(
+    tables: dict[str, TableId], highest_version: int, without_quota: Iterable[str] = ()
+) -> AdminRequest[None]:
+    """Replace tables by staged ones. It ends when this client's map shows their final names. See `SwitchTables`."""
+    return AdminRequest(SwitchTables(0, tables, highest_version, tuple(without_quota)))
 
 
 def split_table(name: str, at: Bytes) -> AdminRequest[None]:

@@ -23,13 +23,18 @@ from zkv.core.protocol.access_messages import (
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
-from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
+from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.ids import TableId
 
-_NEEDS: Final[dict[type, features.Feature]] = {ForceDrop: features.FORCED_DROPS, SetScrub: features.SCRUB_SETTINGS}
+_NEEDS: Final[dict[type, features.Feature]] = {  # commands that older coordinators lack
+    ForceDrop: features.FORCED_DROPS,
+    StageTable: features.STAGED_TABLES,
+    RenewStaging: features.STAGED_TABLES,
+    SwitchTables: features.STAGED_TABLES,
+}
 ATTEMPT_MS: Final = 1_000  # a command without a reply for this long is sent again, perhaps to another coordinator
 STATS_MS: Final = 1_000  # a process that has not sent its statistics by then has none in the result
 CONNECT_MS: Final = 500  # how long a request for statistics waits for missing connections
@@ -398,4 +403,4 @@ class AdminCalls:
 
 
 def _changes(command: AdminCommand | None) -> bool:
-    return command is not None and not isinstance(command, QuotaRequest | SpreadRequest)
+    return command is not None and not isinstance(command, QuotaRequest | SpreadRequest | RenewStaging)

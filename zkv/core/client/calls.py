@@ -20,6 +20,7 @@ from zkv.core.client.request import KeyRequest, Request
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions import change_waits
 from zkv.core.shardmap.messages import MapSnapshot
+from zkv.core.staged_names import staged
 from zkv.errors import TableExists
 
 P = ParamSpec("P")
@@ -307,7 +308,8 @@ class StepCalls:
         """Return the names of all tables in alphabetical order, by this client's copy of the shard map."""
 
         def read() -> Steps[list[str]]:
-            return sorted([table.name for table in (yield from result_of(admin.shard_map())).tables])
+            tables = (yield from result_of(admin.shard_map())).tables
+            return sorted([table.name for table in tables if staged(table.name) is None])
 
         return read(), timeout_s
 

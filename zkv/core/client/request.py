@@ -16,6 +16,7 @@ from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, SpreadRequest
+from zkv.core.protocol.staging import RenewStaging, SwitchTables
 from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import InvalidRequest
@@ -45,6 +46,8 @@ AdminCommand = (
     | ChangeCoordinators
     | m.RecoverShard
     | ForceDrop
+    | RenewStaging
+    | SwitchTables
     | MoveReplica
     | MoveLeadership
     | SetGathering

@@ -10,6 +10,7 @@ from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseReport
 from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, SpreadRequest
+from zkv.core.protocol.staging import RenewStaging, SwitchTables
 
 TableMessage = m.CreateTable | m.DropTable | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
 ChangeMessage = (
@@ -21,6 +22,8 @@ ChangeMessage = (
     | SetScrub
     | RecordBackup
     | AllowSpreading
+    | RenewStaging
+    | SwitchTables
 )
 PendingMessage = TableMessage | ForceDrop | ChangeMessage | PolicyChange | MoveReplica | MoveLeadership | SetQuota
 AdminMessage = PendingMessage | m.PlanRequest | m.RecoverShard

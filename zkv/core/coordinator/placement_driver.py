@@ -200,6 +200,7 @@ class PlacementDriver:
         self.merge_scheduler.clear()
         self.table_sizes.clear()
         self.dispatcher.clear()
+        self.requests.switches.clear()
         self.node_registry.clear()
         self.maps.clear()
         self._plans.clear()
@@ -492,8 +493,9 @@ class PlacementDriver:
         self.first_versions.begin(changeset)
         self.requests.cluster_protocol.apply_to(changeset)
         self.requests.drops.apply_to(changeset)
+        without_quota = self.requests.switches.apply_to(changeset, self.liveness.now_ms)
         update_tables(changeset, self.requests.tables, self.default_table, self.liveness.now_ms)
-        self.requests.quotas.apply_to(changeset)
+        self.requests.quotas.apply_to(changeset, without_quota)
         self.requests.gathering.apply_to(changeset)
         self.requests.scrub.apply_to(changeset)
         self.requests.upgrade.apply_to(changeset)
@@ -522,6 +524,8 @@ class PlacementDriver:
         if self.replica_scheduler.update_nodes(state.map.nodes, state.map.tuning.grace_ms) or is_merge_due:
             return True
         if self.requests or self.first_versions.can_begin or self._current_addresses() != self.state.coordinators:
+            return True
+        if self.requests.switches.has_expired(now_ms):
             return True
         return self.requests.cluster_protocol.can_begin or has_unfinished_changes(state, self.reports)
 

@@ -55,6 +55,7 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.table_layouts import REDIS_HEADER_BYTES, is_of_gateways, is_redis_key, is_same_redis_slot
+from zkv.core.staged_names import final_name
 from zkv.ids import ShardId
 
 _NEXT_TURN_MS = 5
@@ -277,8 +278,9 @@ class ReadService:
         if loader is None:
             return read_page(machine, rows, group, expiry_filter)
         table = None if shard_map is None else shard_map.tables.get(machine.descriptor.table)
-        is_late = None if table is None or table.name == "documents" else loader.is_scan_late
-        is_ordinary = table is not None and not table.delimiter and not is_of_gateways(table.name)
+        name = "" if table is None else final_name(table.name)  # a client can learn of a switch before this node
+        is_late = None if table is None or name == "documents" else loader.is_scan_late
+        is_ordinary = table is not None and not table.delimiter and not is_of_gateways(name)
         loader.begin_scan()
         page = read_page(machine, rows, group, expiry_filter, is_late, ends_at_deleted=is_ordinary or is_sweep)
         loader.end_scan()

@@ -21,6 +21,7 @@ from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
+from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 
 SaslData = Annotated[bytes, Meta(max_length=MESSAGE_BYTES_MAX)]
 Token = Annotated[bytes, Meta(max_length=64)]
@@ -133,7 +134,8 @@ SettingFrame = (
     | SpreadRequest
     | CutGroup
 )
-AdminFrame = TableFrame | SettingFrame | m.PlanRequest | MoveReplica | MoveLeadership | PolicyFrame
+StagingFrame = StageTable | RenewStaging | SwitchTables
+AdminFrame = TableFrame | StagingFrame | SettingFrame | m.PlanRequest | MoveReplica | MoveLeadership | PolicyFrame
 ClientRequest = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | AdminFrame
 
 

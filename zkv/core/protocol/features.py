@@ -40,6 +40,8 @@ NODE_HEARTBEATS: Final = Feature(6, "one heartbeat for many shards of a node")
 
 LAG_REPORTS: Final = Feature(6, "the reports of backlogs, and of the entries that lagging members need")
 
+STAGED_TABLES: Final = Feature(6, "a restore beside the old tables")
+
 SPARE_PINS: Final = Feature(6, "a backup that outlasts the restart of a node")
 
 CLOCK_READINGS: Final = Feature(6, "a request for the time of day of a process")

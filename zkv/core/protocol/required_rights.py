@@ -23,6 +23,7 @@ from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import CountingUseReport, KnownQuotas, QuotaRequest, SetQuota, UseReport
 from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
+from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
@@ -66,6 +67,9 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.CreateTable: Right.ADMIN,
     m.DropTable: Right.ADMIN,
     m.DropTableById: Right.ADMIN,
+    StageTable: Right.ADMIN,
+    RenewStaging: Right.ADMIN,
+    SwitchTables: Right.ADMIN,
     m.SplitTable: Right.ADMIN,
     m.MergeTable: Right.ADMIN,
     SetQuota: Right.ADMIN,
@@ -155,17 +159,19 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     EndReservation: Right.READ,
 }
 
-_OF_A_TABLE: Final = (m.CreateTable, m.DropTable, m.SplitTable, m.MergeTable)
+_OF_A_TABLE: Final = (m.CreateTable, m.DropTable, m.SplitTable, m.MergeTable, RenewStaging)
 
 
-def table_of(message: Message) -> str:
-    """Return the table on which the message needs its right.
+def tables_of(message: Message) -> list[str]:
+    """Return the tables on which the message needs its right.
 
-    It is CLUSTER for a message about no single table, and for a forced drop.
+    That is CLUSTER for a message about no single table, and for a forced drop.
     """
     if isinstance(message, SetQuota) and len(message.names) == 1:
-        return message.names[0]
-    return message.name if isinstance(message, _OF_A_TABLE) else CLUSTER
+        return list(message.names)
+    if isinstance(message, SwitchTables):
+        return list(message.tables)
+    return [message.name if isinstance(message, _OF_A_TABLE) else CLUSTER]
 
 
 def right_for(group: Group) -> Right:

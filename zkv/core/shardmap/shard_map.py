@@ -207,6 +207,9 @@ class ShardMap:
 
     def _apply_tables(self, delta: MapDelta) -> None:
         for table in delta.tables:
+            before = self.tables.get(table.table)
+            if before is not None and before.name != table.name:
+                del self.tables_by_name[before.name]
             self.tables[table.table] = table
             self.tables_by_name[table.name] = table
         for table_id in delta.dropped_tables:

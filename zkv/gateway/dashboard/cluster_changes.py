@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from zkv.core.access.rules import CLUSTER
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, leader_of
 from zkv.core.shardmap.messages import NodeAdminState, NodeState
+from zkv.core.staged_names import staged
 from zkv.ids import ShardId, TableId
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.gateways import TABLE as REPORTS
@@ -144,7 +145,7 @@ def _tables(state: ClusterState, before: Mapping[TableId, _Table]) -> dict[Table
     for table_id, table in state.map.tables.items():
         shards = state.map.shards_of(table_id)
         known = before[table_id].shards if table_id in before else {}
-        if shards and all(shard.state != ShardState.DROPPING for shard in shards):
+        if shards and not staged(table.name) and all(shard.state != ShardState.DROPPING for shard in shards):
             observed = {shard.shard: _shard(shard, table.replicas, known.get(shard.shard)) for shard in shards}
             tables[table_id] = _Table(table.name, observed)
     return tables

@@ -40,6 +40,7 @@ from zkv.core.shard.read_views.messages import (
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.core.shardmap.messages import NodeState, TableInfo
+from zkv.core.staged_names import is_switching, staged
 from zkv.errors import AccessDeniedError, NoSuchTable, NotPossible, SnapshotGone, Timeout, Unavailable, ZkvError
 from zkv.ids import NodeId, ShardId, TableId
 
@@ -231,17 +232,21 @@ class ReadViews:
             self._call(attempt, ShardCall(info, NodeId(""), make, done, deadline_ms))
 
     def _tables(self, opening: _Opening, now_ms: int) -> list[TableInfo] | None:
-        """Return the tables of the snapshot: the named ones, or else all that are not being dropped.
+        """Return the tables of the snapshot: the named ones, or else all that are neither staged nor being dropped.
 
         Returns None without a map, or if the map lacks a named table. For a missing table, this requests the map, and
-        ends the request with NoSuchTable if the new map lacks it too.
+        ends the request with NoSuchTable if the new map lacks it too. A snapshot of all tables waits for the switch of
+        a restore, during which it could lack both the old and the new rows.
         """
         shard_map = self._map_cache.map
         if shard_map is None:
             return None
         if not opening.request.tables:
+            if any(map(is_switching, shard_map.tables_by_name)):
+                opening.detail = "a restore is replacing tables"
+                return None
             dropping = {info.table for info in shard_map.shards.values() if info.state is ShardState.DROPPING}
-            return [info for info in shard_map.tables.values() if info.table not in dropping]
+            return [info for info in shard_map.tables.values() if info.table not in dropping and not staged(info.name)]
         missing = [name for name in opening.request.tables if name not in shard_map.tables_by_name]
         if not missing:
             return [info for info in shard_map.tables.values() if info.name in opening.request.tables]

@@ -22,6 +22,7 @@ from zkv.core.protocol.messages import AdminError, AdminOk, DropTable, DropTable
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import TableInfo
+from zkv.core.staged_names import final_name, is_switching
 from zkv.ids import TableId
 
 # After this time in the first step, replies and the status say what a drop waits for. The client then asks again.
@@ -127,6 +128,9 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
             return AdminOk(request.id, self._state.map.version)
         if table is None or (isinstance(request, DropTableById) and request.table_id not in (0, table.table)):
             return AdminError(request.id, "NoSuchTable", f"there is no table {request.name!r}", EFFECT_NONE)
+        if is_switching(table.name):
+            what = f"table {table.name} is replacing {final_name(table.name)}: drop it when it has that name"
+            return AdminError(request.id, "NotPossible", what, EFFECT_NONE)
         if isinstance(request, DropTableById) and not request.table_id:
             return AdminOk(request.id, self._state.map.version)
         if not is_being_dropped(self._state, table.table):

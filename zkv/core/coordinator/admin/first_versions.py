@@ -11,16 +11,34 @@ from typing import Final
 from zkv.core.coordinator.admin.stated_protocols import of_coordinators
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.state import DROPPED_SETTINGS_MAX, IDS_PER_RECOVERY, CoordinatorState
 from zkv.core.protocol.features import OLDEST_PROTOCOL
-from zkv.core.protocol.messages import NodeHeartbeat, ReplicaDeleted, VersionedDeletion, VersionedHeartbeat
+from zkv.core.protocol.messages import CreateTable, NodeHeartbeat, ReplicaDeleted, VersionedDeletion, VersionedHeartbeat
+from zkv.core.protocol.staging import StageTable
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.recovery import COUNTER_STEP
 from zkv.core.shardmap.messages import NodeInfo
-from zkv.ids import NodeId
+from zkv.core.staged_names import final_name
+from zkv.ids import NodeId, TableId
 
 UNKNOWN_VERSIONS: Final = 1 << 40  # skipped if no replica can report its versions: 100,000 a second for four months
 _VERSIONS_PER_ID_BLOCK: Final = 16 * UNKNOWN_VERSIONS  # each recovery of the map skips at least one block of ids
+STAGING_GAP: Final = 1 << 37  # a staged table begins so far above the table that it replaces, which still takes writes
+
+
+def first_version_of(shard_map: IndexedMap, table: TableId) -> int:
+    """Return about the first row version of a table. Each split and merge of its first shard adds a little."""
+    info = shard_map.locate(table, b"")
+    return 0 if info is None else info.range_version
+
+
+def highest_first_version(shard_map: IndexedMap, name: str, *, besides: int = 0) -> int:
+    """Return the highest first version among the tables that have this name or are staged for it."""
+    tables = [table for table, one in shard_map.staged.items() if one.target == name and table != besides]
+    if (present := shard_map.table(name)) is not None:
+        tables.append(present.table)
+    return max([first_version_of(shard_map, table) for table in tables], default=0)
 
 
 class FirstVersions:
@@ -72,20 +90,25 @@ class FirstVersions:
             highest = max([self._reported, *(info.range_version for info in shards)])
             changeset.put_version_floor(max(changeset.version_floor, highest + (0 if is_known else UNKNOWN_VERSIONS)))
 
-    def of_new_table(self, changeset: Changeset, name: str, nodes: Sequence[NodeInfo]) -> int | None:
+    def of_new_table(self, changeset: Changeset, request: CreateTable, nodes: Sequence[NodeInfo]) -> int | None:
         """Return the first row version of a new table: above the floor if the name may have been used, and else 1.
 
         It is also 1 while the state has no floor. None: the caller must wait, because one of `nodes` has not
         registered. If the map was ever recovered, each of them must also have sent a heartbeat, which carries its
-        highest version.
+        highest version. A staged table begins STAGING_GAP above the floor and above all tables for its final name.
         """
-        if changeset.version_floor is None or not self._may_have_existed(name):
+        floor = changeset.version_floor
+        if not isinstance(request, StageTable) and (floor is None or not self._may_have_existed(request.name)):
             return 1
         are_connected = all(node.node in self._liveness.connections for node in nodes)
         is_floor_stale = self._was_recovered and not self._has_reported.issuperset([node.node for node in nodes])
         if not are_connected or is_floor_stale:
             return None
-        return max(changeset.version_floor, self._reported) + 1
+        highest = max(floor or 0, self._reported)
+        if isinstance(request, StageTable):
+            others = highest_first_version(self._state.map, final_name(request.name))
+            return max(highest, others, request.highest_version) + STAGING_GAP
+        return highest + 1
 
     def lost_versions(self) -> int:
         """How many versions to skip for a shard that is lost during its creation. 0: the state has no floor yet."""

@@ -1,6 +1,6 @@
 """Requests that change quotas."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 from msgspec import structs
 
@@ -26,18 +26,21 @@ class QuotaRequests(PendingRequests[SetQuota]):
         super().__init__(state)
         self.protocols: Callable[[], Mapping[str, int]] = dict
 
-    def apply_to(self, changeset: Changeset) -> None:
+    def apply_to(self, changeset: Changeset, removed: Collection[str]) -> None:
         """Write the quotas of the oldest pending request, if it is allowed, and remove the quotas of dropped tables.
 
-        The quota of a Redis database outlasts its table. Any other quota is also removed if the same changeset gives
-        the name of its table to a new table.
+        The quota of a Redis database outlasts its table, unless its name is in `removed`. Any other quota is also
+        removed if the same changeset gives the name of its table to another table.
         """
         quotas = {quota.name: quota for quota in self._state.quotas.tables}
         request = next((pending.request for pending in self._pending.values()), None)
         if request is not None and self._is_supported() and self._refusal(request) is None:
             quotas = self._changed(request)
-        names = {one.name for one in changeset.tables() if one.table in self._state.map.tables} if quotas else set()
-        changeset.put_quotas([one for name, one in quotas.items() if name in names or is_redis_database(name)])
+        before = self._state.map.tables
+        kept = [one for one in changeset.tables() if one.table in before] if quotas else []
+        names = {one.name for one in kept if one.name == before[one.table].name}
+        names = names.union(filter(is_redis_database, quotas)).difference(removed)
+        changeset.put_quotas([one for name, one in quotas.items() if name in names])
 
     def _changed(self, request: SetQuota) -> dict[str, Quota]:
         """Return all quotas by name, as they would be after the request."""

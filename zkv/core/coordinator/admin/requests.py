@@ -16,6 +16,7 @@ from zkv.core.coordinator.admin.pending import AdminReply, PendingRequests
 from zkv.core.coordinator.admin.quotas import QuotaRequests
 from zkv.core.coordinator.admin.scrubbing import ScrubRequests
 from zkv.core.coordinator.admin.splits import SplitRequests
+from zkv.core.coordinator.admin.switches import SwitchRequests
 from zkv.core.coordinator.admin.tables import TableRequests
 from zkv.core.coordinator.admin.upgraded_flag import UpgradeRequests
 from zkv.core.coordinator.admin.users import UserRequests
@@ -37,6 +38,7 @@ from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import SetQuota
 from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading
+from zkv.core.protocol.staging import RenewStaging, SwitchTables
 from zkv.core.raft.ready import Rng
 
 
@@ -58,6 +60,7 @@ class AdminRequests:
         self.cluster_protocol = ClusterProtocol(state, liveness)
         self.tables = TableRequests(state, first_versions)
         self.drops = DropRequests(state, dispatcher.closings, dispatcher.drops, first_versions, self.cluster_protocol)
+        self.switches = SwitchRequests(state, self.drops, self.cluster_protocol)
         self.splits = SplitRequests(state)
         self.merges = MergeRequests(state)
         self.nodes = NodeRequests(state, replica_scheduler, liveness)
@@ -72,6 +75,7 @@ class AdminRequests:
         self._all: tuple[PendingRequests[Any], ...] = (
             self.tables,
             self.drops,
+            self.switches,
             self.splits,
             self.merges,
             self.nodes,
@@ -101,6 +105,8 @@ class AdminRequests:
                 return self.tables.submit(source, message, now_ms)
             case m.DropTable() | ForceDrop():
                 return self.drops.submit(source, message, now_ms)
+            case RenewStaging() | SwitchTables():
+                return self.switches.submit(source, message, now_ms)
             case m.SplitTable() | m.SetSplitThresholds():
                 return self.splits.submit(source, message, now_ms)
             case m.MergeTable() | m.SetMergeThresholds():

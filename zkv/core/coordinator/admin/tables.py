@@ -13,6 +13,7 @@ from zkv.core.coordinator.state.state import CoordinatorState, TableSettings
 from zkv.core.placement.shard_counts import default_shards
 from zkv.core.placement.table_placement import Placement, ReplicaCounts, place_table
 from zkv.core.protocol.messages import AdminError, AdminOk, CreateTable
+from zkv.core.protocol.staging import StageTable
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
@@ -20,6 +21,7 @@ from zkv.core.shardmap.key_groups import group_start, key_text
 from zkv.core.shardmap.messages import NodeInfo, NodeState, Partitioner, TableInfo
 from zkv.core.shardmap.partitioner import KeyRange, initial_ranges
 from zkv.core.shardmap.shard_map import ShardMap
+from zkv.core.staged_names import is_switching, staged
 from zkv.errors import InvalidRequest
 from zkv.ids import NodeId, TableId
 from zkv.limits import DEFAULT_REPLICAS, SHARD_MAP_BYTES
@@ -31,6 +33,8 @@ FIRST_NODES_MS: Final = 3_000  # the default table waits this long for DEFAULT_R
 def requested_ranges(request: CreateTable, nodes: int = 1) -> tuple[KeyRange, ...]:
     """Return the key ranges of the new table's shards in a cluster of `nodes` nodes. Raises InvalidRequest."""
     shards = request.shards
+    if is_switching(request.name) or (staged(request.name) is not None) != isinstance(request, StageTable):
+        raise InvalidRequest("only the staged tables of a restore have names such as zkv-load-0123abcd.NAME")
     if request.partitioner == Partitioner.HASH:
         shards = shards or default_shards(nodes)
     delimiter = request.delimiter
@@ -163,12 +167,12 @@ class TableRequests(PendingRequests[CreateTable]):
         for pending in self._pending.values():
             request = pending.request
             if self._can_create(changeset, request) and len(up) >= replicas_needed(request):
-                first_version = self.first_versions.of_new_table(changeset, request.name, up)
+                first_version = self.first_versions.of_new_table(changeset, request, up)
                 if first_version is not None:
                     add_table(changeset, request, up, first_version)
 
     def _can_create(self, changeset: Changeset, request: CreateTable) -> bool:
-        is_new = not changeset.has_table(request.name)
+        is_new = not changeset.has_table(request.name) and not changeset.is_promised(request.name)
         return is_new and self._has_room(changeset, request)
 
     def _has_room(self, changeset: Changeset, request: CreateTable) -> bool:
@@ -199,6 +203,8 @@ class TableRequests(PendingRequests[CreateTable]):
             requested_ranges(request)
         except InvalidRequest as error:
             return AdminError(request.id, "InvalidRequest", error.what, EFFECT_NONE)
+        if Changeset(self._state).is_promised(request.name):
+            return AdminError(request.id, "Unavailable", f"a restore is replacing table {request.name}", EFFECT_NONE)
         if not self._has_room(Changeset(self._state), request):
             what = "the shard map is full: drop a table or merge shards"
             return AdminError(request.id, "Unavailable", what, EFFECT_NONE)

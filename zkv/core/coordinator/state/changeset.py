@@ -25,6 +25,7 @@ from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, members_of
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, NodeInfo, TableInfo
+from zkv.core.staged_names import staged
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
 
@@ -190,6 +191,11 @@ class Changeset:
         """Whether a table of that name exists or is pending."""
         return self._state.map.table(name) is not None or any(table.name == name for table in self._tables.values())
 
+    def is_promised(self, name: str) -> bool:
+        """Whether a complete staged table waits for this name, with pending changes."""
+        found = [*self._state.map.staged.values(), *[staged(info.name) for info in self._tables.values()]]
+        return any(one is not None and one.is_complete and one.target == name for one in found)
+
     def put_node(self, info: NodeInfo) -> None:
         """Add or replace a node."""
         if self.node(info.node) != info:
@@ -286,6 +292,10 @@ class Changeset:
     def put_protocol(self, protocol: int) -> None:
         """Replace the recorded protocol of the cluster."""
         self._protocol = protocol
+
+    def is_closed(self, table: TableId) -> bool:
+        """Whether the table is among the closed tables, with pending changes."""
+        return table in self._closed_tables
 
     def close_table(self, table: TableId) -> None:
         """Add the table to the closed tables, whose shards must be closed before the drop."""

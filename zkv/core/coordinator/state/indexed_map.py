@@ -9,7 +9,8 @@ import msgspec
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, leader_of, members_of
 from zkv.core.shardmap.messages import MapDelta, MapSnapshot, TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.ids import NodeId, ReplicaId, ShardId
+from zkv.core.staged_names import Staged, staged
+from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
 _JOURNAL_DELTAS: Final = 64
 
@@ -32,6 +33,7 @@ class IndexedMap(ShardMap):
     - `members`: the shard of each voter and learner.
     - `voter_counts`, `leader_counts`: by node.
     - `accepting_nodes`: the number of nodes that accept replicas.
+    - `staged`: the staged tables of restores.
     """
 
     def __init__(self, snapshot: MapSnapshot) -> None:
@@ -43,6 +45,7 @@ class IndexedMap(ShardMap):
         self.voter_counts: Counter[NodeId] = Counter()
         self.leader_counts: Counter[NodeId] = Counter()
         self.accepting_nodes = sum(node.accepts_replicas for node in self.nodes.values())
+        self.staged = self._staged_among(self.tables)
         self._on_disk: dict[NodeId, dict[int, set[ShardId]]] = {}  # by the node and incarnation of a member
         self._journal: deque[list[Change]] = deque(maxlen=_JOURNAL_DELTAS)
         for info in self.shards.values():
@@ -89,6 +92,7 @@ class IndexedMap(ShardMap):
             "voter_counts": +self.voter_counts,
             "leader_counts": +self.leader_counts,
             "accepting_nodes": self.accepting_nodes,
+            "staged": self.staged,
             "on_disk": self._on_disk,
             "ranges": {table: self.shards_of(table) for table in self.tables},
         }
@@ -107,8 +111,13 @@ class IndexedMap(ShardMap):
         self.bytes -= sum(map(encoded_bytes, before.values()))
         for table in touched & self.tables.keys():
             self._add_table(self.tables[table], before.get(table))
+        if touched:
+            self.staged = self._staged_among(touched.union(self.staged) & self.tables.keys())
         if delta.nodes or delta.dropped_nodes:
             self.accepting_nodes = sum(node.accepts_replicas for node in self.nodes.values())
+
+    def _staged_among(self, tables: Collection[TableId]) -> dict[TableId, Staged]:
+        return {table: one for table in sorted(tables) if (one := staged(self.tables[table].name)) is not None}
 
     def _add_table(self, table: TableInfo, before: TableInfo | None) -> None:
         self.bytes += encoded_bytes(table)

@@ -13,6 +13,7 @@ from zkv.core.shard.derived.layout import BACKFILL_KEY
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.table_layouts import is_redis_database
+from zkv.core.staged_names import final_name
 
 _PLAN_MS: Final = 1_000
 _WRITE_UNITS: Final = 2  # of an entry that is read and written
@@ -68,7 +69,7 @@ class DerivedData:
         table = known.tables.get(machine.descriptor.table) if known is not None else None
         if table is not None:
             quota = (table.name, table.delimiter) if self._has_quota(table.name) else None
-            counts.plan(turn, now_ms, quota, is_redis=is_redis_database(table.name))
+            counts.plan(turn, now_ms, quota, is_redis=is_redis_database(final_name(table.name)))
         elif counts.count is None or not counts.count.is_permanent:
             counts.plan(turn, now_ms, None, is_redis=False)
         index = machine.rows.index

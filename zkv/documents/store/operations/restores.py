@@ -58,20 +58,27 @@ def follows_pieces(table: str, key: bytes, value: bytes) -> bool:
     return table == TABLE and is_header(value) and _kind(key) == DOCUMENT
 
 
-def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Environment]) -> Steps[None]:
-    """Write the rows that a restore has held back, with the names of the collections last.
+def rows_to_restore(rows: Iterable[SavedRow]) -> list[SavedRow]:
+    """Return the rows that a restore has held back as they must be stored, with the names of the collections last.
 
-    A collection or view that already has such a name is dropped. Rows that concern only the changefeed of the old
-    cluster are left out.
+    Rows that concern only the changefeed of the old cluster are left out.
     """
+    return [
+        row._replace(value=RESTORED) if _kind(row.key) == HAS_ROOT else row
+        for row in sorted(rows, key=lambda row: row.key.startswith(CATALOGUE_NAMES))
+        if _kind(row.key) not in (COPIES, NOTES) and not row.key.startswith(_OF_STREAMS)
+    ]
+
+
+def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Environment]) -> Steps[None]:
+    """Write the rows that a restore has held back. A collection or view that already has a saved name is dropped."""
     catalogue = Catalogue(environment, ALL_RIGHTS)
-    for key, value, ttl_ms in sorted(rows, key=lambda row: row.key.startswith(CATALOGUE_NAMES)):
+    for key, value, ttl_ms in rows_to_restore(rows):
         if key.startswith(CATALOGUE_NAMES):
             while not (yield from catalogue.write([PutIf(key, value, 0)])):
                 yield from drop_name(catalogue, Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")))
-        elif _kind(key) not in (COPIES, NOTES) and not key.startswith(_OF_STREAMS):  # they concern the old changefeed
-            stored = RESTORED if _kind(key) == HAS_ROOT else value
-            yield from catalogue.write([PutWithTtl(key, stored, ttl_ms) if ttl_ms else Put(key, stored)])
+        else:
+            yield from catalogue.write([PutWithTtl(key, value, ttl_ms) if ttl_ms else Put(key, value)])
 
 
 def _kind(key: bytes) -> bytes:

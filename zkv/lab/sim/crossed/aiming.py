@@ -109,6 +109,8 @@ class Aiming:
             self._fire(shot, shot.moment, [])
             return
         cause = _CAUSES.get(shot.moment)
+        if cause == matrix.DROP and matrix.RESTORE in self._events and shot.rng.random() < 0.5:
+            cause = matrix.RESTORE
         if cause in self._events and (shards := self._busy_shards(shot.rng)):
             self._begin(shot, cause, Moment.ANY, shards, 0)
         patience_us = 0 if shot.moment is Moment.ANY else _PATIENCE_US * (1 if cause is None else 3)

@@ -14,6 +14,7 @@ from zkv.core.shardmap.slots import key_at
 from zkv.errors import NoSuchTable
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.coverage import Place, Shard
+from zkv.lab.sim.crossed.restores import restore
 from zkv.lab.sim.crossed.scene import Cause, Event, Scene, persist
 from zkv.lab.sim.processes.node import SimNode
 
@@ -197,6 +198,7 @@ EVENTS: Final[dict[str, Event]] = {
     matrix.MOVE: move,
     matrix.LEADER_CHANGE: change_leader,
     matrix.DROP: drop,
+    matrix.RESTORE: restore,
     matrix.QUOTA: refuse_writes,
     matrix.EVICTION: evict,
     matrix.FULL_DISK: fill_disks,

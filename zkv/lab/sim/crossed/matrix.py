@@ -37,6 +37,7 @@ MERGE: Final = "merge"
 MOVE: Final = "move"
 LEADER_CHANGE: Final = "leader change"
 DROP: Final = "drop"
+RESTORE: Final = "restore"
 FLUSH: Final = "flush"
 RENAME: Final = "rename"
 WRONG_CLOCK: Final = "wrong clock"
@@ -52,6 +53,7 @@ EVENTS: Final = (
     MOVE,
     LEADER_CHANGE,
     DROP,
+    RESTORE,
     FLUSH,
     RENAME,
     WRONG_CLOCK,

@@ -15,6 +15,7 @@ from zkv.lab.sim.crossed.native.queues import QUEUE_ROW, Queues
 from zkv.lab.sim.crossed.native.tables import TABLES, draw_tables
 from zkv.lab.sim.crossed.native.worker import Worker
 from zkv.lab.sim.crossed.points import Points
+from zkv.lab.sim.crossed.restores import RESTORED_KEY
 from zkv.lab.sim.crossed.scene import Event, Scene
 from zkv.lab.sim.crossed.settings import USER, USERS
 from zkv.lab.sim.processes.client import SimClient
@@ -138,7 +139,7 @@ class NativeLoad:
     def _add_state(self, name: str, state: State, began_ns: int, ended_ns: int) -> None:
         """Record the rows of a snapshot or restored point in the model, as one read of all rows.
 
-        The rows of the queue are left out, because they have a model of their own. A missing row counts as absent
+        The rows of the queue and of restores are left out: they have own checks. A missing row counts as absent
         unless its table was being dropped: a snapshot omits such a table, while other reads may still find the rows.
         The versions are ignored, because they are not always those that the rows have or get.
         """
@@ -148,5 +149,5 @@ class NativeLoad:
         operation.reads |= {
             row: Found(found.value, None, found.ttl_ms)
             for row, found in state.items()
-            if not row[1].startswith(QUEUE_ROW[1])
+            if not row[1].startswith((QUEUE_ROW[1], RESTORED_KEY))
         }

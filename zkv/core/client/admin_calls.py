@@ -23,6 +23,7 @@ from zkv.core.protocol.access_messages import (
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
+from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
@@ -31,6 +32,7 @@ from zkv.ids import TableId
 
 _NEEDS: Final[dict[type, features.Feature]] = {  # commands that older coordinators lack
     ForceDrop: features.FORCED_DROPS,
+    SetScrub: features.SCRUB_SETTINGS,
     StageTable: features.STAGED_TABLES,
     RenewStaging: features.STAGED_TABLES,
     SwitchTables: features.STAGED_TABLES,

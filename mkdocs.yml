@@ -68,6 +68,7 @@ nav:
       - operate/import.md
       - operate/upgrade.md
       - operate/recover.md
+      - operate/damage.md
       - operate/performance.md
       - operate/capacity.md
   - Reference:

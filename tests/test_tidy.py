@@ -31,7 +31,7 @@ NESTING_MAX = 3
 
 # Files above FILE_LINES_MAX, with their own maximum.
 LARGE_FILES: dict[str, int] = {
-    "zkv/core/raft/replica.py": 856,  # one state machine: the roles of Raft share terms, votes and log
+    "zkv/core/raft/replica.py": 860,  # one state machine: the roles of Raft share terms, votes and log
 }
 DEEP_FUNCTIONS = {
     "zkv/core/placement/table_placement.py:_chain_of_handovers": 5,

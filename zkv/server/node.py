@@ -210,6 +210,8 @@ class NodeProcess:
         self.log(self.peers.maintain(node.cluster, node.host.now_ms) + self.link.maintain())
         self.receivers.maintain(now)
         self._loader.maintain()
+        if store.has_replaced_rows and not node.host.lifecycle.damaged:
+            store.delete_replaced_rows()
         self._latencies.maintain(now)
         self.gauges.update(now, node.service.reads.served, node.pending.writes_applied)
         if now >= self._client_count_at_ms:
@@ -438,6 +440,11 @@ class NodeProcess:
         return {**self.gauges.figures(), **self._latencies.statistics(), **self.scrubber.figures(), **counts}
 
     # Stopping --------------------------------------------------------------------------------------------------------
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether a signal has asked the node to stop."""
+        return self._interruptions.stopping_since_ms is not None
 
     def _unready_reason(self) -> str:
         if self._interruptions.stopping_since_ms is not None:

@@ -11,8 +11,10 @@ from functools import partial
 
 from zkv.errors import StartError, StorageError, ZkvError
 from zkv.exit_codes import Exit
+from zkv.net.clock import now_ms
 from zkv.net.dns import RESOLVER
 from zkv.server.coordinator import CoordinatorProcess
+from zkv.server.damage_restart import STABLE_MS, restart
 from zkv.server.exposure import use_keys
 from zkv.server.logs import end_logging
 from zkv.server.metrics_endpoint import metrics_endpoint, process_metrics
@@ -20,7 +22,8 @@ from zkv.server.node import NodeProcess
 from zkv.server.probes import Probes
 from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, raise_open_files_limit, tune_malloc
 from zkv.server.settings import CoordinatorSettings, NodeSettings
-from zkv.storage.errors import DiskFull
+from zkv.storage.errors import DamagedRows, DiskFull
+from zkv.storage.salvage import record_finding
 
 log = logging.getLogger("zkv")
 
@@ -33,7 +36,7 @@ def run_node(settings: NodeSettings) -> int:
         use_keys(settings.keys, settings.listen)
         probes = Probes()
         with metrics_endpoint(settings.metrics, partial(process_metrics, settings.id, settings.listen), probes.ask):
-            _run(NodeProcess(settings), probes)
+            _run_and_repair(settings, probes)
 
     return run_to_end(serve)
 
@@ -49,6 +52,23 @@ def run_coordinator(settings: CoordinatorSettings) -> int:
             _run(CoordinatorProcess(settings), probes)
 
     return run_to_end(serve)
+
+
+def _run_and_repair(settings: NodeSettings, probes: Probes) -> None:
+    """Run a node. If it finds damaged rows, record that and start it again, unless it is being stopped."""
+    process, stable_at_ms = None, 0
+    try:
+        process = NodeProcess(settings)
+        stable_at_ms = now_ms() + STABLE_MS
+        _run(process, probes)
+    except DamagedRows as error:
+        record_finding(settings.data, error.what)
+        if process is None:
+            restart(error, was_of_use=False)
+        process.scrubber.close()
+        if process.is_stopping:
+            raise DamagedRows(error.what, advice="the next start repairs the rows") from error
+        restart(error, was_of_use=process.node.repairs.repaired > 0 or now_ms() >= stable_at_ms)
 
 
 def _run(process: NodeProcess | CoordinatorProcess, probes: Probes) -> None:

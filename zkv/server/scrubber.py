@@ -11,7 +11,7 @@ from typing import Final
 
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.storage import scrub
-from zkv.storage.errors import CorruptionError
+from zkv.storage.errors import DamagedRows
 
 _RETRY_MS: Final = 600_000
 
@@ -32,7 +32,7 @@ class Scrubber:
             self._postpone()
 
     def maintain(self, settings: ScrubSettings, now_ms: int) -> None:
-        """Start, stop or finish a scrub. Raises CorruptionError if it has found damage."""
+        """Start, stop or finish a scrub. Raises DamagedRows if it has found damage."""
         child = self._child
         if child is not None:
             has_ended = child.poll() is not None
@@ -78,7 +78,7 @@ class Scrubber:
         message = child.communicate()[1].decode(errors="replace").strip()
         if child.returncode == scrub.FOUND_DAMAGE:
             self._postpone()  # the repair reads all rows, and damage that it must keep is not reported again at once
-            raise CorruptionError(f"the scrub has found damage: {message}")
+            raise DamagedRows(f"the scrub has found damage: {message}")
         if child.returncode:
             self._failed(message or f"exit code {child.returncode}", now_ms)
 

@@ -1,9 +1,11 @@
 """The storage of a process: its data directory, its log and its state engine, and the order of their writes."""
 
+import shutil
 from collections.abc import Mapping
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
+from threading import Thread
 from typing import Protocol
 
 from zkv import limits
@@ -25,6 +27,7 @@ from zkv.storage.kept_files import KeptFiles
 from zkv.storage.log import Log
 from zkv.storage.memtable import InlineExecutor, Memtable
 from zkv.storage.open_engine import Kind, open_engine, select_kind
+from zkv.storage.salvage import REPLACED_ROWS, count_findings, salvage
 
 _CONFIRM_MS = 1_000
 _MAINTAIN_MS = 10
@@ -74,6 +77,9 @@ class Store:
         self.log, self.recovered = when_space_allows(
             path, lambda: Log.open(data_dir.log_path, segment_bytes=sizes.segment_bytes, disk=disk)
         )
+        when_space_allows(path, lambda: salvage(path, self.recovered.replicas, sizes.level_bytes))
+        self.damage_found = count_findings(path)
+        self.has_replaced_rows = (path / REPLACED_ROWS).exists()
         kind = select_kind(data_dir.rows_path, engine)
         self._executor = _executor(kind)
         scale = _threshold_scale(data_dir.incarnation)
@@ -266,6 +272,11 @@ class Store:
             self._deletion = None
         if self._deletion is None and self.log.has_obsolete_segments:
             self._deletion = self._executor.submit(self.log.delete_obsolete)
+
+    def delete_replaced_rows(self) -> None:
+        """Delete the engines that were replaced after damage, in a thread. The next start deletes what is left."""
+        self.has_replaced_rows = False
+        Thread(target=shutil.rmtree, args=(self.data_dir.path / REPLACED_ROWS, True), daemon=True).start()
 
     def close(self) -> None:
         """Stop cleanly: finish the writes in flight, then flush the engine. Raises FlushFailed."""

@@ -8,6 +8,7 @@
   scrub           how far the check of the rows has come (`scrub`)
   spare           space that a start needs; deleted if a start finds the disk full
   failed          the reason why the last process exited for good, if it did
+  damage.log      one line for each finding of damaged rows; `zkv.storage.salvage` describes the directories rows.*
   log/  rows/     the segments of the log, the files of the engine
 
 The format number covers all files. A directory that is refused for any reason stays unchanged.
@@ -33,6 +34,7 @@ from zkv.storage.open_engine import stored_kind
 from zkv.storage.segment_file import SUFFIX
 
 FORMAT = 6
+SALVAGED_ROWS: Final = "rows.new"
 Migration = Callable[[Path], None]
 
 
@@ -400,7 +402,7 @@ def _missing_part(path: Path) -> str:
     """Return the name of the part that the directory lacks, its log or its rows, or "" if it has both."""
     if not any((path / "log").glob(f"*{SUFFIX}")):
         return "log (log/)"
-    return "" if stored_kind(path / "rows") else "state rows (rows/)"
+    return "" if stored_kind(path / "rows") or stored_kind(path / SALVAGED_ROWS) else "state rows (rows/)"
 
 
 def _first_line(file: Path) -> str:

@@ -11,6 +11,7 @@ from zkv.core.shard.key_layout import WriteBatch
 from zkv.storage.disk_reserve import Pressure
 
 PRIVATE_PREFIX: Final = b"\xff" * 16  # begins this package's own keys, which sort after all keys of the core
+AFTER_ALL_KEYS: Final = PRIVATE_PREFIX + b"\xff"
 BLOCK_CACHE_BYTES: Final = 32 * 1024 * 1024  # of a coordinator, and the smallest default of a node
 
 

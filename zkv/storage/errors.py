@@ -3,8 +3,9 @@
 from zkv.errors import StorageError
 
 REJOIN_ADVICE = (
-    "move the data directory away, keep it until `zkv health` succeeds, and restart: the node rejoins empty and copies "
-    "its data from the other nodes"
+    "only if `zkv status` shows a leader for every shard while this process is down, move the data directory away, "
+    "keep it until `zkv health` succeeds, and restart: the node rejoins empty and copies its data from the other "
+    "nodes; otherwise keep the directory, and see docs/operate/recover.md"
 )
 
 
@@ -31,6 +32,10 @@ class FlushFailed(StorageError):
 
 
 class CorruptionError(StorageError):
-    """Durable data is missing or damaged (rule 4). The process does not start, and repairs nothing."""
+    """Durable data is missing or damaged (rule 4). Except after DamagedRows, the process does not start."""
 
     advice = REJOIN_ADVICE
+
+
+class DamagedRows(CorruptionError):
+    """The engine's files are damaged, but not the log. A node repairs that (rule 81); a coordinator stops."""

@@ -1,12 +1,13 @@
 """Selects the state engine of a data directory. Only this module handles a missing RocksDB."""
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Literal
 
 from zkv.errors import StorageError
+from zkv.storage import sqlite_salvage
 from zkv.storage.disk_reserve import LEVEL_BYTES_MAX
 from zkv.storage.engine import BLOCK_CACHE_BYTES, DiskEngine
 from zkv.storage.sqlite import FILE_NAME, SqliteEngine
@@ -18,6 +19,7 @@ Kind = Literal["rocksdb", "sqlite"]
 if find_spec("rocksdict") is None:  # rocksdict has no wheel for this platform
     _rocks: Callable[[Path, int, int], DiskEngine] | None = None
 else:
+    from zkv.storage import rocks_salvage
     from zkv.storage.rocks import RocksEngine
 
     _rocks = RocksEngine
@@ -40,6 +42,13 @@ def open_engine(
             "`zkv backup` there, and `zkv restore` in a new cluster",
         )
     return _rocks(directory, level_bytes, cache_bytes)
+
+
+def readable_rows(directory: Path, lost: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the rows of a damaged engine in key order. At the end, `lost` has the ranges that cannot be trusted."""
+    if stored_kind(directory) == "sqlite":
+        return sqlite_salvage.readable_rows(directory, lost)
+    return rocks_salvage.readable_rows(directory, lost)
 
 
 def select_kind(directory: Path, kind: Kind | None = None) -> Kind:

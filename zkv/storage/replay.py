@@ -18,6 +18,7 @@ class RecoveredReplica:
     hard_state: HardState = field(default_factory=lambda: HardState(0, ReplicaId(0)))
     entries: list[Entry] = field(default_factory=list)
     commit: int = 0
+    descriptor: bytes = b""
 
     @property
     def last_index(self) -> int:
@@ -60,6 +61,7 @@ def _apply(state: RecoveredReplica, item: LogItem) -> None:
     if item.entries:
         _append(state, item)
     state.commit = max(state.commit, item.commit)
+    state.descriptor = item.descriptor or state.descriptor
 
 
 def _append(state: RecoveredReplica, item: LogItem) -> None:

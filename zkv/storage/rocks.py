@@ -36,7 +36,7 @@ from zkv.errors import StorageError
 from zkv.storage import disk
 from zkv.storage.disk_reserve import LEVEL_BYTES_MAX
 from zkv.storage.engine import BLOCK_CACHE_BYTES
-from zkv.storage.errors import CorruptionError, DiskFull, EngineWaits, OutOfFiles
+from zkv.storage.errors import DamagedRows, DiskFull, EngineWaits, OutOfFiles
 from zkv.storage.rocks_files import RocksFiles
 from zkv.storage.rocks_space import FLUSHES_PER_COMPACTION, LEVELS_PER_COMPACTION, RocksSpace
 
@@ -76,7 +76,7 @@ class RocksEngine:
         self._write = rocksdict.WriteOptions()
         self._write.disable_wal = True  # type: ignore[method-assign, assignment]  # the stub calls this property a method
         try:
-            options = _options(level_bytes, cache_bytes)
+            options = engine_options(level_bytes, cache_bytes)
             db = rocksdict.Rdict(str(directory), options, {"default": options})
         except Exception as error:  # rocksdict raises no narrower type, here and below
             raise storage_error(error) from error
@@ -236,7 +236,7 @@ def _scan_backward(
 def storage_error(error: Exception) -> StorageError:
     """Return zkv's error for an error of rocksdict, by its text.
 
-    EngineWaits, DiskFull and OutOfFiles are temporary. Damage gives CorruptionError, and all else StorageError.
+    EngineWaits, DiskFull and OutOfFiles are temporary. Damage gives DamagedRows, and all else StorageError.
     """
     what = f"the state engine failed: {error}"
     if os.strerror(errno.ENOSPC) in what and not any(text in what for text in _FAILED_SYNC_TEXTS):
@@ -245,7 +245,8 @@ def storage_error(error: Exception) -> StorageError:
         return DiskFull(what)
     if any(text in what for text in _OUT_OF_FILES_TEXTS):
         return OutOfFiles(what)
-    return CorruptionError(what) if "Corruption" in what else StorageError(what)
+    is_bad_sector = "While pread" in what and os.strerror(errno.EIO) in what
+    return DamagedRows(what) if "Corruption" in what or is_bad_sector else StorageError(what)
 
 
 def _open_files_max() -> int:
@@ -254,7 +255,8 @@ def _open_files_max() -> int:
     return _OPEN_FILES_MAX if files == resource.RLIM_INFINITY else min(files // 4, _OPEN_FILES_MAX)
 
 
-def _options(level_bytes: int, cache_bytes: int = BLOCK_CACHE_BYTES) -> rocksdict.Options:
+def engine_options(level_bytes: int, cache_bytes: int = BLOCK_CACHE_BYTES) -> rocksdict.Options:
+    """Return the options with which an engine is opened."""
     blocks = rocksdict.BlockBasedOptions()
     blocks.set_block_cache(rocksdict.Cache(cache_bytes))
     blocks.set_block_size(_BLOCK_BYTES)

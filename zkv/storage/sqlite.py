@@ -22,7 +22,7 @@ from zkv.errors import StorageError
 from zkv.storage.disk import Disk
 from zkv.storage.disk_reserve import Pressure
 from zkv.storage.engine import BLOCK_CACHE_BYTES, CompactionBacklog
-from zkv.storage.errors import CorruptionError, EngineWaits
+from zkv.storage.errors import DamagedRows, EngineWaits
 
 _READER_CACHE_KIB = 2 * 1024  # of each connection but the one that writes and gets
 WAL_BYTES = 32 * 1024 * 1024  # the file of the write-ahead log is truncated to this size after a full checkpoint
@@ -58,14 +58,14 @@ class SqliteEngine:
             self.files: None = None
             self.space = SqliteSpace(self._writer, self._connect)
         except sqlite3.Error as error:
-            raise _storage_error(error) from error
+            raise storage_error(error) from error
 
     def get(self, key: bytes) -> bytes | None:
         try:
             row = self._writer.execute("SELECT value FROM rows WHERE key = ?", (key,)).fetchone()
         except sqlite3.Error as error:
-            raise _storage_error(error) from error
-        return None if row is None else _unseal(key, row[0])
+            raise storage_error(error) from error
+        return None if row is None else unseal(key, row[0])
 
     def needs_disk(self, key: bytes) -> bool:
         return True  # SQLite does not say what it has cached
@@ -75,7 +75,7 @@ class SqliteEngine:
             reader = self._reader()
             found = [reader.execute("SELECT value FROM rows WHERE key = ?", (key,)).fetchall() for key in keys]
         except sqlite3.Error as error:
-            raise _storage_error(error) from error
+            raise storage_error(error) from error
         self._release(reader)
         return sum([len(rows[0][0]) for rows in found if rows])
 
@@ -90,7 +90,7 @@ class SqliteEngine:
                 f"SELECT key, value FROM rows WHERE key >= ? AND key < ? ORDER BY key {order}", (start, end)
             )
         except sqlite3.Error as error:
-            raise _storage_error(error) from error
+            raise storage_error(error) from error
         scan = self._walk(reader, rows)
         next(scan)  # enter its `try`, so that closing an unread scan releases the connection
         self._scans.add(scan)
@@ -141,13 +141,14 @@ class SqliteEngine:
             yield
             self._writer.execute("COMMIT")
         except sqlite3.Error as error:
-            failure = _storage_error(error)
+            failure = storage_error(error)
             self._failed = not isinstance(failure, EngineWaits)
             self._writer.rollback()
             raise failure from error
 
     def _connect(self, *, is_new: bool = False) -> sqlite3.Connection:
         connection = sqlite3.connect(self._path, isolation_level=None, check_same_thread=False)
+        connection.text_factory = len  # only damage makes a text, which `unseal` must see even if it is not UTF-8
         for setting in (
             *(["auto_vacuum = INCREMENTAL"] if is_new else []),  # it must precede the first write
             "journal_mode = WAL",
@@ -163,9 +164,9 @@ class SqliteEngine:
         try:
             yield b"", b""
             for key, value in rows:
-                yield key, _unseal(key, value)
+                yield key, unseal(key, value)
         except sqlite3.Error as error:
-            raise _storage_error(error) from error
+            raise storage_error(error) from error
         finally:
             rows.close()  # ends the read transaction
             self._release(reader)
@@ -231,7 +232,7 @@ class SqliteSpace:
                     self._is_shrinking = False
         except sqlite3.Error as error:
             self._is_hindered = True
-            failure = _storage_error(error)
+            failure = storage_error(error)
             if not isinstance(failure, EngineWaits) and error.sqlite_errorcode != sqlite3.SQLITE_CANTOPEN:
                 raise failure from error
 
@@ -239,7 +240,7 @@ class SqliteSpace:
         try:
             return int(self._writer.execute(f"PRAGMA {name}").fetchone()[0])
         except sqlite3.Error as error:
-            raise _storage_error(error) from error
+            raise storage_error(error) from error
 
 
 def _checkpoint(connection: sqlite3.Connection) -> bool:
@@ -257,16 +258,20 @@ def _seal(key: bytes, value: bytes) -> bytes:
     return value + crc32(value, crc32(key)).to_bytes(_CRC_BYTES, "big")
 
 
-def _unseal(key: bytes, stored: bytes) -> bytes:
+def unseal(key: object, stored: object) -> bytes:
+    """Return a row's value without its checksum. Raises DamagedRows if the checksum or a type is wrong."""
+    if not isinstance(key, bytes) or not isinstance(stored, bytes):
+        raise DamagedRows(f"the state engine failed: the row of key {key!r} has a wrong type")
     value = stored[:-_CRC_BYTES]
     if crc32(value, crc32(key)).to_bytes(_CRC_BYTES, "big") != stored[-_CRC_BYTES:]:
-        raise CorruptionError(f"the state engine failed: the row of key {key!r} is damaged")
+        raise DamagedRows(f"the state engine failed: the row of key {key!r} is damaged")
     return value
 
 
-def _storage_error(error: sqlite3.Error) -> StorageError:
+def storage_error(error: sqlite3.Error) -> StorageError:
+    """Return zkv's error for an error of SQLite."""
     what = f"the state engine failed: {error}"
     if getattr(error, "sqlite_errorcode", None) in _NO_SPACE:
         return EngineWaits(what)
     damaged = isinstance(error, sqlite3.DatabaseError) and not isinstance(error, sqlite3.OperationalError)
-    return CorruptionError(what) if damaged else StorageError(what)
+    return DamagedRows(what) if damaged else StorageError(what)

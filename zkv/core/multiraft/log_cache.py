@@ -10,6 +10,7 @@ from zkv.core.multiraft.turn_state import M
 from zkv.core.raft.messages import LogBatch, LogItem
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Replica
+from zkv.core.shard import records
 from zkv.ids import ReplicaId
 
 _SPLIT_KEPT_MS = 600_000  # how long a split entry is kept for voters that may lack it
@@ -107,11 +108,10 @@ class LogCache(Generic[M]):
                     hard_state=replica.hard_state,
                     entries=replica.suffix(start.index),
                     commit=replica.committed,
+                    descriptor=b"" if hosted.descriptor is None else records.encode(hosted.descriptor),
                 )
             )
         for own, log in self.lifecycle.pending_split_children.values():
             start = EntryId(*log.start)
-            items.append(
-                LogItem(own, start=start, hard_state=log.hard_state, entries=tuple(log.entries), commit=log.commit)
-            )
+            items.append(LogItem(own, start, log.hard_state, tuple(log.entries), log.commit, descriptor=log.descriptor))
         return LogBatch(tuple(items))

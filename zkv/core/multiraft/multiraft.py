@@ -282,7 +282,7 @@ class MultiRaft(Generic[M]):
         replica = hosted.replica
         while not hosted.installing and not hosted.destroyed:
             ready = replica.ready(applies=False)
-            if applies and replica.log.committed > replica.log.applied:
+            if applies and replica.log.committed > replica.log.applied and not replica.is_damaged:
                 ready.committed = replica.log.take_committed(self.loads.applicable_index(hosted, self.activate))
             until_ms = replica.deferred_until_ms
             if until_ms:
@@ -389,7 +389,7 @@ class MultiRaft(Generic[M]):
         lifecycle, effects = self.lifecycle, self._turn.effects
         shard, replica, changes = split.descriptor.shard, split.replica, effects.changes
         held = self.hosted.get(shard)
-        is_free = held is None or (held.machine is None and not held.installing and held.replica.id == replica)
+        is_free = held is None or (held.is_empty and held.replica.id == replica)
         if replica is None or not is_free or lifecycle.is_tombstoned(shard, replica):
             effects.delete_later += split.spaces.ranges(split.descriptor.start, split.descriptor.end)
             return

@@ -26,9 +26,7 @@ class OrphanLearners(Generic[M]):
 
         Returns log lines. Replicas in `receiving` get a snapshot, which counts as contact.
         """
-        empty = [
-            learner for learner in self._host.hosted.values() if learner.machine is None and not learner.installing
-        ]
+        empty = [learner for learner in self._host.hosted.values() if learner.is_empty]
         if not empty:
             self._silent_since.clear()
             return []

@@ -25,10 +25,10 @@ def is_caught_up(hosted: LocalReplica[M], since_ms: int | None) -> bool:
     """Whether the replica has applied all that was committed at `since_ms`; None: at some time since its start.
 
     A hibernating replica counts as caught up, and so does a leader that has applied the entries of earlier terms and
-    all splits and merges. A replica that is removed or installs a snapshot never does.
+    all splits and merges. A replica that is removed, is damaged or installs a snapshot never does.
     """
     replica = hosted.replica
-    if hosted.installing or replica.removed:
+    if hosted.installing or replica.removed or replica.is_damaged:
         return False
     if replica.is_current or replica.is_hibernating:  # a follower hibernates only with all entries
         return True

@@ -62,6 +62,7 @@ class ReplicaLifecycle(Generic[M]):
         self.creating: set[ReplicaId] = set()
         self.deleting: dict[ReplicaId, LocalReplica[M]] = {}  # until the log contains their deletion
         self.destroyed: list[tuple[ShardId, ReplicaId]] = []  # durably deleted, until the node takes them
+        self.damaged: list[LocalReplica[M]] = []  # until the node has seen their repair or deletion
         self.tombstones: dict[ShardId, set[ReplicaId]] = {}
         self.next_space = 1
         # Replicas that the log knows, until their split is applied again. Until this is empty, the process
@@ -108,8 +109,9 @@ class ReplicaLifecycle(Generic[M]):
         return replica <= max(self.tombstones.get(shard, ()), default=0)
 
     def record_of(self, replica: ReplicaId) -> records.ReplicaRecord:
-        """The stored record of a replica, which must exist."""
-        stored = self.rows.get(prefixed_key(b"d", replica))
+        """The stored record of a replica, which must exist. The changes of this turn count."""
+        key = prefixed_key(b"d", replica)
+        stored = self.turn.effects.changes.get(key) or self.rows.get(key)
         assert stored is not None, f"replica {replica} has no descriptor"
         return records.decode_replica_record(stored)
 
@@ -141,7 +143,8 @@ class ReplicaLifecycle(Generic[M]):
 
         Its records must be on disk in the engine, or follow from a committed split in the log.
         """
-        self.pipeline.add(LogItem(replica, start=FIRST, hard_state=hard_state, commit=FIRST.index))
+        info = records.encode(self.record_of(replica).descriptor)
+        self.pipeline.add(LogItem(replica, start=FIRST, hard_state=hard_state, commit=FIRST.index, descriptor=info))
         self.pipeline.then(lambda: self._created(replica, hard_state, birth))
 
     def _created(self, replica: ReplicaId, hard_state: HardState, birth: ReplicaOrigin) -> None:
@@ -163,7 +166,7 @@ class ReplicaLifecycle(Generic[M]):
         its split to be applied again, or if this replica is being created or has a tombstone.
         """
         held = self.hosted.get(shard)
-        if held is not None and held.machine is None and not held.installing and held.replica.id < replica:
+        if held is not None and held.is_empty and held.replica.id < replica:
             self.destroy(held)  # replaced by a later replica
         if (
             shard in self.hosted
@@ -193,13 +196,16 @@ class ReplicaLifecycle(Generic[M]):
         Its rows and its log must be on disk. `birth` is None for a replica that is loaded after a restart.
         """
         birth = self.restart_origin if birth is None else birth
-        machine = self._make_machine(replica, descriptor)
+        machine = self._make_machine(replica, descriptor) if descriptor.damage is None else None
         info = descriptor.descriptor
-        applied = machine.applied.index
+        applied = records.stored_applied(self.rows, replica).index if machine is None else machine.applied.index
         raft = self._replica(
             replica, info.shard, hard_state, info.membership, start, entries, commit, applied, birth=birth
         )
-        hosted = LocalReplica(info.shard, raft, machine)
+        hosted: LocalReplica[M] = LocalReplica(info.shard, raft, machine)
+        if machine is None:
+            hosted.damaged, raft.is_damaged = descriptor, True
+            self.damaged.append(hosted)
         hosted.since_ms = self.turn.now_ms
         self.hosted[info.shard] = self.by_replica[replica] = hosted
         self.turn.activate(hosted)
@@ -251,8 +257,7 @@ class ReplicaLifecycle(Generic[M]):
         self.add_tombstone(hosted.shard, replica)
         for kind in (b"d", b"a"):
             self.turn.effects.changes[prefixed_key(kind, replica)] = None
-        if hosted.machine is not None:
-            self._drop_state(hosted.machine)
+        self._drop_state(hosted)
         self.drop_partial_snapshot(replica)
         self.after_engine_flush(lambda: self._log_deletion(hosted.shard, replica))
 
@@ -308,9 +313,12 @@ class ReplicaLifecycle(Generic[M]):
         if space is not None:
             self.drop_space(space)
 
-    def _drop_state(self, machine: M) -> None:
+    def _drop_state(self, hosted: LocalReplica[M]) -> None:
         """Schedule the deletion of a replica's sessions, and of its own range of rows: spaces are shared (rule 20)."""
-        self.turn.effects.delete_later += machine.owned_ranges()
+        if (machine := hosted.machine) is not None:
+            self.turn.effects.delete_later += machine.owned_ranges()
+        elif hosted.damaged is not None:
+            self.turn.effects.delete_later += records.owned_ranges(hosted.damaged)
 
     # Installing a snapshot (rule 21) --------------------------------------------------------------------------------
 
@@ -329,8 +337,7 @@ class ReplicaLifecycle(Generic[M]):
         changes[prefixed_key(b"a", replica.id)] = records.encode(
             records.Applied(offer.index, offer.index_term, offer.counter, offer.floor)
         )
-        if hosted.machine is not None:
-            self._drop_state(hosted.machine)
+        self._drop_state(hosted)
         self.partial_snapshots.end(replica.id, changes)
         self.turn.unfinished.pop(replica.id, None)
         self.after_engine_flush(lambda: self._log_install(hosted, descriptor, then))
@@ -340,15 +347,18 @@ class ReplicaLifecycle(Generic[M]):
     ) -> None:
         replica = hosted.replica
         machine = self._make_machine(replica.id, descriptor)
-        self.pipeline.forget(replica.id)
-        hard_state = replica.hard_state
-        self.pipeline.add(
-            LogItem(replica.id, start=machine.applied, hard_state=hard_state, commit=machine.applied.index)
-        )
+        start, info = machine.applied, records.encode(descriptor.descriptor)
+        # A damaged replica has acknowledged entries after its snapshot, which the reset record must keep (rule 81).
+        kept = replica.suffix(start.index) if replica.is_damaged and replica.log.holds(start) else ()
+        if not kept:
+            self.pipeline.forget(replica.id)
+        commit = max(replica.committed, start.index) if kept else start.index
+        self.pipeline.add(LogItem(replica.id, start, replica.hard_state, kept, commit, descriptor=info))
         self.pipeline.then(lambda: self._installed(hosted, machine, then))
 
     def _installed(self, hosted: LocalReplica[M], machine: M, then: Callable[[], None]) -> None:
         hosted.installing = False
         hosted.machine = machine
         self.turn.activate(hosted).restore(machine.applied, machine.descriptor.membership)
+        hosted.damaged, hosted.replica.is_damaged = None, False
         then()

@@ -99,7 +99,7 @@ def find_split_children(
 
 
 def _find_pending_splits(lifecycle: ReplicaLifecycle[M], recovered: Mapping[ReplicaId, RecoveredReplica]) -> None:
-    replicas = [hosted.replica for hosted in lifecycle.hosted.values()]
+    replicas = [hosted.replica for hosted in lifecycle.hosted.values() if hosted.damaged is None]
     logs = [(replica.suffix(replica.applied), replica.committed) for replica in replicas]
     children = find_split_children(logs, recovered, lifecycle.hosted, lifecycle.is_tombstoned)
     lifecycle.pending_split_children.update(children)
@@ -133,6 +133,8 @@ def _resume(
     if not holds(start, entries, point):
         start, entries = point, []
         lifecycle.pipeline.add(LogItem(replica, start=start, hard_state=log.hard_state, commit=start.index))
+    if not log.descriptor:
+        lifecycle.pipeline.add(LogItem(replica, descriptor=records.encode(descriptor.descriptor)))
     lifecycle.add_replica(replica, descriptor, log.hard_state, start, entries, max(log.commit, point.index))
 
 

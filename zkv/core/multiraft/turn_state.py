@@ -7,7 +7,9 @@ from zkv.core.multiraft.interfaces import StateMachine
 from zkv.core.protocol.frames import PeerMessage
 from zkv.core.raft.messages import LogBatch
 from zkv.core.raft.replica import Replica
+from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import WriteBatch
+from zkv.core.shard.records import ReplicaRecord
 from zkv.ids import NodeId, ReplicaId, ShardId
 
 PeerAddress = tuple[NodeId, int]  # a node, and the incarnation that a message is meant for (rule 1)
@@ -16,9 +18,10 @@ M = TypeVar("M", bound=StateMachine)
 
 
 class LocalReplica(Generic[M]):
-    """One replica of this process. `machine` is None for a learner that waits for its first snapshot."""
+    """One replica of this process. `machine` is None while it waits for its first snapshot, or is `damaged`."""
 
     __slots__ = (
+        "damaged",
         "destroyed",
         "installing",
         "is_loading",
@@ -35,6 +38,7 @@ class LocalReplica(Generic[M]):
         self.shard = shard
         self.replica = replica
         self.machine = machine
+        self.damaged: ReplicaRecord | None = None  # its record, while its rows are damaged (rule 81)
         self.since_ms = 0  # when it was created here, or loaded
         self.turn = 0  # the last turn that touched it
         self.leadership = (0, 0, False)  # term, leader and whether it leads, as of the last such turn
@@ -42,6 +46,18 @@ class LocalReplica(Generic[M]):
         self.destroyed = False
         self.is_loading = False  # committed entries wait until their rows are in memory
         self.loaded_to = 0  # the entries up to this index have waited already
+
+    @property
+    def descriptor(self) -> ShardDescriptor | None:
+        """The shard as this replica has stored it; None before its first snapshot."""
+        if self.machine is not None:
+            return self.machine.descriptor
+        return None if self.damaged is None else self.damaged.descriptor
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether it is a learner that has acknowledged nothing and installs no snapshot, so that it may be deleted."""
+        return self.machine is None and self.damaged is None and not self.installing
 
 
 @dataclass(slots=True)

@@ -41,22 +41,26 @@ class DeletedVersions:
 
         The caller deletes the replica in the same turn.
         """
-        if hosted.machine is None:
+        machine, replica = hosted.machine, hosted.replica
+        if machine is not None:
+            counter, merging = machine.counter, machine.merging.state
+        elif hosted.damaged is not None:
+            counter, merging = records.stored_applied(self._rows, replica.id).counter, hosted.damaged.merging
+        else:
             return
-        log = hosted.replica.log
-        bound = version_bound(hosted.machine, log.slice(hosted.machine.applied.index, log.last_index))
+        bound = version_bound(counter, merging, replica.membership, replica.suffix(replica.applied))
         if bound > self.highest:
             self.highest = bound
             changes[_ROW] = bound.to_bytes(VERSION_BYTES, "big")
 
 
-def version_bound(machine: ShardStateMachine, unapplied: Iterable[Entry]) -> int:
+def version_bound(counter: int, merging: merge.MergeState, members: Membership, unapplied: Iterable[Entry]) -> int:
     """An upper bound of the version counter after these entries. Another replica may have applied them already."""
-    copying = machine.merging.state.copying
-    bound = max(machine.counter, copying.counter if copying is not None else 0)
+    copying = merging.copying
+    bound = max(counter, copying.counter if copying is not None else 0)
     for entry in unapplied:
         if entry.kind == EntryKind.MEMBERSHIP:
-            bound += counter_step(machine.descriptor.membership, _membership.decode(entry.payload))
+            bound += counter_step(members, _membership.decode(entry.payload))
         elif entry.kind != EntryKind.NOOP:
             bound = max(bound, _raised_to(entry)) + ENTRY_VERSIONS_MAX
     return bound

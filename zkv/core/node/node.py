@@ -34,6 +34,7 @@ from zkv.core.node.periodic.derived_data import DerivedData
 from zkv.core.node.periodic.work import PeriodicWork
 from zkv.core.node.quotas.node_quotas import NodeQuotas
 from zkv.core.node.registration import CoordinatorSession, NodeIdentity
+from zkv.core.node.repair.service import Repairs
 from zkv.core.node.request_service import RequestService
 from zkv.core.node.rolled_back_directories import notify_rolled_back
 from zkv.core.node.shard_closer import ShardCloser
@@ -163,6 +164,7 @@ class Node:
             self.service.clocks,
         )
         self.periodic_work = PeriodicWork(self.host, self.registration, self.follower, self.links, self.addresses)
+        self.repairs = Repairs(self.host, self.snapshot_streams, self.follower, self.links.protocol_of)
         self._shard_closer = ShardCloser(self.host)
         self._coordinator_orders = CoordinatorOrders(
             self.host,
@@ -179,6 +181,7 @@ class Node:
             self._coordinator_orders,
             self.transactions,
             self.catch_up.reports,
+            self.repairs,
             self.merge_driver,
             self.snapshot_streams,
         )
@@ -239,7 +242,7 @@ class Node:
             events, messages = self.periodic_work.run(
                 self.cluster, self.service.reads.changefeeds, self.snapshot_streams
             )
-            self._out.events += events
+            self._out.events += events + self.repairs.run(is_disk_full=self.service.disk_full)
             self._out.coordinator += messages
 
     def from_client(self, origin: bytes, message: ClientMessage) -> None:
@@ -535,6 +538,7 @@ class Node:
             "background_work": dict(self.host.budget.used),
             "failed_logins": self.access.clients.failed_logins,
             **self.service.grants.figures(),
+            **self.repairs.figures(),
             **self._gauges(),
         }
 

@@ -8,10 +8,12 @@ from zkv.core.multiraft.snapshots import SnapshotStreams
 from zkv.core.node.catch_up.reports import LagReports
 from zkv.core.node.coordinator_orders import CoordinatorOrders
 from zkv.core.node.merge.merge_driver import MergeDriver
+from zkv.core.node.repair.service import Repairs
 from zkv.core.node.rolled_back_directories import check_rolled_back
 from zkv.core.node.transactions.transaction_resolver import TransactionResolver
 from zkv.core.protocol.catch_up import Backlog, CatchUpMessage, LogFloor, LogFloorRequest
 from zkv.core.protocol.frames import PeerHeartbeat, ReplicaRemoved, ReplicaRolledBack
+from zkv.core.protocol.repairs import LogCopy, LogCopyRequest, RepairMessage, RepairRequest
 from zkv.core.protocol.transaction_status import TransactionStatus
 from zkv.core.shard.merge.messages import (
     FetchMergeChunk,
@@ -27,7 +29,7 @@ from zkv.ids import NodeId
 
 _MERGES: Final = (FetchMergeChunk, MergeChunkReply, MergeRejected, MergeOutcomeRequest, MergeOutcome)
 _Notice = PeerHeartbeat | ReplicaRolledBack | ReplicaRemoved | TransactionStatus
-_Message = _Notice | CatchUpMessage | MergeMessage | SnapshotMessage
+_Message = _Notice | CatchUpMessage | RepairMessage | MergeMessage | SnapshotMessage
 
 
 class PeerHandlers(NamedTuple):
@@ -38,6 +40,7 @@ class PeerHandlers(NamedTuple):
     orders: CoordinatorOrders
     transactions: TransactionResolver
     lag_reports: LagReports
+    repairs: Repairs
     merges: MergeDriver
     snapshots: SnapshotStreams[ShardStateMachine]
 
@@ -54,6 +57,8 @@ def deliver(handlers: PeerHandlers, message: _Message, sender: NodeId) -> str:
         handlers.transactions.receive(message, sender)
     elif isinstance(message, LogFloorRequest | LogFloor | Backlog):
         handlers.lag_reports.receive(message, sender)
+    elif isinstance(message, RepairRequest | LogCopyRequest | LogCopy):
+        handlers.repairs.receive(message, sender)
     elif isinstance(message, _MERGES):
         handlers.merges.receive(message, sender)
     else:

@@ -9,8 +9,12 @@ from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.records import ReplicaRecord
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.state_machine import FROZEN, FROZEN_RETRY_MS, ShardStateMachine
+from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.shard_map import ShardMap
+from zkv.core.shardmap.slots import slot_of
 from zkv.ids import NodeId
 
 _SPLIT_RETRY_MS = 5
@@ -60,6 +64,25 @@ def not_leader(
         detail = "the shard has no leader" + (f": no answer from {' and '.join(sorted(missing))}" if missing else "")
         return Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, detail, descriptor=descriptor)
     return Rejected(group.id, Reason.NOT_LEADER, EFFECT_NONE, f"the shard's leader is {leader}", descriptor=descriptor)
+
+
+def damage_text(record: ReplicaRecord, shard_map: ShardMap | None) -> str:
+    """Return the sentence that names the table and the keys of a damaged replica."""
+    info, (start, end) = record.descriptor, record.damage or (b"", b"")
+    table = shard_map.tables.get(info.table) if shard_map is not None else None
+    if info.partitioner == Partitioner.HASH:
+        keys = f"the keys of the hash slots from {slot_of(start)} to {slot_of(end) if end else 'the last'}"
+    else:
+        first, last = [repr(key.rstrip(b"\0\1"))[1:] for key in (start, end)]  # without the padding of a bound
+        keys = f"the keys between {first if start else 'the start'} and {last if end else 'the end'}"
+    return f"the replica of shard {info.shard} of table {table.name if table else info.table} is damaged in {keys}"
+
+
+def damaged(group: Group, record: ReplicaRecord, me: NodeId, shard_map: ShardMap | None) -> Rejected:
+    """Return the rejection of a request by a damaged replica that knows no leader."""
+    detail = f"on {me}, {damage_text(record, shard_map)}, and no sound replica leads (see docs/operate/damage.md)"
+    shown = shard_map.shards.get(group.shard) if shard_map is not None else None
+    return Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, detail, descriptor=shown)
 
 
 def others_full(hosted: LocalReplica[ShardStateMachine]) -> str:

@@ -101,7 +101,7 @@ class CoordinatorSession:
         changed = [
             replica
             for replica in hosted
-            if replica.machine is not None
+            if replica.descriptor is not None
             and (replica.replica.membership.learners or acknowledged.get(replica.replica.id) != _key(replica))
         ]
         new = [replica for replica in changed if self._last_sent(replica.replica.id) != _key(replica)]
@@ -226,15 +226,15 @@ class CoordinatorSession:
 
 def report_of(hosted: LocalReplica[ShardStateMachine]) -> ShardReport | None:
     """Return a replica's descriptor, role and log position for the coordinator; None if it has no state yet."""
-    machine, replica = hosted.machine, hosted.replica
-    if machine is None:
+    info, replica = hosted.descriptor, hosted.replica
+    if info is None:
         return None
     leading = replica.role is Role.LEADER
     return ShardReport(
         replica=replica.id,
-        info=msgspec.structs.replace(machine.descriptor, leader=replica.leader, term=replica.published_term),
+        info=msgspec.structs.replace(info, leader=replica.leader, term=replica.published_term),
         is_leader=leading,
-        applied=machine.applied.index,
+        applied=replica.applied,
         rows=-1,
         bytes=-1,
         matches=replica.progress() if leading else (),
@@ -243,7 +243,6 @@ def report_of(hosted: LocalReplica[ShardStateMachine]) -> ShardReport | None:
 
 
 def _key(hosted: LocalReplica[ShardStateMachine]) -> _Key:
-    machine = hosted.machine
-    assert machine is not None
-    info = machine.descriptor
+    info = hosted.descriptor
+    assert info is not None
     return (info.range_version, info.membership.version, *hosted.replica.leadership)

@@ -125,6 +125,7 @@ class RequestService:
         self._request_sampler = sampler
         self._leaders = leaders
         self._voters_of = follower.voters_of
+        self._follower = follower
         self._splitting_shards = splits.waiting
         self._awaits_split = splits.is_postponed
         self._protocol_of = protocol_of
@@ -167,6 +168,9 @@ class RequestService:
                 missing = [] if leader else self._leaders.silent_voters(hosted, own)
                 self._forward_or_redirect(group, route, leader, own, forward=forward, missing=missing)
                 return
+        if hosted is not None and hosted.damaged is not None and not hosted.replica.leader and info is not None:
+            self._reply(route, refusals.damaged(group, hosted.damaged, self.me, self._follower.map))
+            return
         leader = self._leaders.find_leader(info) if forward else self._leaders.shown_leader(info)
         self._forward_or_redirect(group, route, leader, info, forward=forward)
 

@@ -7,6 +7,7 @@ import msgspec
 from zkv import limits
 from zkv.core.message import Message
 from zkv.core.protocol.catch_up import CatchUpMessage
+from zkv.core.protocol.repairs import RepairMessage
 from zkv.core.protocol.transaction_status import TransactionStatus
 from zkv.core.raft.messages import RaftMessage
 from zkv.core.shard.merge.messages import MergeMessage
@@ -104,6 +105,7 @@ PeerMessage = (
     | UserForward
     | ForwardReply
     | CatchUpMessage
+    | RepairMessage
     | SnapshotMessage
     | ReplicaRemoved
     | MergeMessage

@@ -276,8 +276,8 @@ class LeaderState:
         return self._any_disk_full
 
     def peers_without_disk_space(self) -> list[ReplicaId]:
-        """The peers that reported a full disk."""
-        return [replica for replica, peer in self.peers.items() if peer.disk_full]
+        """The peers that reported a full disk. A damaged peer also reports that if it only lacks memory."""
+        return [replica for replica, peer in self.peers.items() if peer.disk_full and not peer.is_damaged]
 
     def _peers_without_appends(self, now_ms: int) -> set[Progress]:
         """Return the peers that get no entries: their disks are full, and the others form a majority.
@@ -391,6 +391,8 @@ class LeaderState:
         if peer is None or peer not in self._voting_peers or (peer.disk_full and not self.lacks_disk_quorum(now_ms)):
             return False
         if not peer.is_active(self._active_since_ms(now_ms)) and now_ms >= self._check_quorum_from_ms:
+            return False
+        if peer.is_damaged:
             return False
         self.transfer.target = target
         self.transfer.deadline_ms = now_ms + self._timing.election_ms_min

@@ -20,6 +20,11 @@ def decode_membership(payload: bytes) -> Membership:
     return _decoder.decode(payload)
 
 
+def voter_ids(membership: Membership) -> frozenset[ReplicaId]:
+    """The replica ids of the voters."""
+    return frozenset(member.replica for member in membership.voters)
+
+
 def find(membership: Membership, replica: ReplicaId) -> Member | None:
     """The voter or learner with that id, or None."""
     for member in membership.voters:

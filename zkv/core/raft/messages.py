@@ -157,7 +157,8 @@ class LogItem(Message, frozen=True, gc=False):
     `start`: (index, term) of the entry before the first one that the log keeps. All earlier records of the replica are
     void, because a snapshot was installed or a checkpoint rewrote them (rules 5 and 21). `entries` cancel all earlier
     entries of the replica from entries[0].index on (rule 2). `commit`: the commit mark, where replay ends (rule 3); 0:
-    unchanged. `deleted`: the replica was deleted.
+    unchanged. `deleted`: the replica was deleted. `descriptor`: the encoded ShardDescriptor of some time since `start`,
+    which identifies the replica if the engine loses its record (rule 81); b"": unchanged.
     """
 
     replica: ReplicaId
@@ -166,6 +167,7 @@ class LogItem(Message, frozen=True, gc=False):
     entries: tuple[Entry, ...] = ()
     commit: int = 0
     deleted: bool = False
+    descriptor: bytes = b""
 
 
 class LogBatch(Message, frozen=True, gc=False):

@@ -33,6 +33,7 @@ class Progress:
         "disk_full",
         "held_before",
         "hibernating_round",
+        "is_damaged",
         "last_index_max",
         "last_reply_ms",
         "match",
@@ -64,6 +65,7 @@ class Progress:
         self.sent_commit = 0
         self.disk_full = False  # the peer's disk is full: send no entries that other replicas can hold
         self.catch_up_to = 0  # despite that, send entries until it has this one, because they free its space
+        self.is_damaged = False  # the peer stores entries, but has no usable rows (rule 81)
         self.last_index_max = 0  # index of the entry that removes the peer: send nothing after it; 0: no removal
         self.hibernating_round = 0  # the latest round that the peer answered while hibernating
 
@@ -155,9 +157,10 @@ class Progress:
         return self.last_reply_ms > since_ms
 
     def is_caught_up(self, log: Log) -> bool:
-        """Whether the peer is in REPLICATE, and the entries that it lacks fit into one append."""
+        """Whether the peer is sound and in REPLICATE, and the entries that it lacks fit into one append."""
         return (
             self.phase is Phase.REPLICATE
+            and not self.is_damaged
             and self.match >= log.start_index
             and log.bytes_between(self.match, log.last_index) <= limits.APPEND_BYTES_MAX
         )

@@ -23,7 +23,7 @@ from zkv.core.raft.election import (
 from zkv.core.raft.election_gate import ElectionGate
 from zkv.core.raft.leader import LeaderState
 from zkv.core.raft.log import Log, is_valid_append
-from zkv.core.raft.membership import changed, decode_membership, encode_membership, find
+from zkv.core.raft.membership import changed, decode_membership, encode_membership, find, voter_ids
 from zkv.core.raft.messages import (
     AppendReply,
     AppendRequest,
@@ -45,11 +45,6 @@ from zkv.core.raft.ready import BEGINNING, EntryId, Ready, Rng, Timing
 from zkv.ids import NodeId, ReplicaId, ShardId
 
 __all__ = ["ReadState", "ReadTicket", "Replica", "Role"]
-
-
-def voter_ids(membership: Membership) -> frozenset[ReplicaId]:
-    """The replica ids of the voters."""
-    return frozenset(member.replica for member in membership.voters)
 
 
 class Replica:
@@ -105,6 +100,7 @@ class Replica:
         self.leader_state: LeaderState | None = None
         self.disk_full = False  # the disk is nearly full: set by the owner, reported to the leader
         self.removed = False  # the removal of this replica is applied: it never campaigns again
+        self.is_damaged = False  # set by the owner: it votes and appends, but never campaigns (rule 81)
         self.dropped = 0
         self._recovered: Membership | None = None  # see `recover_alone`
         self.leader_seen_ms: int | None = None  # when a leader last sent a message, or this replica last led
@@ -288,6 +284,10 @@ class Replica:
         elif self._is_hibernating:
             self._is_hibernating = False
             self._election_timer.retry_soon(has_waited=is_leader_silent)
+
+    def leave_term(self, seen_term: int) -> None:
+        """Become a follower in a term above both the present one and `seen_term`."""
+        self._become_follower(max(self.term, seen_term) + 1)
 
     # Output
 
@@ -504,6 +504,8 @@ class Replica:
 
     def wants_snapshot(self, snapshot: EntryId) -> bool:
         """Whether this replica is not removed, lacks this entry, and has committed less than it (rule 21)."""
+        if self.is_damaged:  # it needs any snapshot that does not set it back
+            return self.log.applied <= snapshot.index
         return not self.removed and self.log.committed < snapshot.index and not self.log.holds(snapshot)
 
     def restore(self, snapshot: EntryId, membership: Membership) -> None:
@@ -730,7 +732,9 @@ class Replica:
     # Roles
 
     def _can_campaign(self) -> bool:
-        """Whether the replica is a voter without a committed, unapplied membership change (rule 11)."""
+        """Whether the replica is a sound voter without a committed, unapplied membership change (rule 11)."""
+        if self.is_damaged:
+            return False
         changes = self.log.pending_memberships
         return self.id in self._voters and not self.removed and not (changes and changes[0] <= self.log.committed)
 

@@ -5,11 +5,11 @@ import msgspec
 from zkv.core.message import Message
 from zkv.core.shard.commands import Result
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.key_layout import numbered_range
+from zkv.core.shard.key_layout import KvReader, numbered_range, prefixed_key
 from zkv.core.shard.merge.entries import MergeState
 from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.space_map import SpaceMap
-from zkv.ids import ShardId
+from zkv.ids import ReplicaId, ShardId
 
 
 class Applied(Message, frozen=True, gc=False):
@@ -30,6 +30,7 @@ class ReplicaRecord(Message, frozen=True, gc=False):
     A split does not move rows, so two replicas can share a space, each with its own range. Sessions have no range:
     `sessions` is their space, 0 if it is `space`. `more`: further spaces, from merged shards (`space_map`). `older`:
     spaces with past changes from before a split or a merge, each with the last version there (`changefeed`).
+    `damage`: the replica needs a snapshot, because it has lost state of this range of partition keys (rule 81).
     """
 
     descriptor: ShardDescriptor
@@ -38,6 +39,7 @@ class ReplicaRecord(Message, frozen=True, gc=False):
     more: tuple[tuple[bytes, int], ...] = ()
     merging: MergeState = MergeState()
     older: tuple[tuple[int, int], ...] = ()
+    damage: tuple[bytes, bytes] | None = None
 
 
 class PartialSnapshotRecord(Message, frozen=True, gc=False):
@@ -66,6 +68,11 @@ _batch = msgspec.msgpack.Decoder(tuple[WritingGroup, ...])
 def decode_applied(data: bytes) -> Applied:
     """Decode an Applied record. Raises ValueError if the engine holds anything else."""
     return _applied.decode(data)
+
+
+def stored_applied(rows: KvReader, replica: ReplicaId) -> Applied:
+    """Read the Applied record of a replica that has one."""
+    return decode_applied(rows.get(prefixed_key(b"a", replica)) or b"")
 
 
 def decode_replica_record(data: bytes) -> ReplicaRecord:

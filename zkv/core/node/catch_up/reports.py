@@ -109,7 +109,7 @@ class LagReports:
 
     def _report_backlog(self, conditions: NodeConditions) -> None:
         awake = [hosted.replica for hosted in self._host.hosted.values() if not hosted.replica.is_hibernating]
-        logs = [replica.log for replica in awake]
+        logs = [replica.log for replica in awake if not replica.is_damaged]
         unapplied = sum([log.bytes_between(log.applied, min(log.committed, log.persisted)) for log in logs])
         in_memory = conditions.engine_backlogged or unapplied > limits.LAG_BYTES_MAX
         before, self.own = self.own, Backlog(in_memory, conditions.compactions_lag, conditions.refuses_snapshots)

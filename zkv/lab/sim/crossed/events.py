@@ -108,6 +108,36 @@ def fill_disks(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
         occurrence.took_effect = bool(directories)
 
 
+def damage_rows(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Make a range of a voter's engine unreadable, and restart its node. It may crash again during the repair.
+
+    Nothing happens while another node lacks rows, so each shard keeps a sound majority.
+    """
+    voters = [node for node in (*_voters(scene, shard), *_leaders(scene, shard)) if node.alive]
+    if not voters:
+        return
+    node = rng.choice(voters)
+    hosted = node.host.hosted.get(shard.info.shard)
+    if hosted is None or any(_lacks_rows(other) for other in scene.cluster.nodes if other is not node):
+        return
+    keys = [b"", *[key for key, _ in node.store.engine.scan(b"", b"z")], b"z"]
+    first, kind = rng.randrange(len(keys) - 1), rng.choice(b"adeikmnpst")
+    block = (keys[first], keys[min(first + rng.choice([1, 10, 100]), len(keys) - 1)])
+    own = hosted.machine.owned_ranges() if hosted.machine is not None else []
+    lost = rng.choice([*own, *own, block, block, (bytes([kind]), bytes([kind + 1])), (b"", rng.choice(keys[1:]))])
+    node.machine.data_dir.unreadable = [lost]
+    scene.world.log(f"{node.name}: its rows from {lost[0]!r} to {lost[1]!r} are damaged")
+    scene.coverage.strike(matrix.DAMAGED_ROWS, [shard])
+    yield from _outage(scene, [node], rng, rng.choice(_DOWN_S))
+    if rng.random() < 0.5:
+        yield Pause(rng.random())
+        yield from _outage(scene, [node], rng, _DOWN_S[0])
+
+
+def _lacks_rows(node: SimNode) -> bool:
+    return bool(node.machine.data_dir.unreadable) or any(one.machine is None for one in node.host.hosted.values())
+
+
 def drop(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
     """Drop the table of the shard, unless it is being dropped. Then create it again, unless its users do that."""
     name = shard.table
@@ -202,6 +232,7 @@ EVENTS: Final[dict[str, Event]] = {
     matrix.QUOTA: refuse_writes,
     matrix.EVICTION: evict,
     matrix.FULL_DISK: fill_disks,
+    matrix.DAMAGED_ROWS: damage_rows,
     matrix.MAJORITY_OUTAGE: lose_majority,
     matrix.TOTAL_OUTAGE: lose_all,
 }

@@ -44,6 +44,7 @@ WRONG_CLOCK: Final = "wrong clock"
 QUOTA: Final = "quota"
 EVICTION: Final = "eviction"
 FULL_DISK: Final = "full disk"
+DAMAGED_ROWS: Final = "damaged rows"
 BACKUP_POINT: Final = "backup point"
 MAJORITY_OUTAGE: Final = "majority outage"
 TOTAL_OUTAGE: Final = "total outage"
@@ -60,6 +61,7 @@ EVENTS: Final = (
     QUOTA,
     EVICTION,
     FULL_DISK,
+    DAMAGED_ROWS,
     BACKUP_POINT,
     MAJORITY_OUTAGE,
     TOTAL_OUTAGE,

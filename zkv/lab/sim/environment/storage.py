@@ -9,7 +9,7 @@ torn. The real recovery must also find flipped bits. The state engine loses any 
 import random
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from pathlib import Path
 from typing import NamedTuple, Protocol
@@ -31,6 +31,7 @@ from zkv.storage.kept_files import KeptFiles
 from zkv.storage.log import Log
 from zkv.storage.memory import MemoryEngine
 from zkv.storage.replay import RecoveredReplica, Replay
+from zkv.storage.salvage import lose_ranges
 from zkv.storage.segment_file import SUFFIX
 from zkv.storage.segment_format import HEADER_BYTES
 
@@ -93,6 +94,7 @@ class SimulatedDataDir:
         self.disk = SimulatedDisk(rng)
         self.is_below_reserve = False  # free space is below the reserve
         self.was_damaged = False
+        self.unreadable: list[tuple[bytes, bytes]] = []  # ranges of the engine that the next start finds damaged
         self.start_error = ""  # why its process does not start
         self.expected_log = Replay()  # the content that the log must have
         self.possible_log: Replay | None = None  # or this content, if a crash interrupted a write that was completed
@@ -147,6 +149,12 @@ class SimulatedDataDir:
         self.was_damaged = True
         return f"a bit of byte {offset} of {path.name} is flipped"
 
+    def salvage(self, logs: Mapping[ReplicaId, RecoveredReplica]) -> None:
+        """Lose the `unreadable` ranges and mark the damaged replicas, as `zkv.storage.salvage` does in its copy."""
+        if self.unreadable:
+            lose_ranges(self.engine, self.unreadable, logs)
+            self.unreadable = []
+
     def lose_rows(self) -> str:
         """Empty the state engine but keep the log (rule 1). Mark the directory as damaged; return a description."""
         self.engine = MemoryEngine()
@@ -157,7 +165,7 @@ class SimulatedDataDir:
 def _copy(log: Replay) -> Replay:
     copied = Replay()
     for replica, held in log.replicas.items():
-        copied.replicas[replica] = RecoveredReplica(held.start, held.hard_state, list(held.entries), held.commit)
+        copied.replicas[replica] = replace(held, entries=list(held.entries))
     return copied
 
 
@@ -206,6 +214,7 @@ class SimulatedStore:
         self.data_dir = data_dir
         self.engine = data_dir.engine
         self.log, self.recovered = data_dir.open()
+        data_dir.salvage(self.recovered)
         files = KeptFiles(data_dir.disk, _LOG, data_dir.incarnation)
         self.kept = SimulatedKeptLog(world, files, random.Random(data_dir.incarnation), wake, lambda: self._closed)
         self.full = False

@@ -1,0 +1,66 @@
+"""Real nodes repair flipped bits in their rows, without an operator or a supervisor."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import zkv
+from tests.cluster.waits import wait_until
+from zkv.storage.scrub import Progress
+from zkv.testing import Cluster
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+KEY = b"000500"
+
+
+def fill(client: zkv.Client, table: str) -> dict[bytes, bytes]:
+    rows = {b"%06d" % number: os.urandom(500) for number in range(1_000)}
+    client.create_table(table, "range")
+    client.mput(rows, table=table)
+    return rows
+
+
+def flip_bit(cluster: Cluster, node: str, value: bytes) -> None:
+    """Damage a row while the node is down, and wait until the node has found that by a scrub or a read."""
+    cluster.terminate(node)
+    folder = cluster.folder_of(node)
+    for file in filter(Path.is_file, (folder / "rows").iterdir()):
+        file.write_bytes(file.read_bytes().replace(value[99:120], bytes([value[99] ^ 1]) + value[100:120]))
+    Progress().save(folder / "scrub")
+    cluster.start(node)
+    wait_until(lambda: "waits for a copy" in cluster.log(node), "the node finds the damage")
+
+
+def test_flipped_bits_on_two_nodes_lose_nothing(tmp_path: Path) -> None:
+    with (
+        Cluster(3, tmp_path, options={"node2": ["--engine", "sqlite"]}) as cluster,
+        cluster.client(timeout_s=20) as client,
+    ):
+        tables = {node: fill(client, node) for node in ("node1", "node2")}
+        cluster.wait_until_whole()
+        for node, rows in tables.items():
+            flip_bit(cluster, node, rows[KEY])
+        wait_until(lambda: not list(tmp_path.glob("*/rows.damaged")), "the replicas are repaired")
+        cluster.kill("node3")
+        for node, rows in tables.items():
+            assert client.mget(list(rows), table=node) == rows
+            assert cluster.log(node).count("replica is repaired") == 1
+
+
+def test_single_node_serves_its_other_tables_and_can_drop_the_damaged_one(tmp_path: Path) -> None:
+    with Cluster(1, tmp_path) as cluster, cluster.client(timeout_s=20) as client:
+        flip_bit(cluster, "node1", fill(client, "orders")[KEY])
+        client.put("other", "1")
+        with pytest.raises(zkv.ZkvError, match="table orders is damaged in the keys between '0004"):
+            client.get(KEY, table="orders", timeout_s=1)
+        assert (cluster.folder_of("node1") / "rows.damaged").exists()
+        with pytest.raises(zkv.Timeout):
+            client.drop_table("orders", timeout_s=2)
+        command = ["recover", "drop", "orders", "--accept-data-loss", "--address", cluster.address]
+        subprocess.run([sys.executable, "-m", "zkv", *command], check=True)
+        wait_until(lambda: "orders" not in client.tables(), "the drop ends")
+        fill(client, "orders")

@@ -1,0 +1,143 @@
+"""A replica with damaged rows keeps its log and its vote, serves nothing, and gets a snapshot (rule 81)."""
+
+import pytest
+
+from tests.core.node.kept_logs import KeepingTrio
+from tests.core.node.three_nodes import NAMES, RIGHT, SHARD
+from zkv.core.node.repair import service
+from zkv.core.protocol import messages as m
+from zkv.core.protocol.repairs import RepairMessage, RepairRequest
+from zkv.core.shard.commands import EFFECT_NONE, Rejected
+from zkv.core.shard.key_layout import row_range
+from zkv.core.snapshot.messages import SnapshotChunk
+from zkv.storage.salvage import lose_ranges
+
+ROWS = row_range(1, b"a2", b"a4")
+
+
+@pytest.fixture
+def trio() -> KeepingTrio:
+    cluster = KeepingTrio()
+    cluster.write(5)
+    cluster.pass_ms(50)
+    return cluster
+
+
+def damage(trio: KeepingTrio, name: str, lost: tuple[bytes, bytes] = ROWS, *, flushed: bool = True) -> None:
+    machine = trio.machines[name]
+    if not flushed:
+        machine.rows.crash(0)
+    lose_ranges(machine.rows, [lost], machine.recovered())
+    trio.crash(name)
+    trio.tell_map(machine)
+
+
+def damaged(trio: KeepingTrio, name: str) -> object:
+    return trio.machines[name].node.figures()["damaged_shards"]
+
+
+def wait_for_repair(trio: KeepingTrio, rows: int) -> None:
+    def is_repaired() -> bool:
+        first, *others = (sorted(row for _, row in trio.machines[name].rows.scan(b"r", b"s")) for name in NAMES)
+        return len(first) == rows and others == [first, first] and not any(damaged(trio, name) for name in NAMES)
+
+    trio.heal()
+    trio.lost = lambda source, target, message: False
+    trio.run(is_repaired, step_ms=20)
+
+
+@pytest.mark.parametrize("has_checkpoint", [False, True])
+@pytest.mark.parametrize(
+    "lost", [ROWS, (b"a", b"b"), (b"d", b"e"), (b"p", b"q"), (b"s", b"t"), (b"t", b"u"), (b"", b"z")]
+)
+def test_lost_state_is_fetched(trio: KeepingTrio, lost: tuple[bytes, bytes], has_checkpoint: bool) -> None:
+    if has_checkpoint:
+        trio.restart(trio.third)
+    before = trio.replica(trio.third)
+    damage(trio, trio.third, lost)
+    after = trio.replica(trio.third)
+    assert (damaged(trio, trio.third), after.hard_state, after.last) == ([SHARD], before.hard_state, before.last)
+    wait_for_repair(trio, 5)
+    assert trio.machines[trio.third].node.figures()["replicas_repaired"] == 1
+
+
+def test_lost_derived_data_and_map_damage_no_replica(trio: KeepingTrio) -> None:
+    damage(trio, trio.third, (b"e", b"o"))
+    assert damaged(trio, trio.third) == []
+    assert trio.machines[trio.third].node.host.lifecycle.next_space == 2
+
+
+def test_hibernating_followers_replace_their_damaged_leader(trio: KeepingTrio) -> None:
+    trio.run(lambda: trio.replica(trio.first).is_hibernating, step_ms=20)
+    damage(trio, trio.first)
+    wait_for_repair(trio, 5)
+
+
+def test_entries_acknowledged_during_the_snapshot_outlast_it(trio: KeepingTrio) -> None:
+    damage(trio, trio.third)
+    trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk)
+    trio.run(lambda: trio.offers > 0)
+    trio.isolate(trio.second)
+    trio.write(3)
+    assert not trio.replica(trio.first).transfer_leadership(trio.replica(trio.third).id)
+    wait_for_repair(trio, 8)
+    trio.crash(trio.third)
+    assert trio.replica(trio.third).last == trio.replica(trio.first).last
+
+
+def test_one_sound_replica_with_the_shortest_log_repairs_two(trio: KeepingTrio) -> None:
+    trio.isolate(trio.first)
+    trio.ask(trio.first, trio.put(b"never committed", 10))
+    trio.run(lambda: trio.leads(trio.second) or trio.leads(trio.third))
+    trio.write(3)
+    damage(trio, trio.second)
+    damage(trio, trio.third)
+    wait_for_repair(trio, 8)
+
+
+@pytest.mark.parametrize(("flushed", "shards"), [(True, [SHARD]), (False, [SHARD, RIGHT])])
+def test_new_shard_is_damaged_only_if_its_split_is_unapplied(trio: KeepingTrio, flushed: bool, shards: list) -> None:
+    trio.split(b"a5")
+    trio.pass_ms(100)
+    damage(trio, trio.third, flushed=flushed)
+    assert damaged(trio, trio.third) == shards
+    wait_for_repair(trio, 5)
+
+
+def test_without_a_sound_copy_rows_stay_and_the_error_names_the_keys(trio: KeepingTrio) -> None:
+    put, machine = trio.put(b"a", 1), trio.machines[trio.first]
+    for name in NAMES:
+        damage(trio, name)
+    trio.pass_ms(6_000, 100)
+    trio.restart(trio.first)
+    (reply,) = trio.answer(trio.first, put)
+    assert isinstance(reply, Rejected)
+    assert reply.effect == EFFECT_NONE
+    assert "table default is damaged in the keys between 'a2' and 'a4'" in reply.detail
+    assert len(list(machine.rows.scan(b"r", b"s"))) == 3
+    machine.node.from_coordinator(m.DropShard(1, SHARD, trio.replica(trio.first).id))
+    trio.run(lambda: not damaged(trio, trio.first))
+    assert not list(machine.rows.scan(b"r", b"t"))
+    assert machine.node.registration.deleted_versions.highest >= 5
+
+
+def test_waiting_replica_keeps_a_bounded_log(trio: KeepingTrio, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service, "_UNAPPLIED_BYTES_MAX", 2_000)
+    trio.lost = lambda source, target, message: isinstance(message, RepairRequest)
+    damage(trio, trio.third)
+    trio.write(3)
+    trio.pass_ms(500)
+    trio.write(3)
+    assert trio.replica(trio.third).last.index == trio.replica(trio.first).last.index - 3
+    wait_for_repair(trio, 11)
+
+
+def test_leader_of_protocol_5_is_not_asked(trio: KeepingTrio) -> None:
+    sent: list[object] = []
+    trio.machines[trio.first].protocol = 5
+    trio.lost = lambda source, target, message: bool(target == trio.first and sent.append(message))
+    damage(trio, trio.third)
+    trio.pass_ms(600, 20)
+    assert not any(isinstance(message, RepairMessage) for message in sent)
+    trio.machines[trio.first].paused = True
+    wait_for_repair(trio, 5)

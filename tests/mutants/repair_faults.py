@@ -1,0 +1,28 @@
+"""Faults in the repair of damaged rows."""
+
+from tests.mutants.mutant import Edit, Mutant
+
+_KINDS = ("crossed", "plain writes", "damaged rows")
+
+
+def _fault(name: str, breaks: str, file: str, old: str, new: str) -> Mutant:
+    edits = (Edit(f"zkv/core/{file}.py", old, new),)
+    return Mutant(name, "81", breaks, edits, tests=("tests/core/node/test_repairs.py",), include=_KINDS)
+
+
+FAULTS = (
+    _fault(
+        "replica with lost rows not marked",
+        "a replica serves without some of its rows",
+        "node/repair/marks",
+        " or keys is not None or self._has_lost_state(record)",
+        "",
+    ),
+    _fault(
+        "repair drops the entries after its snapshot",
+        "a restart loses acknowledged entries",
+        "multiraft/replica_lifecycle",
+        "if replica.is_damaged and replica.log.holds(start) else",
+        "if False else",
+    ),
+)

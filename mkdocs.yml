@@ -67,6 +67,7 @@ nav:
       - operate/point-in-time.md
       - operate/import.md
       - operate/upgrade.md
+      - operate/verify.md
       - operate/recover.md
       - operate/damage.md
       - operate/performance.md

@@ -54,6 +54,8 @@ CASES = [
     Case("ZkvDiskFillsUp", 11, series={'zkv_disk_free_bytes{process="n1"}': (1, 0)}),
     Case("ZkvDiskFillsUp", 11, series={'zkv_disk_low{process="n1"}': (1, 0)}),
     Case("ZkvReplicaLags", 6, series={'zkv_replica_lag_entries{process="n1"}': (20_000, 0)}),
+    Case("ZkvDamageFound", 2, series={'zkv_damage_found_total{process="n1"}': (0, 1)}),
+    Case("ZkvDamageNotRepaired", 31, series={'zkv_damaged_replicas{process="n1"}': (1, 0)}),
     Case("ZkvSlowDisk", 15, series={FLUSHES % "+Inf": (4, 110)}),
     Case("ZkvRestartsRepeatedly", 10, series={'zkv_restarts_total{process="n1"}': (0, 1)}),
     Case("ZkvRestartsRepeatedly", 10, series={'zkv_uptime_seconds{process="gateway/g1"}': (50, -1)}),

@@ -18,6 +18,7 @@ from zkv.monitoring.process_status import CoordinatorStatus, NodeStatus
 _HISTOGRAM: dict[str, Any] = {"buckets": [], "sum_s": 0.0}
 _NODE = {field.key: 0 for field in prometheus.FIELDS} | {
     "latencies": dict.fromkeys(prometheus._LATENCIES, _HISTOGRAM),
+    "damaged_shards": [],
     "background_work": {"expiry": 0},
     "round_trips": {"node2": _HISTOGRAM},
 }

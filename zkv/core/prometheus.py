@@ -73,6 +73,10 @@ FIELDS: Final = (
     _Field("disk_full", "zkv_disk_full", "gauge", "1 if the disk is full. A node then refuses writes."),
     _Field("disk_low", "zkv_disk_low", "gauge", "1 if the disk has little room left above the node's reserve."),
     _Field("disk_reserve_bytes", "zkv_disk_reserve_bytes", "gauge", "Free space below which the node refuses writes."),
+    _Field("scrubbed_bytes", "zkv_scrubbed_bytes_total", "counter", "Bytes of rows that scrubs have read."),
+    _Field("scrub_passed_s", "zkv_scrub_last_success_timestamp_seconds", "gauge", "End of the last clean scrub."),
+    _Field("damage_found", "zkv_damage_found_total", "counter", "Findings of damaged rows in this data directory."),
+    _Field("replicas_repaired", "zkv_replicas_repaired_total", "counter", "Damaged replicas that were repaired."),
     _Field("kept_log_bytes", "zkv_kept_log_bytes", "gauge", "Size of the log that is kept for lagging replicas."),
     _Field("catch_up_bytes", "zkv_catch_up_bytes_total", "counter", "Bytes of that log sent to lagging replicas."),
     _Field("delayed_writes", "zkv_delayed_writes_total", "counter", "Bulk writes that have waited for a lagging node."),
@@ -175,6 +179,9 @@ def add_statuses(
         for key, name, kind, meaning in FIELDS:
             if isinstance(status.get(key), int | float):
                 metrics.add(name, kind, meaning, status[key], process=process)
+        if "damaged_shards" in status:
+            meaning = "Replicas that wait for the repair of their rows."
+            metrics.add("zkv_damaged_replicas", "gauge", meaning, len(status["damaged_shards"]), process=process)
         for key, latencies in status.get("latencies", {}).items():
             if key in _LATENCIES and "buckets" in latencies:
                 metrics.add_histogram(*_LATENCIES[key], latencies["buckets"], latencies["sum_s"], process=process)

@@ -63,6 +63,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "More than 1% of the log flushes of {{ $labels.process }} take over 0.2 s."
+      - alert: ZkvDamageFound
+        expr: max by (job, process) (increase(zkv_damage_found_total[1d])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.process }} has found damaged rows within the last day. See its log, and check its disk."
+      - alert: ZkvDamageNotRepaired
+        expr: max by (job, process) (zkv_damaged_replicas) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.process }} has had damaged replicas for 30 minutes. See `zkv health` and its log."
       - alert: ZkvRestartsRepeatedly
         expr: >-
           max by (job, process) (delta(zkv_restarts_total[15m]) or resets(zkv_uptime_seconds[15m])) >= 3

@@ -220,7 +220,8 @@ class NodeProcess:
             self.store.flusher.has_other_clients = active > 1
             self._frames_by_client.clear()
             report_left_out_lines()
-            if not store.is_disk_stalled(now):
+            shard_map = node.follower.map  # a finding stops this node for its repair, so it waits for the others
+            if shard_map is not None and not shard_map.down_with_voters() and not store.is_disk_stalled(now):
                 self.scrubber.maintain(node.registration.scrub, now)
 
     def _poll_timeout_ms(self, now: int) -> int:

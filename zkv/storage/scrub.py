@@ -17,7 +17,7 @@ import msgspec
 
 from zkv.errors import StorageError
 from zkv.storage.engine import PRIVATE_PREFIX
-from zkv.storage.errors import CorruptionError
+from zkv.storage.errors import DamagedRows
 from zkv.storage.open_engine import stored_kind
 from zkv.storage.sqlite import SqliteEngine
 
@@ -58,7 +58,7 @@ class Progress(msgspec.Struct):
 def scrub(directory: Path, file: Path, bytes_per_s: int, wait: Callable[[float], bool]) -> None:
     """Begin or continue a scrub of the engine in `directory`, with its Progress in `file`.
 
-    `wait` gets the seconds of each pause, and returns whether to continue. Raises CorruptionError for damage.
+    `wait` gets the seconds of each pause, and returns whether to continue. Raises DamagedRows for damage.
     """
     progress = Progress.load(file)
     if progress.position is None:
@@ -122,7 +122,7 @@ def main() -> None:
     """Scrub the working directory, until stdin is closed. The arguments are the file of the Progress, and the rate."""
     try:
         scrub(Path(), Path(sys.argv[1]), int(sys.argv[2]), lambda s: not select.select([sys.stdin], [], [], s)[0])
-    except CorruptionError as error:
+    except DamagedRows as error:
         _drop_cached_pages(Path())
         sys.stderr.write(error.what[:_MESSAGE_CHARACTERS_MAX])
         sys.exit(FOUND_DAMAGE)

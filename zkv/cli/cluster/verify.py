@@ -72,7 +72,7 @@ def _compare(client: zkv.Client, names: list[str]) -> list[ShardResult]:
         verification = Verification(shard_map, secrets.randbits(61), report)
         finished.shards = verification.results
         for one in tables:
-            run(client.ask, verification.compare_table(one))
+            run(client.ask, verification.compare_table(one.name))
     return verification.results
 
 

@@ -113,6 +113,12 @@ class ShardMap:
         index = self._index.get(table)
         return tuple(index.shards) if index is not None else ()
 
+    def down_with_voters(self) -> list[NodeId]:
+        """Return the nodes that are down and still have a voter."""
+        down = [node for node, info in self.nodes.items() if info.state != NodeState.UP]
+        used = {one.node for info in self.shards.values() for one in info.membership.voters} if down else set()
+        return [node for node in down if node in used]
+
     def starts_of(self, table: TableId) -> tuple[bytes, ...]:
         """Return the start keys of the table's shards in range order."""
         index = self._index.get(table)

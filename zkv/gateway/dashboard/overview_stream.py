@@ -63,7 +63,7 @@ def picture_of(state: ClusterState) -> Picture:
         "totals": _selected(state.totals(), _TOTALS),
         "warnings": warnings,
         "backup_ages_s": _backup_ages_s(state),
-        "nodes": [_selected(row, _NODE) | {"conditions": _conditions(row)} for row in state.node_rows()],
+        "nodes": [_selected(row, _NODE) | {"conditions": _conditions(state, row)} for row in state.node_rows()],
         "coordinators": state.coordinator_rows(),
         "gateways": state.gateway_rows(),
         "operators": state.operator_rows()[: limits.DASHBOARD_OPERATORS_MAX],
@@ -104,9 +104,14 @@ def _selected(row: Row, names: tuple[str, ...]) -> Row:
     return {name: row[name] for name in names}
 
 
-def _conditions(row: Row) -> list[str]:
+def _conditions(state: ClusterState, row: Row) -> list[str]:
     """List what is unusual about a node, such as a full disk."""
     found = [str(row["duty"])] if row["duty"] != "serving" else []
+    status = state.statuses.get(str(row["id"]))
+    if status is not None and status.damage_found:
+        found.append(f"findings of damage: {status.damage_found}")
+    if status is not None and status.replicas_repaired:
+        found.append(f"replicas repaired: {status.replicas_repaired}")
     return [*found, *(["disk full"] if row["disk_full"] else []), *(["slow"] if row["slow"] else [])]
 
 

@@ -2,6 +2,8 @@
 
 The leader pauses the shard's writes until all voters have pinned its last entry. They then hash the pinned rows while
 the writes continue. A replica pins only at exactly that entry, so a late or lost message cannot cause a wrong result.
+
+A node that reads a damaged row is down for its repair. So nothing is hashed while another node is down.
 """
 
 from collections import Counter
@@ -15,7 +17,7 @@ from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shard.read_views.messages import PauseWrites, RenewSnapshot, WritesPaused
 from zkv.core.shard.read_views.spares import Digest, PinDigest, ReadDigest, SharePin, StatePinned
-from zkv.core.shardmap.messages import NodeState, TableInfo
+from zkv.core.shardmap.messages import TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import Unavailable, ZkvError
 from zkv.ids import NodeId, ShardId
@@ -60,11 +62,17 @@ class Verification:
         self._report = report
         self._rows = 0
 
-    def compare_table(self, table: TableInfo) -> Steps[None]:
-        """Compare the shards in key order, so that a split or a merge leaves out no key. A drop ends the comparison."""
-        position = yield from self._compare_shard(table, b"")
-        while position:
-            position = yield from self._compare_shard(table, position)
+    def compare_table(self, name: str) -> Steps[None]:
+        """Compare the shards in key order, so that a split or a merge leaves out no key.
+
+        A drop ends the comparison. If another table has the name by then, that one is compared.
+        """
+        done = None
+        while (table := self._map.table(name)) is not None and table.table != done:
+            position = yield from self._compare_shard(table, b"")
+            while position:
+                position = yield from self._compare_shard(table, position)
+            done = table.table
 
     def _compare_shard(self, table: TableInfo, position: bytes) -> Steps[bytes]:
         """Compare the shard that has this partition key, and return its end."""
@@ -81,18 +89,17 @@ class Verification:
     def _attempt(self, table: TableInfo, info: ShardDescriptor, *, is_last: bool) -> Steps[bool]:
         """Add the shard's result and return True, unless a further attempt may compare more voters."""
         self._number += 2  # the pause has the number below
-        nodes = self._map.nodes
-        answers: Answers = {voter.node: "the node is down" for voter in info.membership.voters}
-        up = [node for node in answers if node in nodes and nodes[node].state is NodeState.UP]
-        is_last = is_last or len(up) < majority(len(answers))
-        entry, refusals = yield from self._pin(info, up)
-        answers.update(refusals)
-        if is_last or not refusals:
-            answers.update((yield from self._digests(info, [node for node in up if node not in refusals])))
-        for node in up:
-            yield DigestCall(info, node, RenewSnapshot, (self._number, node, False))
-        if not is_last and any(isinstance(answers[node], str) for node in up):
-            return False
+        nodes, entry = [voter.node for voter in info.membership.voters], None
+        answers: Answers = dict.fromkeys(nodes, "another replica has sent no digest")
+        if down := self._map.down_with_voters():
+            answers.update(dict.fromkeys(nodes, f"{down[0]} is down"))
+        else:
+            entry, refusals = yield from self._pin(info, nodes)
+            answers.update(refusals or (yield from self._digests(info, nodes)))
+            for node in nodes:
+                yield DigestCall(info, node, RenewSnapshot, (self._number, node, False))
+            if not is_last and any(isinstance(one, str) for one in answers.values()):
+                return False
         self.results.append(ShardResult(table.name, info.shard, entry, judge(answers)))
         self._report(self._rows)
         return True
@@ -105,7 +112,7 @@ class Verification:
             return None, dict.fromkeys(nodes, f"no leader has paused the writes: {paused}")
         shared = yield DigestCall(info, paused.node, SharePin, (pause, paused.node), _PIN_MS)
         replies: dict[NodeId, object] = dict.fromkeys(nodes, shared)
-        if nodes and isinstance(shared, StatePinned):
+        if isinstance(shared, StatePinned):
             entry = shared.state.entry
             calls = [DigestCall(info, one, PinDigest, (self._number, one, shared.state, ()), _PIN_MS) for one in nodes]
             replies = yield from _ask(calls)
@@ -113,16 +120,19 @@ class Verification:
         return entry, {node: str(reply) for node, reply in replies.items() if not isinstance(reply, StatePinned)}
 
     def _digests(self, info: ShardDescriptor, nodes: list[NodeId]) -> Steps[Answers]:
-        answers: Answers = {}
+        """Return the complete digests of all nodes, or else only the reasons of the first nodes that have failed."""
+        digests: dict[NodeId, Digest] = {}
         before = self._rows
         while nodes:
             replies = yield from _ask([DigestCall(info, node, ReadDigest, (self._number, node)) for node in nodes])
-            for node, reply in replies.items():
-                answers[node] = reply if isinstance(reply, Digest) else str(reply)
-            nodes = [node for node, one in answers.items() if isinstance(one, Digest) and not one.digest]
-            self._rows = before + sum([one.rows for one in answers.values() if isinstance(one, Digest)])
+            failures: Answers = {node: str(one) for node, one in replies.items() if not isinstance(one, Digest)}
+            if failures:
+                return failures
+            digests.update({node: one for node, one in replies.items() if isinstance(one, Digest)})
+            nodes = [node for node, one in digests.items() if not one.digest]
+            self._rows = before + sum([one.rows for one in digests.values()])
             self._report(self._rows)
-        return answers
+        return {**digests}
 
 
 def _ask(calls: list[DigestCall]) -> Steps[dict[NodeId, object]]:
@@ -142,8 +152,6 @@ def judge(answers: Mapping[NodeId, Digest | str]) -> list[ReplicaResult]:
         one = answers[node]
         if isinstance(one, str):
             results.append(ReplicaResult(node, "not compared", reason=one))
-        elif agreed is None and len(counts) == 1:
-            results.append(ReplicaResult(node, "not compared", reason="too few other replicas have sent a digest"))
         else:
             verdict: Verdict = "disputed" if agreed is None else "equal" if one.digest == agreed else "differs"
             results.append(ReplicaResult(node, verdict if len(answers) > 1 else "single", one.rows, one.digest.hex()))

@@ -68,7 +68,7 @@ class SparePins:
         """Queue the request for a spare pin until `run` can decide it."""
         hosted = self._host.hosted.get(group.shard)
         if hosted is None or hosted.machine is None:  # the user's rights may be unchecked, and the shard may yet arrive
-            self._refuse(group, route, "the node has no replica of the shard")
+            self._refuse(group, route, "the node has no replica of the shard, or a damaged one")
             return
         if len(self._pins) + len(self.waiting) >= PINNED_MAX:
             self._refuse(group, route, TOO_MANY)

@@ -44,7 +44,8 @@ def test_flipped_bits_on_two_nodes_lose_nothing(tmp_path: Path) -> None:
         cluster.wait_until_whole()
         for node, rows in tables.items():
             flip_bit(cluster, node, rows[KEY])
-        wait_until(lambda: not list(tmp_path.glob("*/rows.damaged")), "the replicas are repaired")
+        wait_until(lambda: all("is repaired" in cluster.log(node) for node in tables), "the replicas are repaired")
+        wait_until(lambda: not list(tmp_path.glob("*/rows.damaged")), "the old files are deleted")
         cluster.kill("node3")
         for node, rows in tables.items():
             assert client.mget(list(rows), table=node) == rows

@@ -52,7 +52,8 @@ from zkv.server.scrubber import Scrubber
 from zkv.server.settings import NodeSettings
 from zkv.server.snapshot_throttle import RunQueueDelay, SnapshotThrottle
 from zkv.server.store import Store
-from zkv.storage.errors import REJOIN_ADVICE
+from zkv.storage.errors import REJOIN_ADVICE, DamagedRows
+from zkv.storage.salvage import space_for_copy
 from zkv.wire import codec
 
 _ACTIVE_POLL_MS = 20  # the longest wait while the store has work
@@ -210,7 +211,7 @@ class NodeProcess:
         self.log(self.peers.maintain(node.cluster, node.host.now_ms) + self.link.maintain())
         self.receivers.maintain(now)
         self._loader.maintain()
-        if store.has_replaced_rows and not node.host.lifecycle.damaged:
+        if store.has_replaced_rows and node.repairs.have_sound_copies():
             store.delete_replaced_rows()
         self._latencies.maintain(now)
         self.gauges.update(now, node.service.reads.served, node.pending.writes_applied)
@@ -222,7 +223,18 @@ class NodeProcess:
             report_left_out_lines()
             shard_map = node.follower.map  # a finding stops this node for its repair, so it waits for the others
             if shard_map is not None and not shard_map.down_with_voters() and not store.is_disk_stalled(now):
-                self.scrubber.maintain(node.registration.scrub, now)
+                self._scrub(now)
+
+    def _scrub(self, now: int) -> None:
+        """Continue the scrub. Its finding has interrupted no request, so it is raised only when the repair has space."""
+        store = self.store
+        try:
+            self.scrubber.maintain(self.node.registration.scrub, now)
+        except DamagedRows as error:
+            store.unrepaired = error
+            log.error("%s; the repair begins when a copy of the rows fits on the disk", error.what)
+        if store.unrepaired is not None and store.data_dir.free_bytes() >= space_for_copy(store.engine.size_bytes()):
+            raise store.unrepaired
 
     def _poll_timeout_ms(self, now: int) -> int:
         """Return the longest wait for the next message."""

@@ -21,7 +21,7 @@ from zkv.storage.data_dir import DataDir
 from zkv.storage.disk import Disk
 from zkv.storage.disk_reserve import file_sizes
 from zkv.storage.engine import BLOCK_CACHE_BYTES, DiskEngine
-from zkv.storage.errors import DiskFull, EngineWaits, FlushFailed
+from zkv.storage.errors import DamagedRows, DiskFull, EngineWaits, FlushFailed
 from zkv.storage.ingestion import IngestingMemtable
 from zkv.storage.kept_files import KeptFiles
 from zkv.storage.log import Log
@@ -79,6 +79,7 @@ class Store:
         )
         when_space_allows(path, lambda: salvage(path, self.recovered.replicas, sizes.level_bytes))
         self.damage_found = count_findings(path)
+        self.unrepaired: DamagedRows | None = None  # a further finding, whose repair has not begun
         self.has_replaced_rows = (path / REPLACED_ROWS).exists()
         kind = select_kind(data_dir.rows_path, engine)
         self._executor = _executor(kind)

@@ -5,7 +5,7 @@ No deletion gets a damaged block out of RocksDB, because the next compaction rea
   rows/DAMAGED    a process has found damage, so the next start copies the rows
   rows.part/      the copy while it is written; a start begins it again
   rows.new/       the complete copy, in which the damaged replicas are marked; a start renames it
-  rows.damaged/   the replaced engines, until the node has no damaged replica
+  rows.damaged/   the replaced engines, until a sound copy of each damaged replica is known
 """
 
 import logging
@@ -53,6 +53,11 @@ def count_findings(path: Path) -> int:
         return 0
 
 
+def space_for_copy(engine_bytes: int) -> int:
+    """Return the free bytes that the salvage of an engine needs."""
+    return engine_bytes + engine_bytes // 8
+
+
 def salvage(path: Path, logs: Mapping[ReplicaId, RecoveredReplica], level_bytes: int) -> None:
     """Replace the engine of the locked data directory if damage was found. After DiskFull, call it again."""
     rows, part, new, disk = path / "rows", path / "rows.part", path / SALVAGED_ROWS, Disk()
@@ -77,7 +82,7 @@ def salvage(path: Path, logs: Mapping[ReplicaId, RecoveredReplica], level_bytes:
 
 def _copy(rows: Path, target: Path, logs: Mapping[ReplicaId, RecoveredReplica], level_bytes: int) -> None:
     size = sum([file.stat().st_size for file in rows.iterdir()])
-    needed = size + size // 8
+    needed = space_for_copy(size)
     if shutil.disk_usage(rows).free < needed:
         what = f"a copy of the damaged rows in {rows} needs {(needed >> 20) + 1} MiB of free space"
         raise DiskFull(what, advice=f"free that space; or, {REJOIN_ADVICE}")

@@ -7,7 +7,7 @@ from tests.core.node.three_nodes import NAMES, RIGHT, SHARD
 from zkv.core.node.repair import service
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.repairs import RepairMessage, RepairRequest
-from zkv.core.shard.commands import EFFECT_NONE, Rejected
+from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.key_layout import row_range
 from zkv.core.snapshot.messages import SnapshotChunk
 from zkv.storage.salvage import lose_ranges
@@ -113,6 +113,7 @@ def test_without_a_sound_copy_rows_stay_and_the_error_names_the_keys(trio: Keepi
     (reply,) = trio.answer(trio.first, put)
     assert isinstance(reply, Rejected)
     assert reply.effect == EFFECT_NONE
+    assert not machine.node.repairs.have_sound_copies()
     assert "table default is damaged in the keys between 'a2' and 'a4'" in reply.detail
     assert len(list(machine.rows.scan(b"r", b"s"))) == 3
     machine.node.from_coordinator(m.DropShard(1, SHARD, trio.replica(trio.first).id))
@@ -141,3 +142,15 @@ def test_leader_of_protocol_5_is_not_asked(trio: KeepingTrio) -> None:
     assert not any(isinstance(message, RepairMessage) for message in sent)
     trio.machines[trio.first].paused = True
     wait_for_repair(trio, 5)
+
+
+def test_write_during_a_repair_is_not_refused_as_disk_full(trio: KeepingTrio, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service, "_UNAPPLIED_BYTES_MAX", 500)
+    trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk)
+    damage(trio, trio.second)
+    damage(trio, trio.third)
+    trio.write(1)
+    trio.pass_ms(800)
+    (reply,) = trio.answer(trio.first, trio.put(b"b", 1_000))
+    assert isinstance(reply, Rejected)
+    assert reply.reason == Reason.OVERLOADED

@@ -129,6 +129,8 @@ class CoordinatorOrders:
     def _promote(self, command: m.PromoteReplica) -> str:
         """Start an election that makes a local replica the only voter of a shard that has lost its majority."""
         hosted = self._host.lifecycle.replica(command.replica)
+        if hosted is not None and hosted.damaged is not None:
+            return f"shard {command.shard}: a damaged replica cannot recover its shard; see docs/operate/damage.md"
         if command.incarnation != self._incarnation or hosted is None or hosted.installing or hosted.machine is None:
             return ""
         if not self._host.activate(hosted).recover_alone(command.version):

@@ -18,6 +18,7 @@ from zkv.core.shardmap.slots import slot_of
 from zkv.ids import NodeId
 
 _SPLIT_RETRY_MS = 5
+_REPAIR_RETRY_MS = 100
 _BACKLOGGED_RETRY_MS = 5  # a client that gets this refusal has read the replies before it
 
 
@@ -98,6 +99,15 @@ class Refusal(NamedTuple):
     reason: Reason
     detail: str
     retry_ms: int = 0
+
+
+def without_space(hosted: LocalReplica[ShardStateMachine], detail: str) -> Refusal:
+    """Return the refusal of a write that no majority can store. It is temporary if a repair will make room."""
+    leader = hosted.replica.leader_state
+    peers = [] if leader is None or hosted.replica.disk_full else list(leader.peers.values())
+    if any(peer.is_damaged and peer.disk_full for peer in peers):
+        return Refusal(Reason.OVERLOADED, "the shard waits for the repair of a damaged replica", _REPAIR_RETRY_MS)
+    return Refusal(Reason.DISK_FULL, detail)
 
 
 def frame_refusal(frame: RequestFrame, cluster: int, *, backlogged: bool) -> Refusal | None:

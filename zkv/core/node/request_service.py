@@ -252,7 +252,8 @@ class RequestService:
         if self.disk_allowance.charges:
             self.disk_allowance.review(len(group.operations))
         if disk_full_reason and not self.disk_allowance.accepts(hosted, machine, group):
-            self.refuse(group, route, Reason.DISK_FULL, disk_full_reason)
+            full = refusals.without_space(hosted, disk_full_reason)
+            self.refuse(group, route, full.reason, full.detail, retry_ms=full.retry_ms)
             return
         table = self.guarded_tables.get(machine.descriptor.table) if self.guarded_tables else None
         if table is not None and (refusal := table.refusal(machine, group, size)) is not None:

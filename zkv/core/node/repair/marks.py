@@ -107,7 +107,7 @@ class _Marks:
     def _mark(self, replica: ReplicaId, record: records.ReplicaRecord, keys: KeyRange | None) -> None:
         marked = msgspec.structs.replace(record, damage=keys or (record.descriptor.start, record.descriptor.end))
         self.effects.changes[prefixed_key(b"d", replica)] = records.encode(marked)
-        if self._applied(replica) is None:
+        if self._applied(replica) is None or not record.space:  # the log's descriptor may be as old as its start
             index, term = self._logs[replica].start if replica in self._logs else (FIRST.index, FIRST.term)
             applied = records.Applied(index, term, record.descriptor.range_version, b"")
             self.effects.changes[prefixed_key(b"a", replica)] = records.encode(applied)

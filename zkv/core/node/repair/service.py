@@ -50,6 +50,10 @@ class Repairs:
         """Return the fields for the node's status."""
         return {"damaged_shards": sorted([one.shard for one in self._damaged]), "replicas_repaired": self.repaired}
 
+    def have_sound_copies(self) -> bool:
+        """Whether each damaged replica knows a leader, and so a sound copy of its rows."""
+        return all(hosted.replica.leader != NO_REPLICA for hosted in self._damaged)
+
     def run(self, *, is_disk_full: bool) -> list[str]:
         """Repeat the requests if they are due, and note the repairs that have ended. Return log lines."""
         if not (self._damaged or self._peers) or self._host.now_ms < self._due_ms:

@@ -35,6 +35,11 @@ def flip_bit(cluster: Cluster, node: str, value: bytes) -> None:
     wait_until(lambda: "waits for a copy" in cluster.log(node), "the node finds the damage")
 
 
+def recover(cluster: Cluster, *words: str) -> None:
+    command = ["recover", *words, "--accept-data-loss", "--address", cluster.address]
+    subprocess.run([sys.executable, "-m", "zkv", *command], check=True)
+
+
 def test_flipped_bits_on_two_nodes_lose_nothing(tmp_path: Path) -> None:
     with (
         Cluster(3, tmp_path, options={"node2": ["--engine", "sqlite"]}) as cluster,
@@ -61,7 +66,19 @@ def test_single_node_serves_its_other_tables_and_can_drop_the_damaged_one(tmp_pa
         assert (cluster.folder_of("node1") / "rows.damaged").exists()
         with pytest.raises(zkv.Timeout):
             client.drop_table("orders", timeout_s=2)
-        command = ["recover", "drop", "orders", "--accept-data-loss", "--address", cluster.address]
-        subprocess.run([sys.executable, "-m", "zkv", *command], check=True)
+        recover(cluster, "drop", "orders")
         wait_until(lambda: "orders" not in client.tables(), "the drop ends")
         fill(client, "orders")
+
+
+def test_only_replica_continues_without_its_lost_rows(tmp_path: Path) -> None:
+    with Cluster(1, tmp_path) as cluster, cluster.client(timeout_s=20) as client:
+        rows = fill(client, "orders")
+        shard = max(info.shard for info in client.shard_map().shards)
+        flip_bit(cluster, "node1", rows[KEY])
+        recover(cluster, "shard", str(shard), "--from", "node1")
+        cluster.kill("node1")
+        cluster.start("node1")
+        left = {key: value for key, value in client.mget(list(rows), table="orders").items() if value is not None}
+        assert left.items() < rows.items()
+        assert len(left) > 900

@@ -15,8 +15,8 @@ FAULTS = (
         "replica with lost rows not marked",
         "a replica serves without some of its rows",
         "node/repair/marks",
-        " or keys is not None or self._has_lost_state(record)",
-        "",
+        "elif keys is not None:",
+        "elif False:",
     ),
     _fault(
         "repair drops the entries after its snapshot",

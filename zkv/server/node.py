@@ -226,7 +226,7 @@ class NodeProcess:
                 self._scrub(now)
 
     def _scrub(self, now: int) -> None:
-        """Continue the scrub. Its finding has interrupted no request, so it is raised only when the repair has space."""
+        """Continue the scrub. Its finding has interrupted no request, so it waits until the repair has space."""
         store = self.store
         try:
             self.scrubber.maintain(self.node.registration.scrub, now)

@@ -3,13 +3,19 @@
 import pytest
 
 from tests.core.node.kept_logs import KeepingTrio
-from tests.core.node.three_nodes import NAMES, RIGHT, SHARD
+from tests.core.node.three_nodes import CLIENT, CLUSTER, NAMES, RIGHT, SHARD
+from zkv.core.node.clients.user_access import LOGGED_OUT, NOT_LOGGED_IN
 from zkv.core.node.repair import service
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.access_messages import UserRequest
+from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.repairs import RepairMessage, RepairRequest
+from zkv.core.raft.messages import AppendReply, Member, Membership
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.key_layout import row_range
+from zkv.core.shard.split import Split
 from zkv.core.snapshot.messages import SnapshotChunk
+from zkv.ids import ReplicaId
 from zkv.storage.salvage import lose_ranges
 
 ROWS = row_range(1, b"a2", b"a4")
@@ -154,3 +160,28 @@ def test_write_during_a_repair_is_not_refused_as_disk_full(trio: KeepingTrio, mo
     (reply,) = trio.answer(trio.first, trio.put(b"b", 1_000))
     assert isinstance(reply, Rejected)
     assert reply.reason == Reason.OVERLOADED
+
+
+def test_split_in_the_logs_of_two_damaged_replicas_gets_a_leader(trio: KeepingTrio) -> None:
+    voters = tuple(Member(ReplicaId(one.replica + 10), one.node, 1) for one in trio.info.membership.voters)
+    trio.lost = lambda source, target, message: isinstance(message, AppendReply)
+    order = m.SplitShard(SHARD, Split(b"a3", 1, 1, RIGHT, Membership(1, voters)))
+    trio.machines[trio.first].node.from_coordinator(order)
+    trio.run(lambda: all(trio.replica(name).has_pending_range_change for name in NAMES))
+    trio.pass_ms(20)
+    damage(trio, trio.second)
+    damage(trio, trio.third)
+    trio.lost = lambda source, target, message: False
+    trio.run(lambda: not any(damaged(trio, name) for name in NAMES), step_ms=20)
+    trio.run(lambda: any(trio.leads(name, RIGHT) for name in NAMES), step_ms=20)
+    wait_for_repair(trio, 5)
+
+
+def test_node_without_its_access_policy_admits_no_user(trio: KeepingTrio) -> None:
+    damage(trio, trio.third, (b"u", b"v"))
+    node, put = trio.machines[trio.third].node, trio.put(b"a", 1)
+    for token in (b"", bytes(48)):
+        node.from_client(CLIENT, UserRequest(token=token, request=RequestFrame(CLUSTER, 1, (put,))))
+    trio.turn()
+    assert [reply.detail for reply in trio.answers[trio.third]] == [NOT_LOGGED_IN.detail, LOGGED_OUT.detail]
+    assert node.access.refusal("forwarded user", put, CLIENT).reason == Reason.ACCESS_DENIED

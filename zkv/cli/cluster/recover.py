@@ -12,7 +12,8 @@ from zkv.cli.cluster.recover_drop import recover_drop
 from zkv.cli.cluster.recover_map import recover_map
 from zkv.cli.cluster.status import load_cluster_state
 from zkv.core.client import admin
-from zkv.core.coordinator.operators.recovery import lost_voters, needs_recovery, recovery_reject_reason
+from zkv.core.coordinator.operators.recovery import is_only_copy, lost_voters, recovery_reject_reason
+from zkv.core.shard.recovery import RECOVERY_STEP
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import NotPossible, Timeout
 from zkv.ids import NodeId, ShardId
@@ -48,19 +49,24 @@ def recover_shard(
     with o.connected(address, timeout) as client:
         state = load_cluster_state(client)
         info = state.map.shards.get(ShardId(shard))
-        reason = recovery_reject_reason(state.map, info, NodeId(node))
-        if reason or info is None:
-            raise NotPossible(reason, advice="see `zkv shards` and `zkv nodes`")
-        names = " and ".join(sorted(voter.node for voter in lost_voters(state.map, info)))
         status = state.statuses.get(node)
-        replica = status.shards.get(str(shard)) if status is not None else None
-        since = _since(replica.leader_seen_ms_ago if replica is not None else -1)
-        print(f"Shard {shard} continues with the copy on {node}. {names} lost their disks.")
-        print(f"Writes that were acknowledged {since} may be missing.")
+        reason = recovery_reject_reason(state.map, info, NodeId(node))
+        if info is not None and status is not None and shard in status.damaged_shards:
+            if not is_only_copy(info, NodeId(node)):
+                raise NotPossible(f"the copy on {node} is damaged", advice="see docs/operate/damage.md")
+            print(f"Shard {shard} continues without its damaged rows. The log of {node} names their keys.")
+        elif reason or info is None:
+            raise NotPossible(reason, advice="see `zkv shards` and `zkv nodes`")
+        else:
+            names = " and ".join(sorted(voter.node for voter in lost_voters(state.map, info)))
+            replica = status.shards.get(str(shard)) if status is not None else None
+            since = _since(replica.leader_seen_ms_ago if replica is not None else -1)
+            print(f"Shard {shard} continues with the copy on {node}. {names} lost their disks.")
+            print(f"Writes that were acknowledged {since} may be missing.")
         if not accept:
             print("Nothing was changed. Add --accept-data-loss to do it.")
             return
-        _promote(client, ShardId(shard), NodeId(node))
+        _promote(client, ShardId(shard), NodeId(node), info.membership.version + RECOVERY_STEP)
         print(f"{node} has recovered shard {shard}. The other replicas are rebuilt from it.")
 
 
@@ -71,8 +77,8 @@ def _since(leader_seen_ms_ago: int) -> str:
     return f"since {time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime(at_s))}"
 
 
-def _promote(client: zkv.Client, shard: ShardId, node: NodeId) -> None:
-    """Ask the coordinator to recover the shard from the copy on `node`, repeatedly until the map shows that.
+def _promote(client: zkv.Client, shard: ShardId, node: NodeId, version: int) -> None:
+    """Ask the coordinator to recover the shard from the copy on `node`, until its membership has this version.
 
     Raises Timeout after _WAIT_S.
     """
@@ -80,9 +86,11 @@ def _promote(client: zkv.Client, shard: ShardId, node: NodeId) -> None:
     while time.monotonic() < end:
         shard_map = ShardMap(client.shard_map())
         info = shard_map.shards[shard]
-        if not needs_recovery(shard_map, info):
+        if info.membership.version >= version:
             return
         with suppress(NotPossible):  # done meanwhile; otherwise the map shows that the shard still needs it
             client.ask(admin.recover_shard(shard, node)).result()
         time.sleep(_POLL_S)
-    raise Timeout(f"{node} does not lead shard {shard} after {_WAIT_S:g} s", effect="unknown", advice="try again")
+    raise Timeout(
+        f"{node} does not lead shard {shard} after {_WAIT_S:g} s", effect="unknown", advice="see its log, and try again"
+    )

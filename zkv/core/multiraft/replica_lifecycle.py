@@ -70,7 +70,7 @@ class ReplicaLifecycle(Generic[M]):
         self.pending_split_children: dict[ShardId, tuple[ReplicaId, RecoveredReplica]] = {}
         self._rng = rng
         self._timing = timing
-        self._make_machine = make_machine
+        self.make_machine = make_machine
         self.restart_origin = ReplicaOrigin.RESTARTED  # of the replicas that are loaded
         self._after_engine: list[Callable[[], None]] = []
         self._after_this_flush: list[Callable[[], None]] = []  # of the engine flush that runs
@@ -117,7 +117,7 @@ class ReplicaLifecycle(Generic[M]):
 
     # Creation -------------------------------------------------------------------------------------------------------
 
-    def create(self, replica: ReplicaId, info: ShardDescriptor) -> bool:
+    def create(self, replica: ReplicaId, info: ShardDescriptor, damage: tuple[bytes, bytes] | None = None) -> bool:
         """Begin to create a replica of a new shard. It runs once its records and then its log are on disk.
 
         Return False if the shard has a replica here, or if this one is being created or was deleted (rule 22).
@@ -127,7 +127,7 @@ class ReplicaLifecycle(Generic[M]):
         self.creating.add(replica)
         space = self.new_space()
         changes = self.turn.effects.changes
-        changes[prefixed_key(b"d", replica)] = records.encode(records.ReplicaRecord(info, space))
+        changes[prefixed_key(b"d", replica)] = records.encode(records.ReplicaRecord(info, space, damage=damage))
         counter = max(info.range_version - 1, 0)  # rule 37
         changes[prefixed_key(b"a", replica)] = records.encode(records.Applied(*FIRST, counter, b"\0" * 6))
         self.after_engine_flush(lambda: self.log_creation(replica))
@@ -196,7 +196,7 @@ class ReplicaLifecycle(Generic[M]):
         Its rows and its log must be on disk. `birth` is None for a replica that is loaded after a restart.
         """
         birth = self.restart_origin if birth is None else birth
-        machine = self._make_machine(replica, descriptor) if descriptor.damage is None else None
+        machine = self.make_machine(replica, descriptor) if descriptor.damage is None else None
         info = descriptor.descriptor
         applied = records.stored_applied(self.rows, replica).index if machine is None else machine.applied.index
         raft = self._replica(
@@ -346,7 +346,7 @@ class ReplicaLifecycle(Generic[M]):
         self, hosted: LocalReplica[M], descriptor: records.ReplicaRecord, then: Callable[[], None]
     ) -> None:
         replica = hosted.replica
-        machine = self._make_machine(replica.id, descriptor)
+        machine = self.make_machine(replica.id, descriptor)
         start, info = machine.applied, records.encode(descriptor.descriptor)
         # A damaged replica has acknowledged entries after its snapshot, which the reset record must keep (rule 81).
         kept = replica.suffix(start.index) if replica.is_damaged and replica.log.holds(start) else ()

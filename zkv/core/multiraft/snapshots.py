@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable
 from typing import Final, Generic
 
 from zkv import limits
+from zkv.core.multiraft.damaged_replicas import create_skipped_child
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.multiraft.replica_lifecycle import FIRST
 from zkv.core.multiraft.turn_state import M
@@ -384,6 +385,7 @@ class SnapshotStreams(Generic[M]):
             self._answer(incoming, incoming.refusal())
             return
         done = incoming.installed()
+        create_skipped_child(self._host.lifecycle, hosted, offer)
         self._host.lifecycle.install(
             hosted, offer, incoming.merging, incoming.space, lambda: self._answer(incoming, done)
         )

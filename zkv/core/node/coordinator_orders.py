@@ -1,5 +1,6 @@
 """Executes the coordinator's commands on the replicas of a node. The shard decides (rule 24)."""
 
+from zkv.core.multiraft.damaged_replicas import accept_loss
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.merge.merge_driver import MergeDriver
@@ -129,10 +130,12 @@ class CoordinatorOrders:
     def _promote(self, command: m.PromoteReplica) -> str:
         """Start an election that makes a local replica the only voter of a shard that has lost its majority."""
         hosted = self._host.lifecycle.replica(command.replica)
-        if hosted is not None and hosted.damaged is not None:
-            return f"shard {command.shard}: a damaged replica cannot recover its shard; see docs/operate/damage.md"
-        if command.incarnation != self._incarnation or hosted is None or hosted.installing or hosted.machine is None:
+        if command.incarnation != self._incarnation or hosted is None or hosted.installing or hosted.is_empty:
             return ""
+        if hosted.damaged is not None:
+            if accept_loss(self._host.lifecycle, hosted, command.version):
+                return f"shard {command.shard}: an administrator gives up its damaged rows"
+            return f"shard {command.shard}: this damaged replica cannot continue; see docs/operate/damage.md"
         if not self._host.activate(hosted).recover_alone(command.version):
             return ""
         return f"shard {command.shard}: an administrator makes replica {command.replica} the only one"

@@ -31,6 +31,7 @@ class ReplicaRecord(Message, frozen=True, gc=False):
     `sessions` is their space, 0 if it is `space`. `more`: further spaces, from merged shards (`space_map`). `older`:
     spaces with past changes from before a split or a merge, each with the last version there (`changefeed`).
     `damage`: the replica needs a snapshot, because it has lost state of this range of partition keys (rule 81).
+    `lost_only_rows`: all its other state is complete, and so are the node's tombstones and derived data.
     """
 
     descriptor: ShardDescriptor
@@ -40,6 +41,7 @@ class ReplicaRecord(Message, frozen=True, gc=False):
     merging: MergeState = MergeState()
     older: tuple[tuple[int, int], ...] = ()
     damage: tuple[bytes, bytes] | None = None
+    lost_only_rows: bool = False
 
 
 class PartialSnapshotRecord(Message, frozen=True, gc=False):

@@ -8,7 +8,7 @@ from zkv.core.protocol.messages import AdminError, AdminOk, PromoteReplica, Reco
 from zkv.core.raft.messages import Member
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.commands import EFFECT_NONE
-from zkv.core.shard.descriptor import ShardDescriptor, ShardState
+from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
 from zkv.core.shard.recovery import RECOVERY_STEP
 from zkv.core.shardmap.messages import NodeAdminState
 from zkv.core.shardmap.shard_map import ShardMap, is_live
@@ -63,11 +63,16 @@ def recovery_reject_reason(shard_map: ShardMap, info: ShardDescriptor | None, no
     return "" if is_live(shard_map, source) else f"{node} is down: start it first"
 
 
+def is_only_copy(info: ShardDescriptor, node: NodeId) -> bool:
+    """Whether the shard has one member, on this node."""
+    return [member.node for member in members_of(info)] == [node]
+
+
 def order_for_recovery(shard_map: ShardMap, request: RecoverShard) -> PromoteReplica | str:
     """Return the command for the node with the surviving copy, or why the request is refused."""
     info = shard_map.shards.get(request.shard)
     reason = recovery_reject_reason(shard_map, info, request.node)
-    if reason or info is None:
+    if info is None or (reason and not is_only_copy(info, request.node)):  # only its node knows whether it is damaged
         return reason
     source = next(voter for voter in info.membership.voters if voter.node == request.node)
     version = info.membership.version + RECOVERY_STEP

@@ -14,6 +14,7 @@ from zkv.core.multiraft.restart import find_split_children
 from zkv.core.multiraft.turn_state import Effects
 from zkv.core.raft.messages import Entry
 from zkv.core.shard import records
+from zkv.core.shard.derived.layout import BACKFILL_KEY
 from zkv.core.shard.descriptor import ShardDescriptor, members_of
 from zkv.core.shard.key_layout import SPACE_BYTES, KvReader, numbered_range, prefixed_key
 from zkv.core.shard.space_map import SpaceMap
@@ -35,7 +36,7 @@ def mark_damage(rows: KvReader, lost: Sequence[KeyRange], logs: Mapping[ReplicaI
     marks.replace_missing_records()
     effects = marks.effects
     effects.delete_now.append(_PARTIAL_SNAPSHOTS)
-    if marks.lost_parts(_DERIVED) or marks.is_lost(b"n"):
+    if marks.loses_derived_data():
         effects.delete_now += _DERIVED
     if marks.is_lost(b"n"):
         effects.changes[b"n"] = (marks.last_space() + 1).to_bytes(8, "big")
@@ -65,6 +66,10 @@ class _Marks:
         """Whether the key lies in a lost range."""
         return any(start <= key < end for start, end in self._lost)
 
+    def loses_derived_data(self) -> bool:
+        """Whether the derived data is incomplete, or may belong to a space whose number is used again."""
+        return bool(self.lost_parts(_DERIVED)) or self.is_lost(b"n")
+
     def check_records(self) -> None:
         """Mark each replica with a stored record that has lost anything."""
         for key, value in self._rows.scan(b"d", b"e"):
@@ -72,9 +77,13 @@ class _Marks:
             self._records[replica] = record
             self._shards.add(record.descriptor.shard)
             applied, keys = self._applied(replica), self._lost_keys(record)
-            if applied is None or keys is not None or self._has_lost_state(record):
-                self._mark(replica, record, keys if record.damage is None else None)
-            elif record.damage is None and (log := self._logs.get(replica)) is not None:
+            if applied is None or self._has_lost_state(record):
+                self._mark(replica, record, None)
+            elif record.damage is not None:
+                self._mark(replica, record, None if keys else record.damage, only_rows=record.lost_only_rows)
+            elif keys is not None:
+                self._mark(replica, record, keys, only_rows=True)
+            elif (log := self._logs.get(replica)) is not None:
                 self._unapplied.append(([entry for entry in log.entries if entry.index > applied], log.commit))
 
     def replace_missing_records(self) -> None:
@@ -104,13 +113,24 @@ class _Marks:
         record = self._records[replica] = records.ReplicaRecord(info, 0)  # no rows are ever stored in space 0
         self._mark(replica, record, None)
 
-    def _mark(self, replica: ReplicaId, record: records.ReplicaRecord, keys: KeyRange | None) -> None:
-        marked = msgspec.structs.replace(record, damage=keys or (record.descriptor.start, record.descriptor.end))
+    def _mark(
+        self, replica: ReplicaId, record: records.ReplicaRecord, keys: KeyRange | None, *, only_rows: bool = False
+    ) -> None:
+        keys = keys or (record.descriptor.start, record.descriptor.end)
+        marked = msgspec.structs.replace(record, damage=keys, lost_only_rows=only_rows and self._has_derived_data())
         self.effects.changes[prefixed_key(b"d", replica)] = records.encode(marked)
         if self._applied(replica) is None or not record.space:  # the log's descriptor may be as old as its start
             index, term = self._logs[replica].start if replica in self._logs else (FIRST.index, FIRST.term)
             applied = records.Applied(index, term, record.descriptor.range_version, b"")
             self.effects.changes[prefixed_key(b"a", replica)] = records.encode(applied)
+
+    def _has_derived_data(self) -> bool:
+        """Whether all rows have their derived data. The backfill skips damaged replicas."""
+        stored = None if self.loses_derived_data() else self._rows.get(BACKFILL_KEY)
+        if stored is None:
+            return False
+        start, end = msgspec.msgpack.decode(stored, type=tuple[bytes, bytes])
+        return start >= end
 
     def _applied(self, replica: ReplicaId) -> int | None:
         """Return the replica's applied index, or None if that is lost or lies before its log."""
@@ -126,9 +146,14 @@ class _Marks:
         return (parts[0][0][SPACE_BYTES:], parts[-1][1][SPACE_BYTES:]) if parts else None
 
     def _has_lost_state(self, record: records.ReplicaRecord) -> bool:
-        """Without the tombstones, a lagging replica could apply a split late and create a deleted replica (rule 22)."""
-        may_lag = len(members_of(record.descriptor)) > 1
-        return bool(self.lost_parts(_stored_ranges(record) + ([_TOMBSTONES] if may_lag else [])))
+        """Whether the replica has lost more than users' rows.
+
+        Without the tombstones, a lagging replica could apply a split late and create a deleted replica (rule 22).
+        """
+        info = record.descriptor
+        rows = SpaceMap(record.space, record.more).ranges(info.start, info.end)
+        others = [one for one in _stored_ranges(record) if one not in rows]
+        return bool(self.lost_parts(others + ([_TOMBSTONES] if len(members_of(info)) > 1 else [])))
 
     def _is_tombstoned(self, shard: ShardId, replica: ReplicaId) -> bool:
         return bool(list(self._rows.scan(_tombstone_key(shard, replica), prefixed_key(b"t", shard + 1))))

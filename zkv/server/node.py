@@ -233,8 +233,11 @@ class NodeProcess:
         except DamagedRows as error:
             store.unrepaired = error
             log.error("%s; the repair begins when a copy of the rows fits on the disk", error.what)
-        if store.unrepaired is not None and store.data_dir.free_bytes() >= space_for_copy(store.engine.size_bytes()):
-            raise store.unrepaired
+        found, directory = store.unrepaired, store.data_dir
+        if found is None:
+            return
+        if directory.free_bytes() >= space_for_copy(directory.rows_path, found.what, store.engine.size_bytes()):
+            raise found
 
     def _poll_timeout_ms(self, now: int) -> int:
         """Return the longest wait for the next message."""

@@ -12,6 +12,7 @@ from typing import Final
 
 import rocksdict
 
+from zkv.errors import StorageError
 from zkv.storage.disk_reserve import LEVEL_BYTES_MAX
 from zkv.storage.engine import AFTER_ALL_KEYS
 from zkv.storage.errors import DamagedRows
@@ -21,30 +22,39 @@ _SEARCH_BYTES: Final = 64  # the end of a lost range is exact to this many bytes
 _SEARCH_END: Final = int.from_bytes(AFTER_ALL_KEYS.ljust(_SEARCH_BYTES, b"\0"), "big")
 
 
-def readable_rows(directory: Path, lost: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the readable rows in key order, and add the ranges [start, end) of all others to `lost`."""
+def open_read_only(directory: Path) -> rocksdict.Rdict:
+    """Open an engine whose SST files may be damaged or missing. Raises StorageError."""
     options = engine_options(LEVEL_BYTES_MAX)
     options.create_if_missing(False)
     options.set_paranoid_checks(False)  # or a damaged footer of one file would prevent the opening
     options.set_skip_stats_update_on_db_open(True)
     try:
-        db = rocksdict.Rdict(str(directory), options, {"default": options}, rocksdict.AccessType.read_only())
+        return rocksdict.Rdict(str(directory), options, {"default": options}, rocksdict.AccessType.read_only())
     except Exception as error:  # rocksdict raises no narrower type
+        raise storage_error(error) from error
+
+
+def readable_rows(
+    directory: Path, lost: list[tuple[bytes, bytes]], start: bytes = b"", end: bytes = AFTER_ALL_KEYS
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the readable rows of [start, end) in key order, and add the ranges of all its other rows to `lost`."""
+    try:
+        db = open_read_only(directory)
+    except StorageError as error:
         _expect_damage(error)
-        lost.append((b"", AFTER_ALL_KEYS))
+        lost.append((start, end))
         return
-    start = b""
-    while start < AFTER_ALL_KEYS:
+    while start < end:
         rows = _seek(db, start)
-        while rows.valid():
-            key = rows.key()
+        while (key := rows.key()) is not None and key < end:
             yield key, rows.value()
             start = key + b"\0"
             rows.next()
-        if _is_sound(rows):
+        if start >= end or _is_sound(rows):
             break
-        lost.append((start, _next_readable(db, start)))
+        lost.append((start, min(_next_readable(db, start), end)))
         start = lost[-1][1]
+    db.close()
 
 
 def _next_readable(db: rocksdict.Rdict, start: bytes) -> bytes:
@@ -72,13 +82,12 @@ def _is_sound(rows: rocksdict.RdictIter) -> bool:
     try:
         rows.status()
     except Exception as error:
-        _expect_damage(error)
+        _expect_damage(storage_error(error))
         return False
     return True
 
 
-def _expect_damage(error: Exception) -> None:
+def _expect_damage(failure: StorageError) -> None:
     """Raise the error unless it shows damage or a missing file. Any other one may pass, and proves no loss."""
-    failure = storage_error(error)
     if not isinstance(failure, DamagedRows) and os.strerror(errno.ENOENT) not in failure.what:
-        raise failure from error
+        raise failure

@@ -1,27 +1,32 @@
 """Replaces a node's damaged engine by a copy of its readable rows, before the node starts (rule 81).
 
-No deletion gets a damaged block out of RocksDB, because the next compaction reads it. A crash may interrupt each step:
+No deletion gets a damaged block out of RocksDB, because the next compaction reads it. So the copy shares the other
+files by hard links, and gets what it then lacks from the old engine. If that fails, and for SQLite, it begins empty.
+A crash may interrupt each step:
 
-  rows/DAMAGED    a process has found damage, so the next start copies the rows
+  rows/DAMAGED    the error with which a process has found damage, so the next start copies the rows
   rows.part/      the copy while it is written; a start begins it again
   rows.new/       the complete copy, in which the damaged replicas are marked; a start renames it
   rows.damaged/   the replaced engines, until a sound copy of each damaged replica is known
 """
 
 import logging
+import re
 import shutil
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing, suppress
+from itertools import chain
 from pathlib import Path
 from secrets import token_hex
 from typing import Final
 
-from zkv.core.node.repair.marks import mark_damage
+from zkv.core.node.repair.marks import KeyRange, mark_damage
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.errors import StorageError
 from zkv.ids import ReplicaId
 from zkv.storage.data_dir import SALVAGED_ROWS
 from zkv.storage.disk import Disk, storage_error
+from zkv.storage.disk_reserve import Pressure
 from zkv.storage.engine import DiskEngine, Engine
 from zkv.storage.errors import REJOIN_ADVICE, DiskFull
 from zkv.storage.open_engine import open_engine, readable_rows, stored_kind
@@ -32,6 +37,9 @@ _MARK: Final = "DAMAGED"
 _FINDINGS: Final = "damage.log"
 _BATCH_BYTES: Final = 32 * 1024 * 1024
 _ROW_BYTES: Final = 128  # the memory of a row beside its key and value
+_ATTEMPTS: Final = 8  # each can find one more damaged file
+DELETIONS_MAX = 10_000  # more neighbouring rows are deleted as a range
+_RECORDS: Final = (b"d", b"e")  # of the replicas
 
 log = logging.getLogger("zkv.store")
 
@@ -41,8 +49,9 @@ def record_finding(path: Path, what: str) -> None:
     with suppress(OSError, StorageError):
         (path / "rows" / _MARK).touch()
         Disk().sync_directory(path / "rows")
-        with (path / _FINDINGS).open("a", errors="replace") as findings:
-            findings.write(" ".join(what.split()) + "\n")
+        for file in (path / "rows" / _MARK, path / _FINDINGS):
+            with file.open("a", errors="replace") as findings:
+                findings.write(" ".join(what.split()) + "\n")
 
 
 def count_findings(path: Path) -> int:
@@ -53,9 +62,14 @@ def count_findings(path: Path) -> int:
         return 0
 
 
-def space_for_copy(engine_bytes: int) -> int:
-    """Return the free bytes that the salvage of an engine needs."""
-    return engine_bytes + engine_bytes // 8
+def space_for_copy(rows: Path, finding: str, engine_bytes: int) -> int:
+    """Return about how many free bytes the salvage of the engine in `rows` needs after this finding."""
+    names = _named_files(finding)
+    size = 0 if names else engine_bytes
+    for name in names:
+        with suppress(OSError):
+            size += (rows / name).stat().st_size
+    return size + size // 8
 
 
 def salvage(path: Path, logs: Mapping[ReplicaId, RecoveredReplica], level_bytes: int) -> None:
@@ -63,12 +77,12 @@ def salvage(path: Path, logs: Mapping[ReplicaId, RecoveredReplica], level_bytes:
     rows, part, new, disk = path / "rows", path / "rows.part", path / SALVAGED_ROWS, Disk()
     try:
         if (rows / _MARK).exists() and not new.exists():
-            if part.exists():
-                shutil.rmtree(part)
-            _copy(rows, part, logs, level_bytes)
+            unneeded = _copy(rows, part, logs, level_bytes)
             disk.sync_directory(part)
             part.rename(new)
             disk.sync_directory(path)
+            for name in unneeded:
+                (rows / name).unlink(missing_ok=True)
         if new.exists() and rows.exists():
             disk.make_directory(path / REPLACED_ROWS)
             rows.rename(path / REPLACED_ROWS / token_hex(4))
@@ -80,18 +94,97 @@ def salvage(path: Path, logs: Mapping[ReplicaId, RecoveredReplica], level_bytes:
         raise storage_error(error, f"cannot replace the damaged rows in {path}", otherwise=StorageError) from error
 
 
-def _copy(rows: Path, target: Path, logs: Mapping[ReplicaId, RecoveredReplica], level_bytes: int) -> None:
-    size = sum([file.stat().st_size for file in rows.iterdir()])
-    needed = space_for_copy(size)
+def _copy(rows: Path, target: Path, logs: Mapping[ReplicaId, RecoveredReplica], level_bytes: int) -> list[str]:
+    """Write the new engine into `target`. Returns the files of the old one that are not worth keeping."""
+    finding = (rows / _MARK).read_text(errors="replace") if stored_kind(rows) == "rocksdb" else ""
+    names: set[str] = set()
+    for _ in range(_ATTEMPTS):
+        if names == _named_files(finding):
+            break
+        names = _named_files(finding)
+        _begin(rows, target, finding)
+        try:
+            return _replace_files(rows, target, names, logs, level_bytes)
+        except DiskFull:
+            raise
+        except (StorageError, OSError) as error:
+            what = error.what if isinstance(error, StorageError) else str(error)
+            log.warning("the damaged files could not be replaced alone: %s", what)
+            finding += f"\n{what}"
+    _begin(rows, target, "")
+    lost: list[KeyRange] = []
+    with closing(open_engine(target, stored_kind(rows), level_bytes)) as engine:
+        _fill(engine, readable_rows(rows, lost))
+        lose_ranges(engine, _merged(lost), logs)
+    return []
+
+
+def _named_files(finding: str) -> set[str]:
+    return set(re.findall(r"\b\d{6,}\.sst\b", finding))
+
+
+def _begin(rows: Path, target: Path, finding: str) -> None:
+    """Delete an incomplete copy. Raises DiskFull unless the next one fits."""
+    if target.exists():
+        shutil.rmtree(target)
+    needed = space_for_copy(rows, finding, sum([file.stat().st_size for file in rows.iterdir()]))
     if shutil.disk_usage(rows).free < needed:
         what = f"a copy of the damaged rows in {rows} needs {(needed >> 20) + 1} MiB of free space"
         raise DiskFull(what, advice=f"free that space; or, {REJOIN_ADVICE}")
-    log.warning("%s is damaged: its readable rows (up to %d MiB) are copied before the node starts", rows, size >> 20)
-    lost: list[tuple[bytes, bytes]] = []
-    with closing(open_engine(target, stored_kind(rows), level_bytes)) as engine:
-        _fill(engine, readable_rows(rows, lost))
+    log.warning("%s is damaged: up to %d MiB of its rows are copied before the node starts", rows, (needed >> 20) + 1)
+
+
+def _replace_files(
+    rows: Path, target: Path, names: set[str], logs: Mapping[ReplicaId, RecoveredReplica], level_bytes: int
+) -> list[str]:
+    """Like `_copy`, but write only the changes of these files of RocksDB. A further damaged file raises DamagedRows."""
+    from zkv.storage import rocks_links, rocks_salvage  # rocksdict is optional
+
+    files = rocks_links.link_without(rows, target, names)
+    lost: list[KeyRange] = []
+    with closing(open_engine(target, "rocksdb", level_bytes)) as engine:
+        engine.space.adapt(0, Pressure.NONE)  # turns compactions off: they would not free the shared files
+        for start, end in _merged([(file.start, file.end) for file in files if file.name in names]):
+            _fill(engine, _differences(engine, rocks_salvage.readable_rows(rows, lost, start, end), start, end))
         lose_ranges(engine, lost, logs)
-    log.info("the readable rows are copied; unreadable ranges of keys: %d", len(lost))
+    if _overlaps(lost, *_RECORDS):  # the new engine cannot say any more whose rows it has
+        return []
+    return [file.name for file in files if not _overlaps(lost, file.start, file.end)]
+
+
+def _differences(
+    engine: Engine, wanted: Iterable[tuple[bytes, bytes]], start: bytes, end: bytes
+) -> Iterator[tuple[bytes, bytes | None]]:
+    """Yield the changes after which [start, end) has exactly the rows `wanted`. Long ranges are deleted at once."""
+    rows, last = engine.scan(start, end), (end, b"")
+    present = next(rows, last)
+    for row in chain(wanted, [last]):
+        surplus = 0
+        while present[0] < row[0]:
+            if surplus < DELETIONS_MAX:
+                yield present[0], None
+            elif surplus == DELETIONS_MAX:
+                engine.delete_range(present[0], row[0])
+            present, surplus = next(rows, last), surplus + 1
+        if present != row:
+            yield row
+        if present[0] == row[0]:
+            present = next(rows, last)
+
+
+def _merged(ranges: list[KeyRange]) -> list[KeyRange]:
+    """Return the same keys as sorted ranges that do not overlap."""
+    merged: list[KeyRange] = []
+    for start, end in sorted(ranges):
+        if merged and start <= merged[-1][1]:
+            merged[-1] = (merged[-1][0], max(merged[-1][1], end))
+        else:
+            merged.append((start, end))
+    return merged
+
+
+def _overlaps(ranges: list[KeyRange], start: bytes, end: bytes) -> bool:
+    return any(start < after and first < end for first, after in ranges)
 
 
 def lose_ranges(engine: Engine, lost: list[tuple[bytes, bytes]], logs: Mapping[ReplicaId, RecoveredReplica]) -> None:
@@ -105,12 +198,12 @@ def lose_ranges(engine: Engine, lost: list[tuple[bytes, bytes]], logs: Mapping[R
     engine.flush()
 
 
-def _fill(engine: DiskEngine, rows: Iterable[tuple[bytes, bytes]]) -> None:
+def _fill(engine: DiskEngine, rows: Iterable[tuple[bytes, bytes | None]]) -> None:
     batch: WriteBatch = {}
     size = 0
     for key, value in rows:
         batch[key] = value
-        size += len(key) + len(value) + _ROW_BYTES
+        size += len(key) + len(value or b"") + _ROW_BYTES
         if size >= _BATCH_BYTES:
             _write(engine, batch)
             batch, size = {}, 0

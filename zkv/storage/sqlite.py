@@ -7,7 +7,9 @@ once with synchronous FULL. That flushes the write-ahead log with all earlier tr
 Deleted rows leave free pages, which new rows use first. A job gives them back to the file system. Files that were
 created without `auto_vacuum` cannot shrink.
 
-SQLite has no page checksums, so each value is stored with the CRC-32 of its key and value.
+SQLite has no page checksums, so each value is stored with the CRC-32 of its key and value. The inner pages of the
+tree hold whole rows too, and a search that a damaged key misleads ends next to that key. So a search that does not find
+its key checks both neighbours. Each write searches first, because a misplaced row would defeat that check.
 """
 
 import sqlite3
@@ -33,6 +35,9 @@ _VACUUM_BYTES = 4 * 1024 * 1024  # one job frees this much, and writes wait for 
 _VACUUM_SHARE = 4  # a disk with room gets the free pages when they are a quarter of the file
 _VACUUM_RETRY_MS = 2_000
 _NO_SPACE = (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_SHMSIZE)
+_FROM = "SELECT key, value FROM rows WHERE key >= ? ORDER BY key"
+_BEFORE = "SELECT key, value FROM rows WHERE key < ? ORDER BY key DESC"
+_NEXT, _PREVIOUS = f"{_FROM} LIMIT 1", f"{_BEFORE} LIMIT 1"
 
 Scan = Generator[tuple[bytes, bytes], None, None]
 
@@ -62,10 +67,9 @@ class SqliteEngine:
 
     def get(self, key: bytes) -> bytes | None:
         try:
-            row = self._writer.execute("SELECT value FROM rows WHERE key = ?", (key,)).fetchone()
+            return _search(self._writer, key)
         except sqlite3.Error as error:
             raise storage_error(error) from error
-        return None if row is None else unseal(key, row[0])
 
     def needs_disk(self, key: bytes) -> bool:
         return True  # SQLite does not say what it has cached
@@ -77,35 +81,37 @@ class SqliteEngine:
         except sqlite3.Error as error:
             raise storage_error(error) from error
         self._release(reader)
-        return sum([len(rows[0][0]) for rows in found if rows])
+        return sum([len(rows[0][0]) for rows in found if rows and isinstance(rows[0][0], bytes)])
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         if start >= end:
             return iter(())
         try:
             reader = self._reader()
-            order = "DESC" if reverse else "ASC"
             # Executing the query reads the first row and begins the read transaction, which pins the rows as of now.
-            rows = reader.execute(
-                f"SELECT key, value FROM rows WHERE key >= ? AND key < ? ORDER BY key {order}", (start, end)
-            )
+            rows = reader.execute(_BEFORE, (end,)) if reverse else reader.execute(_FROM, (start,))
         except sqlite3.Error as error:
             raise storage_error(error) from error
-        scan = self._walk(reader, rows)
+        scan = self._walk(reader, rows, start, end, reverse=reverse)
         next(scan)  # enter its `try`, so that closing an unread scan releases the connection
         self._scans.add(scan)
         return scan
 
     def apply(self, changes: WriteBatch) -> None:
-        puts = ((key, _seal(key, value)) for key, value in changes.items() if value is not None)
-        deletes = ((key,) for key, value in changes.items() if value is None)
         with self._transaction():
-            self._writer.executemany("INSERT OR REPLACE INTO rows VALUES (?, ?)", puts)
-            self._writer.executemany("DELETE FROM rows WHERE key = ?", deletes)
+            for key, value in changes.items():
+                old = _search(self._writer, key)  # only now, because each write changes the paths of later searches
+                if value is not None:
+                    self._writer.execute("INSERT OR REPLACE INTO rows VALUES (?, ?)", (key, _seal(key, value)))
+                elif old is not None:
+                    self._writer.execute("DELETE FROM rows WHERE key = ?", (key,))
 
     def delete_range(self, start: bytes, end: bytes) -> None:
         with self._transaction():
-            self._writer.execute("DELETE FROM rows WHERE key >= ? AND key < ?", (start, end))
+            with closing(self._writer.execute(_FROM, (start,))) as rows:
+                count = sum(1 for _ in _checked(rows, start, end, reverse=False))
+            if self._writer.execute("DELETE FROM rows WHERE key >= ? AND key < ?", (start, end)).rowcount != count:
+                raise DamagedRows(f"the state engine failed: the rows after key {start!r} are out of order")
 
     def flush(self) -> None:
         with self._transaction(flushed=True):
@@ -145,6 +151,10 @@ class SqliteEngine:
             self._failed = not isinstance(failure, EngineWaits)
             self._writer.rollback()
             raise failure from error
+        except DamagedRows:
+            self._failed = True
+            self._writer.rollback()
+            raise
 
     def _connect(self, *, is_new: bool = False) -> sqlite3.Connection:
         connection = sqlite3.connect(self._path, isolation_level=None, check_same_thread=False)
@@ -154,17 +164,19 @@ class SqliteEngine:
             "journal_mode = WAL",
             "secure_delete = FAST",  # some builds would write zeros to the log for each deleted page
             "synchronous = NORMAL",
+            "cell_size_check = ON",
             f"cache_size = -{_READER_CACHE_KIB}",
             f"journal_size_limit = {WAL_BYTES}",
         ):
             connection.execute(f"PRAGMA {setting}")
         return connection
 
-    def _walk(self, reader: sqlite3.Connection, rows: sqlite3.Cursor) -> Scan:
+    def _walk(
+        self, reader: sqlite3.Connection, rows: sqlite3.Cursor, start: bytes, end: bytes, *, reverse: bool
+    ) -> Scan:
         try:
             yield b"", b""
-            for key, value in rows:
-                yield key, unseal(key, value)
+            yield from _checked(rows, start, end, reverse=reverse)
         except sqlite3.Error as error:
             raise storage_error(error) from error
         finally:
@@ -241,6 +253,30 @@ class SqliteSpace:
             return int(self._writer.execute(f"PRAGMA {name}").fetchone()[0])
         except sqlite3.Error as error:
             raise storage_error(error) from error
+
+
+def _search(connection: sqlite3.Connection, key: bytes) -> bytes | None:
+    """Return the value of `key`, or None after a check of its two neighbours."""
+    for found, stored in connection.execute(_NEXT, (key,)).fetchall():
+        value = unseal(found, stored)
+        if found == key:
+            return value
+    for found, stored in connection.execute(_PREVIOUS, (key,)).fetchall():
+        unseal(found, stored)
+    return None
+
+
+def _checked(rows: sqlite3.Cursor, start: bytes, end: bytes, *, reverse: bool) -> Scan:
+    """Yield the rows of [start, end) from a cursor that begins at one end. Check their order and both neighbours."""
+    _search(rows.connection, end if reverse else start)
+    for key, stored in rows:
+        value = unseal(key, stored)
+        if key >= end if reverse else key < start:
+            raise DamagedRows(f"the state engine failed: the row of key {key!r} is out of order")
+        if not start <= key < end:
+            return
+        yield key, value
+        start, end = (start, key) if reverse else (key + b"\0", end)
 
 
 def _checkpoint(connection: sqlite3.Connection) -> bool:

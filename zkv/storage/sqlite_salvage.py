@@ -1,7 +1,8 @@
 """Reads all rows that a damaged SQLite file still has for certain.
 
-A row with a wrong checksum lay between its sound neighbours. Pages have no checksums, so a damaged tree can hide any
-rows or show outdated ones. All keys then count as lost.
+A row with a wrong checksum lay between its sound neighbours. If its key is out of order, the keys up to it are lost
+too, because it may have misled their writes in a release before 0.5.0. Pages have no checksums, so a damaged tree can
+hide any rows or show outdated ones. All keys then count as lost.
 """
 
 import sqlite3
@@ -17,12 +18,13 @@ from zkv.storage.sqlite import FILE_NAME, storage_error, unseal
 def readable_rows(directory: Path, lost: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
     """Yield the readable rows in key order, and add the ranges [start, end) of all others to `lost`.
 
-    These ranges can include rows that were yielded before.
+    These ranges can overlap, and include rows that were yielded before.
     """
     try:
         with closing(sqlite3.connect(directory / FILE_NAME)) as connection:
             connection.text_factory = bytes
-            if connection.execute("PRAGMA quick_check(1)").fetchone() == (b"ok",):
+            (result,) = connection.execute("PRAGMA quick_check(1)").fetchone()  # checks the tree before the rows
+            if result == b"ok" or result.startswith(b"row not in PRIMARY KEY order"):
                 yield from _sound_rows(connection.execute("SELECT key, value FROM rows ORDER BY key"), lost)
                 return
     except sqlite3.Error as error:
@@ -32,20 +34,20 @@ def readable_rows(directory: Path, lost: list[tuple[bytes, bytes]]) -> Iterator[
 
 
 def _sound_rows(rows: sqlite3.Cursor, lost: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-    start, previous, has_gap = b"", b"", False
+    start = b""
+    damaged: list[bytes] = []  # the keys since the last sound row
     for key, stored in rows:
-        if not isinstance(key, bytes) or key <= previous:  # such a key may have misdirected the writes of other rows
-            lost.append((b"", AFTER_ALL_KEYS))
-            return
-        previous = key
         try:
             value = unseal(key, stored)
         except DamagedRows:
-            has_gap = True
+            damaged.append(key if isinstance(key, bytes) else b"")  # all other types sort first
             continue
-        if has_gap:
-            lost.append((start, key))
+        if key < start:
+            lost.append((b"", AFTER_ALL_KEYS))
+            return
+        if damaged:
+            lost.append((min(start, *damaged), max(key, max(damaged) + b"\0")))
         yield key, value
-        start, has_gap = key + b"\0", False
-    if has_gap:
-        lost.append((start, AFTER_ALL_KEYS))
+        start, damaged = key + b"\0", []
+    if damaged:
+        lost.append((min(start, *damaged), AFTER_ALL_KEYS))

@@ -2,9 +2,9 @@
 
 import pytest
 
-from zkv.core.cluster_clock import ClusterClock, Reading
+from zkv.core.cluster_clock import DOWN, ClusterClock, Reading
 
-SILENT, OLD = "silent", "old"
+SILENT, STOPPED, OLD = "silent", "stopped", "old"
 Host = float | str  # the error of its clock, or why it gives no reading
 
 
@@ -14,7 +14,7 @@ def compare(clock: ClusterClock, own_s: float, *hosts: Host, took_s: float = 0.0
     for name, host in zip("abc", hosts, strict=False):
         for address in (f"{name}:1", f"{name}:2"):
             if isinstance(host, str):
-                answers[address] = {} if host == OLD else None
+                answers[address] = {OLD: {}, STOPPED: DOWN}.get(host)
             else:
                 answers[address] = {"clock": Reading(address, name, 100 + took_s / 2 + host)._asdict()}
     clock.compare(answers, 100, 100 + took_s, own_s)
@@ -32,6 +32,8 @@ def compare(clock: ClusterClock, own_s: float, *hosts: Host, took_s: float = 0.0
         pytest.param("a", 600, (600, 0, SILENT), None, 0, id="a host has one vote"),
         pytest.param("a", 600, (600, SILENT, SILENT), None, 0, id="the wrong host is cut off"),
         pytest.param("g", 600, (SILENT, SILENT, SILENT), None, 0, id="the gateway is cut off"),
+        pytest.param("a", 600, (600, 0, STOPPED), None, 0, id="a stopped host could end the tie"),
+        pytest.param("a", 600, (600, STOPPED, STOPPED), 600, 0, id="the stopped nodes may share the machine"),
         pytest.param("a", 600, (600,), 600, 600, id="a single machine"),
         pytest.param("g", 600, (600, 600, 600), 600, 600, id="all clocks are set"),
         pytest.param("g", 600, (0,), 0, 0, id="two machines and a wrong gateway"),
@@ -47,7 +49,7 @@ def test_time_of_a_gateway(
 ) -> None:
     assert compare(ClusterClock(machine, own_s), own_s, *hosts) == at_start
     running = ClusterClock(machine, 0)
-    compare(running, 0, *[0] * len(hosts))
+    compare(running, 0, *[OLD if host == OLD else 0 for host in hosts])
     assert compare(running, own_s, *hosts) == later
 
 
@@ -58,6 +60,11 @@ def test_slow_comparison_changes_no_time_and_names_no_server(took_s: float, own_
     compare(clock, own_s, 0, 0, 0)
     assert compare(clock, own_s, 0, 0, 0, took_s=took_s) == 0
     assert (clock.ahead_s, clock.others_ahead_s) == (own_s, {})
+
+
+def test_gateway_starts_although_each_comparison_is_slow() -> None:
+    clock = ClusterClock("g", 0)
+    assert [compare(clock, 0, 0, 0, 0, took_s=5) for _ in range(3)] == [None, None, 0]
 
 
 def test_small_steps_do_not_add_up_and_the_time_does_not_alternate() -> None:

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 TOLERANCE_S: Final = 1.0  # clocks that differ by no more agree
+DOWN: Final[dict[str, object]] = {"is_down": True}  # in place of the answer of a node that the map has as down
 _COMPARISON_S_MAX: Final = 3.0  # a slower comparison says too little about the clocks
 _STEP_S: Final = 0.002  # a smaller change of a machine's clock is an error of measurement
 _INTERVAL_S: Final = 10.0  # between two comparisons, unless the machine's clock is set
@@ -55,6 +56,8 @@ class ClusterClock:
         self._machine = machine
         self._own_offset_s = own_offset_s  # at the last decision
         self._due_s = 0.0
+        self._first_s_max = _COMPARISON_S_MAX  # it grows, so that a gateway on an overloaded machine starts too
+        self._knows_other_machines = False
 
     def is_due(self, now_s: float, own_offset_s: float) -> bool:
         """Whether the last decision is old, or the machine's clock was set since then."""
@@ -65,9 +68,11 @@ class ClusterClock:
     ) -> None:
         """Take the result of `admin.clocks`, which was asked and answered between these monotonic times."""
         took_s = ended_s - began_s
-        if took_s > _COMPARISON_S_MAX:
+        if took_s > (_COMPARISON_S_MAX if self.is_set else self._first_s_max):
+            self._first_s_max += 1
             return
         servers, own = readings_in(answers.values()), Reading("", self._machine, ended_s + own_offset_s)
+        self._knows_other_machines |= _machines([own, *servers]) > 1
         trusted = self._trusted([own, *servers], answers, took_s)
         if trusted:
             wall_s = median_s([one for one in trusted if one.process] or trusted)
@@ -81,9 +86,11 @@ class ClusterClock:
         """Return the readings that set the time, or none if it stays. The first reading is the gateway's own."""
         best = largest_agreement(readings, took_s)
         rivals = largest_agreement([one for one in readings if one not in best], took_s)
-        answered = [address for address, answer in answers.items() if answer is not None]
+        answered = [address for address, answer in answers.items() if answer not in (None, DOWN)]
         if _machines(best) > _machines(rivals):
-            return best if _machines(best) > 1 or 2 * _hosts(answered) > _hosts(answers) else []
+            expected = [address for address, answer in answers.items() if answer != DOWN]
+            is_alone = not self._knows_other_machines and 2 * _hosts(answered) > _hosts(expected)
+            return best if _machines(best) > 1 or is_alone else []
         if self.is_set or _hosts(answered) < _hosts(answers):
             return []
         # No further clock can end the tie. All gateways that start then choose the same side if they can.

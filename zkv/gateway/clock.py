@@ -40,7 +40,7 @@ class GatewayClock:
         """Wait until the cluster's time is known."""
         await self._compare()
         while not self.state.is_set:
-            what = "too few hosts answer with clocks that agree; start the others, or synchronize the clocks"
+            what = "too few hosts answer in time with clocks that agree; start the others, or synchronize the clocks"
             client_log.warn("clocks", f"waiting for the cluster's time: {what}")
             await asyncio.sleep(_CHECK_S)
             await self._compare()

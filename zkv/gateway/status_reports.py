@@ -88,6 +88,7 @@ class Reporter:
             dropped_log_lines=dropped_log_lines(),
             lost_audit_events=audit.lost if audit is not None else 0,
             clock_ahead_s=round(self.clock.ahead_s, 3) if self.clock is not None else 0.0,
+            other_clocks_ahead_s=self.clock.others_ahead_s if self.clock is not None else {},
         )
 
     def start(self) -> None:

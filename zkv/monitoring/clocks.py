@@ -9,12 +9,17 @@ from zkv.monitoring.gateways import Gateway
 
 
 def wrong_clocks(readings: Sequence[Reading], gateways: Iterable[Gateway]) -> list[str]:
-    """Return a line for each process with a wrong clock. The readings are from one request for all statuses."""
-    agreeing = largest_agreement(readings, STATS_MS / 1_000)
-    wrong = sorted(set(readings) - set(agreeing))
-    lines = [wrong_clock(one.process, one.wall_s - median_s(agreeing)) for one in wrong]
-    reports = [one.report for one in gateways if one.is_up and one.report.clock_ahead_s]
-    return lines + [wrong_clock(f"gateway {report.name}", report.clock_ahead_s) for report in reports]
+    """Return a line for each process with a wrong clock. The readings are from one request for all statuses.
+
+    The findings of the gateways go first, because they also count the gateways' own clocks.
+    """
+    reports = [one.report for one in gateways if one.is_up]
+    errors = {name: error for report in reports for name, error in report.other_clocks_ahead_s.items()}
+    if not errors:
+        agreeing = largest_agreement(readings, STATS_MS / 1_000)
+        errors = {one.process: one.wall_s - median_s(agreeing) for one in set(readings) - set(agreeing)}
+    errors |= {f"gateway {report.name}": report.clock_ahead_s for report in reports if report.clock_ahead_s}
+    return [wrong_clock(process, error) for process, error in sorted(errors.items())]
 
 
 def wrong_clock(process: str, ahead_s: float) -> str:

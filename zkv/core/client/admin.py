@@ -299,7 +299,7 @@ def status() -> AdminRequest[dict[str, Statistics | None]]:
 def clocks() -> AdminRequest[dict[str, Statistics | None]]:
     """Read the metric `clock` of the coordinators and of up to CONNECTED_NODES_MAX nodes, by address.
 
-    The result has None for a process that does not reply, and no metric for one of release 0.4.0.
+    The result has None or `cluster_clock.DOWN` for a silent process, and no metric for one of release 0.4.0.
     """
     return ClocksRequest(all_nodes=True)
 

@@ -1,6 +1,5 @@
 """Admin requests in flight: commands for the coordinator, statistics, and the shard map. They are not batched."""
 
-from itertools import islice
 from typing import Final
 
 import msgspec
@@ -13,6 +12,7 @@ from zkv.core.client.endpoints import Endpoint
 from zkv.core.client.request import AdminCommand, AdminRequest, ClocksRequest
 from zkv.core.client.retry_policy import DEADLINE_MARGIN_MS, NO_CLUSTER_ADVICE, pause_ms
 from zkv.core.client.state import ClientState
+from zkv.core.cluster_clock import DOWN
 from zkv.core.protocol import features, versions
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import (
@@ -27,6 +27,7 @@ from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
+from zkv.core.shardmap.messages import NodeState
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.ids import TableId
 
@@ -344,7 +345,7 @@ class AdminCalls:
         shard_map = self._map_cache.map
         assert shard_map is not None
         only_clocks = isinstance(call.request, ClocksRequest)
-        nodes = islice(shard_map.nodes.values(), limits.CONNECTED_NODES_MAX if only_clocks else None)
+        nodes = list(shard_map.nodes.values())[: limits.CONNECTED_NODES_MAX if only_clocks else None]
         used = [self._endpoints.use(info, now_ms) for info in nodes]
         endpoints = list(self._endpoints.by_address.values())
         if only_clocks:
@@ -354,9 +355,11 @@ class AdminCalls:
             call.next_ms = now_ms + _CONNECT_POLL_MS
             return
         call.tries = 1
-        call.stats = dict.fromkeys(
-            [one.address for one in endpoints] if only_clocks else list(map(str, shard_map.nodes))
-        )
+        if only_clocks:
+            down = {info.address for info in nodes if info.state is NodeState.DOWN}
+            call.stats = {one.address: DOWN if one.address in down else None for one in endpoints}
+        else:
+            call.stats = dict.fromkeys(shard_map.nodes)
         for endpoint in endpoints:
             if not endpoint.usable or not self._endpoints.is_own(endpoint):
                 continue

@@ -11,7 +11,7 @@ from zkv.lab.sim.crossed.scene import Scene
 from zkv.lab.sim.gateways.gateway import SimGateway
 
 _ERRORS_S: Final = (7_200, 1_000_000)  # more than the TTLs of the uses, so their models notice an early expiry too
-_ERROR_S_MAX: Final = 4.0  # of a gateway's time: the tolerance, and the longest comparison
+_ERROR_S_MAX: Final = 10.0  # of a gateway's time: the tolerance, and a slow first comparison
 _CHECKS: Final = (3, 15)
 _CHECK_S: Final = 0.1
 

@@ -74,16 +74,17 @@ def test_a_write_that_commits_after_its_timeout_is_not_before_the_time_of_a_read
     late, ask, wall_s = [], shop.ask, machine.wall_s
 
     async def time_out(request: Any, **options: object) -> Any:
-        if isinstance(request, AtomicRequest | CommitRequest) and len(request.items) > 1 and not late:
+        if isinstance(request, AtomicRequest | CommitRequest) and "_id" in repr(request.items):
             late.append(request)
             raise Timeout("no commit in time", effect="unknown")
         return await ask(request, **options)
 
     monkeypatch.setattr(shop, "ask", time_out)
     shop.run("admin", commands[kind])
+    monkeypatch.setattr(shop, "ask", ask)
     read = shop.ok("admin", {"find": "people"})
     assert [one["_id"] for one in read["cursor"]["firstBatch"]] == [0]
-    shop.memory.ask(*late)
+    assert shop.memory.ask(*late).failed is None
     assert watch(shop, startAtOperationTime=read["operationTime"]) == [1]
 
     monkeypatch.setattr(machine, "wall_s", lambda: wall_s() + COMMIT_MS_MAX / 1_000 + 1)

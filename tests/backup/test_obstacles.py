@@ -15,7 +15,7 @@ from zkv.monitoring.process_status import NodeStatus, ReplicaStatus
 RESERVE = 1 << 30
 NODES = ("n1", "n2", "n3")
 MAP: Any = SimpleNamespace(
-    nodes=[SimpleNamespace(node=node, accepts_replicas=True) for node in NODES],
+    nodes=[SimpleNamespace(node=node, accepts_replicas=True, weight=1.0) for node in NODES],
     tables=[SimpleNamespace(table=1, name="dropped"), SimpleNamespace(table=2, name="other")],
     shards=[SimpleNamespace(table=1, shard=1), SimpleNamespace(table=2, shard=2)],
 )
@@ -26,6 +26,7 @@ MAP: Any = SimpleNamespace(
     [
         ((100, 100, 0), 0, True),
         ((99, 100, 0), 0, False),
+        ((70, 70, 70), 0, False),
         ((10**9, 0, 0), 0, False),
         ((-20, -20, -20), 120, True),
         ((-20, -20, -20), 20, False),

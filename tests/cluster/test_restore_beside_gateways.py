@@ -4,7 +4,8 @@ import asyncio
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -156,6 +157,32 @@ def test_killed_restore_keeps_the_collection_and_leaves_no_rows(
 
     wait_until(is_clean, "the rows of the temporary collection are deleted", within_s=20)
     assert (list(notes.all.find()), notes.list_collection_names()) == ([{"_id": 1, "text": "new"}], ["all"])
+
+
+def test_readers_find_a_key_of_both_copies_during_the_whole_restore(cluster: Cluster, tmp_path: Path) -> None:
+    with (
+        redis.Redis.from_url(cluster.redis_url, db=5) as five,
+        pymongo.MongoClient[dict[str, Any]](cluster.mongo_uri) as mongo,
+        ThreadPoolExecutor() as pool,
+    ):
+        five.rpush("list", *ITEMS[:100])
+        five.set("key", "both")
+        mongo.both.items.insert_one({"_id": 1})
+        assert command(cluster, "backup", tmp_path / "a", "-t", "redis-5", "-t", "documents") == 0
+        words = [sys.executable, "-m", "zkv", "restore", tmp_path / "a", "--replace", "--address", cluster.address]
+        with subprocess.Popen(words, stdin=subprocess.DEVNULL) as restore:
+
+            def always(is_right: Callable[[], bool]) -> bool:
+                return all(is_right() for _ in iter(lambda: restore.poll() is None, False)) and is_right()
+
+            reads = [
+                lambda: five.get("key") == b"both",
+                lambda: five.dbsize() == 2,
+                lambda: five.lrange("list", 0, -1) == ITEMS[:100],
+                lambda: list(mongo.both.items.find()) == [{"_id": 1}],
+            ]
+            assert list(pool.map(always, reads)) == [True] * len(reads)
+        assert restore.returncode == 0
 
 
 def test_too_few_nodes_are_refused_before_a_drop(cluster: Cluster, client: zkv.Client, tmp_path: Path) -> None:

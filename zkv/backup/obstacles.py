@@ -7,6 +7,7 @@ one foreseeable cause of such a failure, and raises a ZkvError if it finds that 
 import time
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
+from math import ceil
 from typing import Final
 
 import msgspec
@@ -125,18 +126,23 @@ def missing_bytes(
     tables: Mapping[ArchivedTable, TableSize],
     dropped: Collection[str] | None,
 ) -> int:
-    """Return how much disk space is missing for a majority of the restored replicas. The estimate is low.
+    """Return a low estimate of the space that nodes lack for their shares of the restored replicas.
 
-    The space of deleted rows and of the tables in `dropped` counts as free. With None, only what is free now counts.
+    As many nodes may lack space as each shard can do without. The space of deleted rows and of the tables in `dropped`
+    counts as free. With None, only what is free now counts.
     """
-    nodes = [node.node for node in shard_map.nodes if node.accepts_replicas]
+    nodes = [node for node in shard_map.nodes if node.accepts_replicas]
     shards = {str(info.shard) for _, info in shards_of(shard_map, dropped or ())}
-    usual, one_replica = min(len(nodes), limits.DEFAULT_REPLICAS), sum([size.on_disk for size in tables.values()])
-    missing = sum([size.on_disk * majority(table.replicas or usual) for table, size in tables.items()])
-    for status in [statuses.get(node, NodeStatus()) for node in nodes]:
+    usual, weights = min(len(nodes), limits.DEFAULT_REPLICAS), sum([node.weight for node in nodes])
+    copies = [(table.replicas or usual, size.on_disk) for table, size in tables.items()]
+    missing = []
+    for node in nodes:
+        status, part = statuses.get(node.node, NodeStatus()), node.weight / weights
+        share = sum([size if count >= len(nodes) else ceil(size * min(count * part, 1)) for count, size in copies])
         room = _room(status, 0 if dropped is None else _freed(status, shards))
-        missing -= one_replica if room is None else min(room, one_replica)
-    return max(missing, 0)
+        missing.append(0 if room is None else max(share - room, 0))
+    dispensable = min([count - majority(count) for count, size in copies if size], default=0)
+    return sum(sorted(missing, reverse=True)[dispensable:])
 
 
 def _room(status: NodeStatus, freed: int) -> int | None:

@@ -37,6 +37,10 @@ from zkv.errors import NoSuchTable, OutOfDiskSpace, TableExists, ZkvError
 from zkv.monitoring import gateways
 
 _ROWS_AT_A_TIME: Final = 100
+_STAGING_HINTS: Final[dict[type, str]] = {
+    OutOfDiskSpace: "; if the disks cannot hold both copies, drop the old tables first",
+    NoSuchTable: "; a long pause, another restore, or a flush of the old table can have ended this restore",
+}
 
 Report = Callable[[int], None]  # gets the number of rows so far
 
@@ -327,10 +331,12 @@ class Restore:
             if staged is None:
                 stated = error.with_effect("unknown" if self._lost or self._has_written else error.effect)
             else:
-                stated = error.with_effect("unknown" if staged.may_have_switched else "none")
+                stated = error.with_effect(
+                    "unknown" if staged.may_have_switched or self._has_restored_users else "none"
+                )
             stated.advice = self.unfinished
-            if staged is not None and not staged.may_have_switched and isinstance(error, OutOfDiskSpace):
-                stated.advice += "; if the disks cannot hold both copies, drop the old tables first"
+            if staged is not None and not staged.may_have_switched:
+                stated.advice += _STAGING_HINTS.get(type(error), "")
             raise stated from None
         except OSError as error:
             error.strerror = f"{error.strerror or error}; {self.unfinished}"

@@ -86,17 +86,23 @@ def test_repeated_switch_spares_a_later_table_whose_versions_rise_further(cluste
 
 @pytest.mark.parametrize("fault", [FakeCluster.start_coordinator, lose_map])
 def test_switch_waits_for_a_commit_record_and_ends_without_its_client(cluster: FakeCluster, fault) -> None:
-    switch, group = stage(cluster), commit(cluster)
+    before, switch, group = tables(cluster), stage(cluster), commit(cluster)
     waiting = reply(cluster, switch)
     assert (waiting.effect, "1 committed transaction" in waiting.what) == (EFFECT_UNKNOWN, True)
-    assert "a restore is replacing" in reply(cluster, create(0, "redis-1", nonce=77)).what
     assert reply(cluster, m.DropTable(0, Staged(1, "orders", is_complete=True).name)).error == "NotPossible"
     fault(cluster)
     cluster.run(2 * LEASE_MS)
-    assert "redis-1" not in tables(cluster)
+    assert before.items() <= tables(cluster).items(), "a missing table would be read as empty"
     group.awaited = ()
     cluster.run_until(lambda: is_switched(cluster, switch))
     succeed(cluster, switch)
+
+
+def test_name_without_an_old_table_is_not_given_away_during_the_switch(cluster: FakeCluster) -> None:
+    succeed(cluster, m.DropTable(0, "redis-1"))
+    commit(cluster)
+    reply(cluster, stage(cluster))
+    assert "a restore is replacing" in reply(cluster, create(0, "redis-1", nonce=77)).what
 
 
 def test_tables_of_a_silent_restore_are_dropped(cluster: FakeCluster) -> None:

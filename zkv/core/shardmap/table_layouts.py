@@ -5,6 +5,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from zkv.core.staged_names import final_name
+
 _REDIS_DATABASE: Final = re.compile(r"redis-(\d|1[0-5])")
 _NEVER_EVICTED: Final = {
     "documents": "documents and their index entries",
@@ -293,7 +295,8 @@ def is_redis_database(table: str) -> bool:
 
 def is_of_gateways(table: str) -> bool:
     """Whether gateways or document clients keep rows of their own layout in the table with this name."""
-    return table in _NEVER_EVICTED or table == "gateway-settings" or is_redis_database(table)
+    name = final_name(table)
+    return name in _NEVER_EVICTED or name == "gateway-settings" or is_redis_database(name)
 
 
 def never_evicted(table: str, delimiter: bytes = b"") -> str:

@@ -104,9 +104,8 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
         """
         state, deletions = self._state, self._deletions
         dropped = [settings.table for settings in state.settings.values() if settings.dropped]
-        for table in sorted(dropping_tables(state.map)):
-            if not deletions.is_gone(table):
-                continue
+        gone = self._closings.gone = set(filter(deletions.is_gone, sorted(dropping_tables(state.map))))
+        for table in sorted(gone - self._kept_for_switches(gone)):
             shards = state.map.shards_of(table)
             self._first_versions.table_dropped(changeset, shards, is_known=deletions.are_versions_known(table))
             changeset.drop_table(table)
@@ -118,6 +117,17 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
                 dropped.append(table)
         for old in sorted(dropped)[: max(0, len(dropped) - DROPPED_SETTINGS_MAX)]:
             changeset.drop_settings(old)
+
+    def _kept_for_switches(self, gone: set[TableId]) -> set[TableId]:
+        """Return the replaced tables of each switch that still awaits one of them (rule 80).
+
+        They stay in the map, because gateways would take a missing table for an empty one.
+        """
+        replaced: dict[int, set[TableId]] = {}
+        for one in self._state.map.staged.values():
+            if one.is_complete and (info := self._state.map.table(one.target)) is not None:
+                replaced.setdefault(one.restore, set()).add(info.table)
+        return {table for tables in replaced.values() if not tables <= gone for table in tables}
 
     def _result(self, pending: _Pending, now_ms: int) -> AdminReply | None:
         request = pending.request

@@ -1,7 +1,7 @@
 """Lets the staged tables of a restore replace the present ones, or drops them if the restore has ended (rule 80).
 
 One map command marks all tables of a restore as complete. That is the decision, and the rest needs no client: the
-replaced tables are dropped as usual, and the command that removes the last of them renames all staged tables.
+replaced tables are dropped as usual, and one command removes them from the map and renames the staged tables.
 """
 
 from typing import Final
@@ -128,8 +128,7 @@ class SwitchRequests(PendingRequests[RenewStaging | SwitchTables]):
             return self._refusal(Changeset(state), request)
         if now_ms - pending.since_ms < REPORTED_WAIT_MS:
             return None
-        waiting, left = self._drops.waiting(), [name for name in targets if state.map.table(name) is not None]
-        reasons = [f"{name} ({waiting[name]})" if name in waiting else name for name in left]
+        reasons = [f"{name} ({why})" for name, why in self._drops.waiting().items() if name in targets]
         what = f"the switch waits for the drop of {', '.join(reasons) or 'the old tables'}"
         return AdminError(request.id, "Unavailable", what, EFFECT_UNKNOWN)
 

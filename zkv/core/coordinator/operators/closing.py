@@ -38,6 +38,7 @@ class TableClosings:
     """
 
     def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
+        self.gone: set[TableId] = set()  # dropped tables that cannot serve, even if the map still has them
         self._state = state
         self._liveness = liveness
         self._reports: dict[TableId, dict[ShardId, ClosedShard]] = {}
@@ -175,7 +176,8 @@ class TableClosings:
 
         The node cannot always do this itself: it cannot tell a dropped table from one that its map lacks yet.
         """
-        awaited = tuple([participant for participant in report.awaited if participant.table in self._state.map.tables])
+        tables = self._state.map.tables
+        awaited = tuple([one for one in report.awaited if one.table in tables and one.table not in self.gone])
         if len(awaited) == len(report.awaited):
             return report
         return structs.replace(report, commits=report.commits if awaited else 0, awaited=awaited)

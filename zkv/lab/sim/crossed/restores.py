@@ -22,6 +22,7 @@ from zkv.lab.sim.crossed.scene import Cause, Loss, Scene, persist
 from zkv.lab.sim.environment.world import InvariantViolation
 
 RESTORED_KEY: Final = b"~restored/"  # no use reads or writes it
+_READ_EVERY_S: Final = 0.05
 _DISCARDED_SHARE: Final = 0.2
 
 
@@ -62,6 +63,9 @@ def _switch(scene: Scene, tables: dict[Staged, TableId]) -> Steps[None]:
     shards = [shard for one in tables for shard in scene.shards(Place(one.target))]
     with scene.coverage.occurring(matrix.RESTORE, shards) as occurrence:
         losses = [scene.begin_loss(one.target, Cause.DROP) for one in tables]
+        for name in dict.fromkeys([shard.table for shard in shards]):
+            if scene.tables[name].creation is not None:
+                scene.start(_read_meanwhile(scene, name, losses))
         try:
             yield from persist(partial(admin.switch_tables, {one.name: table for one, table in tables.items()}, 0))
         except NotPossible:  # another restore has begun, so this one must have changed nothing
@@ -73,6 +77,16 @@ def _switch(scene: Scene, tables: dict[Staged, TableId]) -> Steps[None]:
     for one in tables:
         if scene.tables[one.target].creation is not None:
             yield from _check_row(scene, one, losses)
+
+
+def _read_meanwhile(scene: Scene, name: str, own: Sequence[Loss]) -> Steps[None]:
+    while own[0] in scene.losses and scene.now_ns() < own[0].ended_ns:
+        try:
+            yield from persist(partial(ops.get, RESTORED_KEY, table=name))
+        except NoSuchTable as error:
+            if all(loss in own for loss in scene.losses if loss.table == name):
+                raise InvariantViolation(f"the table {name} is missing during its switch") from error
+        yield Pause(_READ_EVERY_S)
 
 
 def _check_row(scene: Scene, one: Staged, own: Sequence[Loss]) -> Steps[None]:

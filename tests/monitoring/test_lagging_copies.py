@@ -3,12 +3,13 @@
 from collections.abc import Callable
 
 import pytest
+from msgspec import structs
 
 from tests.core.coordinator.fake_cluster import serving_cluster
 from tests.monitoring.clusters import NODES, Answers, answers_of, state_with
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.lagging_copies import read_until_caught_up
-from zkv.monitoring.problems import all_missing, problems
+from zkv.monitoring.problems import all_missing, problems, warnings
 
 
 def check(change: Callable[[Answers, float], object]) -> tuple[list[str], float]:
@@ -69,3 +70,23 @@ def test_snapshot_counts_only_for_a_voter() -> None:
 def test_fault_of_a_running_process_is_named(process: str, fields: dict[str, object], start: str) -> None:
     (line,), _ = check(lambda answers, _: answers[process].update(fields))
     assert line.startswith(start)
+
+
+def test_late_answer_raises_the_goal() -> None:
+    def answer_late(answers: Answers, now_s: float) -> None:
+        for node in ("n1", "n2"):
+            answers[node]["shards"]["1"]["applied"] = 510
+        if not now_s:
+            answers.update(n1=None, n2=None)
+            answers["n3"]["shards"]["1"].update(applied=9, committed=10)
+
+    assert check(answer_late)[0] == ["n3 has not caught up in shard 1; log entries left: 500"]
+
+
+def test_table_with_two_replicas_is_a_warning() -> None:
+    fake = serving_cluster(*NODES)
+    state = state_with(fake, answers_of(fake))
+    table = state.map.table("default")
+    state.map.tables[table.table] = structs.replace(table, replicas=2)
+    (line,) = warnings(state)
+    assert line.endswith("need each of their nodes: default")

@@ -27,14 +27,21 @@ class Lag(NamedTuple):
 def read_until_caught_up(
     read: Callable[[], ClusterState], clock_s: Callable[[], float], pause: Callable[[float], None]
 ) -> ClusterState:
-    """Read the state until all voters have what was committed at the first reading, or have had LAG_MS_MAX for it."""
+    """Read the state until all voters have what was committed at the first reading, or have had LAG_MS_MAX for it.
+
+    A process that answers for the first time may know of later entries, so that reading sets all goals anew.
+    """
     state = read()
     state = replace(state, goals=_committed(state))
+    answered = {*state.statuses, *state.coordinators}
     read_s = first_s = clock_s()
     while (lagging_nodes(state) or list(lagging_coordinators(state))) and read_s - first_s < limits.LAG_MS_MAX / 1_000:
         pause(_PAUSE_S)
         read_s = clock_s()
-        state = replace(read(), goals=state.goals)
+        goals, state = state.goals, read()
+        if new := {*state.statuses, *state.coordinators} - answered:
+            goals, answered, first_s = {}, answered | new, clock_s()
+        state = replace(state, goals={**_committed(state), **goals})
     return state
 
 
@@ -65,8 +72,8 @@ def lagging_coordinators(state: ClusterState) -> Iterator[tuple[str, int]]:
 
 
 def _committed(state: ClusterState) -> dict[ShardId, int]:
-    """Return the highest known commit index of each shard, and for GROUP the leading coordinator's map version."""
-    found = {GROUP: state.coordinator.map_version}
+    """Return the highest known commit index of each shard, and for GROUP the highest map version."""
+    found = {GROUP: max((one.status.map_version for one in state.members if one.status is not None), default=0)}
     for status in state.statuses.values():
         for number, replica in status.shards.items():
             shard = ShardId(int(number))

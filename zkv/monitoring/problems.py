@@ -35,10 +35,16 @@ def all_missing(state: ClusterState) -> list[str]:
 
 
 def warnings(state: ClusterState) -> list[str]:
-    """Return a line for each disk that will soon be full, and for each wrong clock."""
+    """Return a line for each disk that will soon be full, for each wrong clock, and for tables with few replicas."""
     statuses = sorted(state.statuses.items())
     disks = [_low_disk(name, status) for name, status in statuses if status.disk_low and not status.disk_full]
-    return disks + wrong_clocks(state.clocks, state.gateways or ())
+    return [*disks, *wrong_clocks(state.clocks, state.gateways or ()), *_few_replicas(state)]
+
+
+def _few_replicas(state: ClusterState) -> Iterator[str]:
+    names = sorted(table.name for table in state.map.tables.values() if table.replicas < 3)
+    if names and len(state.map.nodes) > 1:
+        yield f"these tables have fewer than three replicas, so they need each of their nodes: {', '.join(names)}"
 
 
 def shards_of_absent_nodes(state: ClusterState) -> dict[NodeId, list[ShardId]]:
@@ -107,13 +113,6 @@ def problems(state: ClusterState) -> Iterator[str]:
 
 def _process_faults(state: ClusterState) -> Iterator[str]:
     """Yield the reasons why a majority cannot count on a coordinator or node, although it runs."""
-    for member in state.members:
-        if member.status is not None and member.status.disk_full:
-            yield f"coordinator {member.name} has a full disk; free space on it, or enlarge it"
-        if member.status is not None and (hung := hung_disk(f"coordinator {member.name}", member.status.flush_wait_ms)):
-            yield hung
-    for coordinator, versions in lagging_coordinators(state):
-        yield f"coordinator {coordinator} has not caught up; versions of the shard map left: {versions:,}"
     lags = lagging_nodes(state)
     for name, node in sorted(state.map.nodes.items()):
         status = state.statuses.get(name, NodeStatus())
@@ -127,6 +126,13 @@ def _process_faults(state: ClusterState) -> Iterator[str]:
             yield f"{name} has damaged rows in {_shards(sorted(status.damaged_shards))}; its log shows the repair"
         if name in lags:
             yield _lag_text(name, lags[name])
+    for member in state.members:
+        if member.status is not None and member.status.disk_full:
+            yield f"coordinator {member.name} has a full disk; free space on it, or enlarge it"
+        if member.status is not None and (hung := hung_disk(f"coordinator {member.name}", member.status.flush_wait_ms)):
+            yield hung
+    for coordinator, versions in lagging_coordinators(state):
+        yield f"coordinator {coordinator} has not caught up; versions of the shard map left: {versions:,}"
 
 
 def _lag_text(node: str, lags: list[Lag]) -> str:

@@ -125,7 +125,7 @@ def test_explain_key_matches_explain_shard(zkv: Zkv) -> None:
 def test_tune_changes_and_shows_settings(zkv: Zkv) -> None:
     mib = 1024 * 1024
     defaults = {"balance": "on", "grace_s": 60.0, "moves_per_node": 1, "bytes_per_s": 64 * mib}
-    defaults |= {"split_bytes": 64 * mib, "split_requests": 1_000, "merge_bytes": 16 * mib}
+    defaults |= {"split_bytes": 1024 * mib, "split_requests": 1_000, "merge_bytes": 16 * mib}
     defaults |= {"hot_s": 20.0, "cold_s": 3_600.0, "gather": "on", "spread": "on"}
     defaults |= {"scrub_bytes_per_s": mib, "scrub_every_s": 86_400}
     assert json.loads(zkv("tune", "--json")[1]) == defaults
@@ -137,7 +137,7 @@ def test_tune_changes_and_shows_settings(zkv: Zkv) -> None:
         0,
         changed | {"split_bytes": 0, "split_requests": 0, "merge_bytes": 0, "hot_s": 5, "cold_s": 60},
     )
-    words = f"--balance on --grace 60 --moves 1 --rate {64 * mib} --split {64 * mib} --merge {16 * mib}"
+    words = f"--balance on --grace 60 --moves 1 --rate {64 * mib} --split {1024 * mib} --merge {16 * mib}"
     words += " --hot 1000 --hot-for 20 --cold 3600 --gather on --scrub 1048576"
     assert zkv("tune", *words.split())[0] == 0
     assert json.loads(zkv("tune", "--json")[1]) == defaults

@@ -24,7 +24,7 @@ def test_verify_names_a_replica_that_is_down_or_has_a_changed_row(capfd: pytest.
         assert verify()[0] == 0
         assert verify("--table", "missing") == (1, "")
         cluster.terminate("node2")
-        wait_until(lambda: client.shard_map().nodes["node2"].state.name == "DOWN", "node2 is down")
+        wait_until(lambda: any(one.state.name == "DOWN" for one in client.shard_map().nodes), "node2 is down")
         code, output = verify()
         assert (code, "the replica on node2 was not compared: node2 is down" in output) == (4, True)
         with closing(open_engine(cluster.folder_of("node2") / "rows")) as engine:

@@ -7,7 +7,6 @@ from random import Random
 
 import pytest
 
-from tests.cluster.waits import wait_until
 from tools.growth.damage import flip
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.server.scrubber import Scrubber
@@ -62,8 +61,11 @@ def test_damage_of_a_cached_row_is_raised_once(engine: DiskEngine, tmp_path: Pat
     engine.get(b"r050")
     assert flip(tmp_path / "rows", ROWS[b"r050"][100:130])
     assert engine.get(b"r050") == ROWS[b"r050"]
-    with closing(Scrubber(tmp_path / "rows", tmp_path / "scrub")) as scrubber, pytest.raises(DamagedRows):
-        wait_until(lambda: scrubber.maintain(AT_ONCE, 0), "the scrub ends")
+    with closing(Scrubber(tmp_path / "rows", tmp_path / "scrub")) as scrubber:
+        scrubber.maintain(AT_ONCE, 0)
+        scrubber._child.wait(60)
+        with pytest.raises(DamagedRows, match="the scrub has found damage"):
+            scrubber.maintain(AT_ONCE, 0)
     restarted = Scrubber(tmp_path / "rows", tmp_path / "scrub")
     for settings in (ScrubSettings(), ScrubSettings(0, 0)):
         restarted.maintain(settings, 0)

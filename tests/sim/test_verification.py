@@ -32,7 +32,7 @@ def site() -> Iterator[Backup]:
 
 
 def verify(site: Backup, known: ShardMap | None = None, report: Callable[[int], object] = int) -> list[ShardResult]:
-    shard_map = known or site.ask(AdminRequest())
+    shard_map = known or ShardMap(site.ask(AdminRequest()))
     verification = Verification(shard_map, site.now_ms() * 1_000, report)
     site.run(verification.compare_table(TABLE))
     return verification.results
@@ -66,7 +66,7 @@ def test_all_rows_are_compared_under_writes_and_after_a_split(site: Backup) -> N
         while True:
             versions.append((yield op.put(min(ROWS), b"%d" % len(versions), table=TABLE)))
 
-    stale = ShardMap(site.ask(AdminRequest()).snapshot())
+    stale = ShardMap(site.ask(AdminRequest()))
     site.do(admin.split_table(TABLE, "a040"))
     SimOperation(site.world, site.writer, write(), lambda: 10_000)
     shards = verify(site, stale)
@@ -85,7 +85,7 @@ def test_node_that_stops_while_it_hashes_ends_all_hashing(site: Backup) -> None:
 
 @pytest.mark.slow
 def test_table_that_replaces_a_dropped_one_is_compared(site: Backup) -> None:
-    stale = ShardMap(site.ask(AdminRequest()).snapshot())
+    stale = ShardMap(site.ask(AdminRequest()))
     site.do(admin.drop_table(TABLE), admin.create_table(TABLE, 7, shards=1, replicas=3))
     assert [(one.result, one.rows) for one in verify(site, stale)[-1].replicas] == [("equal", 0)] * 3
 

@@ -12,6 +12,7 @@ from zkv.cli.file_progress import progress
 from zkv.cli.render import print_json
 from zkv.client.runners import run
 from zkv.core.client.read_views.verification import ShardResult, Verification
+from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import NoSuchTable
 
 _PROBLEMS: Final = {
@@ -63,7 +64,7 @@ class _Finished:
 
 
 def _compare(client: zkv.Client, names: list[str]) -> list[ShardResult]:
-    shard_map, finished = client.shard_map(), _Finished()
+    shard_map, finished = ShardMap(client.shard_map()), _Finished()
     for name in names:
         if name not in shard_map.tables_by_name:
             raise NoSuchTable(f"there is no table {name!r}")

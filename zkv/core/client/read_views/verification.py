@@ -83,7 +83,7 @@ class Verification:
             if info is not None and (yield from self._attempt(table, info, is_last=not retry_s)):
                 return info.end
             yield Pause(retry_s)
-            self._map = yield AdminRequest()
+            self._map = ShardMap((yield AdminRequest()))
         raise Unavailable(f"the shards of table {table.name} keep changing", advice="try again")
 
     def _attempt(self, table: TableInfo, info: ShardDescriptor, *, is_last: bool) -> Steps[bool]:

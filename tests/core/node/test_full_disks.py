@@ -14,7 +14,7 @@ from zkv.core.client.request import WRITE
 from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol.quotas import WhenFull
 from zkv.core.shard.atomic_batch import Append, CheckVersion, ExtendTtl, PutWithTtl
-from zkv.core.shard.commands import Delete, Increment, Put, Reason, Rejected
+from zkv.core.shard.commands import Delete, Increment, Put, PutIf, Reason, Rejected
 from zkv.core.shardmap.table_layouts import layout_of
 from zkv.documents.store.layout import keys as document_keys
 from zkv.documents.store.layout.retryable_writes import RetryId
@@ -141,6 +141,14 @@ def test_the_allowance_counts_space_and_not_traffic(relief) -> None:
         trio.write(Put(b"a", b""))
         trio.set_disks(full=True)
     assert trio.is_refused(session(3)) == (relief in ("failed deletion", "time"))
+
+
+@pytest.mark.usefixtures("small_allowance")
+def test_writes_that_have_failed_stop_counting() -> None:
+    trio = Full("default", *[Put(b"%d" % number, bytes(300)) for number in range(3)])
+    assert use_up(trio, lambda number: PutIf(b"%d" % number, bytes(300), 999)) == 2
+    trio.pass_ms(2_500, 50)
+    assert not trio.is_refused(Put(b"2", bytes(300)))
 
 
 @pytest.mark.usefixtures("small_allowance")

@@ -7,7 +7,7 @@ from zkv.core.client.request import WRITE
 from zkv.core.shard.commands import PutIf
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
-from zkv.errors import OutOfDiskSpace, ZkvError
+from zkv.errors import OutOfDiskSpace, QuotaExceeded, ZkvError
 from zkv.gateway.mongo.error_replies import Repetition, error_reply
 
 RETRY = RetryId(b"session", 1)
@@ -19,7 +19,7 @@ WRITES = {
 each_write = pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
 
 
-def full_shop(refused: type = PutIf, meanwhile=lambda: None) -> Shop:
+def full_shop(refused: type = PutIf, meanwhile=lambda: None, error: type[ZkvError] = OutOfDiskSpace) -> Shop:
     """A store that refuses the batches with an operation of this type. Documents are written by PutIf."""
     shop = Shop()
     shop.insert({"_id": 0})
@@ -27,7 +27,7 @@ def full_shop(refused: type = PutIf, meanwhile=lambda: None) -> Shop:
     def refuse(request) -> None:
         if request.kind == WRITE and any(isinstance(operation, refused) for operation in request.items):
             meanwhile()
-            raise OutOfDiskSpace("disk full")
+            raise error("disk full")
 
     shop.memory.before = refuse
     return shop
@@ -65,8 +65,24 @@ def test_a_refusal_that_cannot_be_stored_has_an_unknown_effect(write) -> None:
     assert reply_to(shop, write(shop.client)) == ("OutOfDiskSpace", False, None)
 
 
-def test_only_the_first_attempt_of_a_commit_is_refused_for_certain() -> None:
-    first = error_reply(OutOfDiskSpace("disk full"), Repetition.COMMIT)
+@pytest.mark.parametrize("retry", [RETRY, None])
+def test_a_statement_is_not_refused_for_the_growth_of_the_next(retry) -> None:
+    shop = Shop()
+    shop.insert({"_id": 0, "text": "x"}, {"_id": 1})
+
+    def refuse(request) -> None:
+        if request.kind == WRITE and any(b"large" in getattr(one, "value", b"") for one in request.items):
+            raise OutOfDiskSpace("disk full")
+
+    shop.memory.before = refuse
+    statements = [{"q": {"_id": 0}, "u": {"$unset": {"text": 1}}}, {"q": {"_id": 1}, "u": {"$set": {"text": "large"}}}]
+    assert reply_to(shop, shop.client.update(USERS, statements, retry=retry)) == ("OutOfDiskSpace", False, None)
+    assert shop.find() == [{"_id": 0}, {"_id": 1}]
+
+
+@pytest.mark.parametrize("error", [OutOfDiskSpace, QuotaExceeded])
+def test_only_the_first_attempt_of_a_commit_is_refused_for_certain(error) -> None:
+    first = error_reply(error("disk full"), Repetition.COMMIT)
     assert (first["codeName"], "errorLabels" in first) == ("OutOfDiskSpace", False)
-    repeated = reply_to(full_shop(object), commit_again(RETRY), Repetition.COMMIT)
+    repeated = reply_to(full_shop(object, error=error), commit_again(RETRY), Repetition.COMMIT)
     assert repeated == ("HostUnreachable", False, ["RetryableWriteError"])

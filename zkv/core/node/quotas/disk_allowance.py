@@ -8,6 +8,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
+from zlib import crc32
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
@@ -24,14 +25,18 @@ _REVIEWED_ROWS: Final = 32  # for each request group, and one more for each of i
 
 
 class _Charge(NamedTuple):
-    """What a row counts for. `size` can return to `written`, because an accepted deletion can fail its condition."""
+    """What a row counts for. An accepted write can still fail, which the next review finds out.
+
+    After a failed deletion, `size` returns to `written`. A row that still has its `original` checksum was not written.
+    """
 
     size: int
     written: int
+    original: int
     review_at_ms: int
 
 
-_NO_CHARGE: Final = _Charge(0, 0, 0)
+_NO_CHARGE: Final = _Charge(0, 0, 0, 0)
 
 
 class DiskAllowance:
@@ -54,11 +59,11 @@ class DiskAllowance:
         shard_map = self._follower.map
         table = shard_map.tables.get(machine.descriptor.table) if shard_map is not None else None
         layout = Layout() if table is None else layout_of(table.name, table.delimiter)
-        take = partial(self._take, hosted.shard, lacks_space=self.lacks_space(hosted))
+        take = partial(self._take, machine, lacks_space=self.lacks_space(hosted))
         return self._rule.accepts(machine, layout, group, take)
 
     def review(self, operations: int) -> None:
-        """Compare the oldest charges with their rows. Those of absent rows, and of shards with space, end."""
+        """Compare the oldest charges with their rows. They end if a row is absent or unchanged, or has space."""
         for _ in range(min(_REVIEWED_ROWS + operations, len(self.charges))):
             shard, key = next(iter(self.charges))
             charge, hosted = self.charges[shard, key], self._host.hosted.get(shard)
@@ -66,15 +71,17 @@ class DiskAllowance:
                 return
             is_full = hosted is not None and (hosted.replica.disk_full or hosted.replica.lacks_disk_quorum())
             machine = hosted.machine if hosted is not None and is_full else None
-            size = 0 if machine is None else min(space_of(key, live_row(machine, key)), charge.written)
-            self._set(shard, key, size, size)
+            stored = None if machine is None else live_row(machine, key)
+            size = 0 if crc32(stored or b"") == charge.original else min(space_of(key, stored), charge.written)
+            self._set(shard, key, size, size, charge.original)
 
-    def _take(self, shard: ShardId, growth: Growth, *, lacks_space: bool) -> bool:
+    def _take(self, machine: ShardStateMachine, growth: Growth, *, lacks_space: bool) -> bool:
         """Charge the rows of a batch, or return False if they do not fit. A batch that shrinks the data is free.
 
         But its new rows take space before the old ones are freed. So with `lacks_space`, a batch is only free if it
         deletes as much as it writes.
         """
+        shard = machine.descriptor.shard
         old = {key: self.charges.get((shard, key), _NO_CHARGE) for key in growth.after}
         deleted = [key for key, size in growth.after.items() if not size]
         if lacks_space and growth.unnamed > sum([growth.before[key] for key in deleted]):
@@ -88,10 +95,11 @@ class DiskAllowance:
             return False
         for key, space in growth.after.items():
             size = min(space, old[key].size) if is_free else space
-            self._set(shard, key, size, max(size, old[key].written))
+            original = crc32(live_row(machine, key) or b"") if size and not old[key].written else old[key].original
+            self._set(shard, key, size, max(size, old[key].written), original)
         return True
 
-    def _set(self, shard: ShardId, key: bytes, size: int, written: int) -> None:
+    def _set(self, shard: ShardId, key: bytes, size: int, written: int, original: int) -> None:
         self._used += size - self.charges.pop((shard, key), _NO_CHARGE).size
         if written:
-            self.charges[shard, key] = _Charge(size, written, self._host.now_ms + _REVIEW_MS)
+            self.charges[shard, key] = _Charge(size, written, original, self._host.now_ms + _REVIEW_MS)

@@ -31,7 +31,7 @@ from zkv.documents.store.transactions.commit_outcomes import ABORTED, COMMITTED,
 from zkv.documents.store.transactions.conflict_checks import Reads
 from zkv.documents.store.transactions.overlay import Overlay
 from zkv.documents.store.transactions.repetitions import History, RepeatedAttempt
-from zkv.errors import Conflict, NoSuchTable, OutOfDiskSpace, Unavailable, ValueReplaced, ZkvError
+from zkv.errors import Conflict, NoSuchTable, OutOfDiskSpace, QuotaExceeded, Unavailable, ValueReplaced, ZkvError
 from zkv.limits import BATCH_OPERATIONS_MAX
 
 if TYPE_CHECKING:
@@ -319,7 +319,7 @@ def commit_again(retry: RetryId, *, aborts: bool = True) -> Steps[bool]:
                 break
     except NoSuchTable:  # a transaction that writes has created the table
         pass
-    except OutOfDiskSpace as error:  # without a stored abort, the first attempt can still commit
+    except (OutOfDiskSpace, QuotaExceeded) as error:  # without a stored abort, the first attempt can still commit
         raise error.with_effect("unknown") from None
     except DocumentError as error:
         if error.code == Code.WriteConflict:  # drivers would repeat the transaction

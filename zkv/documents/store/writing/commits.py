@@ -88,7 +88,7 @@ class Recorded(NamedTuple):
     outcomes: Mapping[int, Outcome]
 
 
-class _NoRoom(Exception):
+class NoRoom(Exception):
     """A full table or disk has refused a commit with these outcomes of retryable writes. Nothing was written."""
 
     def __init__(self, error: ZkvError, recorded: Sequence[Recorded]) -> None:
@@ -134,9 +134,9 @@ def until_done(
                 contention.add(found.documents)
             except Interfered:
                 pass
-            except _NoRoom as refused:
+            except NoRoom as refused:
                 assert collection is not None
-                yield from _store_refusal(state, collection, refused, retry)
+                yield from _store_refusal(state, collection, refused)
             except NewMultikey as found:
                 assert collection is not None
                 yield from mark_multikey(state, collection, found)
@@ -152,16 +152,12 @@ def until_done(
     return None
 
 
-def _store_refusal(
-    state: StoreState, collection: Collection, refused: _NoRoom, retry: RetryableWrite | None
-) -> Steps[None]:
+def _store_refusal(state: StoreState, collection: Collection, refused: NoRoom) -> Steps[None]:
     """Try once to store a refusal as the outcome of its first statement, where the next attempt finds it.
 
     Until then, an attempt at another gateway can take effect. Raises the refusal if it cannot be stored.
     """
-    own = next((item for item in refused.recorded if item.write is retry), None)
-    if own is None:  # the commit was shared with other callers
-        raise refused.error from None
+    [own] = refused.recorded
     recorded = own._replace(outcomes={min(own.outcomes): refusal_outcome(refused.error)})
     yield from commit(state, collection, [collection.roots.index(_prefix(own.key))], (), [recorded])
 
@@ -253,7 +249,7 @@ def _commit_all(
         failed = yield from commit(state, collection, buckets, operations, recorded, in_parts=in_parts)
     except (OutOfDiskSpace, QuotaExceeded) as error:
         if recorded and error.effect == "none":
-            raise _NoRoom(error, recorded) from error
+            raise NoRoom(error, recorded) from error
         raise
     except TooLarge as error:
         if isinstance(error, DocumentError) and error.code == Code.TransactionTooLarge:

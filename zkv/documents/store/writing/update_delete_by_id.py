@@ -29,6 +29,7 @@ from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.large_documents import read_documents
 from zkv.documents.store.writing.commits import (
     Interfered,
+    NoRoom,
     Recorded,
     Refused,
     commit_changes,
@@ -39,7 +40,7 @@ from zkv.documents.store.writing.commits import (
 from zkv.documents.store.writing.row_operations import Change, NewMultikey, change_of
 from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.documents.store.writing.update_and_upsert_effects import Effect, Modification, effect_of
-from zkv.errors import NoSuchTable, TooLarge, Unavailable, ZkvError
+from zkv.errors import NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
 
 Documents = dict[bytes, Stored | None]  # by encoded `_id`; None: there is none
 _ROUND_TRIPS: Final = 30  # after so many, a waiting job also pauses: the others probably wait for a reservation
@@ -253,6 +254,11 @@ class _Runner:
             raise Interfered from None
         try:
             yield from commit_changes(state, collection, changes, _recorded(prefix, jobs, outcomes))
+        except (NoRoom, OutOfDiskSpace, QuotaExceeded) as error:
+            if len(outcomes) == 1 or (isinstance(error, ZkvError) and error.effect != "none"):
+                raise
+            self._most = 1  # the first job may add no data
+            raise Interfered from None
         except Refused as refused:
             if refused.key and kind_of(refused.key) == DOCUMENT:  # another client has inserted it
                 raise Interfered from None

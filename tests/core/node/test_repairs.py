@@ -122,6 +122,7 @@ def test_without_a_sound_copy_rows_stay_and_the_error_names_the_keys(trio: Keepi
     assert not machine.node.repairs.have_sound_copies()
     assert "table default is damaged in the keys between 'a2' and 'a4'" in reply.detail
     assert len(list(machine.rows.scan(b"r", b"s"))) == 3
+    trio.run(lambda: not machine.node.service.grants.earlier.may_exist, step_ms=50)
     machine.node.from_coordinator(m.DropShard(1, SHARD, trio.replica(trio.first).id))
     trio.run(lambda: not damaged(trio, trio.first))
     assert not list(machine.rows.scan(b"r", b"t"))

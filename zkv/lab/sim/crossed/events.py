@@ -9,7 +9,7 @@ from typing import Final
 from zkv.core.client import admin
 from zkv.core.client.steps import Pause, Steps
 from zkv.core.protocol.quotas import WhenFull
-from zkv.core.shard.descriptor import leader_of
+from zkv.core.shard.descriptor import leader_of, members_of
 from zkv.core.shardmap.slots import key_at
 from zkv.errors import NoSuchTable
 from zkv.lab.sim.crossed import matrix
@@ -111,9 +111,11 @@ def fill_disks(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
 def damage_rows(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
     """Make a range of a voter's engine unreadable, and restart its node. It may crash again during the repair.
 
-    Nothing happens while another node lacks rows, so each shard keeps a sound majority.
+    Each shard keeps a sound majority: no other node may lack rows, and all shards of this one have three replicas.
     """
-    voters = [node for node in (*_voters(scene, shard), *_leaders(scene, shard)) if node.alive]
+    scarce = [info for info in scene.map.shards.values() if scene.map.tables[info.table].replicas < 3]
+    spared = {member.node for info in scarce for member in members_of(info)}
+    voters = [one for one in (*_voters(scene, shard), *_leaders(scene, shard)) if one.alive and one.name not in spared]
     if not voters:
         return
     node = rng.choice(voters)

@@ -46,7 +46,7 @@ def health(
     if as_json:
         print_json({"healthy": not missing, "missing": missing, "warnings": warnings(state)})
     else:
-        print("\n".join(missing) if missing else "healthy: every shard has a leader and all its copies")
+        print("\n".join(missing) if missing else "healthy: every shard has a leader and all its copies", flush=True)
         for warning in warnings(state):
             print(f"warning: {warning}", file=sys.stderr)
     if missing:

@@ -196,15 +196,18 @@ class ThreadedRowLoader:
             with suppress(StorageError):  # the event loop meets damage itself, when it reads the row
                 size = self._engine.prefetch([key for load, key in taken if load.size < _LOAD_BYTES_MAX])
         finally:
-            with self._lock:
-                for load, _ in taken:
-                    load.size += size // len(taken)
-                    load.unfinished -= 1
-                    if not load.unfinished:
-                        self._unfinished -= 1
-                        self._finish(load.ticket)
-                if not self._unfinished:
-                    self._lock.notify()
+            self._end_step(taken, size)
+
+    def _end_step(self, taken: list[tuple[_Load, bytes]], size: int) -> None:
+        with self._lock:
+            for load, _ in taken:
+                load.size += size // len(taken)
+                load.unfinished -= 1
+                if not load.unfinished:
+                    self._unfinished -= 1
+                    self._finish(load.ticket)
+            if not self._unfinished:
+                self._lock.notify()
 
     def _take_step(self) -> list[tuple[_Load, bytes]]:
         taken: list[tuple[_Load, bytes]] = []

@@ -34,6 +34,7 @@ from zkv.net.connection_limit import Connections
 from zkv.server import flusher, node
 from zkv.server.coordinator import CoordinatorProcess
 from zkv.server.cpu_meter import CpuMeter
+from zkv.server.disk_watch import DiskWatch
 from zkv.server.probes import Probes
 from zkv.server.settings import CoordinatorSettings, NodeSettings
 
@@ -57,6 +58,7 @@ class Cluster:
         _connect_in_process()
         _flush_in_caller()
         _show_two_idle_cores()
+        replace(DiskWatch, "start", lambda _: None)
         replace(RedisService, "__init__", partialmethod(RedisService.__init__, new_worker=LocalWorker))
         self._gateway = _GatewayLoop()
         settings = CoordinatorSettings("c", Path("c"), ADDRESS, "127.0.0.1:2", expect_nodes=len(NODES))

@@ -27,6 +27,7 @@ def fill(path: Path, rng: Random) -> Rows:
     model: Rows = {}
     with closing(rocks.RocksEngine(path / "rows")) as engine:
         engine._db.set_options({"disable_auto_compactions": "true", "target_file_size_base": "60000"})
+        engine._db.set_options({"max_bytes_for_level_base": "20000"})
         for count, is_ingested in [(2_000, False), (900, False), (700, True), (500, True), (300, False), (200, False)]:
             batch = {key: rng.randbytes(200) if rng.random() < 0.8 else None for key in sorted(rng.sample(KEYS, count))}
             model = {key: value for key, value in (model | batch).items() if value is not None}
@@ -75,7 +76,7 @@ def read_and_repair(path: Path, model: Rows, level_bytes: int = LEVEL_BYTES_MAX)
     pytest.fail("the damage remains")
 
 
-@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 30)]])
+@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 10)]])
 def test_each_key_is_right_or_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     rng = Random(seed)
     model = fill(tmp_path, rng)

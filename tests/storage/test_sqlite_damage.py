@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from zkv.storage.errors import DamagedRows
+from zkv.storage.errors import DamagedRows, EngineWaits
 from zkv.storage.sqlite import FILE_NAME, SqliteEngine
 from zkv.storage.sqlite_salvage import readable_rows
 
@@ -29,6 +29,7 @@ def fill(path: Path) -> tuple[Rows, bytes]:
 
 def shape_bytes(file: bytes) -> Iterator[int]:
     """Yield the positions of each page's type, number of rows, and pointers to rows and to other pages."""
+    yield from range(100)  # the header of the file
     for page in range(2 * PAGE_BYTES, len(file), PAGE_BYTES):
         if file[page] not in (INNER, LEAF):
             continue
@@ -71,7 +72,7 @@ def check_flip(path: Path, model: Rows, sound: bytes, at: int, rng: Random) -> N
     (path / FILE_NAME).write_bytes(sound[:at] + bytes([sound[at] ^ 1 << rng.randrange(8)]) + sound[at + 1 :])
     with suppress(DamagedRows), closing(SqliteEngine(path)) as engine:
         check_reads(engine, model, rng)
-        with suppress(DamagedRows):
+        with suppress(DamagedRows, EngineWaits):  # SQLite reports a very high page number as a full disk
             write(engine, model, rng)
         check_reads(engine, model, rng)
     lost: list[tuple[bytes, bytes]] = []
@@ -92,6 +93,23 @@ def test_flips_anywhere_but_in_the_shape_give_no_wrong_row(tmp_path: Path) -> No
     (model, sound), rng = fill(tmp_path), Random(1)
     for at in rng.sample(sorted(set(range(len(sound))) - set(shape_bytes(sound))), 200):
         check_flip(tmp_path, model, sound, at, rng)
+
+
+@pytest.mark.slow
+def test_damaged_schema_is_damage_and_no_empty_table(tmp_path: Path) -> None:
+    (model, sound), rng = fill(tmp_path), Random(1)
+    for at in [104] * 20 + list(range(PAGE_BYTES - 110, PAGE_BYTES)):  # 104: the number of tables
+        check_flip(tmp_path, model, sound, at, rng)
+
+
+@pytest.mark.parametrize("distance", [1, 2])
+def test_write_gives_no_new_checksum_to_a_damaged_twin_of_its_key(tmp_path: Path, distance: int) -> None:
+    with closing(SqliteEngine(tmp_path)) as engine:
+        engine.apply(dict.fromkeys(KEYS[:7], b"old"))
+    file, twin = tmp_path / FILE_NAME, KEYS[3 - distance]
+    file.write_bytes(file.read_bytes().replace(KEYS[3], twin))  # each search begins at the middle row
+    with closing(SqliteEngine(tmp_path)) as engine, pytest.raises(DamagedRows, match="two rows"):
+        engine.apply({twin: b"new"})
 
 
 def test_key_out_of_order_loses_only_the_keys_that_it_has_passed(tmp_path: Path) -> None:

@@ -35,6 +35,8 @@ _VACUUM_BYTES = 4 * 1024 * 1024  # one job frees this much, and writes wait for 
 _VACUUM_SHARE = 4  # a disk with room gets the free pages when they are a quarter of the file
 _VACUUM_RETRY_MS = 2_000
 _NO_SPACE = (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_SHMSIZE)
+_DAMAGED_SCHEMA = ("no such table", "no such column", "unsupported file format")
+_PUT = "INSERT INTO rows VALUES (?, ?) ON CONFLICT (key) DO UPDATE SET value = excluded.value WHERE value = ?"
 _FROM = "SELECT key, value FROM rows WHERE key >= ? ORDER BY key"
 _BEFORE = "SELECT key, value FROM rows WHERE key < ? ORDER BY key DESC"
 _NEXT, _PREVIOUS = f"{_FROM} LIMIT 1", f"{_BEFORE} LIMIT 1"
@@ -56,13 +58,14 @@ class SqliteEngine:
         self._failed = False
         try:
             self._writer = self._connect(is_new=not self._path.exists() or not self._path.stat().st_size)
-            self._writer.execute(
-                f"CREATE TABLE IF NOT EXISTS rows (key BLOB PRIMARY KEY, value BLOB NOT NULL) {_table_options()}"
-            )
+            if self._writer.execute("PRAGMA page_count").fetchone()[0] <= 1:  # a larger file must have the table
+                self._writer.execute(
+                    f"CREATE TABLE rows (key BLOB PRIMARY KEY, value BLOB NOT NULL) {_table_options()}"
+                )
             self._writer.execute(f"PRAGMA cache_size = -{cache_bytes // 1024}")
             self.files: None = None
             self.space = SqliteSpace(self._writer, self._connect)
-        except sqlite3.Error as error:
+        except (sqlite3.Error, UnicodeDecodeError) as error:  # an error may quote a damaged schema
             raise storage_error(error) from error
 
     def get(self, key: bytes) -> bytes | None:
@@ -100,11 +103,7 @@ class SqliteEngine:
     def apply(self, changes: WriteBatch) -> None:
         with self._transaction():
             for key, value in changes.items():
-                old = _search(self._writer, key)  # only now, because each write changes the paths of later searches
-                if value is not None:
-                    self._writer.execute("INSERT OR REPLACE INTO rows VALUES (?, ?)", (key, _seal(key, value)))
-                elif old is not None:
-                    self._writer.execute("DELETE FROM rows WHERE key = ?", (key,))
+                _write(self._writer, key, value)
 
     def delete_range(self, start: bytes, end: bytes) -> None:
         with self._transaction():
@@ -266,6 +265,16 @@ def _search(connection: sqlite3.Connection, key: bytes) -> bytes | None:
     return None
 
 
+def _write(connection: sqlite3.Connection, key: bytes, value: bytes | None) -> None:
+    """Change a row on the path that was just checked. A REPLACE would delete it, and then search on another path."""
+    old = _search(connection, key)
+    if value is not None:
+        if not connection.execute(_PUT, (key, _seal(key, value), None if old is None else _seal(key, old))).rowcount:
+            raise DamagedRows(f"the state engine failed: two rows have the key {key!r}")
+    elif old is not None:
+        connection.execute("DELETE FROM rows WHERE key = ?", (key,))
+
+
 def _checked(rows: sqlite3.Cursor, start: bytes, end: bytes, *, reverse: bool) -> Scan:
     """Yield the rows of [start, end) from a cursor that begins at one end. Check their order and both neighbours."""
     _search(rows.connection, end if reverse else start)
@@ -304,10 +313,12 @@ def unseal(key: object, stored: object) -> bytes:
     return value
 
 
-def storage_error(error: sqlite3.Error) -> StorageError:
+def storage_error(error: sqlite3.Error | UnicodeDecodeError) -> StorageError:
     """Return zkv's error for an error of SQLite."""
     what = f"the state engine failed: {error}"
     if getattr(error, "sqlite_errorcode", None) in _NO_SPACE:
         return EngineWaits(what)
+    if isinstance(error, UnicodeDecodeError) or str(error).startswith(_DAMAGED_SCHEMA):
+        return DamagedRows(what)
     damaged = isinstance(error, sqlite3.DatabaseError) and not isinstance(error, sqlite3.OperationalError)
     return DamagedRows(what) if damaged else StorageError(what)

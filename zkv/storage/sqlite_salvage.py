@@ -27,7 +27,7 @@ def readable_rows(directory: Path, lost: list[tuple[bytes, bytes]]) -> Iterator[
             if result == b"ok" or result.startswith(b"row not in PRIMARY KEY order"):
                 yield from _sound_rows(connection.execute("SELECT key, value FROM rows ORDER BY key"), lost)
                 return
-    except sqlite3.Error as error:
+    except (sqlite3.Error, UnicodeDecodeError) as error:
         if not isinstance(failure := storage_error(error), DamagedRows):
             raise failure from error
     lost.append((b"", AFTER_ALL_KEYS))

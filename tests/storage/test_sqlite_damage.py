@@ -30,6 +30,7 @@ def fill(path: Path) -> tuple[Rows, bytes]:
 def shape_bytes(file: bytes) -> Iterator[int]:
     """Yield the positions of each page's type, number of rows, and pointers to rows and to other pages."""
     yield from range(100)  # the header of the file
+    yield file.index(b"CREATE TABLE") - 1  # the pointer to the first page of the tree
     for page in range(2 * PAGE_BYTES, len(file), PAGE_BYTES):
         if file[page] not in (INNER, LEAF):
             continue
@@ -98,7 +99,8 @@ def test_flips_anywhere_but_in_the_shape_give_no_wrong_row(tmp_path: Path) -> No
 @pytest.mark.slow
 def test_damaged_schema_is_damage_and_no_empty_table(tmp_path: Path) -> None:
     (model, sound), rng = fill(tmp_path), Random(1)
-    for at in [104] * 20 + list(range(PAGE_BYTES - 110, PAGE_BYTES)):  # 104: the number of tables
+    schema = set(range(PAGE_BYTES - 110, PAGE_BYTES)) - set(shape_bytes(sound))
+    for at in [104] * 20 + sorted(schema):  # 104: the number of tables
         check_flip(tmp_path, model, sound, at, rng)
 
 

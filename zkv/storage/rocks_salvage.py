@@ -41,7 +41,8 @@ def readable_rows(
     try:
         db = open_read_only(directory)
     except StorageError as error:
-        _expect_damage(error)
+        if not _proves_loss(error):
+            raise
         lost.append((start, end))
         return
     while start < end:
@@ -82,12 +83,12 @@ def _is_sound(rows: rocksdict.RdictIter) -> bool:
     try:
         rows.status()
     except Exception as error:
-        _expect_damage(storage_error(error))
-        return False
+        if _proves_loss(failure := storage_error(error)):
+            return False
+        raise failure from error
     return True
 
 
-def _expect_damage(failure: StorageError) -> None:
-    """Raise the error unless it shows damage or a missing file. Any other one may pass, and proves no loss."""
-    if not isinstance(failure, DamagedRows) and os.strerror(errno.ENOENT) not in failure.what:
-        raise failure
+def _proves_loss(failure: StorageError) -> bool:
+    """Whether the error shows damage or a missing file. Any other one may pass."""
+    return isinstance(failure, DamagedRows) or os.strerror(errno.ENOENT) in failure.what

@@ -118,7 +118,7 @@ def fill_and_empty(cluster: Cluster, client: zkv.Client, number: int, disk_bytes
     )
     took_s = time.monotonic() - began_s
     log.info("%d MiB written, %d MiB left, freed in %.1f s", len(keys) * len(CONTENT) // MIB, least_free // MIB, took_s)
-    wait_until(lambda: bool(client.put("resumed", table)), "writes resume")
+    wait_until(lambda: bool(client.put(f"resumed{number}", table)), "writes resume")
     cluster.wait_until_whole(within_s=120, lag_max=100)
     assert cluster.died() == {}
 

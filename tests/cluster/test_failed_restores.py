@@ -212,15 +212,20 @@ def test_disk_that_is_full_before_or_during_the_load(
 
 
 def test_disk_with_room_for_one_copy(small_disk: SmallDisk, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    def stays_full() -> bool:  # the node frees its log meanwhile
+        small_disk.fill(left=figure(cluster, "node1", "disk_reserve_bytes") - (4 << 20))
+        return shows_full(cluster, "node1")
+
     with Cluster(nodes=1, data=small_disk.path / "data") as cluster, cluster.client(timeout_s=30) as client:
-        fill(client)
-        for number in range(120):
-            client.put(str(number), os.urandom(500_000), table="east")
-        small_disk.fill(left=figure(cluster, "node1", "disk_reserve_bytes") - (16 << 20))
-        wait_until(lambda: shows_full(cluster, "node1"), "the node reports its disk")
-        assert run(restore_words(tmp_path, cluster.address)) == 0
+        words = [str(tmp_path / "a.zkv"), "--address", cluster.address]
+        for number in range(140):
+            if number == 50:
+                assert run(["backup", *words]) == 0
+            client.put(str(number), os.urandom(500_000))
+        wait_until(stays_full, "the node reports its disk", within_s=20)
+        assert run(["restore", *words, "--replace"]) == 0
         assert "the old tables are dropped first" in capsys.readouterr().err
-        assert contents(client) == [SAVED, SAVED]
+        assert sum(1 for _ in client.scan()) == 50
 
 
 def test_old_tables_serve_until_the_switch(

@@ -6,6 +6,15 @@ _WHY = "the simulator has no files of backups"
 
 FAULTS = (
     Mutant(
+        "replaced tables leave the map before their switch",
+        "80",
+        "a key of both copies is read as absent",
+        (Edit("zkv/core/coordinator/admin/drops.py", "gone - self._kept_for_switches(gone)", "gone"),),
+        seeds=40,
+        tests=("tests/core/coordinator/test_switches.py",),
+        include=("crossed", "restore", "majority outage"),
+    ),
+    Mutant(
         "retention reads no backup",
         "retention",
         "only a damaged backup is left",

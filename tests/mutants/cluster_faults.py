@@ -232,8 +232,8 @@ FAULTS = (
                 "zkv/core/multiraft/replica_lifecycle.py",
                 "self.turn.effects.delete_later += machine.owned_ranges()",
                 "start = machine.row_ranges()[0][0][:9]\n"
-                '        end = start[:1] + (int.from_bytes(start[1:], "big") + 1).to_bytes(8, "big")\n'
-                '        self.turn.effects.delete_later += [(start, end), numbered_range(b"s", '
+                '            end = start[:1] + (int.from_bytes(start[1:], "big") + 1).to_bytes(8, "big")\n'
+                '            self.turn.effects.delete_later += [(start, end), numbered_range(b"s", '
                 "machine.session_space)]",
             ),
         ),

@@ -209,8 +209,7 @@ FAULTS = (
             ),
             Edit(
                 _LIFECYCLE,
-                "        if hosted.machine is not None:\n            self._drop_state(hosted.machine)\n"
-                "        self.partial_snapshots.end(replica.id, changes)\n",
+                "        self._drop_state(hosted)\n        self.partial_snapshots.end(replica.id, changes)\n",
                 "        self.partial_snapshots.end(replica.id, changes)\n",
             ),
         ),

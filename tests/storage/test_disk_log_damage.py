@@ -44,7 +44,7 @@ def copy_log(source: Path, name: str) -> Path:
 def test_last_record_torn_at_any_byte_is_cut_off(rest: bytes, tmp_path: Path) -> None:
     master = tmp_path / "master"
     *_, before, end = record_ends(master, 3)
-    for torn_at in range(before, end):
+    for torn_at in range(before, end - (rest == b"\0")):  # the last byte of a record is zero anyway
         directory = copy_log(master, "torn")
         overwrite(directory / FIRST, torn_at, rest * (end - torn_at))
         log, recovered = open_log(directory)

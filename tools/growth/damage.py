@@ -114,6 +114,7 @@ def _wait(condition: Callable[[], T], what: str) -> T:
 
 def run_round(cluster: Cluster, client: zkv.Client, load: Load, node: str, random: Random) -> bool:
     """Damage a row of this node, wait for its repair, and return whether `zkv verify` passes."""
+    began_s, row, flip_at_s = time.monotonic(), 0, 0.0
 
     def status() -> dict[str, object]:
         return dict(client.ask(admin.status()).result().get(node) or {})
@@ -129,7 +130,6 @@ def run_round(cluster: Cluster, client: zkv.Client, load: Load, node: str, rando
                 load.check([row])
         return count not in (None, before)
 
-    began_s, row, flip_at_s = time.monotonic(), 0, 0.0
     before = _wait(status, f"{node} answers")["damage_found"]
     _wait(is_found, f"{node} finds the damage")
     found_s = time.monotonic()

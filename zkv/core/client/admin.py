@@ -92,7 +92,8 @@ def drop_table_by_id(name: str, table: TableId) -> AdminRequest[None]:
 def stage_table(creation: AdminRequest[None], name: str, highest_version: int) -> AdminRequest[None]:
     """Create a staged table with this name and the options of a `create_table`. See `StageTable`."""
     assert isinstance(creation.command, m.CreateTable)
-    fields = msgspec.structs.asdict(creation.command) | {"name": _table_name(name)}
+    fields = msgspec.structs.asdict(creation.command)
+    fields["name"] = _table_name(name)
     return AdminRequest(StageTable(**fields, highest_version=highest_version))
 
 

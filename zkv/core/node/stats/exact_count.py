@@ -5,8 +5,8 @@ import msgspec
 from zkv.core.message import Message
 from zkv.core.multiraft.work_budget import units_of
 from zkv.core.node.quotas.shard_size import ShardSize
+from zkv.core.node.stats.garbage_index import GarbageIndex
 from zkv.core.node.stats.size_histogram import SizeHistogram
-from zkv.core.shard.derived.garbage_index import GarbageIndex
 from zkv.core.shard.derived.layout import record_key
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, LARGE_PIECE, ROW_HEADER_BYTES, SPACE_BYTES, WriteBatch

@@ -12,9 +12,9 @@ from typing import Final, NamedTuple
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.stats.exact_count import ExactCount, QuotaTable
+from zkv.core.node.stats.garbage_index import GarbageIndex
 from zkv.core.node.stats.size_histogram import SizeHistogram
 from zkv.core.shard.commands import Page, ScanGroup
-from zkv.core.shard.derived.garbage_index import GarbageIndex
 from zkv.core.shard.derived.size_sample import bytes_per_sample
 from zkv.core.shard.key_counts import encode_counts
 from zkv.core.shard.key_layout import KvReader, WriteBatch

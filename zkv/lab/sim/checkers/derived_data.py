@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from zkv.core.node.node import Node
 from zkv.core.node.quotas.shard_size import row_bytes
+from zkv.core.node.stats.garbage_index import can_be_garbage
 from zkv.core.node.stats.replica_counts import counts_of
-from zkv.core.shard.derived.garbage_index import can_be_garbage
 from zkv.core.shard.derived.layout import EXPIRY_BY_KEY, GARBAGE, PREFIX_BYTES, SAMPLE, is_sampled
 from zkv.core.shard.expiry.visibility import NEVER_MS
 from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, SPACE_BYTES, expiry_of

@@ -7,16 +7,20 @@ once with synchronous FULL. That flushes the write-ahead log with all earlier tr
 Deleted rows leave free pages, which new rows use first. A job gives them back to the file system. Files that were
 created without `auto_vacuum` cannot shrink.
 
-SQLite has no page checksums, so each value is stored with the CRC-32 of its key and value. The inner pages of the
-tree hold whole rows too, and a search that a damaged key misleads ends next to that key. So a search that does not find
-its key checks both neighbours. Each write searches first, because a misplaced row would defeat that check.
+SQLite has no page checksums, so each value is stored with the CRC-32 of its key and value. A damaged tree can also hide
+rows or show outdated ones. So a second table has each key with that CRC, and each read compares the two. A write gives
+both the same change and copies nothing between them, so the sound one stays right. It compares them first, because a
+damaged pointer can lead into the other tree.
 """
 
+import os
 import sqlite3
 import weakref
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, contextmanager
+from itertools import zip_longest
 from pathlib import Path
+from typing import Any
 from zlib import crc32
 
 from zkv.core.shard.key_layout import WriteBatch
@@ -36,16 +40,18 @@ _VACUUM_SHARE = 4  # a disk with room gets the free pages when they are a quarte
 _VACUUM_RETRY_MS = 2_000
 _NO_SPACE = (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_SHMSIZE)
 _DAMAGED_SCHEMA = ("no such table", "no such column", "unsupported file format")
-_PUT = "INSERT INTO rows VALUES (?, ?) ON CONFLICT (key) DO UPDATE SET value = excluded.value WHERE value = ?"
-_FROM = "SELECT key, value FROM rows WHERE key >= ? ORDER BY key"
-_BEFORE = "SELECT key, value FROM rows WHERE key < ? ORDER BY key DESC"
-_NEXT, _PREVIOUS = f"{_FROM} LIMIT 1", f"{_BEFORE} LIMIT 1"
+_PAGES_MAX = 2**32 - 2  # SQLite would report a damaged pointer above this limit as a full disk
+_TABLES = {"rows": "value", "checksums": "crc"}
+_FROM = [f"SELECT key, {column} FROM {table} WHERE key >= ? ORDER BY key" for table, column in _TABLES.items()]
+_BEFORE = [f"SELECT key, {column} FROM {table} WHERE key < ? ORDER BY key DESC" for table, column in _TABLES.items()]
+_NEXT = [f"{query} LIMIT 1" for query in _FROM]
 
 Scan = Generator[tuple[bytes, bytes], None, None]
+_Found = tuple[Any, Any] | None  # damage can give a column any type
 
 
 class SqliteEngine:
-    """Rows in one table, ordered by key. Implements `zkv.storage.engine.Engine`.
+    """Rows and their checksums in two tables, ordered by key. Implements `zkv.storage.engine.Engine`.
 
     One connection writes and gets. Each scan has its own connection and a read transaction, which pins its snapshot.
     """
@@ -58,13 +64,14 @@ class SqliteEngine:
         self._failed = False
         try:
             self._writer = self._connect(is_new=not self._path.exists() or not self._path.stat().st_size)
-            if self._writer.execute("PRAGMA page_count").fetchone()[0] <= 1:  # a larger file must have the table
-                self._writer.execute(
-                    f"CREATE TABLE rows (key BLOB PRIMARY KEY, value BLOB NOT NULL) {_table_options()}"
-                )
-            self._writer.execute(f"PRAGMA cache_size = -{cache_bytes // 1024}")
-            self.files: None = None
-            self.space = SqliteSpace(self._writer, self._connect)
+            try:
+                self._create_tables()
+                self._writer.execute(f"PRAGMA cache_size = -{cache_bytes // 1024}")
+                self.files: None = None
+                self.space = SqliteSpace(self._writer, self._connect)
+            except BaseException:
+                self._writer.close()  # frees the space of an incomplete transaction
+                raise
         except (sqlite3.Error, UnicodeDecodeError) as error:  # an error may quote a damaged schema
             raise storage_error(error) from error
 
@@ -80,23 +87,22 @@ class SqliteEngine:
     def prefetch(self, keys: list[bytes]) -> int:
         try:
             reader = self._reader()
-            found = [reader.execute("SELECT value FROM rows WHERE key = ?", (key,)).fetchall() for key in keys]
+            found = [_first_rows(reader, key)[0] for key in keys]
         except sqlite3.Error as error:
             raise storage_error(error) from error
         self._release(reader)
-        return sum([len(rows[0][0]) for rows in found if rows and isinstance(rows[0][0], bytes)])
+        values = [row[1] for key, row in zip(keys, found, strict=True) if row and row[0] == key]
+        return sum([len(value) for value in values if isinstance(value, bytes)])
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         if start >= end:
             return iter(())
         try:
             reader = self._reader()
-            # Executing the query reads the first row and begins the read transaction, which pins the rows as of now.
-            rows = reader.execute(_BEFORE, (end,)) if reverse else reader.execute(_FROM, (start,))
         except sqlite3.Error as error:
             raise storage_error(error) from error
-        scan = self._walk(reader, rows, start, end, reverse=reverse)
-        next(scan)  # enter its `try`, so that closing an unread scan releases the connection
+        scan = self._walk(reader, start, end, reverse=reverse)
+        next(scan)  # pin the rows and enter its `try`, so that closing an unread scan releases the connection
         self._scans.add(scan)
         return scan
 
@@ -107,10 +113,12 @@ class SqliteEngine:
 
     def delete_range(self, start: bytes, end: bytes) -> None:
         with self._transaction():
-            with closing(self._writer.execute(_FROM, (start,))) as rows:
-                count = sum(1 for _ in _checked(rows, start, end, reverse=False))
-            if self._writer.execute("DELETE FROM rows WHERE key >= ? AND key < ?", (start, end)).rowcount != count:
-                raise DamagedRows(f"the state engine failed: the rows after key {start!r} are out of order")
+            with closing(_compared(self._writer, start, end, reverse=False)) as rows:
+                count = sum(1 for _ in rows)
+            for table in _TABLES:
+                deleted = self._writer.execute(f"DELETE FROM {table} WHERE key >= ? AND key < ?", (start, end))
+                if deleted.rowcount != count:
+                    raise DamagedRows(f"the state engine failed: the rows after key {start!r} are out of order")
 
     def flush(self) -> None:
         with self._transaction(flushed=True):
@@ -131,6 +139,20 @@ class SqliteEngine:
         for connection in [*self._idle, self._writer]:
             connection.close()
 
+    def _create_tables(self) -> None:
+        """Create the tables of a new file, or the checksums of a file from before format 6, in one transaction."""
+        if has_checksums(self._writer):
+            return
+        execute, options = self._writer.execute, _table_options()
+        with self._transaction():
+            if execute("PRAGMA page_count").fetchone()[0] <= 1:  # a larger file must have the table
+                execute(f"CREATE TABLE rows (key BLOB PRIMARY KEY, value BLOB NOT NULL) {options}")
+            if execute("SELECT 1 FROM pragma_quick_check WHERE quick_check != 'ok'").fetchall():
+                raise DamagedRows("the state engine failed: the structure of its file is damaged")
+            execute(f"CREATE TABLE checksums (key BLOB PRIMARY KEY, crc INTEGER NOT NULL) {options}")
+            with closing(execute("SELECT key, value FROM rows ORDER BY key")) as rows:
+                self._writer.executemany("INSERT INTO checksums VALUES (?, ?)", _checksums(rows))
+
     @contextmanager
     def _transaction(self, *, flushed: bool = False) -> Iterator[None]:
         """Commit all changes of the block, or none.
@@ -147,6 +169,8 @@ class SqliteEngine:
             self._writer.execute("COMMIT")
         except sqlite3.Error as error:
             failure = storage_error(error)
+            if _code(error) == sqlite3.SQLITE_READONLY and self._may_write_files():
+                failure = DamagedRows("the state engine failed: the header of its file forbids writes")
             self._failed = not isinstance(failure, EngineWaits)
             self._writer.rollback()
             raise failure from error
@@ -154,6 +178,10 @@ class SqliteEngine:
             self._failed = True
             self._writer.rollback()
             raise
+
+    def _may_write_files(self) -> bool:
+        """Check the permissions without opening a file, because closing it would release SQLite's locks."""
+        return all(os.access(file, os.W_OK) for file in self._path.parent.glob(f"{FILE_NAME}*"))
 
     def _connect(self, *, is_new: bool = False) -> sqlite3.Connection:
         connection = sqlite3.connect(self._path, isolation_level=None, check_same_thread=False)
@@ -164,22 +192,23 @@ class SqliteEngine:
             "secure_delete = FAST",  # some builds would write zeros to the log for each deleted page
             "synchronous = NORMAL",
             "cell_size_check = ON",
+            f"max_page_count = {_PAGES_MAX}",
             f"cache_size = -{_READER_CACHE_KIB}",
             f"journal_size_limit = {WAL_BYTES}",
         ):
             connection.execute(f"PRAGMA {setting}")
         return connection
 
-    def _walk(
-        self, reader: sqlite3.Connection, rows: sqlite3.Cursor, start: bytes, end: bytes, *, reverse: bool
-    ) -> Scan:
+    def _walk(self, reader: sqlite3.Connection, start: bytes, end: bytes, *, reverse: bool) -> Scan:
         try:
+            reader.execute("BEGIN")
+            reader.execute("PRAGMA user_version").fetchall()  # the first read pins both tables as of now
             yield b"", b""
-            yield from _checked(rows, start, end, reverse=reverse)
+            yield from _compared(reader, start, end, reverse=reverse)
         except sqlite3.Error as error:
             raise storage_error(error) from error
         finally:
-            rows.close()  # ends the read transaction
+            reader.rollback()
             self._release(reader)
 
     def _reader(self) -> sqlite3.Connection:
@@ -254,38 +283,68 @@ class SqliteSpace:
             raise storage_error(error) from error
 
 
+def has_checksums(connection: sqlite3.Connection) -> bool:
+    """Whether the file has the second table."""
+    return bool(connection.execute("PRAGMA table_info(checksums)").fetchall())
+
+
+def _checksums(rows: sqlite3.Cursor) -> Iterator[tuple[bytes, int]]:
+    """Yield the key and CRC of each row. Raises DamagedRows for one that is damaged or out of order."""
+    start = b""
+    for key, stored in rows:
+        unseal(key, stored)
+        if key < start:
+            raise DamagedRows(f"the state engine failed: the row of key {key!r} is out of order")
+        yield key, _crc(stored)
+        start = key + b"\0"
+
+
+def _first_rows(connection: sqlite3.Connection, key: bytes) -> tuple[_Found, _Found]:
+    """Return what each table has at `key`, or else next after it."""
+    rows, checksums = connection.execute(_NEXT[0], (key,)), connection.execute(_NEXT[1], (key,))
+    return rows.fetchone(), checksums.fetchone()
+
+
 def _search(connection: sqlite3.Connection, key: bytes) -> bytes | None:
-    """Return the value of `key`, or None after a check of its two neighbours."""
-    for found, stored in connection.execute(_NEXT, (key,)).fetchall():
-        value = unseal(found, stored)
-        if found == key:
-            return value
-    for found, stored in connection.execute(_PREVIOUS, (key,)).fetchall():
-        unseal(found, stored)
-    return None
+    """Return the value of `key`, or None if both tables lack it and agree on the next row."""
+    row, checksum = _first_rows(connection, key)
+    if row is None and checksum is None:
+        return None
+    found, value = agreed_row(row, checksum)
+    return value if found == key else None
 
 
 def _write(connection: sqlite3.Connection, key: bytes, value: bytes | None) -> None:
-    """Change a row on the path that was just checked. A REPLACE would delete it, and then search on another path."""
     old = _search(connection, key)
     if value is not None:
-        if not connection.execute(_PUT, (key, _seal(key, value), None if old is None else _seal(key, old))).rowcount:
-            raise DamagedRows(f"the state engine failed: two rows have the key {key!r}")
+        stored = _seal(key, value)
+        connection.execute("REPLACE INTO rows VALUES (?, ?)", (key, stored))
+        connection.execute("REPLACE INTO checksums VALUES (?, ?)", (key, _crc(stored)))
     elif old is not None:
-        connection.execute("DELETE FROM rows WHERE key = ?", (key,))
+        for table in _TABLES:
+            connection.execute(f"DELETE FROM {table} WHERE key = ?", (key,))
 
 
-def _checked(rows: sqlite3.Cursor, start: bytes, end: bytes, *, reverse: bool) -> Scan:
-    """Yield the rows of [start, end) from a cursor that begins at one end. Check their order and both neighbours."""
-    _search(rows.connection, end if reverse else start)
-    for key, stored in rows:
+def _compared(connection: sqlite3.Connection, start: bytes, end: bytes, *, reverse: bool) -> Scan:
+    """Yield the rows of [start, end), within a transaction. The tables must agree on them and on the next row."""
+    queries, bound = (_BEFORE, (end,)) if reverse else (_FROM, (start,))
+    with closing(connection.execute(queries[0], bound)) as rows, closing(connection.execute(queries[1], bound)) as crcs:
+        for row, checksum in zip_longest(rows, crcs):
+            key, value = agreed_row(row, checksum)
+            if not start <= key < end:
+                return
+            yield key, value
+
+
+def agreed_row(row: _Found, checksum: _Found) -> tuple[bytes, bytes]:
+    """Return the key and value of a sound row that matches this entry of the second table. Raises DamagedRows."""
+    if row is not None:
+        key, stored = row
         value = unseal(key, stored)
-        if key >= end if reverse else key < start:
-            raise DamagedRows(f"the state engine failed: the row of key {key!r} is out of order")
-        if not start <= key < end:
-            return
-        yield key, value
-        start, end = (start, key) if reverse else (key + b"\0", end)
+        if checksum == (key, _crc(stored)):
+            return key, value
+    keys = [found[0] for found in (row, checksum) if found]
+    raise DamagedRows(f"the state engine failed: its rows and their checksums differ at the keys {keys}")
 
 
 def _checkpoint(connection: sqlite3.Connection) -> bool:
@@ -295,12 +354,17 @@ def _checkpoint(connection: sqlite3.Connection) -> bool:
 
 
 def _table_options() -> str:
-    """Return the options of the table. STRICT only checks column types, and needs SQLite 3.37 or later."""
+    """Return the options of a table. STRICT only checks column types, and needs SQLite 3.37 or later."""
     return "WITHOUT ROWID, STRICT" if sqlite3.sqlite_version_info >= (3, 37) else "WITHOUT ROWID"
 
 
 def _seal(key: bytes, value: bytes) -> bytes:
     return value + crc32(value, crc32(key)).to_bytes(_CRC_BYTES, "big")
+
+
+def _crc(stored: bytes) -> int:
+    """Return a row's checksum as a number, so that no entry of one table is valid in the other."""
+    return int.from_bytes(stored[-_CRC_BYTES:], "big", signed=True)
 
 
 def unseal(key: object, stored: object) -> bytes:
@@ -316,9 +380,13 @@ def unseal(key: object, stored: object) -> bytes:
 def storage_error(error: sqlite3.Error | UnicodeDecodeError) -> StorageError:
     """Return zkv's error for an error of SQLite."""
     what = f"the state engine failed: {error}"
-    if getattr(error, "sqlite_errorcode", None) in _NO_SPACE:
+    if _code(error) in _NO_SPACE:
         return EngineWaits(what)
     if isinstance(error, UnicodeDecodeError) or str(error).startswith(_DAMAGED_SCHEMA):
         return DamagedRows(what)
     damaged = isinstance(error, sqlite3.DatabaseError) and not isinstance(error, sqlite3.OperationalError)
     return DamagedRows(what) if damaged else StorageError(what)
+
+
+def _code(error: Exception) -> int | None:
+    return getattr(error, "sqlite_errorcode", None)

@@ -1,8 +1,8 @@
 """Reads all rows that a damaged SQLite file still has for certain.
 
-A row with a wrong checksum lay between its sound neighbours. If its key is out of order, the keys up to it are lost
-too, because it may have misled their writes in a release before 0.5.0. Pages have no checksums, so a damaged tree can
-hide any rows or show outdated ones. All keys then count as lost.
+A row is lost if its checksum is wrong, or if the two tables differ in it. It lay between its sound neighbours. If its
+key is out of order, the keys up to it are lost too, because it may have misled their writes in a release before 0.5.0.
+If the structure of a tree is damaged, all keys count as lost.
 """
 
 import sqlite3
@@ -12,7 +12,9 @@ from pathlib import Path
 
 from zkv.storage.engine import AFTER_ALL_KEYS
 from zkv.storage.errors import DamagedRows
-from zkv.storage.sqlite import FILE_NAME, storage_error, unseal
+from zkv.storage.sqlite import FILE_NAME, agreed_row, has_checksums, storage_error, unseal
+
+_JOINED = "SELECT one.key, value, crc FROM {} AS one LEFT JOIN {} AS other ON other.key = one.key ORDER BY one.key"
 
 
 def readable_rows(directory: Path, lost: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
@@ -25,7 +27,7 @@ def readable_rows(directory: Path, lost: list[tuple[bytes, bytes]]) -> Iterator[
             connection.text_factory = bytes
             (result,) = connection.execute("PRAGMA quick_check(1)").fetchone()  # checks the tree before the rows
             if result == b"ok" or result.startswith(b"row not in PRIMARY KEY order"):
-                yield from _sound_rows(connection.execute("SELECT key, value FROM rows ORDER BY key"), lost)
+                yield from _compared_rows(connection, lost)
                 return
     except (sqlite3.Error, UnicodeDecodeError) as error:
         if not isinstance(failure := storage_error(error), DamagedRows):
@@ -33,12 +35,23 @@ def readable_rows(directory: Path, lost: list[tuple[bytes, bytes]]) -> Iterator[
     lost.append((b"", AFTER_ALL_KEYS))
 
 
+def _compared_rows(connection: sqlite3.Connection, lost: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+    if not has_checksums(connection):
+        yield from _sound_rows(connection.execute("SELECT key, value FROM rows ORDER BY key"), lost)
+        return
+    yield from _sound_rows(connection.execute(_JOINED.format("rows", "checksums")), lost)
+    missing: list[tuple[bytes, bytes]] = []
+    for _ in _sound_rows(connection.execute(_JOINED.format("checksums", "rows")), missing):
+        pass
+    lost.extend(sorted(set(missing) - set(lost)))
+
+
 def _sound_rows(rows: sqlite3.Cursor, lost: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
     start = b""
     damaged: list[bytes] = []  # the keys since the last sound row
-    for key, stored in rows:
+    for key, stored, *crc in rows:
         try:
-            value = unseal(key, stored)
+            value = agreed_row((key, stored), (key, crc[0]))[1] if crc else unseal(key, stored)
         except DamagedRows:
             damaged.append(key if isinstance(key, bytes) else b"")  # all other types sort first
             continue

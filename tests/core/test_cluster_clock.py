@@ -1,4 +1,4 @@
-"""One wrong clock does not set the time of a gateway (rule 77)."""
+"""One wrong clock does not set the time of a gateway (rule 75)."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Real processes with a wrong time of day (rule 77)."""
+"""Real processes with a wrong time of day (rule 75)."""
 
 import sys
 from pathlib import Path

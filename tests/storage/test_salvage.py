@@ -1,4 +1,4 @@
-"""The copy of a damaged engine has each row outside the lost ranges, and never an older version (rule 81)."""
+"""The copy of a damaged engine has each row outside the lost ranges, and never an older version (rule 77)."""
 
 import shutil
 from contextlib import closing, suppress

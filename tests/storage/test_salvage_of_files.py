@@ -1,4 +1,4 @@
-"""The salvage of a RocksDB replaces only its damaged files, and shows no older version of a row (rule 81)."""
+"""The salvage of a RocksDB replaces only its damaged files, and shows no older version of a row (rule 77)."""
 
 import errno
 import shutil

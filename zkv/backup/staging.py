@@ -1,4 +1,4 @@
-"""The staged tables of a restore, which are loaded beside the present tables and replace them at once (rule 80)."""
+"""The staged tables of a restore, which are loaded beside the present tables and replace them at once (rule 76)."""
 
 import threading
 import time

@@ -1,4 +1,4 @@
-"""Decides from the clocks of several processes what time of day it is in the cluster (rule 77)."""
+"""Decides from the clocks of several processes what time of day it is in the cluster (rule 75)."""
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -1,4 +1,4 @@
-"""The names of staged tables, which a restore loads beside the tables that they will replace (rule 80).
+"""The names of staged tables, which a restore loads beside the tables that they will replace (rule 76).
 
 zkv-load-RESTORE.NAME   is being loaded, and is dropped if its restore ends early
 zkv-next-RESTORE.NAME   is complete, and gets the name NAME once the present table of that name is dropped

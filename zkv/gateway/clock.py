@@ -1,4 +1,4 @@
-"""Gives a gateway the cluster's time of day in place of that of its machine (rule 77)."""
+"""Gives a gateway the cluster's time of day in place of that of its machine (rule 75)."""
 
 import asyncio
 import logging

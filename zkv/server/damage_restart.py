@@ -1,4 +1,4 @@
-"""Starts a node again in the same process after it has found damaged rows (rule 81).
+"""Starts a node again in the same process after it has found damaged rows (rule 77).
 
 The error can interrupt a turn anywhere, so the memory is given up as in a crash. The process keeps its id, and needs no
 supervisor.

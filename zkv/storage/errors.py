@@ -38,4 +38,4 @@ class CorruptionError(StorageError):
 
 
 class DamagedRows(CorruptionError):
-    """The engine's files are damaged, but not the log. A node repairs that (rule 81); a coordinator stops."""
+    """The engine's files are damaged, but not the log. A node repairs that (rule 77); a coordinator stops."""

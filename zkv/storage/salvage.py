@@ -1,4 +1,4 @@
-"""Replaces a node's damaged engine by a copy of its readable rows, before the node starts (rule 81).
+"""Replaces a node's damaged engine by a copy of its readable rows, before the node starts (rule 77).
 
 No deletion gets a damaged block out of RocksDB, because the next compaction reads it. So the copy shares the other
 files by hard links, and gets what it then lacks from the old engine. If that fails, and for SQLite, it begins empty.

@@ -1,4 +1,4 @@
-"""Staged tables replace the present ones together, or change nothing (rule 80)."""
+"""Staged tables replace the present ones together, or change nothing (rule 76)."""
 
 import itertools
 

@@ -1,4 +1,4 @@
-"""A replica with damaged rows keeps its log and its vote, serves nothing, and gets a snapshot (rule 81)."""
+"""A replica with damaged rows keeps its log and its vote, serves nothing, and gets a snapshot (rule 77)."""
 
 import pytest
 

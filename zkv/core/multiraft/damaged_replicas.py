@@ -1,4 +1,4 @@
-"""The steps of a damaged replica beside its snapshot: a split that it skips, and the acceptance of a loss (rule 81)."""
+"""The steps of a damaged replica beside its snapshot: a split that it skips, and the acceptance of a loss (rule 77)."""
 
 from msgspec.structs import replace
 

@@ -348,7 +348,7 @@ class ReplicaLifecycle(Generic[M]):
         replica = hosted.replica
         machine = self.make_machine(replica.id, descriptor)
         start, info = machine.applied, records.encode(descriptor.descriptor)
-        # A damaged replica has acknowledged entries after its snapshot, which the reset record must keep (rule 81).
+        # A damaged replica has acknowledged entries after its snapshot, which the reset record must keep (rule 77).
         kept = replica.suffix(start.index) if replica.is_damaged and replica.log.holds(start) else ()
         if not kept:
             self.pipeline.forget(replica.id)

@@ -38,7 +38,7 @@ class LocalReplica(Generic[M]):
         self.shard = shard
         self.replica = replica
         self.machine = machine
-        self.damaged: ReplicaRecord | None = None  # its record, while its rows are damaged (rule 81)
+        self.damaged: ReplicaRecord | None = None  # its record, while its rows are damaged (rule 77)
         self.since_ms = 0  # when it was created here, or loaded
         self.turn = 0  # the last turn that touched it
         self.leadership = (0, 0, False)  # term, leader and whether it leads, as of the last such turn

@@ -158,7 +158,7 @@ class LogItem(Message, frozen=True, gc=False):
     void, because a snapshot was installed or a checkpoint rewrote them (rules 5 and 21). `entries` cancel all earlier
     entries of the replica from entries[0].index on (rule 2). `commit`: the commit mark, where replay ends (rule 3); 0:
     unchanged. `deleted`: the replica was deleted. `descriptor`: the encoded ShardDescriptor of some time since `start`,
-    which identifies the replica if the engine loses its record (rule 81); b"": unchanged.
+    which identifies the replica if the engine loses its record (rule 77); b"": unchanged.
     """
 
     replica: ReplicaId

@@ -65,7 +65,7 @@ class Progress:
         self.sent_commit = 0
         self.disk_full = False  # the peer's disk is full: send no entries that other replicas can hold
         self.catch_up_to = 0  # despite that, send entries until it has this one, because they free its space
-        self.is_damaged = False  # the peer stores entries, but has no usable rows (rule 81)
+        self.is_damaged = False  # the peer stores entries, but has no usable rows (rule 77)
         self.last_index_max = 0  # index of the entry that removes the peer: send nothing after it; 0: no removal
         self.hibernating_round = 0  # the latest round that the peer answered while hibernating
 

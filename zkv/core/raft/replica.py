@@ -100,7 +100,7 @@ class Replica:
         self.leader_state: LeaderState | None = None
         self.disk_full = False  # the disk is nearly full: set by the owner, reported to the leader
         self.removed = False  # the removal of this replica is applied: it never campaigns again
-        self.is_damaged = False  # set by the owner: it votes and appends, but never campaigns (rule 81)
+        self.is_damaged = False  # set by the owner: it votes and appends, but never campaigns (rule 77)
         self.dropped = 0
         self._recovered: Membership | None = None  # see `recover_alone`
         self.leader_seen_ms: int | None = None  # when a leader last sent a message, or this replica last led

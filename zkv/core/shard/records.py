@@ -30,7 +30,7 @@ class ReplicaRecord(Message, frozen=True, gc=False):
     A split does not move rows, so two replicas can share a space, each with its own range. Sessions have no range:
     `sessions` is their space, 0 if it is `space`. `more`: further spaces, from merged shards (`space_map`). `older`:
     spaces with past changes from before a split or a merge, each with the last version there (`changefeed`).
-    `damage`: the replica needs a snapshot, because it has lost state of this range of partition keys (rule 81).
+    `damage`: the replica needs a snapshot, because it has lost state of this range of partition keys (rule 77).
     `lost_only_rows`: all its other state is complete, and so are the node's tombstones and derived data.
     """
 

@@ -119,7 +119,7 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
             changeset.drop_settings(old)
 
     def _kept_for_switches(self, gone: set[TableId]) -> set[TableId]:
-        """Return the replaced tables of each switch that still awaits one of them (rule 80).
+        """Return the replaced tables of each switch that still awaits one of them (rule 76).
 
         They stay in the map, because gateways would take a missing table for an empty one.
         """

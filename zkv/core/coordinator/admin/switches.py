@@ -1,4 +1,4 @@
-"""Lets the staged tables of a restore replace the present ones, or drops them if the restore has ended (rule 80).
+"""Lets the staged tables of a restore replace the present ones, or drops them if the restore has ended (rule 76).
 
 One map command marks all tables of a restore as complete. That is the decision, and the rest needs no client: the
 replaced tables are dropped as usual, and one command removes them from the map and renames the staged tables.

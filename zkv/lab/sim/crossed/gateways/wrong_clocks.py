@@ -1,4 +1,4 @@
-"""The event that gives one process a wrong time of day, and its check of the gateways' time (rule 77)."""
+"""The event that gives one process a wrong time of day, and its check of the gateways' time (rule 75)."""
 
 from collections.abc import Sequence
 from random import Random

@@ -114,7 +114,7 @@ class NodeProcess:
         )
         if self._access is not None:
             self.node.access.clients.host_of = self._access.host_of
-            self._access.has_users = lambda: self.node.access.clients.rules.has_users
+            self._access.has_users = self.node.access.may_have_users
         self._loader = ThreadedRowLoader(self.node.host.loads, self.store.engine, self.store.disk_engine)
         self.scrubber = Scrubber(data_dir.rows_path, data_dir.path / "scrub")
         self._shortcuts = NodeShortcuts(self.node, self)

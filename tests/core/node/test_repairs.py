@@ -4,10 +4,11 @@ import pytest
 
 from tests.core.node.kept_logs import KeepingTrio
 from tests.core.node.three_nodes import CLIENT, CLUSTER, NAMES, RIGHT, SHARD
+from zkv.core.access.rules import AccessPolicy
 from zkv.core.node.clients.user_access import LOGGED_OUT, NOT_LOGGED_IN
 from zkv.core.node.repair import service
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.access_messages import UserRequest
+from zkv.core.protocol.access_messages import PolicyAnswer, UserRequest
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.repairs import RepairMessage, RepairRequest
 from zkv.core.raft.messages import AppendReply, Member, Membership
@@ -176,6 +177,17 @@ def test_split_in_the_logs_of_two_damaged_replicas_gets_a_leader(trio: KeepingTr
     trio.run(lambda: not any(damaged(trio, name) for name in NAMES), step_ms=20)
     trio.run(lambda: any(trio.leads(name, RIGHT) for name in NAMES), step_ms=20)
     wait_for_repair(trio, 5)
+
+
+def test_node_without_its_access_policy_expects_users_until_it_is_told(trio: KeepingTrio) -> None:
+    damage(trio, trio.third, (b"u", b"v"))
+    node = trio.machines[trio.third].node
+    [request] = node.access.requests()
+    node.from_coordinator(PolicyAnswer(request.id, AccessPolicy(version=3)))
+    assert node.access.may_have_users(), "only the published policy has the secrets"
+    node.from_coordinator(PolicyAnswer(request.id, AccessPolicy()))
+    assert not node.access.may_have_users()
+    assert not node.access.requests()
 
 
 def test_node_without_its_access_policy_admits_no_user(trio: KeepingTrio) -> None:

@@ -338,6 +338,7 @@ class Node:
                 self._on_refused(message.what)
             case m.HeartbeatAck():
                 self.registration.on_heartbeat_ack(message)
+                self._out.coordinator += self.access.requests()
             case ScrubSettings():
                 self.registration.scrub = message
             case m.MapAnswer():
@@ -348,7 +349,7 @@ class Node:
                     self._out.coordinator += [*self.access.report(), *self.quotas.known()]
                     self._out.coordinator.append(m.MapAnswer(message.id, self.follower.map.snapshot()))
             case PolicyAnswer():
-                if self.access.adopt(message.policy):
+                if self.access.adopt(message):
                     self.service.end_waits("the rights of users have changed")
                     self.service.grants.revoke_all()
                 self._out.coordinator.append(PolicyRequest(0, self.access.version))

@@ -9,7 +9,7 @@ import msgspec
 from zkv.core.access.rules import AccessPolicy, Right
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.refusals import Refusal
-from zkv.core.protocol.access_messages import PolicyAnswer
+from zkv.core.protocol.access_messages import PolicyAnswer, PolicyRequest
 from zkv.core.protocol.client_access import LOGIN_ENDED, NO_LOGIN, ClientAccess, no_right, refused_event
 from zkv.core.protocol.required_rights import right_for
 from zkv.core.raft.ready import Rng
@@ -38,11 +38,13 @@ class UserAccess:
         self._host = host
         self._follower = follower
         self._stored_version = 0
+        self._is_lost = False  # by damage, until the coordinator has answered
 
     def load(self) -> None:
-        """Load the stored policy."""
+        """Load the stored policy. An empty row stands for one that may have been lost (rule 77)."""
         stored = self._rows.get(_POLICY_ROW)
-        if stored is not None:
+        self._is_lost = stored == b""
+        if stored:
             self.clients.adopt(_decoder.decode(stored))
             self._stored_version = self.version
 
@@ -57,9 +59,22 @@ class UserAccess:
         """The version of the policy."""
         return self.clients.rules.version
 
-    def adopt(self, policy: AccessPolicy | None) -> bool:
+    def may_have_users(self) -> bool:
+        """Whether clients without a key must be refused."""
+        return self._is_lost or self.clients.rules.has_users
+
+    def requests(self) -> list[PolicyRequest]:
+        """Ask for a lost policy. The coordinator sends it unasked, but says nothing if there is none."""
+        return [PolicyRequest(1)] if self._is_lost else []
+
+    def adopt(self, answer: PolicyAnswer) -> bool:
         """Decide by this policy of the coordinator from now on. Returns whether it is new."""
-        if policy is None or policy.version == self.version:
+        policy = answer.policy
+        if policy is None or (answer.id and (policy.version or not self._is_lost)):  # a reply may lack the secrets
+            return False
+        if self._is_lost:
+            self._is_lost, self._stored_version = False, -1
+        if policy.version == self.version:
             return False
         self.clients.adopt(policy)
         return True

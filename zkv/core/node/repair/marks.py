@@ -40,6 +40,8 @@ def mark_damage(rows: KvReader, lost: Sequence[KeyRange], logs: Mapping[ReplicaI
         effects.delete_now += _DERIVED
     if marks.is_lost(b"n"):
         effects.changes[b"n"] = (marks.last_space() + 1).to_bytes(8, "big")
+    if marks.is_lost(b"u"):
+        effects.changes[b"u"] = b""
     if marks.is_lost(b"g"):
         effects.changes[b"g"] = b"1"
     return effects

@@ -55,3 +55,13 @@ def test_lost_majority_is_named_with_command_and_can_be_recovered(cluster: FakeC
     assert recovery_reject_reason(cluster.state.map, info, NodeId("n2")) == f"n2 has no copy of shard {info.shard}"
     [(_, refusal)] = recovery_messages(b"client", RecoverShard(1, info.shard, NodeId("n1")), cluster.state.map, {})
     assert "n1 is not connected to this coordinator" in repr(refusal)
+
+
+def test_recovery_of_an_only_copy_on_a_lost_disk_is_refused() -> None:
+    cluster = serving_cluster("n1")
+    assert isinstance(request(cluster, "n1"), PromoteReplica)
+    cluster.kill("n1")
+    cluster.run(3_000)
+    cluster.wipe("n1")
+    cluster.run(1_000)
+    assert "n1 has no copy" in str(request(cluster, "n1"))

@@ -72,7 +72,9 @@ def order_for_recovery(shard_map: ShardMap, request: RecoverShard) -> PromoteRep
     """Return the command for the node with the surviving copy, or why the request is refused."""
     info = shard_map.shards.get(request.shard)
     reason = recovery_reject_reason(shard_map, info, request.node)
-    if info is None or (reason and not is_only_copy(info, request.node)):  # only its node knows whether it is damaged
+    if info is not None and is_only_copy(info, request.node) and is_live(shard_map, info.membership.voters[0]):
+        reason = ""  # only its node knows whether it is damaged
+    if reason or info is None:
         return reason
     source = next(voter for voter in info.membership.voters if voter.node == request.node)
     version = info.membership.version + RECOVERY_STEP

@@ -14,6 +14,7 @@ from zkv.core.protocol.repairs import RepairMessage, RepairRequest
 from zkv.core.raft.messages import AppendReply, Member, Membership
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.key_layout import row_range
+from zkv.core.shard.recovery import UNKNOWN_VERSIONS
 from zkv.core.shard.split import Split
 from zkv.core.snapshot.messages import SnapshotChunk
 from zkv.ids import ReplicaId
@@ -198,3 +199,28 @@ def test_node_without_its_access_policy_admits_no_user(trio: KeepingTrio) -> Non
     trio.turn()
     assert [reply.detail for reply in trio.answers[trio.third]] == [NOT_LOGGED_IN.detail, LOGGED_OUT.detail]
     assert node.access.refusal("forwarded user", put, CLIENT).reason == Reason.ACCESS_DENIED
+
+
+def deletion_report(trio: KeepingTrio, replica: ReplicaId) -> m.ReplicaDeleted:
+    node = trio.machines[trio.third].node
+    trio.run(lambda: not node.service.grants.earlier.may_exist, step_ms=50)
+    node.from_coordinator(m.DropShard(1, SHARD, replica))
+    trio.pass_ms(50)
+    node.registration.on_registered()
+    messages = node.registration.tick(node.host.now_ms + 10_000, CLUSTER, [])
+    return next(one for one in messages if isinstance(one, m.ReplicaDeleted))
+
+
+def test_replica_without_its_counter_reports_a_higher_version(trio: KeepingTrio) -> None:
+    trio.isolate(trio.third)
+    trio.restart(trio.third)
+    damage(trio, trio.third, (b"a", b"b"))
+    assert deletion_report(trio, trio.replica(trio.third).id).highest_version >= UNKNOWN_VERSIONS
+
+
+def test_lost_highest_version_is_unknown_only_for_earlier_deletions(trio: KeepingTrio) -> None:
+    replica = trio.replica(trio.third).id
+    damage(trio, trio.third, (b"v", b"w"))
+    assert deletion_report(trio, replica).highest_version >= 5
+    damage(trio, trio.third, (b"v", b"w"))
+    assert type(deletion_report(trio, replica)) is m.ReplicaDeleted

@@ -14,11 +14,13 @@ from zkv.core.shard import records
 from zkv.core.shard.atomic_batch import RaiseVersion
 from zkv.core.shard.key_layout import VERSION_BYTES, KvReader, WriteBatch
 from zkv.core.shard.merge import entries as merge
-from zkv.core.shard.recovery import counter_step
+from zkv.core.shard.recovery import UNKNOWN_VERSIONS, counter_step
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.ids import ReplicaId
 
 ENTRY_VERSIONS_MAX: Final = 1 << 23  # more than the rows that one entry can write or expire
 _ROW: Final = b"v"
+LOST_VERSION: Final = bytes(VERSION_BYTES) + b"?"  # replaces a lost row; the mark after the version stays
 _membership = msgspec.msgpack.Decoder(Membership)
 
 
@@ -31,10 +33,19 @@ class DeletedVersions:
     def __init__(self, rows: KvReader) -> None:
         self.highest = 0
         self._rows = rows
+        self._loss_mark = b""
+        self._unreported: set[ReplicaId] = set()  # deleted by this process, after a loss
 
     def load(self) -> None:
         """Read the stored version."""
-        self.highest = int.from_bytes(self._rows.get(_ROW) or b"", "big")
+        stored = self._rows.get(_ROW) or b""
+        self.highest, self._loss_mark = int.from_bytes(stored[:VERSION_BYTES], "big"), stored[VERSION_BYTES:]
+
+    def take_bound(self, replica: ReplicaId) -> int | None:
+        """Return the version to report for a deleted replica, or None if damage may have lost it."""
+        is_known = not self._loss_mark or replica in self._unreported
+        self._unreported.discard(replica)
+        return self.highest if is_known else None
 
     def add(self, hosted: LocalReplica[ShardStateMachine], changes: WriteBatch) -> None:
         """Raise `highest` to the last version that a replica may have given, and store it in `changes`.
@@ -46,12 +57,16 @@ class DeletedVersions:
             counter, merging = machine.counter, machine.merging.state
         elif hosted.damaged is not None:
             counter, merging = records.stored_applied(self._rows, replica.id).counter, hosted.damaged.merging
+            if not hosted.damaged.lost_only_rows:  # the counter may be only the shard's first version
+                counter += UNKNOWN_VERSIONS
         else:
             return
         bound = version_bound(counter, merging, replica.membership, replica.suffix(replica.applied))
+        if self._loss_mark:
+            self._unreported.add(replica.id)
         if bound > self.highest:
             self.highest = bound
-            changes[_ROW] = bound.to_bytes(VERSION_BYTES, "big")
+            changes[_ROW] = bound.to_bytes(VERSION_BYTES, "big") + self._loss_mark
 
 
 def version_bound(counter: int, merging: merge.MergeState, members: Membership, unapplied: Iterable[Entry]) -> int:

@@ -20,6 +20,7 @@ from zkv.core.protocol.messages import (
     HeartbeatAck,
     NodeHeartbeat,
     Register,
+    ReplicaDeleted,
     ShardReport,
     ShardStatsReport,
     StatsWithFastWrites,
@@ -214,8 +215,11 @@ class CoordinatorSession:
         if not self._deleted:
             return []
         deleted, self._deleted = self._deleted, {}
-        node, highest = self.identity.node, self.deleted_versions.highest
-        return [VersionedDeletion(node, shard, replica, highest) for replica, shard in deleted.items()]
+        return [self._deletion_report(shard, replica) for replica, shard in deleted.items()]
+
+    def _deletion_report(self, shard: ShardId, replica: ReplicaId) -> ReplicaDeleted:
+        node, bound = self.identity.node, self.deleted_versions.take_bound(replica)
+        return ReplicaDeleted(node, shard, replica) if bound is None else VersionedDeletion(node, shard, replica, bound)
 
     def _last_sent(self, replica: ReplicaId) -> _Key | None:
         for number in reversed(self._sent):

@@ -9,6 +9,7 @@ from zkv.core.raft.messages import Membership
 
 RECOVERY_STEP: Final = 1 << 16
 COUNTER_STEP: Final = 1 << 32  # lost writes may have had any of these versions, so they are skipped (rule 15)
+UNKNOWN_VERSIONS: Final = 1 << 40  # skipped if no replica can report its versions: 100,000 a second for four months
 
 
 def counter_step(before: Membership, after: Membership) -> int:

@@ -17,12 +17,11 @@ from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.messages import CreateTable, NodeHeartbeat, ReplicaDeleted, VersionedDeletion, VersionedHeartbeat
 from zkv.core.protocol.staging import StageTable
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.recovery import COUNTER_STEP
+from zkv.core.shard.recovery import COUNTER_STEP, UNKNOWN_VERSIONS
 from zkv.core.shardmap.messages import NodeInfo
 from zkv.core.staged_names import final_name
 from zkv.ids import NodeId, TableId
 
-UNKNOWN_VERSIONS: Final = 1 << 40  # skipped if no replica can report its versions: 100,000 a second for four months
 _VERSIONS_PER_ID_BLOCK: Final = 16 * UNKNOWN_VERSIONS  # each recovery of the map skips at least one block of ids
 STAGING_GAP: Final = 1 << 37  # a staged table begins so far above the table that it replaces, which still takes writes
 

@@ -12,6 +12,7 @@ from zkv.core.multiraft.interfaces import RecoveredReplica
 from zkv.core.multiraft.replica_lifecycle import FIRST
 from zkv.core.multiraft.restart import find_split_children
 from zkv.core.multiraft.turn_state import Effects
+from zkv.core.node.deleted_versions import LOST_VERSION
 from zkv.core.raft.messages import Entry
 from zkv.core.shard import records
 from zkv.core.shard.derived.layout import BACKFILL_KEY
@@ -42,6 +43,8 @@ def mark_damage(rows: KvReader, lost: Sequence[KeyRange], logs: Mapping[ReplicaI
         effects.changes[b"n"] = (marks.last_space() + 1).to_bytes(8, "big")
     if marks.is_lost(b"u"):
         effects.changes[b"u"] = b""
+    if marks.is_lost(b"v"):
+        effects.changes[b"v"] = LOST_VERSION
     if marks.is_lost(b"g"):
         effects.changes[b"g"] = b"1"
     return effects

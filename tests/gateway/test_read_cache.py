@@ -17,7 +17,6 @@ from zkv.core.access.rules import Right
 from zkv.gateway import limits
 from zkv.gateway.read_cache import count_in_budget
 from zkv.gateway.redis.protocol import limits as redis_limits
-from zkv.lab.sim.gateways import program
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 
@@ -96,7 +95,8 @@ def test_hit_checks_the_expiry_time(shared: Simulation, monkeypatch: pytest.Monk
     reader = Redis(shared, 0)
     reader("SET e 1 EX 1000")
     assert cached(shared, lambda: reader("GET e")) == "1"
-    monkeypatch.setattr(program, "_WALL_S", program._WALL_S + 1_000)  # the clocks of the shards stay
+    wall_s = shared.gateways[0].wall_s
+    monkeypatch.setattr(shared.gateways[0], "wall_s", lambda: wall_s() + 1_000)  # the clocks of the shards stay
     assert reader("GET e") is None
 
 

@@ -7,7 +7,7 @@ _WHY = "the simulator has no files of backups"
 FAULTS = (
     Mutant(
         "replaced tables leave the map before their switch",
-        "80",
+        "76",
         "a key of both copies is read as absent",
         (Edit("zkv/core/coordinator/admin/drops.py", "gone - self._kept_for_switches(gone)", "gone"),),
         seeds=40,

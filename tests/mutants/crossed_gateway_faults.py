@@ -7,7 +7,7 @@ _QUOTAS = "zkv/core/node/quotas/"
 FAULTS = (
     Mutant(
         "gateway uses the clock of its machine",
-        "77",
+        "75",
         "one wrong clock expires live keys",
         (Edit("zkv/gateway/clock.py", "self._monotonic_s() + self.state.offset_s", "self._own_wall_s()"),),
         seeds=10,

@@ -7,7 +7,7 @@ _KINDS = ("crossed", "plain writes", "damaged rows")
 
 def _fault(name: str, breaks: str, file: str, old: str, new: str) -> Mutant:
     edits = (Edit(f"zkv/core/{file}.py", old, new),)
-    return Mutant(name, "81", breaks, edits, tests=("tests/core/node/test_repairs.py",), include=_KINDS)
+    return Mutant(name, "77", breaks, edits, tests=("tests/core/node/test_repairs.py",), include=_KINDS)
 
 
 FAULTS = (

@@ -120,10 +120,10 @@ def test_state_without_rows_is_version_zero() -> None:
 
 def test_unknown_row_is_refused() -> None:
     rows = DictRows()
-    rows.apply({b"cx1": b"?"})
+    rows.apply({b"c?1": b"?"})
     with pytest.raises(ValueError, match="unknown kind"):
         CoordinatorState.load(rows)
-    rows.apply({b"cx1": None, b"cm": b"\xc1"})
+    rows.apply({b"c?1": None, b"cm": b"\xc1"})
     with pytest.raises(ValueError):
         CoordinatorState.load(rows)
 

@@ -12,6 +12,7 @@ from zkv.lab.sim.run import simulate
 
 LONE = Plan(crossed=True, lone=True, twins=True)
 _SEED = 7
+_EVENTS = (matrix.SPLIT, matrix.MOVE, matrix.LEADER_CHANGE, matrix.FULL_DISK)  # each can hit any table
 
 
 @pytest.mark.parametrize(
@@ -37,7 +38,7 @@ def test_many_turns_take_a_shortcut_and_equal_to_those_of_the_twin(kinds: tuple[
 @pytest.mark.release
 @pytest.mark.parametrize("use", matrix.USES)
 def test_shortcut_turns_are_equal_to_those_of_the_twin_under_events(use: str) -> None:
-    report = simulate(_SEED, replace(LONE, include=(use,)))
+    report = simulate(_SEED, replace(LONE, include=(use, *_EVENTS)))
     assert (report.result, report.failures) == ("passed", [])
     assert report.strikes
     assert report.steady_turns > 100

@@ -95,16 +95,18 @@ class StagedTables:
     def _highest_version(self) -> int:
         """Return the highest version that the present tables have given, also if a shard has lost its majority.
 
-        Raises Unavailable if a majority of a shard is up, but does not reply.
+        Raises Unavailable if nodes are up but do not reply, and are a shard's majority with its damaged replicas.
         """
         end_s = time.monotonic() + self._timeout_s
         while True:
             snapshot, statuses = self._client.shard_map(), obstacles.node_statuses(self._client)
             shard_map, shards = ShardMap(snapshot), [info for _, info in obstacles.shards_of(snapshot, self.names)]
             silent: list[str] = []
-            for voters in [info.membership.voters for info in shards]:
+            for info in shards:
+                voters = info.membership.voters
+                damaged = sum([info.shard in status.damaged_shards for status in statuses.values()])
                 nodes = [one.node for one in voters if is_live(shard_map, one) and one.node not in statuses]
-                silent += nodes if len(nodes) >= majority(len(voters)) else []
+                silent += nodes if len(nodes) + damaged >= majority(len(voters)) else []
             if not silent:
                 replicas = [status.shards.get(str(info.shard)) for status in statuses.values() for info in shards]
                 return max([one.last_version for one in replicas if one is not None], default=0)

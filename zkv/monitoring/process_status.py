@@ -18,7 +18,7 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
     estimated: bool = False  # `rows` and `bytes` are not exact
     replica: int = 0
     applied: int = 0
-    last_version: int = 0  # the highest that the shard has given to a row
+    last_version: int = 0  # the highest that the shard has given to a row; an upper bound or 0 if it is damaged
     leader_seen_ms_ago: int = -1  # -1: no leader since the start of the node
     committed: int = 0
 

@@ -1,26 +1,41 @@
 """A replica with damaged rows keeps its log and its vote, serves nothing, and gets a snapshot (rule 77)."""
 
+from unittest.mock import Mock
+
+import msgspec
 import pytest
+from msgspec.structs import replace
 
 from tests.core.node.kept_logs import KeepingTrio
+from tests.core.node.requests import ME
 from tests.core.node.three_nodes import CLIENT, CLUSTER, NAMES, RIGHT, SHARD
+from zkv.backup import obstacles
+from zkv.backup.staging import StagedTables
 from zkv.core.access.rules import AccessPolicy
+from zkv.core.multiraft.restart import LostStateError
 from zkv.core.node.clients.user_access import LOGGED_OUT, NOT_LOGGED_IN
 from zkv.core.node.repair import service
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyAnswer, UserRequest
 from zkv.core.protocol.frames import RequestFrame
+from zkv.core.protocol.messages import CreateReplica, PromoteReplica
 from zkv.core.protocol.repairs import RepairMessage, RepairRequest
-from zkv.core.raft.messages import AppendReply, Member, Membership
+from zkv.core.raft.messages import AppendReply, LogBatch, Member, Membership
+from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, RaiseVersion
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.key_layout import row_range
-from zkv.core.shard.recovery import UNKNOWN_VERSIONS
+from zkv.core.shard.recovery import COUNTER_STEP, RECOVERY_STEP, UNKNOWN_VERSIONS
 from zkv.core.shard.split import Split
 from zkv.core.snapshot.messages import SnapshotChunk
-from zkv.ids import ReplicaId
+from zkv.errors import Unavailable
+from zkv.ids import NodeId, ReplicaId
+from zkv.monitoring.process_status import ReplicaStatus
 from zkv.storage.salvage import lose_ranges
+from zkv.wire import codec
 
 ROWS = row_range(1, b"a2", b"a4")
+COUNTERS = (b"a", b"b")
+HIGH = 1 << 39
 
 
 @pytest.fixture
@@ -224,3 +239,82 @@ def test_lost_highest_version_is_unknown_only_for_earlier_deletions(trio: Keepin
     assert deletion_report(trio, replica).highest_version >= 5
     damage(trio, trio.third, (b"v", b"w"))
     assert type(deletion_report(trio, replica)) is m.ReplicaDeleted
+
+
+@pytest.mark.parametrize("is_engine_flushed", [False, True])
+@pytest.mark.parametrize("turns", range(7))
+def test_accepted_loss_skips_versions_despite_a_crash(turns: int, is_engine_flushed: bool) -> None:
+    trio = KeepingTrio()
+    name, machine, only = trio.first, trio.machines[trio.first], ReplicaId(21)
+    info = replace(trio.info, shard=RIGHT, membership=Membership(1, (Member(only, NodeId(name), 1),)))
+    machine.node.from_coordinator(CreateReplica(1, only, info))
+    trio.run(lambda: trio.leads(name, RIGHT))
+    trio.write(5, RIGHT)
+    rows = list(machine.rows.scan(b"r", b"s"))
+    damage(trio, name, row_range(2, b"a2", b"a4"), flushed=False)
+    assert damaged(trio, name) == [RIGHT]
+    command = PromoteReplica(1, RIGHT, only, 1 + RECOVERY_STEP)
+    machine.node.from_coordinator(command)
+    trio.pass_ms(turns, 1)
+    if is_engine_flushed:
+        machine.rows.flush()
+    trio.crash(name)
+    if damaged(trio, name):
+        machine.node.from_coordinator(command)
+    trio.run(lambda: trio.leads(name, RIGHT), step_ms=20)
+    assert list(machine.rows.scan(b"r", b"s")) == rows
+    assert trio.answer(name, trio.put(b"b", 1, RIGHT))[0].results == (COUNTER_STEP + 6,)
+
+
+def with_high_versions() -> KeepingTrio:
+    trio = KeepingTrio()
+    batch = AtomicBatch(1, (RaiseVersion(b"a", HIGH),))
+    trio.answer(trio.first, AtomicGroup(1, SHARD, 1, 5_000, ME, 1, -1, False, (batch,)))
+    trio.pass_ms(50)
+    return trio
+
+
+def version_for_restore(trio: KeepingTrio, replying: tuple[str, ...] = NAMES) -> int:
+    statuses = {}
+    for name in replying:
+        shards = msgspec.convert(trio.machines[name].node.figures()["shards"], dict[str, ReplicaStatus])
+        statuses[name] = Mock(shards=shards, damaged_shards=damaged(trio, name))
+    table = Mock()
+    table.name = "default"
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(obstacles, "node_statuses", lambda _: statuses)
+        return StagedTables(Mock(shard_map=trio.map), [table], -1)._highest_version()
+
+
+@pytest.mark.parametrize("has_checkpoint", [False, True])
+@pytest.mark.parametrize("lost", [ROWS, COUNTERS])
+def test_restore_gets_a_steady_bound_without_a_sound_copy(lost: tuple[bytes, bytes], has_checkpoint: bool) -> None:
+    trio = with_high_versions()
+    for name in NAMES if has_checkpoint else ():
+        trio.restart(name)
+    for name in NAMES:
+        damage(trio, name, lost, flushed=False)
+    bound = version_for_restore(trio)
+    trio.pass_ms(3_000, 100)
+    assert version_for_restore(trio) == bound >= HIGH
+
+
+def test_restore_relies_on_the_leader_of_damaged_replicas() -> None:
+    trio = with_high_versions()
+    before, followers = version_for_restore(trio), (trio.second, trio.third)
+    trio.machines[trio.first].protocol = 5  # so that no repair begins
+    for name in followers:
+        damage(trio, name, COUNTERS)
+    trio.run(lambda: all(trio.replica(name).leader for name in followers))
+    assert version_for_restore(trio) == before
+    with pytest.raises(Unavailable, match=trio.first):
+        version_for_restore(trio, followers)
+
+
+def test_node_does_not_start_if_neither_engine_nor_log_describes_a_replica() -> None:
+    trio = with_high_versions()
+    machine = trio.machines[trio.third]
+    items = [item for batch in machine.flushed for item in msgspec.msgpack.decode(batch, type=LogBatch).items]
+    machine.flushed = [codec.encode(LogBatch(tuple(replace(item, descriptor=b"") for item in items)))]
+    with pytest.raises(LostStateError, match="the log has its entries"):
+        damage(trio, trio.third, (b"d", b"e"))

@@ -4,12 +4,13 @@ from msgspec.structs import replace
 
 from zkv.core.multiraft.replica_lifecycle import ReplicaLifecycle
 from zkv.core.multiraft.turn_state import LocalReplica, M
-from zkv.core.raft.messages import EntryKind
+from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard import records
 from zkv.core.shard.derived.layout import record_key
 from zkv.core.shard.descriptor import members_of
 from zkv.core.shard.key_layout import prefixed_key
+from zkv.core.shard.recovery import RECOVERY_STEP
 from zkv.core.shard.split import decode_split, local_child_replica, right_of
 from zkv.core.snapshot.messages import SnapshotOffer
 
@@ -29,26 +30,38 @@ def create_skipped_child(lifecycle: ReplicaLifecycle[M], hosted: LocalReplica[M]
         lifecycle.create(child, right_of(info, splits[-1]), (offer.info.end, info.end))
 
 
-def accept_loss(lifecycle: ReplicaLifecycle[M], hosted: LocalReplica[M], version: int) -> bool:
-    """Let a shard's only replica continue without its lost rows, as a recovery to this membership version.
+def accept_loss(lifecycle: ReplicaLifecycle[M], hosted: LocalReplica[M]) -> bool:
+    """Let a shard's only replica continue without its lost rows.
 
+    The log gets the recovery entry before the engine loses the mark, so no crash can omit its skip of versions.
     Return False if it has lost other state too, or has not applied a change of its range or members.
     """
     damaged, replica = hosted.damaged, hosted.replica
     if damaged is None or not damaged.lost_only_rows or len(members_of(damaged.descriptor)) > 1:
         return False
-    if replica.has_pending_range_change or replica.log.pending_memberships:
+    log, members = replica.log, replace(replica.membership, version=replica.membership.version + RECOVERY_STEP)
+    recovery = Entry(replica.term, log.last_index + 1, EntryKind.MEMBERSHIP, records.encode(members))
+    last = replica.suffix(log.last_index - 1)
+    is_logged = log.pending_memberships == [log.last_index] and last[0].payload == recovery.payload
+    if replica.has_pending_range_change or (log.pending_memberships and not is_logged):
         return False
-    record, effects = replace(damaged, damage=None, lost_only_rows=False), lifecycle.turn.effects
-    effects.changes[prefixed_key(b"d", replica.id)] = records.encode(record)
-    effects.changes[record_key(record.sessions or record.space, b"counts")] = None
+    record = replace(damaged, damage=None, lost_only_rows=False)
+
+    def clear_mark() -> None:
+        changes = lifecycle.turn.effects.changes
+        changes[prefixed_key(b"d", replica.id)] = records.encode(record)
+        changes[record_key(record.sessions or record.space, b"counts")] = None
+        lifecycle.after_engine_flush(resume)
 
     def resume() -> None:
         lifecycle.turn.activate(hosted)  # while it is damaged, so that no ordinary campaign comes first
         hosted.machine, hosted.damaged = lifecycle.make_machine(replica.id, record), None
         hosted.installing = replica.is_damaged = False
-        replica.recover_alone(version)
+        replica.recover_alone(members.version)
 
     hosted.installing = True
-    lifecycle.after_engine_flush(resume)
+    if not is_logged:
+        log.append([recovery])  # the only member needs no election for that
+    lifecycle.pipeline.add(replica.log_item(tuple(log.take_unstable())), (replica.term, log.last))
+    lifecycle.pipeline.then(clear_mark)
     return True

@@ -133,7 +133,7 @@ class CoordinatorOrders:
         if command.incarnation != self._incarnation or hosted is None or hosted.installing or hosted.is_empty:
             return ""
         if hosted.damaged is not None:
-            if accept_loss(self._host.lifecycle, hosted, command.version):
+            if accept_loss(self._host.lifecycle, hosted):
                 return f"shard {command.shard}: an administrator gives up its damaged rows"
             return f"shard {command.shard}: this damaged replica cannot continue; see docs/operate/damage.md"
         if not self._host.activate(hosted).recover_alone(command.version):

@@ -52,21 +52,28 @@ class DeletedVersions:
 
         The caller deletes the replica in the same turn.
         """
-        machine, replica = hosted.machine, hosted.replica
-        if machine is not None:
-            counter, merging = machine.counter, machine.merging.state
-        elif hosted.damaged is not None:
-            counter, merging = records.stored_applied(self._rows, replica.id).counter, hosted.damaged.merging
-            if not hosted.damaged.lost_only_rows:  # the counter may be only the shard's first version
-                counter += UNKNOWN_VERSIONS
-        else:
+        if hosted.descriptor is None:
             return
-        bound = version_bound(counter, merging, replica.membership, replica.suffix(replica.applied))
+        bound = replica_bound(hosted, self._rows)
         if self._loss_mark:
-            self._unreported.add(replica.id)
+            self._unreported.add(hosted.replica.id)
         if bound > self.highest:
             self.highest = bound
             changes[_ROW] = bound.to_bytes(VERSION_BYTES, "big") + self._loss_mark
+
+
+def replica_bound(hosted: LocalReplica[ShardStateMachine], rows: KvReader) -> int:
+    """Return an upper bound of the versions in a replica's state and log."""
+    machine, replica = hosted.machine, hosted.replica
+    if machine is not None:
+        counter, merging = machine.counter, machine.merging.state
+    elif hosted.damaged is not None:
+        counter, merging = records.stored_applied(rows, replica.id).counter, hosted.damaged.merging
+        if not hosted.damaged.lost_only_rows:  # the counter may be only the shard's first version
+            counter += UNKNOWN_VERSIONS
+    else:
+        return 0
+    return version_bound(counter, merging, replica.membership, replica.suffix(replica.applied))
 
 
 def version_bound(counter: int, merging: merge.MergeState, members: Membership, unapplied: Iterable[Entry]) -> int:

@@ -4,12 +4,14 @@ from collections.abc import Callable, Iterable
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.node.deleted_versions import replica_bound
 from zkv.core.node.stats.replica_counts import Size, counts_of
 from zkv.core.node.stats.request_rate import RequestRates
 from zkv.core.node.stats.request_sampler import RequestSampler
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.key_layout import KvReader
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.key_groups import cut_groups
 from zkv.core.shardmap.messages import ClusterSettings, Partitioner
@@ -20,7 +22,7 @@ from zkv.ids import ShardId
 
 def shard_figures(host: MultiRaft[ShardStateMachine]) -> dict[str, dict[str, object]]:
     """Statistics by shard number. `rows` and `bytes` are exact unless `estimated`; -1: not known yet."""
-    return {str(shard): _figures(one, host.now_ms) for shard, one in host.hosted.items()}
+    return {str(shard): _figures(one, host.lifecycle.rows, host.now_ms) for shard, one in host.hosted.items()}
 
 
 class ShardStatsCollector:
@@ -94,7 +96,17 @@ def _rounded(info: ShardDescriptor, at: bytes) -> bytes:
     return nearest_split_key(info, at, b"")
 
 
-def _figures(hosted: LocalReplica[ShardStateMachine], now_ms: int) -> dict[str, object]:
+def _last_version(hosted: LocalReplica[ShardStateMachine], rows: KvReader) -> int:
+    """Return the version counter. A damaged replica gives an upper bound, or 0 if its leader can report the counter.
+
+    Under a leader, that bound grows so fast that the switch of a restore would be refused (rule 76).
+    """
+    if hosted.machine is not None:
+        return hosted.machine.counter
+    return 0 if hosted.replica.leader else replica_bound(hosted, rows)
+
+
+def _figures(hosted: LocalReplica[ShardStateMachine], rows: KvReader, now_ms: int) -> dict[str, object]:
     replica, machine = hosted.replica, hosted.machine
     size = Size() if machine is None else counts_of(machine).size()
     return {
@@ -105,7 +117,7 @@ def _figures(hosted: LocalReplica[ShardStateMachine], now_ms: int) -> dict[str, 
         "leader_seen_ms_ago": -1 if replica.leader_seen_ms is None else max(0, now_ms - replica.leader_seen_ms),
         "applied": replica.applied,
         "committed": replica.committed,
-        "last_version": machine.counter if machine else 0,
+        "last_version": _last_version(hosted, rows),
         "rows": size.rows,
         "bytes": size.size,
         "estimated": size.is_estimate,

@@ -10,8 +10,10 @@ from zkv.core.shard import records
 from zkv.core.shard.derived.layout import record_key
 from zkv.core.shard.descriptor import members_of
 from zkv.core.shard.key_layout import prefixed_key
+from zkv.core.shard.lost_rows import may_shift_versions
 from zkv.core.shard.recovery import RECOVERY_STEP
 from zkv.core.shard.split import decode_split, local_child_replica, right_of
+from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.snapshot.messages import SnapshotOffer
 
 
@@ -30,11 +32,12 @@ def create_skipped_child(lifecycle: ReplicaLifecycle[M], hosted: LocalReplica[M]
         lifecycle.create(child, right_of(info, splits[-1]), (offer.info.end, info.end))
 
 
-def accept_loss(lifecycle: ReplicaLifecycle[M], hosted: LocalReplica[M]) -> bool:
+def accept_loss(lifecycle: ReplicaLifecycle[ShardStateMachine], hosted: LocalReplica[ShardStateMachine]) -> bool:
     """Let a shard's only replica continue without its lost rows.
 
     The log gets the recovery entry before the engine loses the mark, so no crash can omit its skip of versions.
-    Return False if it has lost other state too, or has not applied a change of its range or members.
+    Return False if it has lost other state too, or has not applied a change of its range or members, or an entry whose
+    number of versions may depend on the lost rows.
     """
     damaged, replica = hosted.damaged, hosted.replica
     if damaged is None or not damaged.lost_only_rows or len(members_of(damaged.descriptor)) > 1:
@@ -46,6 +49,9 @@ def accept_loss(lifecycle: ReplicaLifecycle[M], hosted: LocalReplica[M]) -> bool
     if replica.has_pending_range_change or (log.pending_memberships and not is_logged):
         return False
     record = replace(damaged, damage=None, lost_only_rows=False)
+    assert damaged.damage is not None
+    if may_shift_versions(lifecycle.make_machine(replica.id, record), replica.suffix(log.applied), damaged.damage):
+        return False
 
     def clear_mark() -> None:
         changes = lifecycle.turn.effects.changes

@@ -47,6 +47,7 @@ _COLD: Final = re.compile(
     r"node/merge/|/(changefeeds|users|read_views)/|^zkv/client/async_(?!io)"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|probes|readiness|reloads)\.py"
     r"|/(replica_lifecycle|restart|settings|snapshot_requests)\.py"
+    r"|node/repair/|/(damage_restart|damaged_replicas|disk_watch|lost_rows|rocks_links|rocks_scrub|scrubber)\.py"
 )
 _BASES: Final = re.compile(r"^ *class \w+\((.*?)\):", re.MULTILINE | re.DOTALL)
 _IMPORTS: Final = re.compile(r"^ *from (\S+) import (\([^)]*\)|[^#\n]*)", re.MULTILINE)
@@ -91,7 +92,9 @@ _CALLED: Final = (
     "core/client/transactions/open_snapshot.py",
     "net/keys.py",
     "net/machine.py",
-    *("server/logs.py", "server/line_writer.py"),  # they inherit from classes that are not compiled
+    # These inherit from classes that are not compiled.
+    *("server/logs.py", "server/line_writer.py", "storage/whole_files.py"),
+    "salvage.py",  # damage can give a stored value any type
 )
 
 

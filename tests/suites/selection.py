@@ -40,6 +40,12 @@ ONLY_IN_FULL_SUITE = frozenset(
             f"tests/gateway/test_misuses.py::test_second_client_is_answered[mongodb_{name}]"
             for name in ("text_with_many_numbers", "costly_texts_for_icu", "large_statement")
         ),
+        # These guard no promise, and a busy machine can hide a slow node.
+        "tests/cluster/test_health.py::test_node_with_a_fifth_of_the_cpu_is_named",
+        *(
+            f"tests/cluster/test_health.py::test_node_with_slow_disk_or_network_is_named[{reason}]"
+            for reason in ("disk", "network")
+        ),
         # This test checks the measurement, not the product.
         "tests/bench/test_costs.py::test_two_runs_count_the_same_in_each_function",
         # This case needs both cores for a minute. The smaller case of the same test guards the promise.

@@ -23,6 +23,7 @@ _LIMITS = {
     "zkv.limits.LOG_CACHE_BYTES_PER_NODE_MAX": 20_000,
     "zkv.limits.SESSION_IDLE_MS": 20_000,
     "zkv.limits.CLIENT_ID_MS": 5_000,
+    "zkv.limits.SESSIONS_KEPT_FOR_OLD_IDS_MS": 0,  # a simulated node takes each id below a floor for an old one
     "zkv.limits.SMALL_SHARD_SAMPLES": -1,
     "zkv.gateway.redis.protocol.limits.COUNTED_ROWS_MAX": 100,
     "zkv.gateway.redis.protocol.limits.SWEEP_INTERVAL_S": 5,

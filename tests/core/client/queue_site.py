@@ -18,6 +18,8 @@ class Site:
 
     def __init__(self) -> None:
         run = Run(1, Plan(quiet=True, clients=1, without=FAULT_KINDS), None)
+        for node in run.cluster.nodes:
+            node._has_cold_rows = False  # a cold read can stall for over a second
         run.cluster.start()
         run._create_clients()
         run._create_tables()

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 
 from zkv.core.raft.messages import Entry, EntryKind
-from zkv.core.shard.atomic_batch import Append, AtomicBatch, AtomicGroup, CheckRange, appended_range
+from zkv.core.shard.atomic_batch import Append, AtomicBatch, AtomicGroup, CheckRange, PutLarge, appended_range
 from zkv.core.shard.commands import Put
 from zkv.core.shard.eviction import named_keys
 from zkv.core.shard.expiry.records import decode_expire
@@ -42,10 +42,11 @@ def _batch_ranges(batch: AtomicBatch, partition: Partition) -> Iterator[KeyRange
     for operation in batch.operations:
         if isinstance(operation, CheckRange):
             yield operation.start, operation.end
-        elif isinstance(operation, Append):
+            continue
+        if isinstance(operation, Append | PutLarge):  # an appended row can hold the upload that a PutLarge names
             first, last = appended_range(operation.key)
             yield first, last + b"\0"
-        elif type(operation) is not Put or batch.commit_shard is not None:
+        if not isinstance(operation, Append) and (type(operation) is not Put or batch.commit_shard is not None):
             yield from _single_keys([partition(operation.key)])
 
 

@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 
 from zkv.errors import StorageError
-from zkv.storage.engine import PRIVATE_PREFIX
+from zkv.storage.engine import AFTER_ALL_KEYS
 from zkv.storage.errors import DamagedRows
 from zkv.storage.open_engine import stored_kind
 from zkv.storage.sqlite import SqliteEngine
@@ -105,7 +105,7 @@ def _rows(directory: Path, start: bytes) -> Generator[tuple[bytes, bytes], None,
         yield from flushed_rows(directory, start)
     elif kind == "sqlite":
         with closing(SqliteEngine(directory)) as engine:
-            yield from engine.scan(start, PRIVATE_PREFIX + b"\xff")
+            yield from engine.scan(start, AFTER_ALL_KEYS)
     else:
         raise StorageError("the files of the state engine are missing")
 

@@ -5,10 +5,11 @@ from msgspec.msgpack import encode
 from msgspec.structs import replace
 
 from tests.core.node.kept_logs import KeepingTrio
+from tests.core.node.only_replica import with_only_replica
 from tests.core.node.requests import ME
 from tests.core.node.three_nodes import RIGHT, SHARD
-from zkv.core.protocol.messages import CreateReplica, PromoteReplica
-from zkv.core.raft.messages import Entry, EntryKind, Member, Membership
+from zkv.core.protocol.messages import PromoteReplica
+from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard.atomic_batch import Append, AtomicBatch, AtomicGroup, CheckRange, ExtendTtl
 from zkv.core.shard.commands import ConditionError, Failed, Put, PutIf, WriteGroup
 from zkv.core.shard.eviction import EvictRows
@@ -17,7 +18,6 @@ from zkv.core.shard.key_layout import row_range
 from zkv.core.shard.lost_rows import may_shift_versions
 from zkv.core.shard.recovery import RECOVERY_STEP
 from zkv.core.shard.transactions.records import CommitShard, PreparedWrites, TransactionId, prepared_key
-from zkv.ids import NodeId, ReplicaId
 from zkv.storage.salvage import lose_ranges
 
 LOST = (b"a2", b"a4")
@@ -39,12 +39,8 @@ def atomic(*operations: object, commit: CommitShard | None = None) -> AtomicGrou
     ],
 )
 def test_stale_write_never_succeeds_after_an_accepted_loss(group: AtomicGroup | WriteGroup, is_refused: bool) -> None:
-    trio = KeepingTrio()
-    name, machine, only = trio.first, trio.machines[trio.first], ReplicaId(21)
-    info = replace(trio.info, shard=RIGHT, membership=Membership(1, (Member(only, NodeId(name), 1),)))
-    machine.node.from_coordinator(CreateReplica(1, only, info))
-    trio.run(lambda: trio.leads(name, RIGHT))
-    trio.write(5, RIGHT)
+    trio, only = with_only_replica()
+    name, machine = trio.first, trio.machines[trio.first]
     machine.rows.flush()
     assert Failed not in map(type, trio.answer(name, group)[0].results)
     trio.sequence = 7

@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.node.kept_logs import KeepingTrio
+from tests.core.node.only_replica import with_only_replica
 from tests.core.node.requests import ME
 from tests.core.node.three_nodes import CLIENT, CLUSTER, NAMES, RIGHT, SHARD
 from zkv.backup import obstacles
@@ -18,7 +19,7 @@ from zkv.core.node.repair import service
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyAnswer, UserRequest
 from zkv.core.protocol.frames import RequestFrame
-from zkv.core.protocol.messages import CreateReplica, PromoteReplica
+from zkv.core.protocol.messages import PromoteReplica
 from zkv.core.protocol.repairs import RepairMessage, RepairRequest
 from zkv.core.raft.messages import AppendReply, LogBatch, Member, Membership
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, RaiseVersion
@@ -28,7 +29,7 @@ from zkv.core.shard.recovery import COUNTER_STEP, RECOVERY_STEP, UNKNOWN_VERSION
 from zkv.core.shard.split import Split
 from zkv.core.snapshot.messages import SnapshotChunk
 from zkv.errors import Unavailable
-from zkv.ids import NodeId, ReplicaId
+from zkv.ids import ReplicaId
 from zkv.monitoring.process_status import ReplicaStatus
 from zkv.storage.salvage import lose_ranges
 from zkv.wire import codec
@@ -244,12 +245,8 @@ def test_lost_highest_version_is_unknown_only_for_earlier_deletions(trio: Keepin
 @pytest.mark.parametrize("is_engine_flushed", [False, True])
 @pytest.mark.parametrize("turns", range(7))
 def test_accepted_loss_skips_versions_despite_a_crash(turns: int, is_engine_flushed: bool) -> None:
-    trio = KeepingTrio()
-    name, machine, only = trio.first, trio.machines[trio.first], ReplicaId(21)
-    info = replace(trio.info, shard=RIGHT, membership=Membership(1, (Member(only, NodeId(name), 1),)))
-    machine.node.from_coordinator(CreateReplica(1, only, info))
-    trio.run(lambda: trio.leads(name, RIGHT))
-    trio.write(5, RIGHT)
+    trio, only = with_only_replica()
+    name, machine = trio.first, trio.machines[trio.first]
     rows = list(machine.rows.scan(b"r", b"s"))
     damage(trio, name, row_range(2, b"a2", b"a4"), flushed=False)
     assert damaged(trio, name) == [RIGHT]

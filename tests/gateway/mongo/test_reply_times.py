@@ -12,7 +12,7 @@ from tests.gateway.mongo.secured import Document, Secured, frame
 from zkv.core.client.request import SCAN, AtomicRequest, CommitRequest, KeyRequest
 from zkv.core.client.scan import VersionedRow
 from zkv.documents.errors import Code
-from zkv.documents.store.changes.cluster_time import COMMIT_MS_MAX, Clock, is_before, stamp_of, timestamp_of, wall_ms
+from zkv.documents.store.changes.cluster_time import Clock, is_before, stamp_of, timestamp_of, wall_ms
 from zkv.documents.store.layout.keys import GATEWAY_MEMBERS
 from zkv.errors import Timeout
 from zkv.gateway.mongo.call import Gateway
@@ -58,8 +58,9 @@ def test_a_write_in_progress_is_not_before_the_time_of_a_reply(
 
 
 @pytest.mark.parametrize("kind", ["insert", "limited insert", "upsert", "findAndModify", "transaction"])
+@pytest.mark.parametrize("delay_s", [0, 3_600])
 def test_a_write_that_commits_after_its_timeout_is_not_before_the_time_of_a_read(
-    shop: Secured, monkeypatch: pytest.MonkeyPatch, kind: str
+    shop: Secured, monkeypatch: pytest.MonkeyPatch, kind: str, delay_s: int
 ) -> None:
     session = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1), "autocommit": False}
     commands: dict[str, Document] = {
@@ -82,14 +83,11 @@ def test_a_write_that_commits_after_its_timeout_is_not_before_the_time_of_a_read
     monkeypatch.setattr(shop, "ask", time_out)
     shop.run("admin", commands[kind])
     monkeypatch.setattr(shop, "ask", ask)
+    monkeypatch.setattr(machine, "wall_s", lambda: wall_s() + delay_s)
     read = shop.ok("admin", {"find": "people"})
     assert [one["_id"] for one in read["cursor"]["firstBatch"]] == [0]
     assert shop.memory.ask(*late).failed is None
     assert watch(shop, startAtOperationTime=read["operationTime"]) == [1]
-
-    monkeypatch.setattr(machine, "wall_s", lambda: wall_s() + COMMIT_MS_MAX / 1_000 + 1)
-    shop.ok("admin", insert(2))
-    assert watch(shop, startAtOperationTime=shop.ok("admin", {"find": "people"})["operationTime"]) == []
 
 
 def test_a_gateway_that_has_not_joined_shares_no_tag_with_one_that_is_alone(
@@ -112,7 +110,7 @@ def test_a_gateway_that_has_not_joined_shares_no_tag_with_one_that_is_alone(
 
 def test_no_snapshot_leaves_out_a_write_that_can_be_in_progress(shop: Secured) -> None:
     stamp = stamp_of(shop.ok("admin", insert(1))["operationTime"])
-    assert not is_before(stamp, shop.gateways[0].store.clock.time_of_snapshot(wall_ms(stamp) + 10), 1_000)
+    assert not is_before(stamp, shop.gateways[0].store.clock.time_of_snapshot(wall_ms(stamp) + 10))
 
 
 def test_a_stream_just_after_an_event_has_another_commit_with_the_same_time(

@@ -18,7 +18,6 @@ import bson
 from bson import Int64, Timestamp
 
 from zkv.documents.store.changes.cluster_time import (
-    COMMIT_MS_MAX,
     Clock,
     Moment,
     reading_time,
@@ -47,7 +46,7 @@ class ReplyTimes:
         self._clock = clock
         self._writes: dict[object, Moment] = {}  # the commands in progress, the oldest first
         self._unordered: Moment | None = None  # when the last write began whose `$clusterTime` was too far ahead
-        self._unsettled_until_ms = 0  # until then, a write of a command that has ended can still commit
+        self._has_unknown_write = False  # whether a write of a command that has ended can still commit
 
     def start(self, has_others: bool) -> Start:
         """Return the Start of a command that begins now, from which `fields` later computes its reply's times.
@@ -56,7 +55,7 @@ class ReplyTimes:
         """
         clock, now_ms = self._clock, int(machine.wall_s() * 1_000)
         since = next(iter(self._writes.values())) if self._writes else clock.now
-        if has_others or now_ms < self._unsettled_until_ms:
+        if has_others or self._has_unknown_write:
             time = time_of_read(clock.plain_tag(), since.stamp, clock.last, now_ms)
         else:
             time = time_of_read(clock.claim_tag(), since.stamp, clock.last, now_ms - now_ms % 1_000)
@@ -80,10 +79,10 @@ class ReplyTimes:
     def may_commit_later(self, call: object) -> None:
         """Note that a request of this command has ended without a result, so that its write can outlast the command.
 
-        Reads then get times that are exact for no process, as if another gateway had that write in progress.
+        All later reads get times that are exact for no process, as if another gateway had that write in progress.
         """
         if call in self._writes:
-            self._unsettled_until_ms = wall_ms(self._clock.last) + COMMIT_MS_MAX
+            self._has_unknown_write = True
 
     def end(self, call: object) -> None:
         """Stop tracking the command as a write in progress. This does nothing for a command that is no write."""

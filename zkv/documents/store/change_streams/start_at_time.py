@@ -9,7 +9,7 @@ The clock of another gateway can lag, so that its checkpoint only seems to be be
 be older by the difference that `clock_comparison` allows.
 
 A write gets its stamp before it commits. So a read in another gateway can miss the write and still report a later time.
-If the wanted time is that of such a read, the stream skips only writes that must have ended by then.
+If the wanted time is that of such a read, the stream has all such writes since the checkpoint.
 
 The stream is refused if there is no such checkpoint, if the changes since then are no longer kept, or if a write
 without a stamp could be on either side of the time. It is also refused if it would end with a drop or a rename from
@@ -32,7 +32,6 @@ from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
 from zkv.documents.store.changes.cluster_time import (
-    COMMIT_MS_MAX,
     is_before,
     is_reading_time,
     is_surely_earlier,
@@ -196,7 +195,7 @@ class _Search:
                 self._last_seen = event
                 return True
             self._repeat_resumed()
-        return stamp > 0 and key_group not in self._resumed and is_before(stamp, self._stamp, COMMIT_MS_MAX)
+        return stamp > 0 and key_group not in self._resumed and is_before(stamp, self._stamp)
 
     def _repeat_resumed(self) -> None:
         """Make the stream repeat the events whose stamp is one increment before the start time.

@@ -21,7 +21,6 @@ from typing import Final
 from bson import Timestamp
 
 from zkv.documents.store.layout import limits
-from zkv.limits import TIMEOUT_EXTENSION_MS_MAX
 
 _NO_TAG: Final = 0
 _TAG_OF_CLIENTS: Final = 1
@@ -35,7 +34,6 @@ _INCREMENTS_PER_MS: Final = 16 * _TICK  # a process that takes more stamps runs 
 _FIRST_INCREMENT: Final = _INCREMENTS_PER_MS  # the time of a write without a stamp has a lower one
 _OF_READING: Final = 1_000_000
 SKEW_MS_MAX: Final = 30_000  # how far the clocks of two gateways can differ before `clock_comparison` notices it
-COMMIT_MS_MAX: Final = TIMEOUT_EXTENSION_MS_MAX + 60_000  # with the timeout of one request, and different clocks
 
 
 class Moment:
@@ -251,13 +249,13 @@ def is_surely_earlier(stamp: int, time: int, *, was_alone: bool) -> bool:
     return wall_ms(stamp) < wall_ms(time) - 2 * SKEW_MS_MAX  # `follow` can add as much again to the skew
 
 
-def is_before(stamp: int, time: int, commit_ms_max: int) -> bool:
+def is_before(stamp: int, time: int) -> bool:
     """Return whether a stream that begins at `time` leaves out the write with this stamp.
 
-    A read can have missed another process's write with an earlier stamp, if that write was still in progress. So for
-    the time of a read, such a write must be older by `commit_ms_max`.
+    A read can have missed another process's write with an earlier stamp, if that write was still in progress. No time
+    limits how long a write stays in progress, so a stream from the time of a read leaves out no such write.
     """
     tag = time % _TICK // _KINDS
     if is_time_of_read(time) and not (tag & _ALONE and tag == stamp % _TICK // _KINDS):
-        return wall_ms(stamp) < wall_ms(time) - commit_ms_max
+        return False
     return stamp < time

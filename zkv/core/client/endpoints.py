@@ -15,6 +15,7 @@ from math import inf
 from typing import Final, NamedTuple
 
 from zkv import limits
+from zkv.core.link_waits import averaged
 from zkv.core.protocol import versions
 from zkv.core.protocol.coordinator_selector import CoordinatorSelector
 from zkv.core.protocol.messages import Hello
@@ -33,8 +34,6 @@ _OTHER_PROTOCOL_ADVICE: Final = (
     "if it is the port of the console, Redis or MongoDB, give that of a coordinator or node (7400 with `zkv up`); "
     "otherwise check that the process runs"
 )
-_WEIGHT_SLOWER: Final = 0.5  # the weight of a new sample in the moving average of round trips
-_WEIGHT_FASTER: Final = 0.1
 
 
 class RequestTarget(NamedTuple):
@@ -90,13 +89,9 @@ class Endpoint:
         return max(self.round_trip_ms - self.fastest_ms, 0.0)
 
     def record_round_trip(self, round_trip_ms: int) -> None:
-        """Add a measured round trip to the moving average, and keep it if it is the shortest so far.
-
-        The average rises faster than it falls, because early retries add load to a slow node.
-        """
+        """Add a measured round trip to the moving average, and keep it if it is the shortest so far."""
         self.fastest_ms = min(self.fastest_ms, round_trip_ms)
-        change = round_trip_ms - self.round_trip_ms
-        self.round_trip_ms += change * (_WEIGHT_SLOWER if change > 0 else _WEIGHT_FASTER)
+        self.round_trip_ms = averaged(self.round_trip_ms, round_trip_ms)
 
 
 class Endpoints:

@@ -59,7 +59,7 @@ class Place:
     """Settings of one process that differ from the default. "" and None select the default.
 
     - `listen`: its address. `publish`: the address at which a coordinator broadcasts.
-    - `advertise`: the address at which other processes reach a node.
+    - `advertise`: the address at which other processes reach it. `advertise_publish`: the same for `publish`.
     - `join`: the address at which a node reaches the coordinator.
     - `within`: a command prefix that ends by executing the process, such as `nsenter ...`.
     - `folder`: its data directory.
@@ -71,6 +71,7 @@ class Place:
     join: str = ""
     within: tuple[str, ...] = ()
     folder: Path | None = None
+    advertise_publish: str = ""
 
 
 class Cluster:
@@ -392,12 +393,11 @@ class Cluster:
         arguments += ["--data", str(self.folder_of(name)), "--listen", self._address[name]]
         if role == COORDINATOR:
             arguments += ["--publish", self._publish[name], *(["--new-cluster"] if self._is_new else [])]
-            arguments += (
-                ["--group", ",".join(map(self.member, self.coordinators))] if len(self.coordinators) > 1 else []
-            )
+            if len(self.coordinators) > 1 or place.advertise:
+                arguments += ["--group", ",".join(map(self.member, self.coordinators))]
         else:
             arguments += ["--join", place.join or ",".join(self._address[one] for one in self.coordinators)]
-        arguments += ["--advertise", place.advertise] if place.advertise else []
+            arguments += ["--advertise", place.advertise] if place.advertise else []
         arguments += ["--keys", str(self.data / NODE_FILE)] if self.keys is not None else []
         return arguments + self._options.get(name, [])
 
@@ -409,7 +409,9 @@ class Cluster:
 
     def member(self, name: str) -> str:
         """Return "NAME=HOST:PORT/PUBLISH_PORT" for a coordinator, as `--group` and `zkv coordinators add` take it."""
-        return f"{name}={self._address[name]}/{self._publish[name].rpartition(':')[2]}"
+        place = self._places[name]
+        publish = place.advertise_publish or self._publish[name]
+        return f"{name}={place.advertise or self._address[name]}/{publish.rpartition(':')[2]}"
 
     def _log_file(self, name: str) -> Path:
         return self.data / f"{name}.log"

@@ -4,21 +4,30 @@ Each process of the cluster has a proxy port, which the other processes use as i
 is found in the system's socket table: the process that owns the other end, and its data directory on its command line.
 All other sources count as clients. Commands are lines of JSON on stdin. Each is acknowledged by a line on stdout. The
 process ends when stdin is closed.
+
+The proxy reads only as fast as the link carries, so a sender's buffers fill. The system accepts a connection at once;
+the proxy delays its first bytes by the round trip that TCP needs to connect.
 """
 
 import asyncio
 import os
+import socket
 import sys
+import time
+from collections import Counter, deque
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
 import msgspec
 
-from zkv.lab.chaos.network import CLIENTS
+from zkv.lab.chaos.network import CLIENTS, Link
+from zkv.lab.links import LOOPBACK, HostLink, HostLinks
 
-_READ_BYTES = 64 * 1024
+_BUFFER_BYTES = 64 * 1024
+_SEGMENT_BYTES = 1_460  # with the large segments of loopback, the system gives each sender megabytes of buffer
+_AHEAD_US = 4_000  # a piece is read this early, so that a late timer leaves no gap on the link
 _SLOW_DELAY_S, _SLOW_BYTES_PER_S = 0.04, 64 * 1024
 SLOWNESS = f"{_SLOW_DELAY_S * 1000:g} ms each way, {_SLOW_BYTES_PER_S >> 10} KiB/s"
 SOCKETS = Path("/proc/net/tcp")
@@ -38,10 +47,12 @@ class ProxyPort(msgspec.Struct, frozen=True):
 
 
 class LinkState(msgspec.Struct, frozen=True):
-    """The complete new state: the links that are cut, and the processes with slow links."""
+    """The complete new state: the links that are cut, the processes with slow links, and the links of the hosts."""
 
     cut: list[tuple[str, str]] = []
     slow: list[str] = []
+    default: HostLink = LOOPBACK
+    by_host: dict[str, HostLink] = {}
 
 
 class Proxy:
@@ -52,33 +63,43 @@ class Proxy:
         self._names = {port.folder: port.name for port in ports}
         self._link_state = LinkState()
         self._changed = asyncio.Event()
+        self._links = HostLinks()
+        self._sent_bytes: Counter[Link] = Counter()
 
     async def run(self) -> None:
         """Forward connections on all proxy ports until stdin closes.
 
-        Each line on stdin is a LinkState that replaces the cut and slow links, and is acknowledged on stdout.
+        Each line on stdin is a LinkState that replaces the last one. The reply on stdout has the bytes of each link.
         """
         for proxy_port in self._ports:
-            host, _, port = proxy_port.listen.rpartition(":")
-            await asyncio.start_server(partial(self._serve, proxy_port), host, int(port))
+            listener = _new_socket()
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            listener.bind(_parsed(proxy_port.listen))
+            await asyncio.start_server(partial(self._serve, proxy_port), sock=listener)
         orders = asyncio.StreamReader()
         await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(orders), sys.stdin)
-        _acknowledge()
+        self._acknowledge()
         while line := await orders.readline():
             self._link_state = msgspec.json.decode(line, type=LinkState)
+            self._links.default, self._links.by_host = self._link_state.default, self._link_state.by_host
             changed, self._changed = self._changed, asyncio.Event()
             changed.set()
-            _acknowledge()
+            self._acknowledge()
+
+    def _acknowledge(self) -> None:
+        sys.stdout.buffer.write(msgspec.json.encode([*self._sent_bytes.items()]) + b"\n")
+        sys.stdout.flush()
 
     async def _serve(self, proxy_port: ProxyPort, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        source = self._source_of(writer.get_extra_info("peername"))
-        host, _, port = proxy_port.target.rpartition(":")
+        accepted_us = _now_us()
         async with _closed(writer):
             try:
-                target_reader, target_writer = await asyncio.open_connection(host, int(port))
+                target_reader, target_writer = await _connect(proxy_port.target)
             except OSError:
                 return  # the target does not listen: close the connection, as without a proxy
             async with _closed(target_writer):
+                source = await asyncio.to_thread(self._source_of, writer.get_extra_info("peername"))
+                await _sleep_until(accepted_us + 2 * self._links.delay_us(source, proxy_port.name))
                 pumps = (
                     asyncio.create_task(self._pump(reader, target_writer, (source, proxy_port.name))),
                     asyncio.create_task(self._pump(target_reader, writer, (proxy_port.name, source))),
@@ -88,17 +109,31 @@ class Proxy:
                     pump.cancel()
                 await asyncio.gather(*pumps, return_exceptions=True)
 
-    async def _pump(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, link: tuple[str, str]) -> None:
+    async def _pump(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, link: Link) -> None:
         """Forward one direction of a connection until it ends. A cut link delays the end as well."""
-        try:
-            while data := await reader.read(_READ_BYTES):
+        loop, links = asyncio.get_running_loop(), self._links
+        in_flight: deque[bytes] = deque()
+        due_us = 0
+
+        def deliver() -> None:
+            if in_flight and not writer.is_closing():
+                writer.write(in_flight.popleft())
+
+        with suppress(OSError):
+            while data := await reader.read(links.piece_bytes(*link)):
                 await self._pass(link, len(data))
-                writer.write(data)
+                self._sent_bytes[link] += len(data)
+                now_us = _now_us()
+                passed_us = links.reserve(*link, len(data), now_us)
+                due_us = max(due_us, passed_us + links.delay_us(*link))
+                in_flight.append(data)
+                loop.call_later((due_us - now_us) / 1e6, deliver)
+                await _sleep_until(passed_us - _AHEAD_US)
                 await writer.drain()
-        except ConnectionError:
-            return
-        finally:
-            await self._pass(link, 0)
+        await self._pass(link, 0)
+        await _sleep_until(max(due_us, _now_us() + links.delay_us(*link)))
+        for _ in range(len(in_flight)):
+            deliver()
 
     async def _pass(self, link: tuple[str, str], size: int) -> None:
         while link in self._link_state.cut:
@@ -146,9 +181,10 @@ def _has_socket(process: Path, inode: str) -> bool:
 def _open_files(process: Path) -> Iterator[str]:
     try:
         for file in (process / "fd").iterdir():
-            yield os.readlink(file)
+            with suppress(FileNotFoundError):  # the file was just closed
+                yield os.readlink(file)
     except OSError:
-        return  # the process or file was just closed, or belongs to another user
+        return  # the process has just ended, or belongs to another user
 
 
 @asynccontextmanager
@@ -159,9 +195,36 @@ async def _closed(writer: asyncio.StreamWriter) -> AsyncIterator[None]:
         writer.close()
 
 
-def _acknowledge() -> None:
-    sys.stdout.write("done\n")
-    sys.stdout.flush()
+def _new_socket() -> socket.socket:
+    created = socket.socket(proto=socket.IPPROTO_TCP)
+    created.setblocking(False)
+    created.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
+    created.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, _SEGMENT_BYTES)
+    return created
+
+
+async def _connect(address: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    connection = _new_socket()
+    try:
+        await asyncio.get_running_loop().sock_connect(connection, _parsed(address))
+    except OSError:
+        connection.close()
+        raise
+    return await asyncio.open_connection(sock=connection)
+
+
+def _parsed(address: str) -> tuple[str, int]:
+    host, _, port = address.rpartition(":")
+    return host, int(port)
+
+
+def _now_us() -> int:
+    return time.monotonic_ns() // 1_000
+
+
+async def _sleep_until(at_us: int) -> None:
+    if (left_us := at_us - _now_us()) > 0:
+        await asyncio.sleep(left_us / 1e6)
 
 
 if __name__ == "__main__":

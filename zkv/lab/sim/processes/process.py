@@ -182,6 +182,7 @@ class Process:
     def ended(self) -> None:
         """Mark the process as down, drop its inbox and its next turn, and tell the listeners."""
         self.alive = self.paused = False
+        self.network.discard_queued(self.name)
         self._inbox.clear()
         self._pause, self._steps_before_pause = None, 0
         self._wake_us = -1

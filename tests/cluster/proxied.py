@@ -1,0 +1,32 @@
+"""A real cluster whose connections all pass a proxy that gives them distance and bandwidth."""
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from zkv.core.client import admin
+from zkv.lab.chaos.proxy import SOCKETS
+from zkv.lab.chaos.proxy_network import Proxies
+from zkv.testing.cluster import Cluster, coordinator_names
+
+
+@contextmanager
+def proxied_cluster(
+    data: Path, nodes: int = 3, *, coordinators: int = 1, **options: Any
+) -> Iterator[tuple[Cluster, Proxies]]:
+    """Start a cluster on fast links; `Proxies.shape` changes them. One more node can be added behind the proxy."""
+    if not SOCKETS.exists():
+        pytest.skip(f"no {SOCKETS}, which proxies need to identify processes")
+    names = [*coordinator_names(coordinators), *(f"node{number}" for number in range(1, nodes + 2))]
+    with (
+        closing(Proxies(names, data)) as proxies,
+        Cluster(nodes, data, coordinators=coordinators, places=proxies.places, **options) as cluster,
+    ):
+        with cluster.client(timeout_s=30) as client:
+            client.ask(admin.set_gathering(is_on=False)).result()  # real hosts share no cores
+        yield cluster, proxies
+        for name in cluster.running():
+            cluster.kill(name)

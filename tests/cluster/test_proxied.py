@@ -1,0 +1,25 @@
+"""Tests that the proxy gives a real cluster distance and bandwidth."""
+
+import os
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.proxied import proxied_cluster
+from zkv.lab.chaos.network import CLIENTS
+from zkv.lab.links import HostLink
+
+pytestmark = pytest.mark.cluster
+
+
+def test_proxy_delays_throttles_and_counts(tmp_path: Path) -> None:
+    with proxied_cluster(tmp_path, secure=True) as (cluster, proxies), cluster.client(timeout_s=30) as client:
+        place = proxies.places["coordinator"]
+        assert [*client.shard_map().publishers] == [place.advertise_publish]
+        proxies.shape(HostLink(100, 20), CLIENTS)
+        began_s = time.monotonic()
+        client.put("key", os.urandom(500_000))
+        assert time.monotonic() - began_s >= 0.1 + 0.2
+        assert proxies.sent_bytes(CLIENTS) > 500_000 > proxies.sent_bytes(target=CLIENTS)
+        assert proxies.sent_bytes("coordinator", "node1") > 0

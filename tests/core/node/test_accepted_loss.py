@@ -10,14 +10,26 @@ from tests.core.node.requests import ME
 from tests.core.node.three_nodes import RIGHT, SHARD
 from zkv.core.protocol.messages import PromoteReplica
 from zkv.core.raft.messages import Entry, EntryKind
-from zkv.core.shard.atomic_batch import Append, AtomicBatch, AtomicGroup, CheckRange, ExtendTtl
-from zkv.core.shard.commands import ConditionError, Failed, Put, PutIf, WriteGroup
+from zkv.core.shard.atomic_batch import (
+    Append,
+    AppendLarge,
+    AtomicBatch,
+    AtomicGroup,
+    CheckRange,
+    ExtendTtl,
+    PutLarge,
+    PutPiece,
+    appended_key,
+)
+from zkv.core.shard.commands import ConditionError, Delete, Failed, Put, PutIf, WriteGroup
 from zkv.core.shard.eviction import EvictRows
 from zkv.core.shard.expiry.records import AdvanceClock, Expire
 from zkv.core.shard.key_layout import row_range
+from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.lost_rows import may_shift_versions
 from zkv.core.shard.recovery import RECOVERY_STEP
 from zkv.core.shard.transactions.records import CommitShard, PreparedWrites, TransactionId, prepared_key
+from zkv.ids import ReplicaId
 from zkv.storage.salvage import lose_ranges
 
 LOST = (b"a2", b"a4")
@@ -26,6 +38,23 @@ OTHER = Put(b"j", b"x")
 
 def atomic(*operations: object, commit: CommitShard | None = None) -> AtomicGroup:
     return AtomicGroup(6, RIGHT, 1, 5_000, ME, 1, -1, False, (AtomicBatch(6, operations, commit),))
+
+
+def accepts_loss(trio: KeepingTrio, only: ReplicaId, lost: tuple[bytes, bytes]) -> bool:
+    """Write a row twice and lose other rows. If the replica continues, check that the row has kept its version."""
+    name, machine = trio.first, trio.machines[trio.first]
+    old, new = (trio.answer(name, trio.put(b"k", 4, RIGHT))[0].results[0] for _ in range(2))
+    machine.rows.crash(0)
+    lose_ranges(machine.rows, [row_range(2, *lost)], machine.recovered())
+    trio.crash(name)
+    trio.tell_map(machine)
+    machine.node.from_coordinator(PromoteReplica(1, RIGHT, only, 1 + RECOVERY_STEP))
+    trio.pass_ms(3_000, 100)
+    is_accepted = not machine.node.figures()["damaged_shards"]
+    if is_accepted:
+        stale = replace(trio.put(b"k", 1, RIGHT), operations=(PutIf(b"k", b"stale", old),))
+        assert trio.answer(name, stale)[0].results == (Failed(ConditionError.VERSION, new),)
+    return is_accepted
 
 
 @pytest.mark.parametrize(
@@ -44,17 +73,27 @@ def test_stale_write_never_succeeds_after_an_accepted_loss(group: AtomicGroup | 
     machine.rows.flush()
     assert Failed not in map(type, trio.answer(name, group)[0].results)
     trio.sequence = 7
-    old, new = (trio.answer(name, trio.put(b"k", 4, RIGHT))[0].results[0] for _ in range(2))
-    machine.rows.crash(0)
-    lose_ranges(machine.rows, [row_range(2, *LOST)], machine.recovered())
-    trio.crash(name)
-    trio.tell_map(machine)
-    machine.node.from_coordinator(PromoteReplica(1, RIGHT, only, 1 + RECOVERY_STEP))
-    trio.pass_ms(3_000, 100)
-    assert machine.node.figures()["damaged_shards"] == ([RIGHT] if is_refused else [])
-    if not is_refused:
-        stale = replace(trio.put(b"k", 1, RIGHT), operations=(PutIf(b"k", b"stale", old),))
-        assert trio.answer(name, stale)[0].results == (Failed(ConditionError.VERSION, new),)
+    assert accepts_loss(trio, only, LOST) != is_refused
+
+
+@pytest.mark.parametrize("is_row_lost", [False, True])
+def test_large_put_depends_on_the_appended_row_that_had_its_upload(is_row_lost: bool) -> None:
+    trio, only = with_only_replica()
+    header = LargeValue(1, 1, 1, b"x")
+
+    def write(operation: object) -> int:
+        trio.sequence += 1
+        group = replace(atomic(), id=trio.sequence, batches=(AtomicBatch(trio.sequence, (operation,)),))
+        (result,) = trio.answer(trio.first, group)[0].results
+        assert type(result) is int
+        return result
+
+    write(PutPiece(b"q", 1, 0, b"x"))
+    row = appended_key(b"q", write(AppendLarge(b"q", encode(replace(header, is_appended=True)))))
+    trio.machines[trio.first].rows.flush()
+    trio.answer(trio.first, replace(trio.put(row, 1, RIGHT), operations=(Delete(row, -1),)))
+    write(PutLarge(b"q", header))
+    assert accepts_loss(trio, only, (row, row + b"\0") if is_row_lost else LOST) != is_row_lost
 
 
 @pytest.mark.parametrize(("key", "is_lost"), [(b"a1", False), (b"a2", True), (b"a4", False)])

@@ -281,3 +281,21 @@ def test_a_write_follows_the_time_that_its_client_has_seen_within_limits(shop: S
     assert shop.ok("admin", insert(2) | {"$clusterTime": {"clusterTime": ahead}}, gateway=1)["operationTime"] > ahead
     wrong = Timestamp(now.time + 86_400, 1)
     assert shop.ok("admin", insert(3) | {"$clusterTime": {"clusterTime": wrong}}, gateway=1)["operationTime"] < wrong
+
+
+def test_a_gateway_with_the_tag_of_an_earlier_one_skips_none_of_its_writes(
+    shop: Secured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_sent, may_commit = hold_first_write(shop, monkeypatch)
+    slow = shop.loop.create_task(shop.send("admin", frame(insert(1))))
+    shop.loop.run_until_complete(is_sent.wait())
+    wall_s = machine.wall_s
+    monkeypatch.setattr(machine, "wall_s", lambda: wall_s() + 3_600)
+    watch(shop, 1)  # drops the first gateway's reading from the shared row
+    later = shop.gateways[1] = Gateway(shop, ReplicaSet(shop, ["a:1"]), access=shop.access)
+    later.replica_set.has_others, later.store.clock.tag = False, shop.gateways[0].store.clock.plain_tag()
+    watch(shop, 1)
+    read = shop.ok("admin", {"find": "people"}, gateway=1)
+    may_commit.set()
+    shop.loop.run_until_complete(slow)
+    assert watch(shop, 1, startAtOperationTime=read["operationTime"]) == [1]

@@ -55,7 +55,7 @@ class ReplyTimes:
         """
         clock, now_ms = self._clock, int(machine.wall_s() * 1_000)
         since = next(iter(self._writes.values())) if self._writes else clock.now
-        if has_others or self._has_unknown_write:
+        if has_others or self._has_unknown_write or clock.unused_tag != clock.plain_tag():
             time = time_of_read(clock.plain_tag(), since.stamp, clock.last, now_ms)
         else:
             time = time_of_read(clock.claim_tag(), since.stamp, clock.last, now_ms - now_ms % 1_000)

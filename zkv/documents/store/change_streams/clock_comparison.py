@@ -27,7 +27,7 @@ from zkv.documents.store.layout.retention_times import KEEP_CHANGES_S
 from zkv.errors import NoSuchTable
 
 _DIFFERENCE_MS_MAX: Final = SKEW_MS_MAX // 2  # between a clock and the latest reading
-_READING_KEPT_MS: Final = 600_000  # in the shared row; longer than any commit with the tag of a paused gateway
+_READING_KEPT_MS: Final = 600_000  # in the shared row
 _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
 
 
@@ -106,6 +106,10 @@ def _compare(state: StoreState) -> Steps[_Comparison]:
 
     others = [one for one in readings if one.process != clock.process]
     own = _Reading(clock.process, clock.avoid_tags({one.tag for one in others}), now_ms)
+    if own.tag != clock.unused_tag:  # a write of an earlier process with this tag can still commit
+        (earlier,) = (yield from read_rows([_last_reading_key(own.tag)])).values()
+        if earlier is None:
+            clock.unused_tag = own.tag
     # A reading from the future is dropped too, so that it is proof only once.
     kept = [one for one in others if -_READING_KEPT_MS < one.at_ms - now_ms <= _DIFFERENCE_MS_MAX]
     value = encode({"readings": [list(one) for one in (own, *kept)], "gap": [gap_start_ms, gap_end_ms]})

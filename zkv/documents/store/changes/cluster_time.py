@@ -51,6 +51,7 @@ class Clock:
     - `last`: no further stamp is at or before this time. It is 0 at first.
     - `now`: the moment that the next stamp ends.
     - `tag`: marks the stamps of this process. `process` is a longer random number, which never changes.
+    - `unused_tag`: the last `plain_tag` under which this process has found no reading of an earlier one.
     - `highest_ms`: the latest time of the machine's clock that this process has used.
     - `unwatched_ms`: when this process last found that no stream had run, or 0.
     - `has_others`: whether other gateways can be running.
@@ -66,6 +67,7 @@ class Clock:
         "now",
         "process",
         "tag",
+        "unused_tag",
         "unwatched_ms",
     )
 
@@ -78,6 +80,7 @@ class Clock:
         self.last = 0
         self.now = Moment()
         self.tag = _TAG_OF_CLIENTS
+        self.unused_tag = _NO_TAG
         self._checkpoints: dict[bytes, int] = {}  # when each was last stored, the oldest first
 
     def choose_tag(self, random_number: int) -> None:

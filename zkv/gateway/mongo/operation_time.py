@@ -55,10 +55,12 @@ class ReplyTimes:
         """
         clock, now_ms = self._clock, int(machine.wall_s() * 1_000)
         since = next(iter(self._writes.values())) if self._writes else clock.now
-        if has_others or self._has_unknown_write or clock.unused_tag != clock.plain_tag():
+        if has_others or self._has_unknown_write:
             time = time_of_read(clock.plain_tag(), since.stamp, clock.last, now_ms)
         else:
-            time = time_of_read(clock.claim_tag(), since.stamp, clock.last, now_ms - now_ms % 1_000)
+            plain = clock.plain_tag()
+            tag = clock.claim_tag() if plain == clock.unused_tag else plain
+            time = time_of_read(tag, since.stamp, clock.last, now_ms - now_ms % 1_000)
         clock.has_others, clock.highest_ms = has_others, max(clock.highest_ms, now_ms)
         clock.last = max(clock.last, time)  # later writes stay later if the machine's clock is set back
         return since, time

@@ -299,3 +299,23 @@ def test_a_gateway_with_the_tag_of_an_earlier_one_skips_none_of_its_writes(
     may_commit.set()
     shop.loop.run_until_complete(slow)
     assert watch(shop, 1, startAtOperationTime=read["operationTime"]) == [1]
+
+
+@pytest.mark.parametrize("gateway", [0, 1])
+@pytest.mark.parametrize("kind", ["insert", "upsert", "findAndModify", "transaction"])
+def test_no_stream_begins_at_the_time_of_a_retry_whose_write_is_earlier(shop: Secured, kind: str, gateway: int) -> None:
+    session = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1)}
+    commands: dict[str, Document] = {
+        "insert": insert(1),
+        "upsert": {"update": "people", "updates": [{"q": {"_id": 1}, "u": {"n": 1}, "upsert": True}]},
+        "findAndModify": {"findAndModify": "people", "query": {"n": 1}, "update": {"_id": 1}, "upsert": True},
+        "transaction": {"commitTransaction": 1, "$db": "admin", "autocommit": False},
+    }
+    if kind == "transaction":
+        shop.ok("admin", insert(1) | session | {"startTransaction": True, "autocommit": False})
+    first = shop.ok("admin", commands[kind] | session)
+    assert watch(shop, startAtOperationTime=first["operationTime"]) == [1]
+    retry = shop.ok("admin", commands[kind] | session, gateway=gateway)
+    stage = {"$changeStream": {"startAtOperationTime": retry["operationTime"]}}
+    refusal = shop.run("admin", {"aggregate": "people", "pipeline": [stage], "cursor": {}})
+    assert refusal.get("code") == Code.ChangeStreamHistoryLost

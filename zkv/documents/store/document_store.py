@@ -306,6 +306,11 @@ class DocumentStore:
         yield from learn_of_streams(self._state)
 
     @property
+    def sessions(self) -> Sessions:
+        """What this process knows about the sessions of retryable writes and transactions."""
+        return self._state.sessions
+
+    @property
     def clock(self) -> Clock:
         """The clock that gives the writes of this client their stamps for change streams."""
         return self._state.catalogue.clock

@@ -132,6 +132,7 @@ class Gateway:
         self.store.clock.choose_tag(self.replica_set.number)
         self.replica_set.on_join = self.store.clock.avoid_gateways
         self.times = ReplyTimes(self.store.clock)
+        self.store.sessions.on_repetition = self._note_repetition
         memory = memory_shares()
         self.cursors = Cursors(memory)
         self.transactions = Transactions(memory, self.cursors.delete, start=self._start)
@@ -147,6 +148,11 @@ class Gateway:
         """Create a temporary file for a command, charged to the `login` that the command began with."""
         account = owner_of(login, peer.host).account
         return self.temporary_files.new_file(account, has_rights=authority.may_some(Right.READ))
+
+    def _note_repetition(self, retry: RetryId) -> None:
+        for call in self.running:
+            if call.session == retry.session:
+                call.is_repetition = True
 
     def _start(self, steps: Steps[None]) -> None:
         start(run_steps(self.client, steps, Allowance()))
@@ -211,6 +217,7 @@ class Call:
     __slots__ = (
         *("command", "cursor_id", "deadline", "declared", "gateway", "is_killed", "name", "peer", "request"),
         *("began_s", "operation_id", "reads", "rights", "session", "snapshot", "transaction", "written"),
+        "is_repetition",
     )
 
     def __init__(self, gateway: Gateway, peer: Peer, request: Request, declared: Command) -> None:
@@ -228,6 +235,7 @@ class Call:
         self.began_s = machine.monotonic_s()
         self.reads = Reads(gateway.activity.index_uses, peer.address)
         self.is_killed = False
+        self.is_repetition = False  # whether its reply has an outcome of an earlier attempt
         self.written: Sequence[Mapping[str, Any]] = ()
         self.rights = self._admit() if gateway.access.has_users else None
         check_request(declared, request)

@@ -60,7 +60,8 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         if "writeConcernError" in failure:
             reply["writeConcernError"] = failure["writeConcernError"]
             reply |= {"errorLabels": failure["errorLabels"]} if "errorLabels" in failure else {}
-    reply.update(gateway.times.fields(request.name, start))
+    if "operationTime" not in reply:
+        reply.update(gateway.times.fields(request.name, start))
     return reply
 
 
@@ -107,6 +108,8 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         reply = error_reply(error, _repetition(request), has_time_limit=call is not None and call.allowance.is_expired)
     if call is not None:
         gateway.activity.add(call, reply)
+        if call.is_repetition:  # the time of the earlier attempt's write is unknown
+            reply.update(gateway.times.fields(request.name, None))
     return reply
 
 

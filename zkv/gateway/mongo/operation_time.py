@@ -93,7 +93,7 @@ class ReplyTimes:
     def fields(self, command: str, start: Start | None) -> Mapping[str, Any]:
         """Return the fields `$clusterTime` and `operationTime` for the reply to the command with this name.
 
-        `start` is None if the command continues a transaction, snapshot or cursor.
+        `start` is None if the command continues a transaction, snapshot or cursor, or repeats a stored outcome.
         """
         clock, now_s = self._clock, int(machine.wall_s())
         if start is None:

@@ -109,7 +109,9 @@ def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[ResumeToken]:
     if wall_ms(stamp) > max(state.environment().now_ms, wall_ms(state.catalogue.clock.last)) + _FUTURE_MS_MAX:
         raise DocumentError("startAtOperationTime in the future is not supported", Code.NotImplemented)
     if is_reading_time(stamp):
-        raise history_lost("this time says only when an event or a batch was read; use a resume token")
+        raise history_lost(
+            "this time says only when an event, a batch or a retry's outcome was read; use a resume token"
+        )
     found = yield from _last(_name(scope, is_of_all=True), stamp)
     if scope.collection:
         found += yield from _last(_name(scope, is_of_all=False), stamp)

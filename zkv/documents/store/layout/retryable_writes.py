@@ -13,7 +13,7 @@ So the row names its owner in the field `o`, and the field `x` has the outcomes 
 gateway without users, or of release 0.2.0, stores no owner. Such a row belongs to the next user that writes it.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, cast
 
 from zkv.core.shard.atomic_batch import PutWithTtl
@@ -171,13 +171,14 @@ class Sessions:
     """One client's cache of sessions: the rows that it has seen last, and the highest number of each session.
 
     The cache is a hint. A stored outcome never changes, and a commit requires the version of the row. So an old row
-    costs only a further attempt.
+    costs only a further attempt. `on_repetition` is called when an attempt finds the outcome of an earlier one.
     """
 
     def __init__(self) -> None:
         self._rows: dict[bytes, SessionRow] = {}
         self._numbers: dict[bytes, int] = {}
         self.former_numbers: dict[bytes, int] = {}  # the highest in the former collections, by `_former_id`
+        self.on_repetition: Callable[[RetryId], None] = lambda _: None
 
     def begin(self, retry: RetryId) -> None:
         """Record `retry.number` as the session's highest. Raises OutdatedNumber if a higher one was seen before."""
@@ -256,8 +257,12 @@ class RetryableWrite:
             row = self._rows[key] = self._sessions.known(key + self._owner)
         for former in self._former:
             if (found := former.outcome(self.id.number, statement)) is not None:
-                return found
-        return row.outcome(self.id.number, statement)
+                break
+        else:
+            found = row.outcome(self.id.number, statement)
+        if found is not None:
+            self._sessions.on_repetition(self.id)
+        return found
 
     def knows_former(self, collection: Collection) -> bool:
         """Whether this attempt can skip reading the session's rows in earlier collections with this name.

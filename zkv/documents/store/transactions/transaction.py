@@ -183,6 +183,7 @@ class DocumentTransaction:
             yield requests.write(stored.placeholder())
         if stored.has_ended:
             if stored.is_committed:
+                self._sessions.on_repetition(retry)
                 return
             raise DocumentError(f"Transaction {retry.number} has been aborted", Code.NoSuchTransaction)
         self._sessions.require_newest(retry)

@@ -59,6 +59,7 @@ async def commit(call: Call) -> Reply:
     except DocumentError:
         if not await _is_committed(call, retry):
             raise
+        call.is_repetition = True
         return {"ok": 1.0}
     try:
         call.share_rights(opened.opened)

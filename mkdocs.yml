@@ -97,6 +97,7 @@ nav:
           - internals/rules/shards.md
           - internals/rules/transactions.md
           - internals/rules/tables.md
+          - internals/rules/election-times.md
           - internals/rules/caches-and-queues.md
           - internals/rules/gateways.md
           - internals/rules/documents.md

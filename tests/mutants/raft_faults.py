@@ -70,9 +70,8 @@ FAULTS = (
         (
             Edit(
                 _LEADER,
-                "return self._is_only_voter or now_ms < self.rounds.answered_sent_ms + self._timing.lease_ms",
-                "return self._is_only_voter or now_ms < max(self.rounds.answered_sent_ms + self._timing.lease_ms, "
-                "self._check_quorum_from_ms)",
+                "now_ms < self.rounds.answered_sent_ms + self._timing.lease_ms",
+                "now_ms < max(self.rounds.answered_sent_ms + self._timing.lease_ms, self._check_quorum_from_ms)",
             ),
         ),
     ),
@@ -160,8 +159,8 @@ FAULTS = (
         (
             Edit(
                 _LEADER,
-                "        return self._is_only_voter or now_ms <",
-                "        return self._is_only_voter or self.hibernation.last_request_ms or now_ms <",
+                "or now_ms < self.rounds.answered_sent_ms",
+                "or self.hibernation.last_request_ms or now_ms < self.rounds.answered_sent_ms",
             ),
         ),
         seeds=80,

@@ -6,6 +6,7 @@ from typing import Final
 from zkv.core.coordinator.nodes.reachability import describe_unreachable
 from zkv.core.coordinator.operators.recovery import needs_recovery, recovery_advice
 from zkv.core.multiraft.readiness import hung_disk
+from zkv.core.protocol.election_time import ELECTION_MS_MAX, election_ms_for
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.slow_nodes import Slowness
 from zkv.errors import DISK_FULL_ADVICE
@@ -107,6 +108,7 @@ def problems(state: ClusterState) -> Iterator[str]:
     yield from _process_faults(state)
     for name in sorted(state.map.nodes):
         yield from _node_problems(state, name)
+    yield from _short_election_timeout(state)
     yield from _missing_gateways(state)
     yield from wrong_clocks(state.clocks, state.gateways or ())
 
@@ -170,6 +172,20 @@ def _missing_gateways(state: ClusterState) -> Iterator[str]:
         if not gateway.is_up:
             name, age = gateway.report.name, human_duration(gateway.silent_s)
             yield f"gateway {name} is down; its last report came {age} ago; start it, or `zkv gateways forget {name}`"
+
+
+def _short_election_timeout(state: ClusterState) -> Iterator[str]:
+    """Name the longest round trip that takes over half of its node's election timeout, if a higher setting helps."""
+    slow = [
+        (trips.p50_ms, name, peer)
+        for name, status in state.statuses.items()
+        for peer, trips in status.round_trips.items()
+        if trips.p50_ms and status.election_ms and status.election_ms < min(2 * trips.p50_ms, ELECTION_MS_MAX)
+    ]
+    if slow:
+        trip_ms, name, peer = max(slow)
+        advice = f"run `zkv tune --election {election_ms_for(trip_ms) / 1_000:g}`"
+        yield f"a round trip from {name} to {peer} takes {trip_ms:.0f} ms, too long for the election timeout; {advice}"
 
 
 def _node_problems(state: ClusterState, name: NodeId) -> Iterator[str]:

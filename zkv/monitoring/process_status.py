@@ -163,6 +163,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     uptime_s: int | None = None
     restarts: int | None = None
     latencies: dict[str, LatencySummary] = {}
+    election_ms: int | None = None  # None: a node of protocol 5
     round_trips: dict[str, LatencySummary] = {}
     transfers: tuple[SnapshotTransfer, ...] = ()
     version: str | None = None

@@ -20,6 +20,7 @@ from zkv.core.protocol.coordinator_group import (
     RemovedFromGroup,
 )
 from zkv.core.protocol.drops import ClosedShards
+from zkv.core.protocol.election_time import ElectionSetting
 from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import KeyStepAnswer, SetKeyStep
@@ -41,7 +42,9 @@ SessionFrame = m.Hello | m.ClockRequest | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame
 RegisterReply = m.Registered | m.RegisteredAgain | m.RegisterRefused
 NodeReply = RegisterReply | m.HeartbeatAck | m.MapAnswer | PolicyAnswer | NotLeader
-FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | UseReply | UpgradedUseReply | ScrubSettings
+FromCoordinator = (
+    NodeReply | m.MapRequest | m.NodeCommand | UseReply | UpgradedUseReply | ScrubSettings | ElectionSetting
+)
 AdminReply = (
     m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | SpreadAnswer | PolicyAnswer | NotLeader
 )

@@ -13,6 +13,7 @@ from zkv.core.coordinator.state.state import encode_command
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.drops import ForceDrop
+from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.shard.commands import EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shard.recovery import COUNTER_STEP
@@ -59,6 +60,18 @@ def test_forgotten_name_continues_too(monkeypatch: pytest.MonkeyPatch) -> None:
         drop(cluster, name)
     assert "t" not in [settings.name for settings in cluster.state.settings.values()]
     assert 700 < first_version(cluster) < 710
+
+
+def test_drop_waits_for_a_lease_from_a_higher_earlier_setting() -> None:
+    cluster = serving_cluster()
+    first_version(cluster)
+    cluster.ask(SetElectionTime(901, 2_000))
+    cluster.kill("n1")
+    cluster.ask(SetElectionTime(902, 600))
+    cluster.run(2_000)
+    began_ms = cluster.now_ms
+    drop(cluster)
+    assert cluster.now_ms - began_ms >= 2_000
 
 
 def test_drop_waits_for_the_lease_of_an_unreachable_replica() -> None:

@@ -17,6 +17,7 @@ from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.client_access import ClientAccess
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
 from zkv.core.protocol.drops import ForceDrop
+from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
@@ -105,6 +106,7 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (m.CancelOperator(1, 1), ADMINS),
     (m.ChangeSettings(1), ADMINS),
     (RecordBackup(1, "full", 5), ADMINS),
+    (SetElectionTime(1, 600), ADMINS),
     (SetScrub(1, 0, 0), ADMINS),
     (SetGathering(1, is_on=False), ADMINS),
     (ChangeCoordinators(1, "add", COORDINATOR), ADMINS),

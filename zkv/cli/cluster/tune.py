@@ -1,4 +1,4 @@
-"""`zkv tune`: show or change the settings of the balancer and of the scrub."""
+"""`zkv tune`: show or change the settings of the balancer, the scrub and elections."""
 
 from typing import Annotated, Literal
 
@@ -12,11 +12,18 @@ from zkv.core.client import admin
 from zkv.core.client.request import AdminRequest
 from zkv.errors import InvalidRequest
 
+RateOption = Annotated[
+    int | None,
+    typer.Option(metavar="BYTES", min=0, help="Snapshot bytes per second and node: at least 1 MiB, or 0 for no limit."),
+]
 HotOption = Annotated[
     str | None,
     typer.Option(
         metavar="REQUESTS|off", help="Split shards above this request rate, if they are a large part of a node's load."
     ),
+]
+ElectionOption = Annotated[
+    float | None, typer.Option(metavar="SECONDS", help="Least silence of a leader before an election: 0.6 to 5.")
 ]
 ScrubOption = Annotated[
     str | None,
@@ -38,12 +45,7 @@ def tune(
     moves: Annotated[
         int | None, typer.Option(metavar="N", min=1, max=64, help="Concurrent replica moves per node.")
     ] = None,
-    rate: Annotated[
-        int | None,
-        typer.Option(
-            metavar="BYTES", min=0, help="Snapshot bytes per second and node: at least 1 MiB, or 0 for no limit."
-        ),
-    ] = None,
+    rate: RateOption = None,
     split: Annotated[
         str | None,
         typer.Option(metavar="BYTES|off", help="Split shards above this size: at least 64 KiB."),
@@ -65,11 +67,12 @@ def tune(
     spread: Annotated[Literal["on"] | None, typer.Option(help="As `zkv upgrade finish`, without its checks.")] = None,
     scrub: ScrubOption = None,
     scrub_every: ScrubEveryOption = None,
+    election: ElectionOption = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
     as_json: o.JsonOption = False,
 ) -> None:
-    """Show or change the settings of the balancer and of the scrub.
+    """Show or change the settings of the balancer, the scrub and elections.
 
     The settings cover balancing, the rebuild of lost replicas, and automatic splits and merges. Without options,
     the command shows them. The grace period begins again when another coordinator becomes leader.
@@ -98,6 +101,8 @@ def tune(
         requests.append(admin.set_gathering(is_on=gather == "on"))
     if (scrub, scrub_every) != (None, None):
         requests.append(admin.set_scrub(_number_or_off("--scrub", scrub), scrub_every))
+    if election is not None:
+        requests.append(admin.set_election_time(election))
     if spread is not None:
         requests.append(admin.finish_upgrade())
     _apply(requests, address, timeout, as_json=as_json)
@@ -131,6 +136,7 @@ def _tuning_of(client: zkv.Client) -> dict[str, object]:
         "spread": None if (spreads := state.threshold("spreads")) is None else "on" if spreads else "off",
         "scrub_bytes_per_s": state.threshold("scrub_bytes_per_s"),
         "scrub_every_s": state.threshold("scrub_every_s"),
+        "election_s": None if (election_ms := state.threshold("election_ms")) is None else election_ms / 1_000,
     }
 
 

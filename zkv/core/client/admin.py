@@ -13,6 +13,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
 from zkv.core.protocol.drops import ForceDrop
+from zkv.core.protocol.election_time import ELECTION_MS_MAX, SetElectionTime
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota, WhenFull
@@ -144,6 +145,14 @@ def quotas() -> AdminRequest[QuotaAnswer]:
 def set_gathering(*, is_on: bool) -> AdminRequest[None]:
     """Set whether the leaders of nodes that compete for the cores of a machine move to one of them."""
     return AdminRequest(SetGathering(0, is_on))
+
+
+def set_election_time(seconds: float) -> AdminRequest[None]:
+    """Set the least election timeout of shards and coordinators. Leases last five sixths of it."""
+    least_s, most_s = limits.ELECTION_MS_MIN / 1_000, ELECTION_MS_MAX / 1_000
+    if not least_s <= seconds <= most_s:
+        raise InvalidRequest(f"the election timeout must be from {least_s:g} to {most_s:g} seconds, not {seconds:g}")
+    return AdminRequest(SetElectionTime(0, round(seconds * 1_000)))
 
 
 def set_scrub(bytes_per_s: int | None, every_s: int | None) -> AdminRequest[None]:

@@ -10,6 +10,7 @@ from zkv.core.protocol.access_messages import PolicyChange, PolicyRequest
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ForceDrop
+from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
@@ -52,6 +53,7 @@ AdminCommand = (
     | MoveLeadership
     | SetGathering
     | SetScrub
+    | SetElectionTime
     | RecordBackup
     | AllowSpreading
     | SpreadRequest

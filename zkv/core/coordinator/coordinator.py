@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from zkv import limits
 from zkv.core.coordinator.admin.stated_protocols import stated_protocols
 from zkv.core.coordinator.group.bootstrap import GroupBootstrap, bootstrap_reply
+from zkv.core.coordinator.group.distances import Distances
 from zkv.core.coordinator.group.leadership import LeadershipChange, LeadershipTracker, known_leader
 from zkv.core.coordinator.group.map_state_machine import MapStateMachine, migrate_rows
 from zkv.core.coordinator.group.membership import next_membership_change
@@ -19,6 +20,7 @@ from zkv.core.coordinator.placement_driver import PlacementDriver
 from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, decode_command
 from zkv.core.coordinator.status import Figure
 from zkv.core.message import Message
+from zkv.core.multiraft.election_time import ElectionTime
 from zkv.core.multiraft.interfaces import RecoveredReplica
 from zkv.core.multiraft.link_monitor import LinkMonitor
 from zkv.core.multiraft.multiraft import Effects, LocalReplica, MultiRaft
@@ -118,6 +120,8 @@ class Coordinator:
         self.links = LinkMonitor()
         self.snapshot_streams: SnapshotStreams[MapStateMachine] = SnapshotStreams(self.host, _unknown_size)
         self.orphan_learners: OrphanLearners[MapStateMachine] = OrphanLearners(self.host)
+        self._election_time = ElectionTime(self.host)
+        self._distances = Distances()
         self.leadership = LeadershipTracker()
         self.peers = CoordinatorPeers(me, incarnation, given)
         self.driver = PlacementDriver(
@@ -150,6 +154,7 @@ class Coordinator:
 
         With an empty one, create the coordinator group if this is its only member. Raises LostStateError.
         """
+        self._election_time.load()
         self.host.load(recovered, now_ms)
         hosted = self.host.hosted.get(GROUP)
         if hosted is not None and hosted.machine is not None:
@@ -171,6 +176,8 @@ class Coordinator:
         if hosted is not None:
             self.host.activate(hosted)
         self._leadership_changed(self.leadership.update(hosted))
+        self._election_time.change(max(self.state.election_ms, self._distances.election_ms(now_ms)))
+        self._election_time.run()
         self.driver.tick(now_ms)
         self._events += self.orphan_learners.delete_expired(now_ms, self.snapshot_streams.receiving())
         self._send_hellos(now_ms)
@@ -281,6 +288,7 @@ class Coordinator:
         """
         if frame.incarnation != self._incarnation or not self.links.received(frame, self.host.now_ms):
             return
+        self._distances.received(frame, self.host.now_ms)
         for message in frame.messages:
             if isinstance(message, _RAFT):
                 self.host.step(message, frame.sender)

@@ -5,6 +5,7 @@ from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyChange,
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ClosedShards, ForceDrop
+from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseReport
@@ -20,6 +21,7 @@ ChangeMessage = (
     | ChangeCoordinators
     | SetGathering
     | SetScrub
+    | SetElectionTime
     | RecordBackup
     | AllowSpreading
     | RenewStaging

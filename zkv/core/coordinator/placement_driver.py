@@ -167,7 +167,7 @@ class PlacementDriver:
     def start_leading(self) -> None:
         """Begin to act as the leader. The caller has applied the first entry of its own term.
 
-        Every node must register again, and none counts as silent before NODE_DOWN_MS have passed. The last delta is
+        Every node must register again, and none counts as silent before `down_ms` have passed. The last delta is
         published again: the previous leader may have failed before it did so.
         """
         self._leading = True
@@ -232,6 +232,7 @@ class PlacementDriver:
         A leader also resends the access policy and the quotas, orders leader transfers, and checks whether silent
         nodes, retries or deadlines need a new decision in `propose`.
         """
+        self.liveness.down_ms = self.state.node_down_ms
         self.liveness.tick(now_ms)
         self._outbox += self.maps.begin_turn() + self._statuses.advance() + self._plans.advance()
         if self.state.map.version and now_ms >= self._beacon_at_ms:
@@ -497,7 +498,7 @@ class PlacementDriver:
         update_tables(changeset, self.requests.tables, self.default_table, self.liveness.now_ms)
         self.requests.quotas.apply_to(changeset, without_quota)
         self.requests.gathering.apply_to(changeset)
-        self.requests.scrub.apply_to(changeset)
+        self.requests.node_settings.apply_to(changeset)
         self.requests.upgrade.apply_to(changeset)
         self.requests.backups.apply_to(changeset)
         return changeset.command()

@@ -23,7 +23,6 @@ class HibernationMonitor:
     def __init__(self, links: LinkMonitor, timing: Timing) -> None:
         self._links = links
         self._interval_ms = timing.keepalive_ms
-        self._silent_ms = timing.election_ms_min
         self._silence_counts_from_ms = 0  # silence before this time does not count
         self._last_run_ms = 0
 
@@ -33,15 +32,15 @@ class HibernationMonitor:
         Those are the nodes with a voter of a shard whose leader hibernates here. `known` has the address and
         incarnation of each peer. Call it once in each interval of keepalives, at the end of a turn.
         """
-        now_ms = host.now_ms
+        now_ms, silent_ms = host.now_ms, host.timing.election_ms
         if now_ms - self._last_run_ms > 2 * self._interval_ms:
             self._silence_counts_from_ms = now_ms  # after a pause or a start, messages may still be queued
         self._last_run_ms = now_ms
         healthy = {
             (node, incarnation)
             for node, (_, incarnation) in known.items()
-            if now_ms - self._silence_counts_from_ms < self._silent_ms
-            or now_ms - self._links.last_received_ms(node) < self._silent_ms + host.lifecycle.gate.grace_ms(node)
+            if now_ms - self._silence_counts_from_ms < silent_ms
+            or now_ms - self._links.last_received_ms(node) < silent_ms + host.lifecycle.gate.grace_ms(node)
         }
         return [address for address in _wake_orphans(host, healthy) if address[0] in known]
 

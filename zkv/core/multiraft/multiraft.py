@@ -7,6 +7,7 @@ does no I/O.
 """
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from operator import attrgetter
 from typing import Generic
 
@@ -76,7 +77,7 @@ class MultiRaft(Generic[M]):
     ) -> None:
         self.rows = rows
         self.rng = rng
-        self.timing = timing
+        self.timing = timing = replace(timing)  # a copy, which `ElectionTime` changes
         self.on_pause: Callable[[int], None] = lambda elapsed_ms: None  # called by `tick` after a long gap
         self.pause_ms = timing.election_ms_min // 2
         self.budget = WorkBudget()

@@ -19,6 +19,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.multiraft.campaigns import start_waiting_campaigns
+from zkv.core.multiraft.election_time import ElectionTime
 from zkv.core.multiraft.hibernation import HibernationMonitor
 from zkv.core.multiraft.link_monitor import LinkMonitor
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft, PeerAddress
@@ -67,6 +68,7 @@ class NodeHeartbeats:
         addresses: Callable[[], Mapping[NodeId, tuple[str, int]]],
     ) -> None:
         self.due_ms = 0
+        self.election_time = ElectionTime(host)
         self._host = host
         self._gate = host.lifecycle.gate
         self._links = links
@@ -86,6 +88,7 @@ class NodeHeartbeats:
         if host.now_ms < self.due_ms:
             return
         self._update_grace()
+        self.election_time.run()
         self.due_ms = host.now_ms - host.now_ms % host.timing.keepalive_ms + host.timing.keepalive_ms
         known = self._addresses()
         for address in self._hibernation.run(host, known):
@@ -101,7 +104,7 @@ class NodeHeartbeats:
         """Count the heartbeat as contact for each replica that it lists with the right term, and reply to leaders."""
         if heartbeat.grace_ms:
             grace_ms = self._gate.peer_grace_ms[sender] = min(heartbeat.grace_ms, limits.ELECTION_GRACE_MS_MAX)
-            self._grace_ends_ms[sender] = self._host.now_ms + 2 * self._host.timing.election_ms_min + grace_ms
+            self._grace_ends_ms[sender] = self._host.now_ms + 2 * self._host.timing.election_ms + grace_ms
         agreed = tuple([contact for contact in heartbeat.leads if self._renew_contact(contact)])
         if agreed and (known := self._addresses().get(sender)) is not None:
             self._send((sender, known[1]), PeerHeartbeat((), agreed, self._requested_grace_ms))

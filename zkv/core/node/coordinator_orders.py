@@ -136,7 +136,10 @@ class CoordinatorOrders:
             if accept_loss(self._host.lifecycle, hosted):
                 return f"shard {command.shard}: an administrator gives up its damaged rows"
             return f"shard {command.shard}: this damaged replica cannot continue; see docs/operate/damage.md"
-        if not self._host.activate(hosted).recover_alone(command.version):
+        replica, timing = self._host.activate(hosted), self._host.timing
+        if replica.has_leader_contact and timing.election_ms > timing.election_ms_min:
+            return ""  # its promise can outlast the time after which the leader's node counts as down (rule 78)
+        if not replica.recover_alone(command.version):
             return ""
         return f"shard {command.shard}: an administrator makes replica {command.replica} the only one"
 

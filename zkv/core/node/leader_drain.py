@@ -1,6 +1,5 @@
 """Transfers the leadership of a node's shards away: before a clean stop, and if its disk is full (rule 6) or stalls."""
 
-from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.raft.replica import Role
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -66,7 +65,7 @@ class LeaderDrain:
         for hosted in leading:
             self._transfer(hosted)
         last_ms = max([self._transferred_ms[hosted.shard] for hosted in leading], default=0)
-        return not leading or self._host.now_ms - last_ms > limits.ELECTION_MS_MIN
+        return not leading or self._host.now_ms - last_ms > self._host.timing.election_ms
 
     def _leading(self) -> list[LocalReplica[ShardStateMachine]]:
         return [one for one in self._host.hosted.values() if one.replica.role is Role.LEADER]

@@ -50,6 +50,7 @@ from zkv.core.node.turn_contract import NodeConditions, Turn
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyRequest, UserRequest
+from zkv.core.protocol.election_time import ElectionSetting
 from zkv.core.protocol.frames import Forward, ForwardReply, PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.quotas import UseReply
 from zkv.core.protocol.released_names import with_released_names
@@ -74,7 +75,7 @@ _NOTHING = Turn(Effects())
 _encode = msgspec.msgpack.Encoder().encode
 ClientMessage = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
 CoordinatorReply = m.Registered | m.RegisteredAgain | m.RegisterRefused | m.HeartbeatAck | m.MapAnswer | PolicyAnswer
-CoordinatorMessage = CoordinatorReply | m.MapRequest | m.NodeCommand | UseReply | ScrubSettings
+CoordinatorMessage = CoordinatorReply | m.MapRequest | m.NodeCommand | UseReply | ScrubSettings | ElectionSetting
 
 
 class Node:
@@ -195,6 +196,7 @@ class Node:
         self.quotas.load()
         self.registration.deleted_versions.load()
         self.service.grants.earlier.load()
+        self._heartbeats.election_time.load()
         self.host.load(recovered, now_ms)
         self.derived.backfill.load()
         self.service.grants.earlier.replicas_loaded()
@@ -339,6 +341,8 @@ class Node:
             case m.HeartbeatAck():
                 self.registration.on_heartbeat_ack(message)
                 self._out.coordinator += self.access.requests()
+            case ElectionSetting():
+                self._heartbeats.election_time.change(message.election_ms)
             case ScrubSettings():
                 self.registration.scrub = message
             case m.MapAnswer():
@@ -529,6 +533,7 @@ class Node:
             "registered": self.registration.registered,
             "leading": sum(hosted.replica.role is Role.LEADER for hosted in self.host.hosted.values()),
             "elections": self.host.lifecycle.gate.elections,
+            "election_ms": self.host.timing.election_ms,
             "reads": self.service.reads.served,
             "writes": self.pending.writes_applied,
             "messages": with_released_names(self.counts),

@@ -15,6 +15,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ForceDrop
+from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
@@ -129,6 +130,7 @@ SettingFrame = (
     | QuotaRequest
     | SetGathering
     | SetScrub
+    | SetElectionTime
     | RecordBackup
     | AllowSpreading
     | SpreadRequest

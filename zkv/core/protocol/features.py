@@ -50,6 +50,8 @@ CLOCK_READINGS: Final = Feature(6, "a request for the time of day of a process")
 
 SCRUB_SETTINGS: Final = Feature(6, "a setting of the scrub")
 
+ELECTION_TIME: Final = Feature(6, "a setting of the election timeout")
+
 SIZE_BOUNDS: Final = Feature(6, "a lower bound of the size of a shard that is being counted")
 
 # All accepted peers have these features. The coordinator refuses them only while the version of a process is unknown.

@@ -16,6 +16,7 @@ from zkv.core.protocol.coordinator_group import (
     RemovedFromGroup,
 )
 from zkv.core.protocol.drops import ClosedShards, ForceDrop
+from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.frames import PeerFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.protocol.key_migration import SetKeyStep
@@ -81,6 +82,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     AllowSpreading: Right.ADMIN,
     CutGroup: Right.ADMIN,
     SetGathering: Right.ADMIN,
+    SetElectionTime: Right.ADMIN,
     SetScrub: Right.ADMIN,
     RecordBackup: Right.ADMIN,  # a reader could otherwise silence the alert
     ChangeCoordinators: Right.ADMIN,

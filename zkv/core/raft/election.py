@@ -127,7 +127,7 @@ class ElectionTimer:
         self._rng = rng
         self.now_ms = now_ms
         self.last_contact_ms = NEVER_MS if origin else now_ms
-        self._fast_retry_until_ms = now_ms + timing.election_ms_min if origin is ReplicaOrigin.SPLIT_LEADER else now_ms
+        self._fast_retry_until_ms = now_ms + timing.election_ms if origin is ReplicaOrigin.SPLIT_LEADER else now_ms
         self.restart()
         self._started_ms = NEVER_MS  # the first timeout of a new replica is not extended
         if only_voter and origin is ReplicaOrigin.RESTARTED_AFTER_LEASES:
@@ -135,7 +135,7 @@ class ElectionTimer:
         elif only_voter or origin is ReplicaOrigin.SPLIT_LEADER:
             self.deadline_ms = now_ms
         elif origin is ReplicaOrigin.CREATED:
-            self.deadline_ms = now_ms + rng.randrange(timing.heartbeat_ms, timing.election_ms_min)
+            self.deadline_ms = now_ms + rng.randrange(timing.heartbeat_ms, timing.election_ms)
 
     @property
     def has_leader_contact(self) -> bool:
@@ -143,7 +143,7 @@ class ElectionTimer:
 
         A restart and a lease promised to caches count as contact too.
         """
-        return self.now_ms - self.last_contact_ms < self._timing.election_ms_min
+        return self.now_ms - self.last_contact_ms < self._timing.election_ms
 
     @property
     def expired(self) -> bool:
@@ -203,7 +203,7 @@ class ElectionTimer:
         if had_contact:
             self.last_contact_ms += elapsed_ms
             # The replica's own vote would break that leader's lease like any other vote.
-            wait_ms = max(wait_ms, self.last_contact_ms + self._timing.election_ms_min - now_ms)
+            wait_ms = max(wait_ms, self.last_contact_ms + self._timing.election_ms - now_ms)
         self.deadline_ms = max(self.deadline_ms, self.now_ms + wait_ms)
         return True
 
@@ -234,22 +234,32 @@ class ElectionTimer:
         else:
             self.retry_soon()
 
+    def await_votes(self, *, ordered: bool) -> None:
+        """Set the end of a campaign. One after a transfer or split has no rival, so it waits longer for far voters."""
+        if ordered or self.follows_split:
+            self.restart()
+        else:
+            self.retry_soon()
+
     def retry_soon(self, *, has_waited: bool = False) -> None:
         """Set the deadline half to one minimum timeout from now, because the Raft group already lacks a leader.
 
         `has_waited`: the leader's node has been silent for a timeout, so only the random half of that wait remains. The
         replica still waits a full timeout after its last contact with a leader: its own vote counts too (rule 9).
         """
-        timeout_ms_min = self._timing.election_ms_min
+        timeout_ms_min = self._timing.election_ms
         wait_ms = self._rng.randrange(timeout_ms_min // 2, timeout_ms_min)
         if has_waited:
             wait_ms -= timeout_ms_min // 2
         self.deadline_ms = max(self.now_ms + wait_ms, self.last_contact_ms + timeout_ms_min)
 
+    def draw_timeout(self) -> None:
+        """Draw the random timeout that follows each contact. Equal ones would split the votes (Raft 5.2)."""
+        self._timeout_ms = self._rng.randrange(self._timing.election_ms, 2 * self._timing.election_ms)
+
     def restart(self) -> None:
-        """Draw a new random election timeout and start it now. Equal ones would split the votes (Raft 5.2)."""
-        timeout_ms_min = self._timing.election_ms_min
-        self._timeout_ms = self._rng.randrange(timeout_ms_min, 2 * timeout_ms_min)
+        """Draw a new election timeout and start it now."""
+        self.draw_timeout()
         self._started_ms = self.now_ms
         self.deadline_ms = self.now_ms + self._timeout_ms
 

@@ -100,6 +100,7 @@ class LeaderState:
             self.transfer.target = None
         self._any_disk_full = any(peer.disk_full for peer in self.peers.values())
         self._update_answered_round()
+        self.rounds.count_promises(voters, own)
         return removed
 
     def propose(self, kind: EntryKind, payload: bytes, now_ms: int) -> Entry | None:
@@ -161,7 +162,7 @@ class LeaderState:
         if self.hibernation.end(now_ms):
             self._woke_ms = now_ms
             self.heartbeat_timer.send_now(now_ms)
-            self.defer_quorum_check(now_ms + self._timing.election_ms_min)  # hibernating peers sent no replies
+            self.defer_quorum_check(now_ms + self._timing.election_ms)  # hibernating peers sent no replies
 
     @property
     def is_quiet(self) -> bool:
@@ -197,7 +198,7 @@ class LeaderState:
         replies_ms = [peer.last_reply_ms for peer in self._voting_peers]
         if self._is_voter:
             replies_ms.append(now_ms)
-        return now_ms - max(quorum_value(replies_ms), self._woke_ms) < self._timing.election_ms_min + self.grace_ms
+        return now_ms - max(quorum_value(replies_ms), self._woke_ms) < self._timing.election_ms + self.grace_ms
 
     # Replies
 
@@ -228,6 +229,10 @@ class LeaderState:
         if not reply.accepted:
             peer.missing, peer.missing_round = reply.match, reply.round
             return peer.rejected(reply.match, self._next_index_after(reply))
+        if reply.hint_index:
+            lease_ms = reply.hint_index * self._timing.lease_ms // self._timing.election_ms_min
+            self.rounds.promise(reply.sender, reply.round, lease_ms)
+            self.rounds.count_promises(self.voters, self._sender.replica)
         peer.accepted(reply.match, self.rounds.current)
         self.thrifty.answered(peer, now_ms)
         if peer.phase is Phase.PROBE or (peer.phase is Phase.SNAPSHOT and peer.match >= self._log.start_index):
@@ -310,18 +315,24 @@ class LeaderState:
     def promise_lease(self, timer: ElectionTimer) -> int:
         """Return the end of the lease for caches, and make this replica refuse votes until then.
 
-        Return 0 if there is no lease, or while the leader or the members change.
+        Return 0 if there is no lease, or while the leader or the members change. A cache never gets more than the
+        default lease from now, because writes may have to wait for its end.
         """
         is_changing = self.transfer.target is not None or bool(self._log.pending_memberships)
         if is_changing or not self._timing.lease_reads or not self.holds_lease(timer.now_ms):
             return 0
         round_ms = timer.now_ms if self._is_only_voter else self.rounds.answered_sent_ms
+        round_ms = max(round_ms, min(timer.now_ms, self.rounds.promised_until_ms - self._timing.lease_ms))
         timer.lease_promised(round_ms)
         return round_ms + self._timing.lease_ms
 
     def has_quorum_contact(self, now_ms: int) -> bool:
         """Whether this is the only voter, or a majority answered a round that was sent within the lease time."""
-        return self._is_only_voter or now_ms < self.rounds.answered_sent_ms + self._timing.lease_ms
+        return (
+            self._is_only_voter
+            or now_ms < self.rounds.answered_sent_ms + self._timing.lease_ms
+            or now_ms < self.rounds.promised_until_ms
+        )
 
     def ask_read(self) -> ReadTicket:
         """Return a ticket for a read that waits for the next round.
@@ -395,7 +406,7 @@ class LeaderState:
         if peer.is_damaged:
             return False
         self.transfer.target = target
-        self.transfer.deadline_ms = now_ms + self._timing.election_ms_min
+        self.transfer.deadline_ms = now_ms + self._timing.election_ms
         self.transfer.sent = False
         if self.guard is not None:
             self.guard.revoke()
@@ -447,7 +458,7 @@ class LeaderState:
             if notice and any(peer.sent_commit < self._log.committed for peer in self.peers.values()):
                 timer.commit_moved(now_ms, self._log.committed)
         if self.transfer.target is not None and (heartbeat or not self.transfer.sent):
-            self._send_timeout_now(self.transfer.target, out)
+            self._send_timeout_now(self.transfer.target, out, now_ms)
 
     def notify_removed(self, removed: list[Progress], out: Ready, now_ms: int) -> None:
         """Send removed peers the commit index once more, so that they learn of their removal."""
@@ -460,7 +471,7 @@ class LeaderState:
         round_, hibernate = self.rounds.start(now_ms), self.hibernation.offered
         return AppendSender(self._sender, self._log, round_, since_ms, lease=lease, hibernate=hibernate)
 
-    def _send_timeout_now(self, target: ReplicaId, out: Ready) -> None:
+    def _send_timeout_now(self, target: ReplicaId, out: Ready, now_ms: int) -> None:
         """Send TimeoutNow once the target and a majority have all entries on disk, and no cache has a lease.
 
         The leader's own lease ends before the send. Each transfer starts with a new entry. Its acknowledgement proves
@@ -472,6 +483,8 @@ class LeaderState:
             return
         if self.guard is not None:
             return  # the target could accept writes while a cache serves the old rows (rule 58)
+        if not self.transfer.sent:  # the target's request for a vote needs another round trip
+            self.transfer.deadline_ms = now_ms + self._timing.election_ms
         self.transfer.sent = self.transfer.ordered = True
         shard, own, term = self._sender
         out.messages.append((peer.member, TimeoutNow(shard, own, target, term, last)))
@@ -526,7 +539,7 @@ class LeaderState:
 
     def _active_since_ms(self, now_ms: int) -> int:
         """Return the time one election timeout ago. A peer that has answered since then counts as up."""
-        return now_ms - self._timing.election_ms_min
+        return now_ms - self._timing.election_ms
 
     def _update_answered_round(self) -> None:
         answered = [peer.round for peer in self._voting_peers]

@@ -8,6 +8,8 @@ from collections import deque
 from typing import Protocol
 
 from zkv.core.raft.messages import EntryKind
+from zkv.core.raft.quorum import quorum_value
+from zkv.ids import ReplicaId
 
 NEVER_MS = -(10**15)  # earlier than any clock reading
 
@@ -28,10 +30,19 @@ class HeartbeatRounds:
     """The rounds of one leader in one term, numbered from 1.
 
     `answered`: the latest round that a majority of the voters answered, the leader included. `wanted`: a read waits for
-    a round that is not sent yet.
+    a round that is not sent yet. `promised_until_ms`: the end of the lease that longer promises give (rule 78).
     """
 
-    __slots__ = ("_invalid_until", "_sent", "answered", "answered_sent_ms", "current", "wanted")
+    __slots__ = (
+        "_invalid_until",
+        "_promises",
+        "_sent",
+        "answered",
+        "answered_sent_ms",
+        "current",
+        "promised_until_ms",
+        "wanted",
+    )
 
     def __init__(self) -> None:
         self.current = 0
@@ -39,6 +50,8 @@ class HeartbeatRounds:
         self.wanted = False
         # Time of the SEND of the latest answered round: the arrival of the replies proves nothing about the time since.
         self.answered_sent_ms = NEVER_MS
+        self.promised_until_ms = NEVER_MS
+        self._promises: dict[ReplicaId, int] = {}  # until when each peer supports a lease
         self._invalid_until = 0  # the send times up to this round are invalid
         # (round, send time), only the first round of each millisecond, and none before the latest answered one. A
         # leader without replies steps down within an election timeout, which bounds the queue.
@@ -65,8 +78,23 @@ class HeartbeatRounds:
             sent.popleft()
         self.answered_sent_ms = sent[0][1] if majority_round > self._invalid_until else NEVER_MS
 
+    def promise(self, peer: ReplicaId, round_: int, lease_ms: int) -> None:
+        """Note that the peer supports a lease of `lease_ms` from the send of this round, if that time is known."""
+        for first, sent_ms in self._sent:
+            if first > round_:
+                break
+            self._promises[peer] = sent_ms + lease_ms
+
+    def count_promises(self, voters: list[ReplicaId], own: ReplicaId) -> None:
+        """Set `promised_until_ms` from a majority of these voters. The leader votes only after its lease is gone."""
+        self._promises = {peer: until_ms for peer, until_ms in self._promises.items() if peer in voters}
+        latest_ms = max(self._promises.values(), default=NEVER_MS)
+        ends_ms = [latest_ms if voter == own else self._promises.get(voter, NEVER_MS) for voter in voters]
+        self.promised_until_ms = quorum_value(ends_ms)
+
     def invalidate(self) -> None:
         """The clock went back: the rounds sent so far grant no lease. They still prove reads."""
         self._invalid_until = self.current
         self._sent.clear()
-        self.answered_sent_ms = NEVER_MS
+        self._promises.clear()
+        self.answered_sent_ms = self.promised_until_ms = NEVER_MS

@@ -1,7 +1,7 @@
 """The contract between `Replica` and its owner: what the owner must do, and what it must provide."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
 from zkv import limits
@@ -24,18 +24,23 @@ class Rng(Protocol):
     def randrange(self, start: int, stop: int) -> int: ...
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Timing:
-    """Timeouts and intervals of a replica, in milliseconds of the clock that `tick` passes in."""
+    """Timeouts and intervals of a replica, in milliseconds of the clock that `tick` passes in.
+
+    The replicas of a process share one object. Only its last two fields change, by `ElectionTime` (rule 78).
+    """
 
     heartbeat_ms: int = limits.HEARTBEAT_MS
-    election_ms_min: int = limits.ELECTION_MS_MIN  # the election timeout is drawn from [min, 2 * min)
+    election_ms_min: int = limits.ELECTION_MS_MIN  # each voter refuses votes for at least this time after a reply
     lease_ms: int = limits.LEASE_MS  # counted from the send of a round that a majority answered
     hibernate_after_ms: int = limits.HIBERNATE_AFTER_MS  # hibernate after this time without requests; 0: never
     # a commit is announced within this time, even if no append carries it
     commit_notify_ms: int = limits.COMMIT_NOTIFY_MS
     thrifty_timeout_ms: int = limits.THRIFTY_TIMEOUT_MS  # uncommitted entries are sent to all voters after this time
     lease_reads: bool = True  # False: a round of heartbeats confirms each read, so no read relies on a clock
+    election_ms: int = field(init=False)  # the election timeout is drawn from this time to twice this time
+    promise_ms: int = field(init=False)  # see `AppendReply`
 
     @property
     def keepalive_ms(self) -> int:
@@ -43,6 +48,7 @@ class Timing:
         return self.election_ms_min * 5 // 12
 
     def __post_init__(self) -> None:
+        self.election_ms, self.promise_ms = self.election_ms_min, 0
         if not 0 < self.heartbeat_ms * 2 <= self.lease_ms < self.election_ms_min:
             raise ValueError(f"heartbeat_ms * 2 <= lease_ms < election_ms_min does not hold: {self}")
 

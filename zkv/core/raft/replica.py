@@ -634,7 +634,8 @@ class Replica:
         if request.hibernate and has_all:
             self._held.group_is_idle(self._voters, log.last_index)
         self._is_hibernating = request.hibernate and has_all and self._staleness.as_of_ms(log.applied) is not None
-        self._reply_to_append(request, accepted=True, match=match, hint=BEGINNING, round_=request.round)
+        hint = BEGINNING if request.entries or not self._timing.promise_ms else EntryId(self._timing.promise_ms, 0)
+        self._reply_to_append(request, accepted=True, match=match, hint=hint, round_=request.round)
         return True
 
     def _reply_to_append(
@@ -758,14 +759,13 @@ class Replica:
         self.role = Role.CANDIDATE
         self.leader = NO_REPLICA
         self._tally = VoteTally()
-        self._election_timer.retry_soon()
+        self._election_timer.await_votes(ordered=ordered)
         self._request_votes(self.term, pre=False, ordered=ordered)
 
     def _request_votes(self, term: int, *, pre: bool, ordered: bool) -> None:
-        index, last_term = self.log.last
         for voter in self.membership.voters:
             if voter.replica != self.id:
-                request = VoteRequest(self.shard, self.id, voter.replica, term, index, last_term, pre, ordered)
+                request = VoteRequest(self.shard, self.id, voter.replica, term, *self.log.last, pre, ordered)
                 self._send(request, to=self._ready.messages if pre else self._ready.messages_after_flush)
 
     def _check_votes(self) -> None:

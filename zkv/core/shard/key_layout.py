@@ -16,7 +16,7 @@ Each key begins with one letter for its kind and a fixed-width number, so the ra
     t + shard(8) + replica(8)      tombstone: the replica was deleted from this node
     m                              the latest shard map; n: the next space number of the node; u: the access policy
     v                              the highest version of a deleted replica; g: an only voter has given leases
-    w                              the quotas
+    w                              the quotas; h: the election timeout
     e + ..., k + ...               data that is derived from the rows (`derived.layout`)
     c + ...                        the state of the coordinators
 """

@@ -40,8 +40,6 @@ from zkv.core.shardmap.shard_map import is_live
 from zkv.ids import NodeId, ShardId
 
 CHANGE_WAIT_MS: Final = 10_000  # then the reply is Timeout
-# a stopped node is marked down within this time
-DOWN_DETECTION_MS: Final = limits.NODE_DOWN_MS + 2 * limits.REGISTER_MS
 _FINGERPRINT_BYTES: Final = 7
 
 Change = ChangeNode | CancelOperator | ChangeSettings
@@ -169,10 +167,9 @@ class NodeRequests(PendingRequests[Change]):
         number = pending.request.id
         if self._is_done(pending):
             return AdminOk(number, self._state.map.version)
+        detection_ms = self._liveness.down_ms + 2 * limits.REGISTER_MS  # a stopped node is marked down by then
         reason = self._reject_reason(pending)
-        if reason is not None and not (
-            self._may_have_stopped(pending) and now_ms - pending.since_ms < DOWN_DETECTION_MS
-        ):
+        if reason is not None and not (self._may_have_stopped(pending) and now_ms - pending.since_ms < detection_ms):
             effect = EFFECT_UNKNOWN if pending.plan else EFFECT_NONE
             return AdminError(number, "NotPossible", reason, effect)
         if now_ms - pending.since_ms >= CHANGE_WAIT_MS:

@@ -11,10 +11,10 @@ from zkv.core.coordinator.admin.first_versions import FirstVersions
 from zkv.core.coordinator.admin.gathering import GatheringRequests
 from zkv.core.coordinator.admin.merges import MergeRequests
 from zkv.core.coordinator.admin.moves import MoveRequests
+from zkv.core.coordinator.admin.node_settings import NodeSettingRequests
 from zkv.core.coordinator.admin.nodes import NodeRequests
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequests
 from zkv.core.coordinator.admin.quotas import QuotaRequests
-from zkv.core.coordinator.admin.scrubbing import ScrubRequests
 from zkv.core.coordinator.admin.splits import SplitRequests
 from zkv.core.coordinator.admin.switches import SwitchRequests
 from zkv.core.coordinator.admin.tables import TableRequests
@@ -33,6 +33,7 @@ from zkv.core.protocol.access_messages import AddPassword, ChangeGrant, PutUser,
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ForceDrop
+from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import SetQuota
@@ -69,7 +70,7 @@ class AdminRequests:
         self.users = UserRequests(state, rng)
         self.quotas = QuotaRequests(state)
         self.gathering = GatheringRequests(state)
-        self.scrub = ScrubRequests(state)
+        self.node_settings = NodeSettingRequests(state)
         self.upgrade = UpgradeRequests(state)
         self.backups = BackupRequests(state)
         self._all: tuple[PendingRequests[Any], ...] = (
@@ -84,7 +85,7 @@ class AdminRequests:
             self.users,
             self.quotas,
             self.gathering,
-            self.scrub,
+            self.node_settings,
             self.upgrade,
             self.backups,
         )
@@ -117,8 +118,8 @@ class AdminRequests:
                 return self.quotas.submit(source, message, now_ms)
             case SetGathering():
                 return self.gathering.submit(source, message, now_ms)
-            case SetScrub():
-                return self.scrub.submit(source, message, now_ms)
+            case SetScrub() | SetElectionTime():
+                return self.node_settings.submit(source, message, now_ms)
             case RecordBackup():
                 return self.backups.submit(source, message, now_ms)
             case AllowSpreading():

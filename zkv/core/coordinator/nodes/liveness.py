@@ -61,6 +61,7 @@ class Liveness:
     connections: dict[NodeId, NodeConnection] = field(default_factory=dict)
     conflicts: dict[NodeId, NodeIdConflict] = field(default_factory=dict)
     unreachable_since_ms: dict[NodeId, int] = field(default_factory=dict)  # kept by `Reachability`
+    down_ms: int = limits.NODE_DOWN_MS  # see `CoordinatorState.node_down_ms`
 
     def start(self, shards: int = 0) -> None:
         """Start to lead: no node is connected, and none counts as silent yet.
@@ -85,17 +86,17 @@ class Liveness:
     def next_ms(self, latest_ms: int) -> int:
         """Return when the next node counts as down unless it sends a message; `latest_ms` if that is earlier."""
         for since_ms in (self.listening_since_ms, *[one.last_heard_ms for one in self.connections.values()]):
-            if self.now_ms <= since_ms + limits.NODE_DOWN_MS < latest_ms:
-                latest_ms = since_ms + limits.NODE_DOWN_MS + 1
+            if self.now_ms <= since_ms + self.down_ms < latest_ms:
+                latest_ms = since_ms + self.down_ms + 1
         return latest_ms
 
     def is_up(self, node: NodeId) -> bool:
-        """Whether the node's last accepted registration or heartbeat is at most NODE_DOWN_MS old.
+        """Whether the node's last accepted registration or heartbeat is at most `down_ms` old.
 
         Unlike `state_of`, it ignores whether the node's peers can reach it.
         """
         connection = self.connections.get(node)
-        return connection is not None and self.now_ms - connection.last_heard_ms <= limits.NODE_DOWN_MS
+        return connection is not None and self.now_ms - connection.last_heard_ms <= self.down_ms
 
     def is_registered(self, source: bytes) -> bool:
         """Whether this is the connection of a node of this cluster. A refused node can keep running, and reporting."""
@@ -124,11 +125,11 @@ class Liveness:
     def state_of(self, info: NodeInfo) -> NodeState:
         """Return the state that the map should show for the node: UP if it is heard and its peers can reach it.
 
-        A silent node keeps its state until this coordinator has listened for NODE_DOWN_MS.
+        A silent node keeps its state until this coordinator has listened for `down_ms`.
         """
         if self.is_up(info.node):
             return NodeState.DOWN if info.node in self.unreachable_since_ms else NodeState.UP
-        in_grace = self.now_ms - self.listening_since_ms <= limits.NODE_DOWN_MS
+        in_grace = self.now_ms - self.listening_since_ms <= self.down_ms
         return info.state if in_grace else NodeState.DOWN
 
     def differs(self, nodes: Iterable[NodeInfo]) -> bool:
@@ -142,7 +143,7 @@ class Liveness:
     def is_id_in_use(self, register: Register, current: NodeInfo | None) -> bool:
         """Whether the id of the registering node may be in use by another data directory or address.
 
-        `current` is the map's node with that id. After a change of leader, it gets NODE_DOWN_MS to reconnect.
+        `current` is the map's node with that id. After a change of leader, it gets `down_ms` to reconnect.
         """
         claim = (register.incarnation, register.address)
         connection = self.connections.get(register.node)
@@ -150,7 +151,7 @@ class Liveness:
             return claim != (connection.incarnation, connection.address) and self.is_up(register.node)
         if current is None or claim == (current.incarnation, current.address):
             return False
-        return current.state == NodeState.UP and self.now_ms - self.listening_since_ms <= limits.NODE_DOWN_MS
+        return current.state == NodeState.UP and self.now_ms - self.listening_since_ms <= self.down_ms
 
     def add_conflict(self, source: bytes, register: Register) -> None:
         """Record a registration whose node id may be in use. A retry of it succeeds once the current node is silent."""
@@ -171,7 +172,7 @@ class Liveness:
         connection = self.connections.get(node)
         if connection is None or connection.incarnation != incarnation:
             return False
-        if self.now_ms - connection.last_heard_ms > limits.NODE_DOWN_MS:
+        if self.now_ms - connection.last_heard_ms > self.down_ms:
             connection.heard_since_ms = self.now_ms
         connection.source = source
         connection.last_heard_ms = self.now_ms

@@ -186,6 +186,8 @@ class NodeRegistry:
         replies: Replies = [(source, HeartbeatAck(alive.number, known=True))]
         if self._state.scrub and self._liveness.protocol_of(alive.node, 0) >= features.SCRUB_SETTINGS.since:
             replies.append((source, self._state.scrub))
+        if self._state.election and self._liveness.protocol_of(alive.node, 0) >= features.ELECTION_TIME.since:
+            replies.append((source, self._state.election))
         conflict = self._liveness.take_rejected_conflict(alive.node)
         if conflict is not None:
             current = self._liveness.connections[alive.node].address

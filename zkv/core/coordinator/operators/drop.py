@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 from typing import Final
 
-from zkv import limits
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.operators.recovery import is_lost
 from zkv.core.coordinator.state.split_plan import shards_being_created
@@ -22,7 +21,6 @@ from zkv.core.shardmap.messages import NodeState
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
 DELETIONS_MAX: Final = 1_000  # replicas that are ordered to delete themselves at a time
-LEASE_WAIT_MS: Final = limits.ELECTION_MS_MIN  # longer than a lease, with the drift of clocks (rule 8)
 
 
 class TableDrops:
@@ -83,8 +81,8 @@ class TableDrops:
     def is_gone(self, table: TableId) -> bool:
         """Whether all replicas of the table on live nodes are deleted, and the others cannot serve.
 
-        The others must have been a minority of their shard for LEASE_WAIT_MS, counted from the first call that saw
-        this. They are deleted as orphans when their nodes return.
+        The others must have been a minority of their shard for longer than any lease (rule 78), counted from the first
+        call that saw this. They are deleted as orphans when their nodes return.
         """
         shards = self._unfinished_of(table)
         if sum(1 for _ in islice(filter(self._awaits_report, shards), DELETIONS_MAX)) == DELETIONS_MAX:
@@ -132,7 +130,7 @@ class TableDrops:
             return False
         now_ms = self._liveness.now_ms
         since_ms = self._minority_since_ms.setdefault(info.shard, now_ms)
-        return now_ms - since_ms >= LEASE_WAIT_MS and all(map(self._is_unreachable, remaining))
+        return now_ms - since_ms >= self._state.longest_promise_ms and all(map(self._is_unreachable, remaining))
 
     def _has_majority(self, info: ShardDescriptor, is_counted: Callable[[Member], bool]) -> bool:
         """Whether the members for which `is_counted` holds may be a majority of the shard's voters.

@@ -210,12 +210,12 @@ class ReplicaScheduler:
         A node with a named replacement gets no grace period.
 
         Pauses of this coordinator count as well. Otherwise a coordinator with frequent pauses would never declare a
-        node dead. After a pause, nodes that have returned get NODE_DOWN_MS to send a heartbeat.
+        node dead. After a pause, nodes that have returned get `down_ms` to send a heartbeat.
         """
         if info.replacement:
             return True
         is_late = self._liveness.now_ms - self._silent_since_ms[info.node] >= grace_ms
-        return is_late and self._liveness.silent_ms(info.node) >= min(grace_ms, limits.NODE_DOWN_MS)
+        return is_late and self._liveness.silent_ms(info.node) >= min(grace_ms, self._liveness.down_ms)
 
     def _may_balance(self, changeset: Changeset, eligibility: NodeEligibility) -> bool:
         """Whether balancing may run: it is on, the nodes are stable, all that stay are up, and no repair or drain runs.

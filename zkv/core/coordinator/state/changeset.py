@@ -20,6 +20,7 @@ from zkv.core.coordinator.state.state import (
 )
 from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
+from zkv.core.protocol.election_time import ElectionSetting
 from zkv.core.protocol.quotas import Quota, Quotas
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.raft.messages import Member
@@ -62,6 +63,7 @@ class Changeset:
         self._forgotten: dict[TableId, None] = {}
         self._coordinators: tuple[CoordinatorInfo, ...] = ()
         self._quotas: Quotas | None = None
+        self._election: ElectionSetting | None = None
         self._scrub: ScrubSettings | None = None
         self._gathers: bool | None = None
         self._is_upgraded: bool | None = None
@@ -302,9 +304,12 @@ class Changeset:
         if table not in self._closed_tables:
             self._closed_tables += (table,)
 
-    def put_scrub(self, settings: ScrubSettings) -> None:
-        """Replace the settings of the scrub."""
-        self._scrub = settings if settings != self._state.scrub else None
+    def put_node_setting(self, settings: ScrubSettings | ElectionSetting) -> None:
+        """Replace the settings of the scrub, or the election timeout."""
+        if isinstance(settings, ElectionSetting):
+            self._election = settings if settings != self._state.election else None
+        else:
+            self._scrub = settings if settings != self._state.scrub else None
 
     def put_gathers(self, *, is_on: bool) -> None:
         """Set whether leaders gather."""
@@ -409,6 +414,7 @@ class Changeset:
             access=self._access,
             quotas=self._quotas,
             scrub=self._scrub,
+            election=self._election,
             gathers=self._gathers,
             spreads=self._is_upgraded,
             backups=self._backups,

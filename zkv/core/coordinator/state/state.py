@@ -19,6 +19,7 @@ from zkv.core.message import Message
 from zkv.core.protocol import features
 from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
+from zkv.core.protocol.election_time import ELECTION_MS_MAX, ElectionSetting
 from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.quotas import Quotas
 from zkv.core.protocol.scrubbing import ScrubSettings
@@ -42,8 +43,9 @@ _SCRUB: Final = b"cx"
 _SPREADS: Final = b"cr"
 _BACKUPS: Final = b"cz"
 _PROTOCOL: Final = b"cf"
+_ELECTION: Final = b"ch"
 _CLOSED_TABLES: Final = b"cd"
-_ADDED_FIELDS: Final = (1, 2, 5)  # how many of the last fields of MapCommand came with protocols 6, 5 and 4
+_ADDED_FIELDS: Final = (2, 2, 5)  # how many of the last fields of MapCommand came with protocols 6, 5 and 4
 _START, _END = b"c", b"d"
 DROPPED_SETTINGS_MAX: Final = 256  # creation requests of dropped tables, kept to recognise a late retry
 IDS_PER_RECOVERY: Final = 2**32  # more than a cluster assigns between two recoveries of its map
@@ -140,6 +142,7 @@ class MapCommand(Message, frozen=True, gc=False):
     protocol: int | None = None
     closed_tables: tuple[TableId, ...] | None = None
     scrub: ScrubSettings | None = None
+    election: ElectionSetting | None = None
 
     def bounds(self) -> dict[str, int]:
         """Return the thresholds of splits and merges that this command changes, by name."""
@@ -214,6 +217,7 @@ class CoordinatorState:
         self.quotas = Quotas()
         self.gathers = True  # see `schedulers.leader_gathering`
         self.scrub: ScrubSettings | None = None  # None: an operator has never set them
+        self.election: ElectionSetting | None = None  # likewise
         self.is_upgraded = False  # see `admin.upgrade`
         self.backups: BackupTimes = {}
         self.version_floor: int | None = None  # see `first_versions`
@@ -251,6 +255,8 @@ class CoordinatorState:
                     state.gathers = bool(value[0])
                 case b"cx":
                     state.scrub = msgspec.msgpack.decode(value, type=ScrubSettings)
+                case b"ch":
+                    state.election = msgspec.msgpack.decode(value, type=ElectionSetting)
                 case b"cr":
                     state.is_upgraded = True
                 case b"cz":
@@ -340,6 +346,7 @@ class CoordinatorState:
         self.is_split_size_set |= command.split_bytes is not None
         self.access = command.access or self.access
         self.quotas = command.quotas or self.quotas
+        self.election = command.election or self.election
         self.scrub = command.scrub or self.scrub
         self.backups = command.backups or self.backups
         self.is_upgraded = self.is_upgraded or bool(command.spreads)
@@ -357,9 +364,26 @@ class CoordinatorState:
     @property
     def protocol_needed(self) -> int:
         """The oldest protocol whose coordinators can read this state and its log."""
-        if self.scrub is not None:
+        if self.scrub is not None or self.election is not None:
             return features.SCRUB_SETTINGS.since
         return features.CLUSTER_PROTOCOL.since if self._has_rows_of_protocol_5 else OLDEST_PROTOCOL
+
+    @property
+    def election_ms(self) -> int:
+        """The cluster's setting of the election timeout."""
+        return self.election.election_ms if self.election else limits.ELECTION_MS_MIN
+
+    @property
+    def node_down_ms(self) -> int:
+        """After this time without heartbeats, a node is marked down. It grows with the election timeout."""
+        return limits.NODE_DOWN_MS + self.election_ms - limits.ELECTION_MS_MIN
+
+    @property
+    def longest_promise_ms(self) -> int:
+        """No lease of a shard lasts this long, whichever setting its nodes have. A lost map may have had any."""
+        if is_from_before_recovery(0, self.counters.shard):
+            return ELECTION_MS_MAX
+        return (self.election or ElectionSetting()).longest_ms
 
     @property
     def early_size(self) -> int:
@@ -406,6 +430,8 @@ class CoordinatorState:
         changes.update((prefixed_key(_MERGE, number), None) for number in command.finished_merges)
         if command.quotas is not None:
             changes[_QUOTAS] = encode(command.quotas)
+        if command.election is not None:
+            changes[_ELECTION] = encode(command.election)
         if command.scrub is not None:
             changes[_SCRUB] = encode(command.scrub)
         if command.gathers is not None:

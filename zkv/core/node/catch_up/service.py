@@ -56,7 +56,7 @@ class CatchUp:
     def _is_live(self, peer: Progress) -> bool:
         """Whether the member answers and gets entries, so that fewer writes would help it."""
         gets_entries = peer.phase is Phase.REPLICATE or peer.member.replica in self.streams.active
-        since_ms = self._host.now_ms - self._host.timing.election_ms_min
+        since_ms = self._host.now_ms - self._host.timing.election_ms
         return gets_entries and not peer.disk_full and peer.is_active(since_ms)
 
     def _measure(self) -> None:

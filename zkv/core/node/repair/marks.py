@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from zkv.core.multiraft.election_time import ELECTION_ROW, LOST_ELECTION_ROW
 from zkv.core.multiraft.interfaces import RecoveredReplica
 from zkv.core.multiraft.replica_lifecycle import FIRST
 from zkv.core.multiraft.restart import find_split_children
@@ -47,6 +48,8 @@ def mark_damage(rows: KvReader, lost: Sequence[KeyRange], logs: Mapping[ReplicaI
         effects.changes[b"v"] = LOST_VERSION
     if marks.is_lost(b"g"):
         effects.changes[b"g"] = b"1"
+    if marks.is_lost(ELECTION_ROW):
+        effects.changes[ELECTION_ROW] = LOST_ELECTION_ROW
     return effects
 
 

@@ -6,6 +6,7 @@ from functools import partial
 from random import Random
 from typing import Final
 
+from zkv import limits
 from zkv.core.client import admin
 from zkv.core.client.steps import Pause, Steps
 from zkv.core.protocol.quotas import WhenFull
@@ -16,6 +17,7 @@ from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.coverage import Place, Shard
 from zkv.lab.sim.crossed.restores import restore
 from zkv.lab.sim.crossed.scene import Cause, Event, Scene, persist
+from zkv.lab.sim.environment.network import both_ways
 from zkv.lab.sim.processes.node import SimNode
 
 _SHARDS_MAX: Final = 4  # a table with so many shards is not split
@@ -72,6 +74,33 @@ def change_leader(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
     elif any(node.alive for node in leaders):
         scene.coverage.strike(matrix.LEADER_CHANGE, [shard])
         yield from _outage(scene, leaders, rng, rng.choice(_DOWN_S))
+
+
+def change_election_time(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Raise the election timeout, cut the shard's leader off from the servers, and lower the timeout again.
+
+    Followers may miss both changes, or restart while the leader relies on their promises.
+    """
+    cluster, leaders = scene.cluster, _leaders(scene, shard)
+    coordinators = [one.name for one in cluster.coordinators]
+    followers = [node for node in _voters(scene, shard) if node not in leaders]
+    uninformed = followers[: rng.choice([0, 0, 1, 2])]
+    links = [link for node in uninformed for link in both_ways(node.name, coordinators)]
+    with scene.coverage.occurring(matrix.ELECTION_TIME, [shard]) as occurrence:
+        try:
+            cluster.network.cut(links, "drop")
+            yield from persist(partial(admin.set_election_time, rng.choice([2, 3])))
+            yield Pause(rng.choice([0.3, 1.0, 1.0]))
+            for leader in leaders:
+                links += both_ways(leader.name, [*coordinators, *[node.name for node in cluster.nodes]])
+            cluster.network.cut(links, "drop")
+            yield from persist(partial(admin.set_election_time, limits.ELECTION_MS_MIN / 1_000))
+            if rng.random() < 0.5:
+                yield from _outage(scene, followers, rng, _DOWN_S[0])
+            yield Pause(rng.choice([2.0, 4.0]))
+        finally:
+            cluster.network.repair(links)
+        occurrence.took_effect = True
 
 
 def lose_majority(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
@@ -163,8 +192,8 @@ def refuse_writes(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
         name for name, table in scene.tables.items() if name != shard.table and matrix.QUOTA not in table.excluded
     ]
     names = [shard.table, *rng.choice([[], others])]
-    limits = [scene.start(_limit(scene, name, matrix.QUOTA, WhenFull.REFUSE, rng)) for name in names]
-    while any(limit.is_running for limit in limits):
+    quotas = [scene.start(_limit(scene, name, matrix.QUOTA, WhenFull.REFUSE, rng)) for name in names]
+    while any(quota.is_running for quota in quotas):
         yield Pause(_DOWN_S[0])
 
 
@@ -229,6 +258,7 @@ EVENTS: Final[dict[str, Event]] = {
     matrix.MERGE: merge,
     matrix.MOVE: move,
     matrix.LEADER_CHANGE: change_leader,
+    matrix.ELECTION_TIME: change_election_time,
     matrix.DROP: drop,
     matrix.RESTORE: restore,
     matrix.QUOTA: refuse_writes,

@@ -36,6 +36,7 @@ SPLIT: Final = "split"
 MERGE: Final = "merge"
 MOVE: Final = "move"
 LEADER_CHANGE: Final = "leader change"
+ELECTION_TIME: Final = "election time"
 DROP: Final = "drop"
 RESTORE: Final = "restore"
 FLUSH: Final = "flush"
@@ -53,6 +54,7 @@ EVENTS: Final = (
     MERGE,
     MOVE,
     LEADER_CHANGE,
+    ELECTION_TIME,
     DROP,
     RESTORE,
     FLUSH,

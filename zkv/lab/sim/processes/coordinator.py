@@ -197,8 +197,8 @@ class SimCoordinator(StatefulProcess):
             check_durable(batch, self.machine.data_dir)
             known = self.core.addresses().get(name)
             if known is not None:
-                protocol = versions.PROTOCOL_VERSION
-                frame = PeerFrame(0, NodeId(self.name), incarnation or known[1], tuple(batch), protocol=protocol)
+                header = (link, self.core.host.now_ms, self.core.links.echo_timestamps(name), versions.PROTOCOL_VERSION)
+                frame = PeerFrame(0, NodeId(self.name), incarnation or known[1], tuple(batch), *header)
                 self.network.send(self.name, name, ReceivedFrame(CHANNEL_OF_LINK[link], b"", codec.encode(frame)))
 
     def send_to_group(self, messages: Sequence[tuple[NodeId, GroupMessage]]) -> None:

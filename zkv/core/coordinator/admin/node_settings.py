@@ -1,16 +1,19 @@
-"""Requests that change the settings of the scrub."""
+"""Requests that change the settings which nodes get after each heartbeat: the scrub and the election timeout."""
 
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.admin.stated_protocols import STATED_MS
 from zkv.core.coordinator.state.changeset import Changeset
-from zkv.core.protocol.features import SCRUB_SETTINGS
+from zkv.core.protocol.election_time import ElectionSetting, SetElectionTime
+from zkv.core.protocol.features import ELECTION_TIME, SCRUB_SETTINGS
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.protocol.scrubbing import ScrubSettings, SetScrub
 from zkv.core.shard.commands import EFFECT_NONE
 
+_Request = SetScrub | SetElectionTime
 
-class ScrubRequests(PendingRequests[SetScrub]):
-    """Pending requests to change the settings of the scrub, which only coordinators of protocol 6 can store."""
+
+class NodeSettingRequests(PendingRequests[_Request]):
+    """Pending requests to change these settings, which only coordinators of protocol 6 can store."""
 
     limit = 100
     kind = "changes of settings"
@@ -19,20 +22,24 @@ class ScrubRequests(PendingRequests[SetScrub]):
         """If all processes can read them, write the oldest pending request's settings into the changeset."""
         request = next((pending.request for pending in self._pending.values()), None)
         if request is not None and self._state.protocol >= SCRUB_SETTINGS.since:
-            changeset.put_scrub(self._wanted(request))
+            changeset.put_node_setting(self._wanted(request))
 
-    def _wanted(self, request: SetScrub) -> ScrubSettings:
+    def _wanted(self, request: _Request) -> ScrubSettings | ElectionSetting:
+        if isinstance(request, SetElectionTime):
+            longest_ms = (self._state.election or ElectionSetting()).longest_ms
+            return ElectionSetting(request.election_ms, max(request.election_ms, longest_ms))
         old = self._state.scrub or ScrubSettings()
         return ScrubSettings(
             old.bytes_per_s if request.bytes_per_s is None else request.bytes_per_s,
             old.every_s if request.every_s is None else request.every_s,
         )
 
-    def _result(self, pending: PendingRequest[SetScrub], now_ms: int) -> AdminReply | None:
+    def _result(self, pending: PendingRequest[_Request], now_ms: int) -> AdminReply | None:
         request = pending.request
-        if self._wanted(request) == self._state.scrub:
+        if self._wanted(request) in (self._state.scrub, self._state.election):
             return AdminOk(request.id, self._state.map.version)
         if self._state.protocol >= SCRUB_SETTINGS.since or now_ms - pending.since_ms < STATED_MS:
             return None
-        what = f"{SCRUB_SETTINGS.text} needs protocol {SCRUB_SETTINGS.since}: upgrade all nodes and coordinators first"
+        feature = SCRUB_SETTINGS if isinstance(request, SetScrub) else ELECTION_TIME
+        what = f"{feature.text} needs protocol {feature.since}: upgrade all nodes and coordinators first"
         return AdminError(request.id, "NotPossible", what, EFFECT_NONE)

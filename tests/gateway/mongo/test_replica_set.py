@@ -5,11 +5,14 @@ from typing import Any
 
 import pytest
 
+from tests.gateway.simulated import two_gateways
 from zkv.core.client.request import AdminRequest
 from zkv.core.client.scan import VersionedRow
 from zkv.errors import NoSuchTable, Timeout
 from zkv.gateway.mongo import replica_set
 from zkv.gateway.mongo.replica_set import ReplicaSet, Topology, topology_of
+
+LIST = b"gateways/listed/ours/"
 
 
 def test_the_view_has_the_addresses_of_all_gateways_in_one_order():
@@ -18,8 +21,34 @@ def test_the_view_has_the_addresses_of_all_gateways_in_one_order():
         VersionedRow(b"gateways/primary", b"c:1", 9),
     ]
     for own in (["a:1"], ["b:1", "a:1"]):
-        assert topology_of(rows, own) == Topology(("a:1", "b:1", "c:1"), "c:1", 9)
-    assert topology_of([], ["a:1"]) == Topology(("a:1",))
+        assert topology_of(rows, own, LIST) == Topology(("a:1", "b:1", "c:1"), "c:1", 9)
+    assert topology_of([], ["a:1"], LIST) == Topology(("a:1",))
+
+
+def test_the_restored_list_of_another_cluster_is_ignored():
+    rows = [VersionedRow(key, b"", 1) for key in (LIST + b"a:1", LIST + b"b:1", b"gateways/listed/theirs/c:1")]
+    assert topology_of(rows, ["a:1"], LIST) == Topology(("a:1", "b:1"), down=("b:1",))
+
+
+@pytest.mark.slow
+def test_a_vanished_gateway_stays_listed_as_down_for_a_while_and_a_stopped_one_leaves():
+    with two_gateways() as simulation:
+
+        async def states_after(seconds: int) -> list[int]:
+            await asyncio.sleep(seconds)
+            session = await simulation.driver.mongo(1, is_hasty=False)
+            members = (await session.command({"replSetGetStatus": 1, "$db": "admin"}))["members"]
+            assert (await session.command({"hello": 1}))["hosts"] == [member["name"] for member in members]
+            return [member["state"] for member in members]
+
+        other = simulation.gateways[0]
+        other.stop()
+        assert simulation.run(states_after(2)) == [1]
+        other.start()
+        assert simulation.run(states_after(2)) == [2, 1]
+        other.kill()
+        assert simulation.run(states_after(100)) == [8, 1]
+        assert simulation.run(states_after(100)) == [1]
 
 
 def test_a_later_primary_has_a_greater_election_id():
@@ -51,6 +80,10 @@ class LateCluster:
             await asyncio.Event().wait()
         self.rows = self.rows or {}
 
+    async def shard_map(self) -> Any:
+        self._count()
+        return SimpleNamespace(cluster="ours")
+
     async def put(self, key: bytes, value: str, **_: Any) -> int:
         self._table()[key] = VersionedRow(key, value.encode(), 1)
         return 1
@@ -66,7 +99,7 @@ class LateCluster:
         return SimpleNamespace(with_versions=rows)
 
 
-@pytest.mark.parametrize("answered", range(5))
+@pytest.mark.parametrize("answered", range(7))
 def test_a_gateway_that_starts_without_a_leader_joins_later(answered: int, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(replica_set, "_RETRY_S", 0)
 

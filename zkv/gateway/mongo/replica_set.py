@@ -4,8 +4,11 @@ Every gateway accepts writes, because the cluster orders them. The primary only 
 gateways may briefly disagree about it. Each gateway stores a row with its addresses. The primary stores one more row,
 which expires unless it is renewed. Another gateway then takes over with a conditional put.
 
+A member that vanishes stays listed for some minutes, by a further row with a longer TTL. A driver interrupts its writes
+to that member only when its monitor times out, and it ends the monitor of a member that is no longer listed.
+
 Addresses that answer as `mongos` are not members, and have a separate row. The primary also does the background work.
-So while the set has no member, a gateway with only such addresses becomes the primary.
+So while no member runs, a gateway with only such addresses becomes the primary.
 """
 
 import asyncio
@@ -22,7 +25,14 @@ from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.scan import VersionedRow
 from zkv.core.client.transactions.change_waits import wait_for_range
 from zkv.core.client.transactions.transaction import scan_range
-from zkv.documents.store.layout.keys import GATEWAY_MARK, GATEWAY_MEMBERS, GATEWAY_ROUTERS, GATEWAYS, TABLE
+from zkv.documents.store.layout.keys import (
+    GATEWAY_LIST,
+    GATEWAY_MARK,
+    GATEWAY_MEMBERS,
+    GATEWAY_ROUTERS,
+    GATEWAYS,
+    TABLE,
+)
 from zkv.documents.store.layout.requests import create_table
 from zkv.errors import ConditionFailed, TableExists, Timeout, ZkvError
 from zkv.gateway.background import keep_running
@@ -32,8 +42,9 @@ from zkv.net import machine
 NAME: Final = "rs0"
 _PRIMARY: Final = GATEWAYS + b"primary"
 _NUMBER_IN_KEY: Final = re.compile(GATEWAY_MARK + b"([0-9a-f]{16})$")
-_TTL_S: Final = 6.0  # of all rows
+_TTL_S: Final = 6.0  # of the rows that show a running gateway
 _RENEWAL_S: Final = _TTL_S / 3
+_LISTING: Final = Renewal(ttl_s=180.0, every_s=60.0, timeout_s=10.0)
 _WATCH_S: Final = 60.0
 _RETRY_S: Final = 0.5
 
@@ -50,6 +61,7 @@ class Topology(NamedTuple):
     primary: str = ""
     election: int = 0
     routers: tuple[str, ...] = ()  # the addresses that answer as `mongos`
+    down: tuple[str, ...] = ()  # those of `hosts` that have vanished
 
     @property
     def election_id(self) -> ObjectId:
@@ -57,9 +69,9 @@ class Topology(NamedTuple):
         return ObjectId(b"\x7f\xff\xff\xff" + self.election.to_bytes(8, "big"))
 
 
-def topology_of(rows: Iterable[VersionedRow], own: Iterable[str]) -> Topology:
+def topology_of(rows: Iterable[VersionedRow], own: Iterable[str], list_prefix: bytes) -> Topology:
     """Return the topology that the gateways' rows describe. The addresses in `own` are always members."""
-    hosts, routers = set(own), list[str]()
+    hosts, routers, listed = set(own), list[str](), set[str]()
     primary, election = "", 0
     for row in rows:
         if row.key == _PRIMARY:
@@ -68,7 +80,10 @@ def topology_of(rows: Iterable[VersionedRow], own: Iterable[str]) -> Topology:
             hosts.update(row.value.decode().split())
         elif row.key.startswith(GATEWAY_ROUTERS):
             routers += row.value.decode().split()
-    return Topology(tuple(sorted(hosts)), primary, election, tuple(sorted(set(routers))))
+        elif row.key.startswith(list_prefix):
+            listed.add(row.key.removeprefix(list_prefix).decode())
+    down = tuple(sorted(listed - hosts))
+    return Topology(tuple(sorted(hosts | listed)), primary, election, tuple(sorted(set(routers))), down)
 
 
 class ReplicaSet:
@@ -90,7 +105,7 @@ class ReplicaSet:
         self.topology = Topology(tuple(sorted(addresses)))
         self.process = ObjectId(machine.token_bytes(12))
         self.changes = 0  # of the topology
-        self.has_others = True  # whether another gateway has a row, or the rows have not been read yet
+        self.has_others = True  # whether another gateway runs, or the rows have not been read yet
         self._client = client
         self._addresses = addresses
         self.number = int.from_bytes(machine.token_bytes(8), "big")
@@ -100,6 +115,8 @@ class ReplicaSet:
         values = {key: " ".join(some) for key, some in rows.items() if some}
         self._own_keys = {_PRIMARY, *rows}
         self._presence = Presence(client, lambda: values, Renewal(_TTL_S, _RENEWAL_S, _RENEWAL_S), TABLE)
+        self._list_prefix = GATEWAY_LIST
+        self._listing = Presence(client, self._list_rows, _LISTING, TABLE)
         self._election = 0  # of this gateway's own row as the primary; 0: it has none
         self._changed = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
@@ -128,18 +145,25 @@ class ReplicaSet:
             with suppress(ZkvError):
                 return await self._join()
 
+    def _list_rows(self) -> dict[bytes, str]:
+        return {self._list_prefix + address.encode(): "" for address in self._addresses}
+
     async def _join(self) -> None:
         with suppress(TableExists):
             await self._client.ask(create_table(machine.random))
+        # A restored backup can have the list of another cluster, to whose gateways no driver may be sent.
+        self._list_prefix = GATEWAY_LIST + f"{(await self._client.shard_map()).cluster}/".encode()
         await self._presence.announce()
+        await self._listing.announce()
         rows = await self._read()
-        topology = topology_of(rows, self._addresses)
+        topology = topology_of(rows, self._addresses, self._list_prefix)
         if topology.primary in self._addresses:  # the row is left from a process that crashed at this address
             await self._take_over(topology.election)
             rows = await self._read()
         await self._apply(rows)
         self._tasks.append(keep_running("mongo", self._follow))
         self._tasks.append(keep_running("mongo", lambda: self._presence.keep("mongo", self._renew_election)))
+        self._tasks.append(keep_running("mongo", lambda: self._listing.keep("mongo")))
 
     async def stop(self) -> None:
         """Leave the set, so that another gateway becomes the primary at once."""
@@ -149,7 +173,7 @@ class ReplicaSet:
         await asyncio.gather(*self._tasks, return_exceptions=True)
         with suppress(ZkvError):  # the rows expire by themselves
             await self._resign()
-            await self._presence.leave()
+            await asyncio.gather(self._listing.leave(), self._presence.leave())
 
     async def wait_for_change(self, changes: int, timeout_s: float) -> None:
         """Wait until the counter `self.changes` differs from `changes`, but at most for `timeout_s`."""
@@ -185,18 +209,18 @@ class ReplicaSet:
         return [row async for row in self._client.scan(prefix=GATEWAYS, table=TABLE).with_versions()]
 
     async def _apply(self, rows: Sequence[VersionedRow]) -> None:
-        self.has_others = any(row.key not in self._own_keys for row in rows)
+        self.has_others = any(row.key not in self._own_keys and not row.key.startswith(GATEWAY_LIST) for row in rows)
         if self.on_join:
             numbers = {int(found[1], 16) for row in rows if (found := _NUMBER_IN_KEY.search(row.key))}
             self.on_join(numbers - {self.number})
             self.on_join = None
-        topology = topology_of(rows, self._addresses)
-        may_be_primary = bool(self._addresses) or not topology.hosts
+        topology = topology_of(rows, self._addresses, self._list_prefix)
+        may_be_primary = bool(self._addresses) or topology.hosts == topology.down
         if not may_be_primary:
             await self._resign()
         elif not topology.election:
             await self._take_over(0)
-            topology = topology_of(await self._read(), self._addresses)
+            topology = topology_of(await self._read(), self._addresses, self._list_prefix)
         self.set_topology(topology)
 
     def set_topology(self, topology: Topology) -> None:

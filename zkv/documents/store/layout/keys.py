@@ -45,6 +45,7 @@ on them costs one log entry. The letter after the `/` is the kind of the row:
     catalogue/ w ID BUCKET / o NAME        since when these pieces have no TTL and wait for their commit
     catalogue/ x NONCE DATABASE            the collections that a drop of the database must still drop
     gateways/ KIND / NAME                  the addresses of a running MongoDB gateway; it expires
+    gateways/listed/ CLUSTER / ADDRESS     a member of the replica set, which may be down; it expires
 
 A bucket that outgrows its shard is cut: its key group is divided among several shards. Before the first cut, it gets a
 bucket root: the key group `ID ! [BUCKET] /`, which is never cut. The rows c, e, j, n, r and s are then written in the
@@ -81,6 +82,7 @@ CATALOGUE_DATABASE_DROPS: Final = b"catalogue/x"
 GATEWAYS: Final = b"gateways/"
 GATEWAY_MEMBERS: Final = b"gateways/member/"
 GATEWAY_ROUTERS: Final = b"gateways/mongos/"
+GATEWAY_LIST: Final = b"gateways/listed/"
 GATEWAY_MARK: Final = b"5-"  # begins the name of a gateway of protocol 5 or later; older ones have only hex digits
 
 INDEXES: Final = b"c"

@@ -14,6 +14,7 @@ from zkv.net import machine
 
 _PRIMARY: Final = 1
 _SECONDARY: Final = 2
+_DOWN: Final = 8
 _SHARD_FIELDS: Final[Fields] = {"key": DOCUMENT, "unique": FLAG, "collation": DOCUMENT, "numInitialChunks": INTEGER}
 
 
@@ -58,6 +59,8 @@ async def replica_set_status(call: Call) -> Reply:
 def _member(number: int, host: str, call: Call, *, is_primary: bool) -> dict[str, Any]:
     state, name = (_PRIMARY, "PRIMARY") if is_primary else (_SECONDARY, "SECONDARY")
     member = {"_id": number, "name": host, "health": 1.0, "state": state, "stateStr": name}
+    if host in call.gateway.replica_set.topology.down:
+        member |= {"health": 0.0, "state": _DOWN, "stateStr": "(not reachable/healthy)"}
     return member | ({"self": True} if host == call.peer.address else {})
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from importlib.util import find_spec
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Annotated, Self
+from typing import TYPE_CHECKING, Annotated, Literal, Self
 
 import msgspec
 import typer
@@ -21,13 +21,18 @@ if TYPE_CHECKING:
 
 _UNITS = {"s": 1.0, "m": 60.0, "h": 3600.0}
 _SECONDS_MAX = 7 * 24 * 3600
+_Seed = Annotated[
+    int | None, typer.Option(help="Seed of all random choices; default: a random seed, which is printed.")
+]
+_Network = Annotated[
+    Literal["zones", "regions", "thin"] | None,
+    typer.Option(help="Round trip and rate of all links: 2 ms at 1,000 Mbit/s, 150 ms at 100, or 30 ms at 20."),
+]
 
 
 def chaos(
     duration: Annotated[str, typer.Option("--for", metavar="TIME", help="Duration: 90s, 20m, 1h.")] = "60s",
-    seed: Annotated[
-        int | None, typer.Option(help="Seed of all random choices; default: a random seed, which is printed.")
-    ] = None,
+    seed: _Seed = None,
     nodes: Annotated[int, typer.Option(min=3, max=9, help="Number of nodes of the new cluster.")] = 3,
     coordinators: Annotated[
         int, typer.Option(min=1, max=5, help="Number of coordinators of the new cluster: 1, 3 or 5.")
@@ -54,6 +59,7 @@ def chaos(
     lone: Annotated[
         bool, typer.Option("--lone", help="Send requests one at a time, so that nodes take their shortcuts.")
     ] = False,
+    network: _Network = None,
     namespaces: Annotated[bool, typer.Option(help="Use network namespaces if the system permits it.")] = True,
     keep: Annotated[
         Path | None, typer.Option(metavar="DIR", help="Directory for the history and the logs; it must be empty.")
@@ -67,19 +73,17 @@ def chaos(
 
     Example: zkv chaos --for 60s --faults kill-leader,cut-pair
     Example: zkv chaos --for 10m --gateways 2
+    Example: zkv chaos --for 10m --network regions
     """
     from zkv.lab.chaos import isolation  # only for this command
-    from zkv.lab.chaos.faults import FAULTS
     from zkv.lab.chaos.run import RunSettings, run
 
     if faults == "list":
-        show_table(
-            ["kind", "effect", "requires"], [(kind, fault.about, fault.needs.value) for kind, fault in FAULTS.items()]
-        )
+        _list_faults()
         return
     seconds = _seconds(duration)
     _check_options(coordinators, address, keep, yes=yes)
-    _check_gateway_options(gateways, address)
+    _check_new_cluster_options(gateways, network, address)
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that SIGTERM stops all child processes, too
     seed = random.SystemRandom().randrange(1 << 32) if seed is None else seed
     folder = Path(tempfile.mkdtemp(prefix=f"zkv-chaos-{seed}-")) if keep is None else keep.absolute()
@@ -94,6 +98,7 @@ def chaos(
         address=address,
         rate_per_s=rate,
         lone=lone,
+        network=network or "",
         not_isolated=_isolate(isolation.enter, address, namespaces=namespaces),
     )
     note(f"chaos for {seconds:g} s with seed {seed}; history and logs: {folder}")
@@ -101,6 +106,14 @@ def chaos(
         verdict = run(settings, screen)
     _report(verdict, folder, as_json=as_json)
     raise typer.Exit(0 if verdict.passed else FAILED)
+
+
+def _list_faults() -> None:
+    from zkv.lab.chaos.faults import FAULTS  # only for this command
+
+    show_table(
+        ["kind", "effect", "requires"], [(kind, fault.about, fault.needs.value) for kind, fault in FAULTS.items()]
+    )
 
 
 def _report(verdict: "RunVerdict", folder: Path, *, as_json: bool) -> None:
@@ -122,7 +135,9 @@ def _check_options(coordinators: int, address: str, keep: Path | None, *, yes: b
         raise typer.BadParameter(f"--keep {keep} is not empty")
 
 
-def _check_gateway_options(gateways: int, address: str) -> None:
+def _check_new_cluster_options(gateways: int, network: str | None, address: str) -> None:
+    if network and address:
+        raise typer.BadParameter("--network needs a new cluster, not --address: its processes run behind a proxy")
     if gateways and address:
         raise typer.BadParameter("--gateways needs a new cluster, not --address: its loads flush databases")
     if gateways and find_spec("redis") is None:

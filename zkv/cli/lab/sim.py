@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from zkv.cli import options as o
 from zkv.cli.render import is_terminal, note, print_json
 from zkv.lab.sim.crossed.matrix import Matrix
-from zkv.lab.sim.plan import Plan, decode_plan, encode_plan, for_caches
+from zkv.lab.sim.plan import NetworkName, Plan, decode_plan, encode_plan, for_caches
 from zkv.lab.sim.report import Report
 
 _HOUR_MS = 3_600_000
@@ -54,6 +54,7 @@ def sim(
         int | None,
         typer.Option(metavar="N", min=1, max=5, help="Number of gateways, with loads of Redis and MongoDB clients."),
     ] = None,
+    network: Annotated[NetworkName | None, typer.Option(help="Links of all hosts; default: by the seed.")] = None,
     trace: Annotated[bool, typer.Option("--trace", help="Print each event of the run.")] = False,
     shrink: Annotated[
         bool, typer.Option("--shrink", help="Search a smaller run with the same failure and print its plan.")
@@ -76,7 +77,7 @@ def sim(
     Example: zkv sim --seed 1 --runs 100 --crossed --lone
     """
     settings = decode_plan(plan)
-    changes: dict[str, object] = {"bursts": bursts, "gateways": gateways}
+    changes: dict[str, object] = {"bursts": bursts, "gateways": gateways, "network": network}
     changes |= {"calm_ms": None if calm is None else int(calm * 1_000)}
     settings = replace(settings, **{name: value for name, value in changes.items() if value is not None})
     settings = replace(settings, quiet=True) if quiet else settings

@@ -2,7 +2,7 @@
 
 import subprocess
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -20,18 +20,18 @@ _HOST = "127.0.0.1"
 class Proxies:
     """Starts and controls the proxy process, which has a port for each process of the cluster. It implements `Network`.
 
-    `data` contains the data directories, by which the proxy identifies the processes. Only one thread may use this
-    object.
+    `data` contains the data directories, by which the proxy identifies the processes. `folders` has those that lie
+    elsewhere. Only one thread may use this object.
     """
 
     name = "proxies between the processes"
 
-    def __init__(self, names: Sequence[str], data: Path) -> None:
+    def __init__(self, names: Sequence[str], data: Path, folders: Mapping[str, Path] | None = None) -> None:
         owners = [*names, *filter(is_coordinator, names)]  # a coordinator has a second port for its broadcasts
         self._claimed = ClaimedPorts(2 * len(owners))
         addresses = [f"{_HOST}:{number}" for number in self._claimed.ports]
         ports = [
-            ProxyPort(name, listen, target, str(data / name))
+            ProxyPort(name, listen, target, str((folders or {}).get(name, data / name)))
             for name, listen, target in zip(owners, addresses, addresses[len(owners) :], strict=False)
         ]
         self._cut: set[Link] = set()

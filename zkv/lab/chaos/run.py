@@ -18,7 +18,7 @@ from zkv.core.client import admin
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.errors import ZkvError
+from zkv.errors import StartError, ZkvError
 from zkv.lab.chaos import fault_schedule, timeline_plot, verdict
 from zkv.lab.chaos.application_load import read_banks, records_of
 from zkv.lab.chaos.event_log import ChaosFailed, Listener, RunLog
@@ -28,6 +28,7 @@ from zkv.lab.chaos.final_reads import read_all
 from zkv.lab.chaos.gateway_load import GatewayLoadSettings, read_result
 from zkv.lab.chaos.history_file import now_ns
 from zkv.lab.chaos.keys import FAULT_SPLIT_POINTS, GENERATION_S, HASH, RANGE, SHARDS, SPLITS, parse_name
+from zkv.lab.chaos.link_check import check_links
 from zkv.lab.chaos.load import LoadSettings, cache_hits_of
 from zkv.lab.chaos.load_processes import LoadProcesses, Settings
 from zkv.lab.chaos.namespaces import Namespaces
@@ -38,6 +39,7 @@ from zkv.lab.chaos.shortcut_turns import ShortcutTurnCount
 from zkv.lab.chaos.small_disk import SmallDisk
 from zkv.lab.chaos.verdict import RunData, RunVerdict
 from zkv.lab.checkers.history import Call, Verb, from_lines
+from zkv.lab.links import NETWORKS
 from zkv.testing.cluster import Cluster, coordinator_names
 
 _PROCESSES, _TASKS = 3, 8
@@ -53,7 +55,8 @@ class RunSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The settings of a chaos run. `address` is that of an existing cluster, or "" to start one.
 
     `not_isolated` says why this process has no private network and mounts, and is "" if it has them. With `lone`, each
-    load process is a lone caller: it sends one request at a time, so that shortcuts are taken.
+    load process is a lone caller: it sends one request at a time, so that shortcuts are taken. `network` is a key
+    of NETWORKS, or "" for links without delay.
     """
 
     seconds: float
@@ -66,6 +69,7 @@ class RunSettings(msgspec.Struct, frozen=True, kw_only=True):
     address: str = ""
     rate_per_s: float = 400.0
     lone: bool = False
+    network: str = ""
     not_isolated: str = ""
 
 
@@ -99,6 +103,8 @@ class _Run:
             run_log.log(f"{kind} is skipped: {reason}")
         addresses = [settings.address] if settings.address else self._start_cluster()
         with zkv.connect(*addresses, timeout_s=30.0) as client, self._tables(client) as tables:
+            if settings.network:
+                self._shape_links(client)
             shard_of = _shard_function(client, tables)
             began_ns = now_ns()
             load = self._stack.enter_context(LoadProcesses(self._loads(addresses, tables, began_ns), settings.folder))
@@ -164,11 +170,12 @@ class _Run:
         names = [*coordinators, *(f"node{number}" for number in range(1, settings.nodes + 1))]
         data = settings.folder / "cluster"
         spare = f"node{settings.nodes + 1}"
-        self._network = self._create_network([*names, spare], data)
-        places = dict(self._network.places) if self._network is not None else {}
         if not settings.not_isolated:
             self._disk = SmallDisk(settings.folder / "small-disk", names[-1])
             self._stack.callback(self._disk.close)
+        self._network = self._create_network([*names, spare], data)
+        places = dict(self._network.places) if self._network is not None else {}
+        if self._disk is not None:
             places[names[-1]] = replace(places[names[-1]], folder=self._disk.folder)
             self._run_log.log(f"{names[-1]} has its data directory on a small file system")
         self._cluster = Cluster(
@@ -184,13 +191,29 @@ class _Run:
         self._run_log.log(f"a cluster of {description} serves at {self._cluster.address}")
         return self._cluster.addresses()
 
+    def _shape_links(self, client: zkv.Client) -> None:
+        """Give all links their distance and rate, and check the cluster on them before any fault."""
+        proxies, link = self._network, NETWORKS[self._settings.network]
+        assert isinstance(proxies, Proxies)
+        client.ask(admin.set_gathering(is_on=False)).result()  # distant hosts share no cores
+        proxies.shape(link)
+        self._run_log.log(f"all links have {link.describe()}")
+        nodes = [node.node for node in client.shard_map().nodes]
+        if self._try_step(lambda: check_links(client, proxies, nodes)):
+            self._run_log.log("large rows were sent about once, without an election")
+
     def _create_network(self, names: Sequence[str], data: Path) -> Network | None:
-        """Create a network that can cut links: namespaces if possible, else proxies. Return None if neither works."""
+        """Create a network that can cut links: namespaces if possible, else proxies. Return None if neither works.
+
+        Only proxies give links a distance on every kernel.
+        """
         network: Network
-        if not self._settings.not_isolated:
+        if not self._settings.not_isolated and not self._settings.network:
             network = Namespaces(names)
         elif SOCKETS.exists():
-            network = Proxies(names, data)
+            network = Proxies(names, data, {self._disk.node: self._disk.folder} if self._disk else {})
+        elif self._settings.network:
+            raise StartError(f"--network needs {SOCKETS} to tell the processes apart", advice="run it on Linux")
         else:
             return None
         self._stack.callback(network.close)

@@ -1,10 +1,13 @@
 """The plan of a run: its size, and what to leave out. Seed and plan determine a run completely."""
 
+from typing import Literal
+
 import msgspec
 
 from zkv.errors import InvalidRequest
 
 _CACHE_BURST_MS = 3_000
+NetworkName = Literal["loopback", "zones", "regions", "thin", "far"]
 
 
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -36,6 +39,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     whims: bool = False  # also send conflicting admin commands (zkv.lab.sim.faults.conflicting_admin)
     # rounds of all availability tests at the end; 0: the seed selects the tests (zkv.lab.sim.faults.availability)
     trials: int = 0
+    network: NetworkName | None = None  # the links of all hosts; None: the seed selects them (zkv.lab.sim.distance)
 
 
 def for_caches(plan: Plan) -> Plan:

@@ -17,6 +17,7 @@ from zkv.lab.sim.backups import BackupLoad, check_backups
 from zkv.lab.sim.checkers.convergence import unconverged
 from zkv.lab.sim.checkers.gathered_leaders import GatheringChecker
 from zkv.lab.sim.crossed.run import CrossedRun
+from zkv.lab.sim.distance import check_bulk_rows, draw_link
 from zkv.lab.sim.environment.world import MS, SECOND, InvariantViolation, World, describe_error
 from zkv.lab.sim.faults.availability import STABLE_US, AvailabilityScenario, AvailabilityTest, draw_tests
 from zkv.lab.sim.faults.bootstrap import kill_joining_node, kills_joining_node
@@ -103,7 +104,12 @@ class Run:
             draw_snapshot_limits(self.world.rng("chunks"), swarm.kinds) if plan.elastic else {}
         )
         self._testbed = testbed = Testbed(
-            self.world, swarm, nodes=_NODES, coordinators=plan.coordinators, has_twins=plan.twins
+            self.world,
+            swarm,
+            nodes=_NODES,
+            coordinators=plan.coordinators,
+            has_twins=plan.twins,
+            link=draw_link(self.world, plan),
         )
         self.cluster = testbed.cluster
         self.clients = testbed.clients
@@ -185,6 +191,16 @@ class Run:
         if self.gateways is not None:
             self.gateways.check()
         self._check_history()
+        if self._plan.quiet:
+            self._check_quiet_run()
+
+    def _check_quiet_run(self) -> None:
+        """Check that no leader was unseated, and that large rows are sent about once."""
+        if "squeeze" not in self.swarm.kinds and not self._plan.elastic:  # tiny logs and moves cause snapshots
+            for failure in check_bulk_rows(self._testbed, TABLES[0]):
+                self.report.fail(failure)
+        if self.checkers.unseated:
+            self.report.fail(f"without a fault, {self.checkers.unseated} elections have begun")
 
     @contextmanager
     def ending(self) -> Iterator[None]:

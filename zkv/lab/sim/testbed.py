@@ -4,6 +4,7 @@ from zkv.core.protocol.connection_string import Credentials
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
 from zkv.lab.checkers.history import Recorder
+from zkv.lab.links import LOOPBACK, HostLink
 from zkv.lab.sim.checkers.convergence import leaked_bytes, map_differences, replica_errors
 from zkv.lab.sim.checkers.raft_invariants import RaftInvariants
 from zkv.lab.sim.environment.world import MS, World
@@ -29,7 +30,16 @@ class Testbed:
     be the newest. `recorder` keeps the history of their calls.
     """
 
-    def __init__(self, world: World, swarm: Swarm, *, nodes: int, coordinators: int, has_twins: bool = False) -> None:
+    def __init__(
+        self,
+        world: World,
+        swarm: Swarm,
+        *,
+        nodes: int,
+        coordinators: int,
+        has_twins: bool = False,
+        link: HostLink = LOOPBACK,
+    ) -> None:
         self.world = world
         self.swarm = swarm
         self.cluster = Cluster(
@@ -41,6 +51,9 @@ class Testbed:
             coordinators=coordinators,
             has_twins=has_twins,
         )
+        self.link = link  # of all hosts, during the whole run
+        if link != LOOPBACK:
+            self.cluster.network.shape(link)
         self.clients: list[SimClient] = []
         self.recorder = Recorder()
         self.checkers = RaftInvariants(world, lambda: self.cluster.coordinator.core.state)
@@ -168,7 +181,7 @@ class Testbed:
         world = self.world
         world.trace(report.result.encode())
         report.trace = world.trace_hash
-        report.weather = self.swarm.describe()
+        report.weather = self.swarm.describe() + ("" if self.link == LOOPBACK else f"; {self.link.describe()}")
         report.simulated_ms = world.now_us // MS
         report.events = world.events
         report.frames = self.cluster.network.sent

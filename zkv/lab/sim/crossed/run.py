@@ -24,6 +24,7 @@ from zkv.lab.sim.crossed.settings import (
     set_large_quotas,
     simulate_large_data,
 )
+from zkv.lab.sim.distance import draw_link
 from zkv.lab.sim.environment.world import MS, SECOND, World
 from zkv.lab.sim.faults.injector import FaultInjector
 from zkv.lab.sim.faults.swarm import FAULT_KINDS, READ_CACHE, Swarm, draw
@@ -55,7 +56,12 @@ class CrossedRun:
         swarm = replace(_draw_swarm(world, plan), limits=self.limits)
         swarm = with_short_delays(world, swarm) if plan.lone else swarm
         self._testbed = testbed = Testbed(
-            world, swarm, nodes=_NODES, coordinators=plan.coordinators, has_twins=plan.twins
+            world,
+            swarm,
+            nodes=_NODES,
+            coordinators=plan.coordinators,
+            has_twins=plan.twins,
+            link=draw_link(world, plan),
         )
         self._scene = Scene(testbed, self.report, lone=plan.lone, settings=settings)
         self._injector = FaultInjector(testbed.cluster, swarm, plan.skip, self._join, testbed.order, lambda rng: "")

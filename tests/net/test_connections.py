@@ -40,7 +40,8 @@ class Server:
 
 
 @pytest.fixture
-def server() -> Iterator[Server]:
+def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
+    monkeypatch.setattr(sockets, "_HANDSHAKE_MS", 1_000)
     with ClaimedPorts(1) as claimed:
         created = Server(claimed.ports[0], most=8)
         yield created

@@ -18,7 +18,7 @@ from zkv import limits
 from zkv.client import guards
 from zkv.client.socket_loop import SocketLoop
 from zkv.core.client.request import KeyRequest
-from zkv.core.client.retry_policy import ATTEMPT_MS
+from zkv.core.client.retry_policy import ATTEMPT_MS, attempt_ms
 from zkv.core.client.shortcut import LOOK_MS, UNUSUAL, Handover, Shortcut
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.errors import BadFrame, StartError
@@ -219,7 +219,8 @@ class Lanes:
         """Return a connection for the lane: its old one if that may still connect, or else a new one.
 
         Returns None if the lanes have their maximum of connections, the router has dropped the address, or no socket
-        can be used.
+        can be used. A node with slow replies gets no new one, because only the router sees a transfer's progress.
+        After a silent connection, the router first measures the repeated call.
         """
         if not hasattr(select, "poll"):  # eventlet removes it
             return None
@@ -230,7 +231,10 @@ class Lanes:
                 sockets.update_address(line.dealer)
                 return line
             self._lines.pop((lane, address)).dealer.close(linger=0)
-        if len(self._lines) >= limits.LANE_CONNECTIONS_MAX or address not in self._loop.router.endpoints.by_address:
+        endpoint = self._loop.router.endpoints.by_address.get(address)
+        if endpoint is None or len(self._lines) >= limits.LANE_CONNECTIONS_MAX:
+            return None
+        if (line is not None and line.is_silent) or attempt_ms(endpoint.reply_ms, 0) > attempt_ms(0, 0):
             return None
         try:
             line = self._lines[lane, address] = _Line(sockets.dealer(self._loop.context, target), target, now)

@@ -6,26 +6,31 @@ from typing import Final
 import zmq
 
 from zkv.client import refused_handshakes
+from zkv.core.client.liveness import Traffic
 from zkv.core.protocol.key_migration import secured_address
 from zkv.errors import StartError
 from zkv.net import sockets
 from zkv.net.keys import Keys
 from zkv.net.poller import Poller, Socket
+from zkv.net.tcp_traffic import traffic_of
 
-_MONITORED_EVENTS: Final = zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | refused_handshakes.EVENTS
+_MONITORED_EVENTS: Final = (
+    zmq.EVENT_CONNECTED | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | refused_handshakes.EVENTS
+)
 _CONTEXT_FILES: Final = 16  # file descriptors of a context with one connection, and a reserve
 
 
 class Link:
     """A connection to one address, or to the secured port of the same process, and the monitor of its state."""
 
-    __slots__ = ("address", "dealer", "handshakes", "is_refused", "is_secured", "monitor")
+    __slots__ = ("address", "dealer", "descriptors", "handshakes", "is_refused", "is_secured", "monitor")
 
     def __init__(self, context: zmq.Context[Socket], address: str, *, is_secured: bool = False) -> None:
         self.address = address
         self.is_secured = is_secured
         self.handshakes = refused_handshakes.Handshakes(has_keys=sockets.keys_of(context) is not None)
         self.is_refused = False  # libzmq does not always connect again, so the link must be replaced
+        self.descriptors: list[int] = []  # of its TCP connections, the oldest first; two while it tries two keys
         connected, events = address, _MONITORED_EVENTS
         if is_secured:
             connected, events = secured_address(address), events | zmq.EVENT_CLOSED
@@ -48,6 +53,11 @@ class OpenSockets:
         self.poller = Poller()
         self.links: dict[str, Link] = {}
         self.subscribers: dict[str, Socket] = {}
+
+    def traffic(self, address: str) -> Traffic:
+        """Return what the operating system knows about the connection to this address."""
+        link = self.links.get(address)
+        return traffic_of(link.descriptors[0]) if link is not None and link.descriptors else Traffic()
 
     def close(self, *, clean: bool) -> None:
         """Close every socket, then the context: libzmq waits for open sockets when a context ends."""

@@ -16,7 +16,7 @@ EVENTS: Final[int] = (
     zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL | zmq.EVENT_HANDSHAKE_FAILED_AUTH
 )
 REFUSED_MS: Final = 1_000
-QUICK_MS: Final = 900  # between two failures: less than the time limit of a handshake
+QUICK_MS: Final = 900  # between two failures: less than the time limit of a handshake in any release
 NEEDS_KEYS: Final = "accepts only clients with keys: connect with `--keys FILE`, ZKV_KEYS or `keys=`"
 UNKNOWN_KEY: Final = "does not accept the key of this client: give the key file of this cluster"
 NO_KEYS: Final = "has no keys: connect without `--keys`, ZKV_KEYS and `keys=`"

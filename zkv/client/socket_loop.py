@@ -78,6 +78,7 @@ class SocketLoop:
             credentials=credentials,
             cache=cache,
         )
+        self.router.liveness.traffic = self._open.traffic
         self.shortcuts = LoopShortcuts(self.router)
         self.poller = self._open.poller
         self.context = self._open.context
@@ -235,7 +236,12 @@ class SocketLoop:
         now = now_ms()
         while has_message(link.monitor):
             event, value = _EVENT.unpack(link.monitor.recv_multipart(sockets.NOW)[0])
-            if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
+            if event == zmq.EVENT_DISCONNECTED and value in link.descriptors:
+                link.descriptors.remove(value)
+            if event == zmq.EVENT_CONNECTED:
+                link.descriptors.append(value)
+                self.router.endpoints.port_opened(link.address)
+            elif event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
                 link.handshakes.succeeded()
                 self.router.connected(link.address, now)
             elif event == zmq.EVENT_CLOSED:  # no connection: the port is closed
@@ -248,8 +254,7 @@ class SocketLoop:
     def _handshake_failed(self, link: Link, reason: str, now: int) -> None:
         """After a failed handshake, try the secured port, or tell the router that the process refuses the client.
 
-        `reason` says why it refuses. If that is "", it may accept the client later, and the failure is only recorded
-        for error texts.
+        `reason` says why it refuses. If that is "", it may accept the client later.
         """
         if reason in (NO_KEYS, OTHER_KEYS) and not link.is_secured:
             self._ports.use(link.address, reason)
@@ -258,8 +263,6 @@ class SocketLoop:
             link.is_refused = True
             self.router.refused(link.address, reason)
             self._retry_ms = min(self._retry_ms, now + _RETRY_MS)
-        else:
-            self.router.endpoints.handshake_failed(link.address)
 
     def _leave_secured_port(self, link: Link, now: int) -> None:
         if reason := self._ports.leave(link.address, was_connected=link.handshakes.was_connected):

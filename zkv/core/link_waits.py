@@ -21,6 +21,11 @@ def wait_ms(least_ms: int, round_trip_ms: float, size: int = 0, bytes_per_ms: fl
     return max(least_ms, int(_MARGIN * round_trip_ms)) + int(size / bytes_per_ms)
 
 
+def connect_ms(least_ms: int, round_trip_ms: float = ROUND_TRIP_MS_MAX) -> int:
+    """Return the wait for a new connection: eight round trips or `least_ms`. With keys, its first reply takes six."""
+    return wait_ms(least_ms, 2 * round_trip_ms)
+
+
 def within_timeout(wanted_ms: int, least_ms: int, left_ms: int) -> int:
     """Shorten a wait to half of the caller's remaining time, so that a retry fits, but not below `least_ms`."""
     return min(wanted_ms, max(least_ms, left_ms // 2))

@@ -1,7 +1,7 @@
 """Limits the number of connections to the sockets of a process, because libzmq has no such limit.
 
 libzmq reports each connection with its descriptor, and the process shuts down those above the limits. libzmq itself
-closes a connection whose handshake takes longer than a second (ZMQ_HANDSHAKE_IVL), with or without keys.
+closes a connection whose handshake takes too long (ZMQ_HANDSHAKE_IVL), with or without keys.
 """
 
 import os
@@ -24,7 +24,7 @@ from zkv.net.poller import Poller, has_message
 _EVENTS: Final = zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED | zmq.EVENT_CLOSED
 _EVENT: Final = struct.Struct("=Hi")  # event and value; see zmq_socket_monitor(3)
 _LOG_PAUSE_S: Final = 60.0
-_HANDSHAKE_S: Final = 1.5  # an older connection has completed its handshake
+_HANDSHAKE_S: Final = 1.5  # by then, a handshake with keys has failed at a port without keys
 
 Socket = zmq.Socket[bytes]
 

@@ -13,6 +13,7 @@ from weakref import WeakKeyDictionary
 import zmq
 
 from zkv import limits
+from zkv.core.link_waits import ROUND_TRIP_MS_MAX, connect_ms
 from zkv.core.protocol.addresses import invalid_listen_address
 from zkv.core.protocol.key_migration import KeyStep, secured_address
 from zkv.errors import StartError
@@ -35,7 +36,10 @@ _TEMPORARY_ERRORS: Final = frozenset(
     {errno.EADDRNOTAVAIL, errno.ENODEV, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
 )
 _REBIND_S, _REBIND_PAUSE_S = 1.0, 0.001
-_RECONNECT_MS, _RECONNECT_MS_MAX, _CONNECT_MS, _HANDSHAKE_MS = 50, 500, 400, 1_000
+_RECONNECT_MS, _RECONNECT_MS_MAX = 50, 500
+# No round trip is known before a connection exists. TCP repeats its first packet after a second and then ever more
+# rarely, so a longer wait for it would delay the reconnection after an outage.
+_CONNECT_MS, _HANDSHAKE_MS = ROUND_TRIP_MS_MAX * 3 // 2, connect_ms(0)
 
 # Intervals at which a socket that is connected by host name is checked: while the name is unresolved, for a socket type
 # that can report its connection, and for one that cannot (SUB).
@@ -45,13 +49,15 @@ _UNKNOWN_S, _FOLLOW_S, _SUBSCRIBER_S = 0.02, 1.0, 30.0
 class _Route:
     """The connection of a socket to a named host. `address` is the connected one, or "" if there is none yet."""
 
-    __slots__ = ("address", "due_s", "host", "port")
+    __slots__ = ("address", "due_s", "host", "port", "tries", "waits")
 
     def __init__(self, host: str, port: str) -> None:
         self.host = host
         self.port = port
         self.address = ""
         self.due_s = 0.0
+        self.tries = 0  # addresses that were tried since the last connection
+        self.waits = 0  # further checks for which the present address is kept
 
 
 _routes: WeakKeyDictionary[zmq.Socket[bytes], _Route] = WeakKeyDictionary()
@@ -169,18 +175,24 @@ def update_address(socket: zmq.Socket[bytes]) -> None:
     """Reconnect a socket that is connected by host name to the host's next address, if a check is due.
 
     A dealer changes only while it has no connection. A subscriber changes only if the host no longer has its address.
+    After each round of a host's addresses, each gets more time, because a distant host needs seconds for a handshake.
     """
     route = _routes.get(socket)
     if route is None or time.monotonic() < route.due_s:
         return
     is_subscriber = socket.getsockopt(zmq.TYPE) == zmq.SUB
     if is_subscriber or not is_connected(socket):
-        address = _next_address(RESOLVER.addresses(route.host), route.address, stays=is_subscriber)
+        addresses = RESOLVER.addresses(route.host)
+        address = _next_address(addresses, route.address, stays=is_subscriber or route.waits > 0)
+        route.waits -= 1
         if address != route.address:
             if route.address:
                 _disconnect_from(socket, f"{route.address}:{route.port}")
             _connect_to(socket, f"{address}:{route.port}")
-            route.address = address
+            rounds = 0 if route.host == "localhost" else route.tries // len(addresses)
+            route.address, route.tries, route.waits = address, route.tries + 1, min(2 * rounds, _HANDSHAKE_MS // 1_000)
+    else:
+        route.tries = route.waits = 0
     route.due_s = time.monotonic() + (
         _UNKNOWN_S if not route.address else _SUBSCRIBER_S if is_subscriber else _FOLLOW_S
     )

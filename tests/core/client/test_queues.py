@@ -80,9 +80,9 @@ def test_many_workers_do_not_fight_for_the_first_job(site: Site) -> None:
 
 def requests_of_single_jobs(site: Site, workers: int) -> float:
     done, producer = list[int](), site.queue()
-    running = [site.start(work(site.queue(), done, timeout_s=4)) for _ in range(workers)]
+    running = [site.start(work(site.queue(), done, timeout_s=8)) for _ in range(workers)]
     before = 0
-    for number in range(25):
+    for number in range(65):
         if number == 5:
             before = sum(worker.requests for worker in running)
         site.put(producer, range(number, number + 1))
@@ -90,7 +90,7 @@ def requests_of_single_jobs(site: Site, workers: int) -> float:
         assert done == list(range(number + 1)), "each job is claimed at once"
     requests = sum(worker.requests for worker in running) - before
     site.finish(*running)
-    return requests / 20
+    return requests / 60
 
 
 @pytest.mark.slow

@@ -13,14 +13,13 @@ from zkv.cli.render import note, print_json, show_rows
 from zkv.core.client.admin import add_coordinator, remove_coordinator
 from zkv.core.protocol.messages import StatsRequest, StatusAnswer
 from zkv.errors import NotPossible, StartError, Timeout, Unavailable
-from zkv.net.direct_request import ask_directly
+from zkv.net.direct_request import ask_directly, status_timeout_s
 from zkv.server.settings import parse_group
 
 app = typer.Typer(invoke_without_command=True)
 
 _POLL_S = 0.2
 _WITHIN_S = 60.0
-_DIRECT_S = 2.0  # for the status of one coordinator
 _COLUMNS = ("name", "address", "role", "term", "match", "version", "state")
 
 WaitOption = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the change is complete.")]
@@ -131,7 +130,9 @@ def _statuses(address: str, timeout_s: float) -> Statuses:
         with o.connected(address, timeout_s) as client:
             return client.status()
     except Unavailable:
-        answers = [ask_directly(one.strip(), StatsRequest(1), min(timeout_s, _DIRECT_S)) for one in address.split(",")]
+        answers = [
+            ask_directly(one.strip(), StatsRequest(1), status_timeout_s(timeout_s)) for one in address.split(",")
+        ]
         rows = [msgspec.msgpack.decode(one.metrics, type=Row) for one in answers if isinstance(one, StatusAnswer)]
         if not rows:
             raise

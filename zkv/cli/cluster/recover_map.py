@@ -9,7 +9,7 @@ from zkv.cli import options as o
 from zkv.cli.render import print_json
 from zkv.core.protocol.messages import AdminError, RecoverMap, StatsRequest, StatusAnswer
 from zkv.errors import NotPossible, Timeout
-from zkv.net.direct_request import ask_directly
+from zkv.net.direct_request import ask_directly, status_timeout_s
 
 
 class FoundCluster(msgspec.Struct, frozen=True):
@@ -75,7 +75,8 @@ def _find_leader(addresses: list[str], timeout_s: float) -> tuple[str, tuple[Fou
     Raises NotPossible if there is no such coordinator.
     """
     answers = {
-        address: ask_directly(address, StatsRequest(1), min(timeout_s, 2.0)) for address in map(str.strip, addresses)
+        address: ask_directly(address, StatsRequest(1), status_timeout_s(timeout_s))
+        for address in map(str.strip, addresses)
     }
     for address, answer in answers.items():
         if isinstance(answer, StatusAnswer):

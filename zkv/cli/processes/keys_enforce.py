@@ -5,14 +5,14 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
 
+from zkv.core.link_waits import connect_ms
 from zkv.core.protocol.key_migration import KeyStep, KeyStepAnswer, SetKeyStep
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.errors import NotPossible
 from zkv.net.direct_request import ask_directly
 
 _THREADS: Final = 32
-_ANSWER_S: Final = 3.0
-_CONNECT_S: Final = 5.0
+_CONNECT_S: Final = connect_ms(0) / 1_000
 _DISCONNECT_S: Final = 1.0  # for the connections between processes that have just changed to keys
 _POLL_S: Final = 0.1
 
@@ -55,7 +55,7 @@ def enforce(processes: list[Process], confirm: Callable[[list[str]], None]) -> N
 
 def _ask(processes: list[Process], step: KeyStep | None) -> Mapping[Process, KeyStepAnswer | None]:
     def ask(process: Process) -> KeyStepAnswer | None:
-        answer = ask_directly(process.address, SetKeyStep(1, step), _ANSWER_S)
+        answer = ask_directly(process.address, SetKeyStep(1, step), _CONNECT_S)
         return answer if isinstance(answer, KeyStepAnswer) else None
 
     with ThreadPoolExecutor(_THREADS) as threads:  # together, so that they differ for a short time only

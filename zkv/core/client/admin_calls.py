@@ -9,11 +9,13 @@ from zkv.core.access.rules import AccessRules
 from zkv.core.client.admin import Statistics
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.endpoints import Endpoint
+from zkv.core.client.liveness import LOOK_AGAIN_MS
 from zkv.core.client.request import AdminCommand, AdminRequest, ClocksRequest
 from zkv.core.client.retry_policy import DEADLINE_MARGIN_MS, NO_CLUSTER_ADVICE, pause_ms
 from zkv.core.client.state import ClientState
 from zkv.core.cluster_clock import DOWN
-from zkv.core.protocol import features, versions
+from zkv.core.link_waits import connect_ms, wait_ms, within_timeout
+from zkv.core.protocol import features
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import (
     PolicyAnswer,
@@ -38,6 +40,7 @@ _NEEDS: Final[dict[type, features.Feature]] = {  # commands that older coordinat
     RenewStaging: features.STAGED_TABLES,
     SwitchTables: features.STAGED_TABLES,
 }
+# These three waits grow with the distance.
 ATTEMPT_MS: Final = 1_000  # a command without a reply for this long is sent again, perhaps to another coordinator
 STATS_MS: Final = 1_000  # a process that has not sent its statistics by then has none in the result
 CONNECT_MS: Final = 500  # how long a request for statistics waits for missing connections
@@ -74,6 +77,7 @@ class _Call:
         "next_ms",
         "redirects",
         "request",
+        "sent_ms",
         "stats",
         "submitted_ms",
         "table",
@@ -87,6 +91,7 @@ class _Call:
         self.submitted_ms = now_ms
         self.next_ms = now_ms  # when the next step is due
         self.tries = 0
+        self.sent_ms = 0  # of the last attempt
         self.coordinator = ""  # the address that got the last attempt
         self.lacks_coordinator = False  # at the last attempt
         self.redirects = 0
@@ -96,7 +101,7 @@ class _Call:
         self.finds_table = False  # the attempts of a drop so far have only asked for the id of the table
         self.table = TableId(0)  # the id that a drop has found
         self.stats: dict[str, Statistics | None] = {}
-        self.unanswered: set[int] = set()  # ids of requests for statistics that await a reply
+        self.unanswered: dict[int, str] = {}  # the receivers of requests for statistics that await a reply, by id
 
 
 class AdminCalls:
@@ -112,6 +117,7 @@ class AdminCalls:
     def __init__(self, state: ClientState) -> None:
         self._map_cache = state.map_cache
         self._endpoints = state.endpoints
+        self._liveness = state.liveness
         self._results = state.results
         self._outbox = state.outbox
         self._rng = state.rng
@@ -239,7 +245,7 @@ class AdminCalls:
         call = self._in_flight.pop(answer.id, None)
         if call is None or answer.id not in call.unanswered:
             return
-        call.unanswered.discard(answer.id)
+        del call.unanswered[answer.id]
         name = endpoint.address if isinstance(call.request, ClocksRequest) else endpoint.node or endpoint.address
         try:
             call.stats[name] = _stats_decoder.decode(answer.metrics)
@@ -263,7 +269,7 @@ class AdminCalls:
                 return False
             self._results.complete(request.token, None)
         elif request.all_nodes:
-            if call.tries == 0 or (call.unanswered and now_ms < call.next_ms):
+            if call.tries == 0 or self._awaits_stats(call, now_ms):
                 return False
             is_silent = all(stats is None for stats in call.stats.values())
             self._results.complete(request.token, (self._endpoints.rejection() if is_silent else None) or call.stats)
@@ -272,6 +278,14 @@ class AdminCalls:
         else:
             self._results.complete(request.token, shard_map.snapshot())
         return True
+
+    def _awaits_stats(self, call: _Call, now_ms: int) -> bool:
+        """Whether a missing status is still in time, or is arriving over a slow link."""
+        if call.next_ms <= now_ms < call.request.deadline_ms - 2 * LOOK_AGAIN_MS:
+            for address in call.unanswered.values():
+                if self._liveness.is_transferring(address, call.sent_ms, now_ms):
+                    call.next_ms = now_ms + LOOK_AGAIN_MS
+        return bool(call.unanswered) and now_ms < call.next_ms
 
     def _await_removal(self, call: _Call, now_ms: int) -> None:
         """Stop sending a drop that an earlier attempt has done, and let it end once the client's map lacks the table.
@@ -303,11 +317,14 @@ class AdminCalls:
             call.next_ms = now_ms + pause_ms(1, 0, self._rng)
             return
         if call.tries and self._awaits_reply(call):
+            if self._liveness.is_transferring(call.coordinator, call.sent_ms, now_ms):
+                call.next_ms = now_ms + LOOK_AGAIN_MS
+                return
             call.maybe_applied = call.maybe_applied or not call.finds_table
-            self._endpoints.suspect(call.coordinator, now_ms)
+            self._liveness.suspect(call.coordinator, now_ms)
             coordinator = self._endpoints.coordinator() or coordinator
         if isinstance(command, (m.DropTable, PolicyRequest, *_NEEDS)) and not coordinator.protocol:
-            self._outbox.add_message(coordinator.address, m.Hello(0, versions.PROTOCOL_VERSION, 0))
+            self._outbox.add_message(coordinator.address, self._endpoints.greeting(coordinator, now_ms))
             call.next_ms = now_ms + pause_ms(1, 0, self._rng)  # its Welcome is on the way, or was lost
             return
         if (needs := _NEEDS.get(type(command))) is not None and coordinator.protocol < needs.since:
@@ -323,7 +340,7 @@ class AdminCalls:
         self._outbox.add_message(coordinator.address, msgspec.structs.replace(command, id=number))
         call.coordinator = coordinator.address
         call.tries += 1
-        call.next_ms = now_ms + ATTEMPT_MS
+        call.sent_ms, call.next_ms = now_ms, now_ms + wait_ms(ATTEMPT_MS, coordinator.distance_ms)
 
     def _drop_command(self, call: _Call, command: m.DropTable, now_ms: int) -> m.DropTable:
         """Return the command for the next attempt of a drop, and record in `call` which step it is.
@@ -350,13 +367,12 @@ class AdminCalls:
         endpoints = list(self._endpoints.by_address.values())
         if only_clocks:
             endpoints = [one for one in endpoints if one.role == "coordinator" or one in used]
-        connecting = any(not one.connected or not (one.cluster or one.reject_reason) for one in endpoints)
-        if connecting and now_ms - call.submitted_ms < CONNECT_MS:
+        down = {info.address for info in nodes if info.state is NodeState.DOWN}
+        if any(self._awaits_connection(call, one, now_ms, is_down=one.address in down) for one in endpoints):
             call.next_ms = now_ms + _CONNECT_POLL_MS
             return
         call.tries = 1
         if only_clocks:
-            down = {info.address for info in nodes if info.state is NodeState.DOWN}
             call.stats = {one.address: DOWN if one.address in down else None for one in endpoints}
         else:
             call.stats = dict.fromkeys(shard_map.nodes)
@@ -368,9 +384,28 @@ class AdminCalls:
             elif endpoint.protocol or not only_clocks:
                 number = self._new_id()
                 self._in_flight[number] = call
-                call.unanswered.add(number)
+                call.unanswered[number] = endpoint.address
                 self._outbox.add_message(endpoint.address, (m.ClockRequest if only_clocks else m.StatsRequest)(number))
-        call.next_ms = now_ms + STATS_MS
+        wanted_ms, left_ms = wait_ms(STATS_MS, self._endpoints.distance_ms), call.request.deadline_ms - now_ms
+        call.sent_ms, call.next_ms = now_ms, now_ms + within_timeout(wanted_ms, STATS_MS, left_ms)
+
+    def _awaits_connection(self, call: _Call, endpoint: Endpoint, now_ms: int, *, is_down: bool) -> bool:
+        """Whether a request for statistics still waits for this process to connect and state its cluster.
+
+        A process that has never answered gets the time that the cluster's distance needs. If it seems to run, it may be
+        much farther away, and gets up to half of the caller's time.
+        """
+        if endpoint.connected and (endpoint.cluster or endpoint.reject_reason):
+            return False
+        if now_ms - call.submitted_ms < CONNECT_MS:
+            return True
+        is_urgent = call.request.deadline_ms - now_ms < CONNECT_MS + self._endpoints.distance_ms
+        if endpoint.protocol or endpoint.reject_reason or is_down or is_urgent:
+            return False
+        wanted_ms = connect_ms(CONNECT_MS, self._endpoints.distance_ms)
+        if endpoint.role == "node" or endpoint.is_port_open or endpoint.connected:
+            wanted_ms = within_timeout(connect_ms(CONNECT_MS), wanted_ms, call.request.deadline_ms - call.submitted_ms)
+        return now_ms - endpoint.added_ms < wanted_ms
 
     def _awaits_reply(self, call: _Call) -> bool:
         return any(other is call for other in self._in_flight.values())

@@ -105,6 +105,7 @@ class Attempt:
     - `superseded` means that the parts were sent again. A late reply still counts, but a missing one is ignored.
     - `forwarding` means that the node at `address` may have forwarded the request group to the leader.
     - `cached_read` is the request group itself, if it asks for the right to cache its rows.
+    - `late` is set when it first times out: that time, and the bytes that the client had outstanding.
     """
 
     __slots__ = (
@@ -115,6 +116,7 @@ class Attempt:
         "id",
         "info",
         "kind",
+        "late",
         "sent_ms",
         "spans",
         "superseded",
@@ -132,6 +134,7 @@ class Attempt:
         self.count = sum([count for _, count in self.spans]) if len(parts) > 1 else self.spans[0][1]
         self.superseded = False
         self.cached_read: CachedRead | None = None
+        self.late: tuple[int, int] | None = None
         self.sent_ms = 0
         self.timeout_ms = 0
 

@@ -6,7 +6,7 @@ at once and name the new leader. After FORWARD_MS it lets followers forward. It 
 is forwarded to a failed leader costs a whole attempt.
 
 In a small cluster, the client connects to all nodes at once. In a large one, it connects to a node on first use, and
-requests wait for that connection for up to FIRST_USE_MS.
+requests wait for that connection for up to FIRST_USE_MS, or longer in a distant cluster.
 """
 
 from collections.abc import Iterable, Mapping
@@ -15,7 +15,7 @@ from math import inf
 from typing import Final, NamedTuple
 
 from zkv import limits
-from zkv.core.link_waits import averaged
+from zkv.core.link_waits import ROUND_TRIP_MS_MAX, averaged, connect_ms
 from zkv.core.protocol import versions
 from zkv.core.protocol.coordinator_selector import CoordinatorSelector
 from zkv.core.protocol.messages import Hello
@@ -28,11 +28,10 @@ FIRST_USE_MS: Final = 250
 FOREIGN: Final = "belongs to another cluster"
 FORWARD_MS: Final = 1_000
 GREET_AGAIN_MS: Final = 100  # a process that has not stated a cluster is asked again after this time
-SILENT_MS: Final = 3_000  # a connection without a reply for this long is replaced
 _OTHER_PROTOCOL: Final = "accepts connections, but does not answer as a coordinator or node"
 _OTHER_PROTOCOL_ADVICE: Final = (
     "if it is the port of the console, Redis or MongoDB, give that of a coordinator or node (7400 with `zkv up`); "
-    "otherwise check that the process runs"
+    "otherwise check that the process runs, or give a distant one a longer timeout"
 )
 
 
@@ -47,16 +46,24 @@ class Endpoint:
     """What the client knows about the process at one address.
 
     `silent_since_ms` is None while the process replies. Otherwise it is the time since which no reply has arrived.
+    `probed_ms` is the time since which `Liveness` expects a message, or None.
     """
 
     __slots__ = (
+        "added_ms",
         "address",
         "cluster",
+        "confirmed_ms",
         "connected",
+        "connecting_until_ms",
         "direct_target",
+        "distance_ms",
         "fastest_ms",
         "greeted_ms",
+        "is_port_open",
         "node",
+        "probed_ms",
+        "progress_ms",
         "protocol",
         "reject_reason",
         "role",
@@ -66,14 +73,21 @@ class Endpoint:
 
     def __init__(self, address: str, now_ms: int) -> None:
         self.address = address
+        self.added_ms = now_ms
         self.direct_target = RequestTarget(address, False)
         self.connected = False
+        self.is_port_open = False  # TCP has connected, and no handshake has succeeded since
+        self.connecting_until_ms = 0  # requests wait for its first connection until then
         self.cluster = 0  # as the process stated it over the present connection; 0: not stated, or it has none yet
         self.silent_since_ms: int | None = now_ms
         self.reject_reason = ""  # why it cannot be used: another cluster or protocol version
         self.node = ""
         self.protocol = 0  # as the process stated it; 0: not stated yet
-        self.greeted_ms = now_ms  # when it was last asked for its protocol
+        self.greeted_ms = now_ms  # when the last Hello was sent
+        self.confirmed_ms = 0  # when the last answered Hello of this connection was sent; 0: none is answered
+        self.probed_ms: int | None = None
+        self.progress_ms = 0  # when bytes were last seen to cross the connection
+        self.distance_ms = 0  # the shortest round trip of a Hello on this connection, or an estimate before the first
         self.role = ""
         self.round_trip_ms = 0.0  # moving average
         self.fastest_ms: float = inf  # the shortest round trip since the address last began to reply
@@ -82,6 +96,11 @@ class Endpoint:
     def usable(self) -> bool:
         """Whether the process is connected, replies, and has not shown another cluster or an incompatible protocol."""
         return self.connected and self.silent_since_ms is None and not self.reject_reason
+
+    @property
+    def reply_ms(self) -> float:
+        """The usual time for a reply, which before the first requests is the distance."""
+        return max(self.round_trip_ms, float(self.distance_ms))
 
     @property
     def queueing_ms(self) -> float:
@@ -116,13 +135,12 @@ class Endpoints:
         self.publishers: tuple[str, ...] = ()
         self.coordinators = CoordinatorSelector(given)
         self._redirect = ""  # the leading coordinator's address, as another coordinator reported it
+        self.distance_ms = 0  # the largest of the endpoints' distances
         self.changes = 0  # counts the changes of `by_address` and `publishers`
         self.has_news = False  # the published routes may be outdated
         self.to_reconnect: set[str] = set()  # silent connections, to be closed and replaced
         self._next = 0  # round robin over followers
         self._down: set[str] = set()  # nodes that the map marks as down
-        self._connecting_until_ms: dict[str, int] = {}  # addresses of a first use
-        self._without_handshake: set[str] = set()  # given addresses whose port was open, but a handshake failed
 
     def learn(
         self, nodes: Iterable[NodeInfo], coordinators: tuple[str, ...], publishers: tuple[str, ...], now_ms: int
@@ -138,7 +156,9 @@ class Endpoints:
         used = [address for address in by_address if is_small or address in self.by_address] if self.direct else []
         wanted = dict.fromkeys([*self.seed_addresses, *coordinators, *redirect, *used])
         if wanted.keys() != self.by_address.keys() or publishers != self.publishers:
-            self.by_address = {address: self.by_address.get(address) or Endpoint(address, now_ms) for address in wanted}
+            self.by_address = {
+                address: self.by_address.get(address) or self._new(address, now_ms) for address in wanted
+            }
             self.publishers = publishers
             self.changes += 1
         for address, endpoint in self.by_address.items():
@@ -152,7 +172,7 @@ class Endpoints:
     def add_nodes(self, addresses: Iterable[str], now_ms: int) -> None:
         """Connect to the first few of these nodes too, if the client has no shard map yet and may use any node."""
         some = islice(addresses, max(limits.CONNECTED_NODES_MAX, limits.REPLICAS_MAX))
-        new = {address: Endpoint(address, now_ms) for address in some if address not in self.by_address}
+        new = {address: self._new(address, now_ms) for address in some if address not in self.by_address}
         if new and self.direct and not self.cluster:
             self.by_address = self.by_address | new
             self.changes += 1
@@ -166,21 +186,28 @@ class Endpoints:
             return None
         endpoint = self.by_address.get(info.address)
         if endpoint is None and self.direct:
-            endpoint = Endpoint(info.address, now_ms)
+            endpoint = self._new(info.address, now_ms, FIRST_USE_MS if info.state is NodeState.UP else 0)
             endpoint.node, endpoint.role = info.node, "node"
             self.by_address = self.by_address | {info.address: endpoint}
-            self._connecting_until_ms[info.address] = now_ms + (FIRST_USE_MS if info.state is NodeState.UP else 0)
             self.changes += 1
         return endpoint
 
+    def _new(self, address: str, now_ms: int, least_ms: int = 0) -> Endpoint:
+        """Create an endpoint. Requests wait for its connection for `least_ms`, or as long as the distance needs."""
+        endpoint = Endpoint(address, now_ms)
+        endpoint.connecting_until_ms = now_ms + connect_ms(least_ms, self.distance_ms)
+        return endpoint
+
     def is_connecting(self, endpoint: Endpoint | None, now_ms: int) -> bool:
-        """Whether requests should still wait for the first connection to this endpoint, at most FIRST_USE_MS."""
-        if endpoint is None or endpoint.address not in self._connecting_until_ms:
-            return False
-        if endpoint.connected or now_ms >= self._connecting_until_ms[endpoint.address]:
-            del self._connecting_until_ms[endpoint.address]
-            return False
-        return True
+        """Whether requests should still wait for the first connection to this endpoint."""
+        return endpoint is not None and now_ms < endpoint.connecting_until_ms and endpoint.address not in self._down
+
+    def connected(self, endpoint: Endpoint) -> None:
+        """Note a new connection. It may lead to another process than before, whose distance is estimated at first."""
+        endpoint.connected, endpoint.is_port_open, self.has_news = True, False, True
+        endpoint.cluster = endpoint.confirmed_ms = endpoint.connecting_until_ms = 0
+        endpoint.silent_since_ms = endpoint.probed_ms = None
+        endpoint.distance_ms = self.distance_ms
 
     def join(self, cluster: int) -> None:
         """Adopt the cluster of the first shard map, and reject all processes that have stated another one."""
@@ -205,9 +232,19 @@ class Endpoints:
         """
         unknown = [one for one in self.by_address.values() if one.connected and not one.cluster]
         due = [one for one in unknown if not one.reject_reason and now_ms - one.greeted_ms >= GREET_AGAIN_MS]
-        for endpoint in due:
-            endpoint.greeted_ms = now_ms
-        return [(endpoint.address, Hello(0, versions.PROTOCOL_VERSION, self.cluster)) for endpoint in due]
+        return [(endpoint.address, self.greeting(endpoint, now_ms)) for endpoint in due]
+
+    def greeting(self, endpoint: Endpoint, now_ms: int) -> Hello:
+        """Return a Hello to send now. Its id is the time, which the Welcome repeats."""
+        endpoint.greeted_ms = now_ms
+        return Hello(now_ms, versions.PROTOCOL_VERSION, self.cluster)
+
+    def welcomed(self, endpoint: Endpoint, greeted_ms: int, now_ms: int) -> None:
+        """Note the reply to the Hello of `greeted_ms`, and measure the distance by it."""
+        if endpoint.confirmed_ms < greeted_ms <= now_ms:
+            known_ms = endpoint.distance_ms if endpoint.confirmed_ms else ROUND_TRIP_MS_MAX
+            endpoint.distance_ms, endpoint.confirmed_ms = min(known_ms, now_ms - greeted_ms), greeted_ms
+            self.distance_ms = max([one.distance_ms for one in self.by_address.values() if one.confirmed_ms])
 
     def replied(self, endpoint: Endpoint) -> None:
         """Mark a silent endpoint as replying again, cancel its reconnection, and forget its shortest round trip."""
@@ -216,38 +253,19 @@ class Endpoints:
         self.has_news = True
         self.to_reconnect.discard(endpoint.address)
 
-    def handshake_failed(self, address: str) -> None:
-        """Note that the port of a given address is open, but that a handshake failed without a reason.
+    def port_opened(self, address: str) -> None:
+        """Note that TCP has connected to an address, and that the handshake begins.
 
-        The port can be one of another protocol. A paused process or a proxy looks the same, so this changes only error
-        texts.
+        If that never succeeds, the port can be one of another protocol. A paused process or a proxy looks the same.
         """
-        if address in self.seed_addresses:
-            self._without_handshake.add(address)
+        if (endpoint := self.by_address.get(address)) is not None:
+            endpoint.is_port_open = not endpoint.connected
 
-    def suspect(self, address: str, now_ms: int) -> bool:
-        """Mark the address as silent after a missing reply. Returns False if it is unknown or already marked."""
-        endpoint = self.by_address.get(address)
-        if endpoint is None or endpoint.silent_since_ms is not None:
-            return False
-        endpoint.silent_since_ms = now_ms
-        self.has_news = True
-        return True
-
-    def tick(self, now_ms: int) -> None:
-        """Add the connections that have been silent for SILENT_MS to `to_reconnect`."""
-        for endpoint in self.by_address.values():
-            since_ms = endpoint.silent_since_ms
-            if endpoint.connected and since_ms is not None and now_ms - since_ms >= SILENT_MS:
-                endpoint.silent_since_ms = now_ms
-                self.to_reconnect.add(endpoint.address)
-
-    def next_ms(self) -> int | None:
-        """Return when the next silent connection must be replaced, or None if no connected process is silent."""
-        silent = [
-            one.silent_since_ms for one in self.by_address.values() if one.connected and one.silent_since_ms is not None
-        ]
-        return min(silent) + SILENT_MS if silent else None
+    def mark_silent(self, endpoint: Endpoint, now_ms: int) -> None:
+        """Let requests avoid the endpoint until it replies."""
+        if endpoint.silent_since_ms is None:
+            endpoint.silent_since_ms = now_ms
+            self.has_news = True
 
     def first_usable(self, role: str = "") -> Endpoint | None:
         """Return a usable endpoint with this role ("": any role), or else a connected but silent one, or None."""
@@ -267,7 +285,7 @@ class Endpoints:
         self.coordinators.redirected(endpoint.address, leader)
         if leader and leader not in self.by_address:
             self._redirect = leader
-            self.by_address = self.by_address | {leader: Endpoint(leader, now_ms)}
+            self.by_address = self.by_address | {leader: self._new(leader, now_ms)}
             self.changes += 1
 
     def coordinator(self) -> Endpoint | None:
@@ -354,11 +372,11 @@ class Endpoints:
         return _OTHER_PROTOCOL_ADVICE if self._perhaps_other_protocols() else ""
 
     def _perhaps_other_protocols(self) -> list[str]:
-        """Return the given addresses at which a handshake has failed.
+        """Return the given addresses whose port was open without a handshake.
 
         If the client has ever reached its cluster, the list is empty.
         """
-        return [] if self.cluster else sorted(self._without_handshake)
+        return [] if self.cluster else sorted({one for one in self.seed_addresses if self.by_address[one].is_port_open})
 
     def forwarding_target(self) -> RequestTarget | None:
         """Choose the node that forwards all requests of a client that only uses the given addresses.

@@ -6,6 +6,7 @@ leads to one request for the whole map, unless the broadcast delivers the change
 
 from typing import Final
 
+from zkv.core.link_waits import wait_ms
 from zkv.core.protocol.messages import MapAnswer
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.map_follower import MapFollower
@@ -93,16 +94,20 @@ class MapCache:
         """When to request the map; None while no change is missing."""
         return self._due_ms if self._due_ms is not None and self._is_stale() else None
 
-    def request_sent(self, now_ms: int) -> tuple[int, str]:
-        """Note that a request for the map is sent now, and schedule its repetition after RETRY_MS.
+    def request_sent(self, now_ms: int, distance_ms: int = 0) -> tuple[int, str]:
+        """Note that a request for the map is sent now, and schedule its repetition after RETRY_MS or more.
 
         Returns the number of the request and the preferred address ("": any).
         """
         self._requested += 1
         self._requested_ms = now_ms
-        self._due_ms = now_ms + RETRY_MS
+        self._due_ms = now_ms + wait_ms(RETRY_MS, distance_ms)
         preferred, self._preferred = self._preferred, ""
         return self._requested, preferred
+
+    def postpone(self, until_ms: int) -> None:
+        """Delay the next request, because the answer to the last one is on its way."""
+        self._due_ms = until_ms
 
     def request_failed(self, now_ms: int) -> None:
         """The last request could not be sent. Retry after GRACE_MS."""

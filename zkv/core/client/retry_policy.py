@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from zkv import limits
 from zkv.core.client.attempts import SubRequest
 from zkv.core.client.request import WRITE
+from zkv.core.link_waits import wait_ms
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_UNKNOWN, Reason
 from zkv.errors import (
@@ -34,7 +35,6 @@ PAUSE_MS: Final = 8  # a leader transfer takes about 10 ms
 PAUSE_MS_MAX: Final = 120
 DEADLINE_MARGIN_MS: Final = 20  # an attempt this close to the deadline would turn effect "none" into "unknown"
 NO_CLUSTER_ADVICE: Final = "check the address, or start the cluster (`zkv up`)"
-_ROUND_TRIPS: Final = 4  # the timeout in usual round trips: early retries add load to a slow node
 
 
 class RetryAction(Enum):
@@ -102,7 +102,7 @@ def attempt_ms(round_trip_ms: float, lost: int) -> int:
 
     `lost` counts the previous attempts in a row without a reply. Each doubles the time, up to the same maximum.
     """
-    return min(ATTEMPT_MS_MAX, max(ATTEMPT_MS, int(round_trip_ms * _ROUND_TRIPS)) << min(lost, 3))
+    return min(ATTEMPT_MS_MAX, wait_ms(ATTEMPT_MS, round_trip_ms) << min(lost, 3))
 
 
 def record_rejection(part: SubRequest, effect: int, rule: RetryRule, detail: str) -> None:

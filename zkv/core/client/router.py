@@ -15,6 +15,7 @@ from zkv.core.client.changefeeds.polls import ChangefeedPolls
 from zkv.core.client.endpoints import FOREIGN, Endpoint
 from zkv.core.client.large_values.transfers import Transfers
 from zkv.core.client.large_values.whole_writes import needs_pieces
+from zkv.core.client.liveness import LOOK_AGAIN_MS
 from zkv.core.client.read_views.read_views import ReadViews
 from zkv.core.client.replies import ReplyHandler
 from zkv.core.client.request import AdminRequest, CommitRequest, KeyRequest, LongBatch, NewUploadId, Request
@@ -45,6 +46,7 @@ from zkv.errors import AccessDeniedError, InvalidRequest, Unavailable, ZkvError
 
 LOGIN_ADVICE: Final = "give a user and its password, as in zkv://USER:PASSWORD@HOST:PORT"
 CLOSED: Final = "the client was closed before an answer arrived"
+_NEAR_MS: Final = 20  # a longer first round trip is measured again, because either side may have been busy
 
 AdminReply = (
     m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | SpreadAnswer | PolicyAnswer | NotLeader
@@ -64,7 +66,7 @@ class Router:
 
     The work is done by handlers that share one ClientState. The owner of the sockets also uses these fields:
 
-    - `endpoints` has the addresses to connect to.
+    - `endpoints` has the addresses to connect to, and `liveness` asks the owner about their traffic.
     - `cache` is the read cache. The owner asks `cache.answer` before it submits a read of keys.
     - `user` is the login, if there are `credentials`. The owner sends what `user.wrap` returns for each message.
     """
@@ -91,6 +93,7 @@ class Router:
         self.user = UserSession(credentials, rng) if credentials is not None else None
         self.map_cache = state.map_cache
         self.endpoints = state.endpoints
+        self.liveness = state.liveness
         self.sessions = state.sessions
         self._routing = state.routing
         self._results = state.results
@@ -107,6 +110,7 @@ class Router:
         self.transfers = Transfers(state)
         self._published = RouteSource(state.endpoints)
         self._shortcuts_created = 0
+        self._map_request: tuple[str, int] | None = None  # the receiver and time of the last one, until it is answered
 
     # Requests -------------------------------------------------------------------------------------------------------
 
@@ -243,6 +247,7 @@ class Router:
         endpoint = self.endpoints.by_address.get(address)
         if endpoint is None:
             return
+        endpoint.probed_ms = None
         if endpoint.silent_since_ms is not None:
             self.endpoints.replied(endpoint)
             self._timeouts.wake(now_ms)
@@ -293,15 +298,12 @@ class Router:
         endpoint = self.endpoints.by_address.get(address)
         if endpoint is None:
             return
-        endpoint.connected, endpoint.cluster = True, 0  # it may be another process than before
-        endpoint.silent_since_ms = None
-        endpoint.greeted_ms = now_ms
-        self.endpoints.has_news = True
-        self._outbox.add_message(address, m.Hello(0, versions.PROTOCOL_VERSION, self.endpoints.cluster))
+        self.endpoints.connected(endpoint)
+        self._outbox.add_message(address, self.endpoints.greeting(endpoint, now_ms))
         if self.user is not None:
-            self._send(address, self.user.begin(address, now_ms))
+            self._send(address, self.user.begin(address, now_ms, endpoint.distance_ms))
         if self.map_cache.map is None and self._can_request_map:
-            self._outbox.add_message(address, m.MapRequest(self.map_cache.request_sent(now_ms)[0]))
+            self._send_map_request(address, self.map_cache.request_sent(now_ms, endpoint.distance_ms)[0], now_ms)
         self._timeouts.wake(now_ms)
 
     def disconnected(self, address: str, now_ms: int) -> None:
@@ -346,7 +348,8 @@ class Router:
         self.transfers.advance(self.submit, now_ms)
         self._changefeeds.advance(now_ms)
         self._admin.tick(now_ms)
-        self.endpoints.tick(now_ms)
+        if now_ms >= self.liveness.next_ms:
+            self.liveness.tick(now_ms)
         if self._holder.leases:
             self._holder.tick(now_ms)
         if self.user is not None and now_ms >= self._login_ms():
@@ -359,11 +362,7 @@ class Router:
         parts = (self._timeouts, self._admin, self._batcher, self._commits, self._read_views, self._changefeeds)
         soonest = min([self.transfers.next_ms(), self._holder.next_ms, *[part.next_ms() for part in parts]])
         map_ms = self.map_cache.next_ms() if self._can_request_map else self._login_ms()
-        soonest = min(soonest, self._reservations.next_ms)
-        for moment in (map_ms, self.endpoints.next_ms()):
-            if moment is not None and moment < soonest:
-                soonest = moment
-        return soonest
+        return min(soonest, self._reservations.next_ms, self.liveness.next_ms, NEVER if map_ms is None else map_ms)
 
     def take_messages(self, now_ms: int) -> list[tuple[str, Message]]:
         """Cut the queued requests into frames, and return (address, message) for everything to send now.
@@ -414,7 +413,7 @@ class Router:
         endpoint = self.endpoints.first_usable("node") if user.prefers_nodes else None
         endpoint = endpoint or self.endpoints.coordinator() or self.endpoints.first_usable()
         if endpoint is not None:
-            self._send(endpoint.address, user.begin(endpoint.address, now_ms))
+            self._send(endpoint.address, user.begin(endpoint.address, now_ms, endpoint.distance_ms))
         else:
             user.postpone(now_ms)
 
@@ -432,7 +431,10 @@ class Router:
 
     def _on_welcome(self, endpoint: Endpoint, message: m.Welcome, now_ms: int) -> None:
         endpoint.node, endpoint.role, endpoint.protocol = message.node, message.role, message.protocol
-        endpoint.cluster = message.cluster
+        endpoint.cluster, is_first = message.cluster, not endpoint.confirmed_ms
+        self.endpoints.welcomed(endpoint, message.id, now_ms)
+        if is_first and endpoint.distance_ms > _NEAR_MS:
+            self._outbox.add_message(endpoint.address, self.endpoints.greeting(endpoint, now_ms))
         if not versions.is_compatible(message.protocol):
             endpoint.reject_reason = versions.version_mismatch("", message.protocol, "this client").lstrip()
         elif self.endpoints.is_foreign(endpoint):
@@ -454,12 +456,14 @@ class Router:
             self.user.redirected(message.id, message.leader, now_ms)
         if self._admin.redirected(message, now_ms):
             return
+        self._map_request = None
         if message.leader:
             self.map_cache.request_failed(now_ms)
         elif (node := self.endpoints.first_usable("node")) is not None:
             self.map_cache.prefer(node.address)
 
     def _on_map(self, endpoint: Endpoint, message: m.MapAnswer, now_ms: int) -> None:
+        self._map_request = None
         if not message.map.version or endpoint.reject_reason:
             return  # the node has no map yet, or is not of this cluster
         endpoint.cluster = message.map.cluster
@@ -475,7 +479,11 @@ class Router:
         due_ms = self.map_cache.next_ms()
         if due_ms is None or now_ms < due_ms:
             return
-        number, preferred = self.map_cache.request_sent(now_ms)
+        last = self._map_request
+        if last is not None and self.liveness.is_transferring(last[0], last[1], now_ms):
+            self.map_cache.postpone(now_ms + LOOK_AGAIN_MS)
+            return
+        number, preferred = self.map_cache.request_sent(now_ms, self.endpoints.distance_ms)
         self._admin.greet(now_ms)  # a coordinator that had no map may have one by now
         endpoint = self.endpoints.by_address.get(preferred)
         if endpoint is None or not endpoint.usable:
@@ -483,7 +491,11 @@ class Router:
                 self.endpoints.coordinator() or self.endpoints.first_usable("node") or self.endpoints.first_usable()
             )
         if endpoint is not None:
-            self._outbox.add_message(endpoint.address, m.MapRequest(number))
+            self._send_map_request(endpoint.address, number, now_ms)
+
+    def _send_map_request(self, address: str, number: int, now_ms: int) -> None:
+        self._map_request = (address, now_ms)
+        self._outbox.add_message(address, m.MapRequest(number))
 
     def _follow_map(self, now_ms: int) -> None:
         """Adapt to a changed map: update the addresses, and reroute requests that wait for a map or an old leader."""

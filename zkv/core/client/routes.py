@@ -22,7 +22,7 @@ class Route:
         self.address: Final = target.address
         self.forwarding: Final = target.forwarding
         self.protocol: Final = endpoint.protocol
-        self.attempt_ms: Final = attempt_ms(endpoint.round_trip_ms, 0)
+        self.attempt_ms: Final = attempt_ms(endpoint.reply_ms, 0)
 
 
 class TableRoutes(NamedTuple):

@@ -47,6 +47,7 @@ UNUSUAL: Final = object()  # in place of a result: hand the call over
 LOOK_MS: Final = 20  # while it waits for a reply, the caller asks `is_waiting` at this interval
 IDS_PER_SHORTCUT: Final = 1 << 44  # each shortcut has a block of request group ids; the router has the first
 KEYS_MAX: Final = 8  # keys of one call; the window of a session has room for this many sequence numbers
+WRITE_BYTES_MAX: Final = 32 * 1024  # on a slow link, a larger write needs the longer waits of the router
 BATCH_OPERATIONS: Final = frozenset({CheckVersion, Put, PutWithTtl, Delete})  # the kinds that a batch can have
 
 _KEY_OF: Final = attrgetter("key")
@@ -239,7 +240,7 @@ class Shortcut:
             if is_simple and request.level == WITH_TTL and route.protocol >= OLDEST_PROTOCOL:
                 return GetWithTtl(number, info.shard, info.range_version, budget_ms, False, items)
             return None
-        if request.level != MAJORITY or request.size > limits.VALUE_BYTES_MAX:
+        if request.level != MAJORITY or request.size > WRITE_BYTES_MAX:
             return None
         if not is_simple and (route.protocol < request.protocol or (request.single and not _is_with_ttl(request))):
             return None

@@ -4,6 +4,7 @@ from zkv.core.client.attempts import SubRequest
 from zkv.core.client.cache.holder import Holder
 from zkv.core.client.cache.read_cache import ReadCache
 from zkv.core.client.endpoints import Endpoints
+from zkv.core.client.liveness import Liveness
 from zkv.core.client.map_cache import MapCache
 from zkv.core.client.results import Results
 from zkv.core.client.sending.in_flight import BackoffQueue, InFlight
@@ -29,6 +30,7 @@ class ClientState:
         "endpoints",
         "holder",
         "in_flight",
+        "liveness",
         "map_cache",
         "outbox",
         "probes",
@@ -48,6 +50,7 @@ class ClientState:
         self.results = Results()
         self.reads_in_pieces: list[tuple[SubRequest | PageRequest, int]] = []
         self.outbox = Outbox()
+        self.liveness = Liveness(self.endpoints, self.outbox)
         self.cache = ReadCache(cache)
         self.holder = Holder(self.cache, self.outbox, rng)
         self.routing = ShardRouting(self.map_cache, self.results)

@@ -1,24 +1,27 @@
 """Handles timeouts, lost connections, pauses and deadlines.
 
 An attempt that times out is superseded, not cancelled. Its parts are sent again under the same sequence numbers, and a
-late reply to it still counts.
+late reply to it still counts. A late attempt does not time out while a slow link explains the delay.
 """
 
 from collections.abc import Iterable
 from typing import Final
 
+from zkv import limits
 from zkv.core.client.attempts import NEVER, Attempt, SubRequest
+from zkv.core.client.liveness import LOOK_AGAIN_MS
+from zkv.core.client.request import PIECE, WRITE
 from zkv.core.client.retry_policy import deadline_error
 from zkv.core.client.state import ClientState
 from zkv.core.client.wait_probes import is_unchanged
-from zkv.core.protocol import messages as m
-from zkv.core.protocol import versions
+from zkv.core.link_waits import wait_ms, within_timeout
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import ProtocolError, Timeout, Unavailable
 
 _UNREACHABLE_RETRY_MS: Final = 100
+_RETRY_SHARE: Final = 5  # a write that has reached its leader is repeated with a fifth of its time left, at the latest
 
 
 class TimeoutHandler:
@@ -30,8 +33,10 @@ class TimeoutHandler:
         self._in_flight = state.in_flight
         self._backoff = state.backoff
         self._results = state.results
-        self._outbox = state.outbox
+        self._liveness = state.liveness
         self._probes = state.probes
+        self._outstanding_bytes = 0
+        self._counted_ms = 0
 
     def tick(self, now_ms: int) -> None:
         """Retry attempts that have timed out, queue due probes and paused parts, and end late parts."""
@@ -63,7 +68,7 @@ class TimeoutHandler:
     def nodes_down(self, addresses: set[str], now_ms: int) -> None:
         """Mark these addresses as silent and retry the attempts sent to them, because the map shows them as down."""
         for address in sorted(addresses):
-            self._suspect(address, now_ms)
+            self._liveness.suspect(address, now_ms)
         self._retry_all(addresses, "the map marks the node as down", now_ms)
 
     def leaders_moved(self, shard_map: ShardMap, now_ms: int) -> None:
@@ -85,12 +90,16 @@ class TimeoutHandler:
     def adopt(self, attempt: Attempt, timeout_ms: int, now_ms: int, *, is_given_up: bool) -> None:
         """Track an attempt that a Shortcut has sent.
 
-        With `is_given_up`, retry it now, unless its timer is due anyway.
+        With `is_given_up`, retry it now, unless its deadline has passed.
         """
         request = attempt.spans[0][0].request
         self._in_flight.start(attempt, request.submitted_ms, timeout_ms)
-        if is_given_up and now_ms < min(attempt.timeout_ms, request.deadline_ms):
+        if not is_given_up or now_ms >= request.deadline_ms:
+            return
+        if now_ms < attempt.timeout_ms:
             self._retry(attempt, f"the route to {attempt.destination} has changed", now_ms)
+        else:
+            self._time_out(attempt, now_ms)
 
     def wait_for_node(self, parts: Iterable[SubRequest], detail: str, now_ms: int) -> None:
         """Let parts wait for which no node can be reached, until a new map or connection wakes them.
@@ -109,14 +118,50 @@ class TimeoutHandler:
             del self._in_flight.attempts[attempt.id]
         elif attempt.superseded or now_ms < attempt.timeout_ms:
             self._in_flight.set_timer(attempt, live)
+        elif more_ms := self._further_wait_ms(attempt, live, now_ms):
+            attempt.timeout_ms = now_ms + min(more_ms, LOOK_AGAIN_MS)
+            self._in_flight.set_timer(attempt, live)
         else:
-            self._suspect(attempt.address, now_ms)
-            self._retry(attempt, f"no answer from {attempt.destination} in {now_ms - attempt.sent_ms} ms", now_ms)
+            self._time_out(attempt, now_ms)
 
-    def _suspect(self, address: str, now_ms: int) -> None:
-        if self._endpoints.suspect(address, now_ms):
-            # Any reply shows that the address is healthy.
-            self._outbox.add_message(address, m.Hello(0, versions.PROTOCOL_VERSION, 0))
+    def _further_wait_ms(self, attempt: Attempt, live: list[SubRequest], now_ms: int) -> int:
+        """Return how much longer a slow link can explain that an attempt is late; 0 if it counts as lost.
+
+        The client sees no progress behind a proxy or between the servers. So the attempt also gets the time that the
+        outstanding bytes need on a slow link, as far as that leaves time for a retry.
+        """
+        attempt.late = attempt.late or (attempt.timeout_ms, self._count_outstanding(now_ms))
+        late_ms, size = attempt.late
+        if self._liveness.is_transferring(attempt.address, late_ms - 1, now_ms):
+            return LOOK_AGAIN_MS
+        endpoint = self._endpoints.by_address.get(attempt.address)
+        if endpoint is None or self._liveness.traffic(attempt.address).is_stuck:
+            return 0
+        wanted_ms = wait_ms(late_ms - attempt.sent_ms, 0, size)
+        total_ms = min([part.request.deadline_ms for part in live]) - attempt.sent_ms
+        if endpoint.confirmed_ms < late_ms or attempt.forwarding:
+            wanted_ms = within_timeout(wanted_ms, 0, total_ms)
+        elif attempt.kind == WRITE:
+            wanted_ms = min(wanted_ms, total_ms - total_ms // _RETRY_SHARE)
+        else:
+            return 0
+        more_ms = max(attempt.sent_ms + wanted_ms - now_ms, 0)
+        if more_ms and endpoint.probed_ms is not None and endpoint.silent_since_ms is None:
+            endpoint.probed_ms = now_ms  # the probe waits behind the same bytes
+        return more_ms
+
+    def _count_outstanding(self, now_ms: int) -> int:
+        """Return a recent count of the bytes in flight to all nodes, whose connections share the client's link."""
+        if now_ms - self._counted_ms >= LOOK_AGAIN_MS:
+            attempts = [one for one in self._in_flight.attempts.values() if not one.superseded]
+            written = sum([part.size for one in attempts if one.kind == WRITE for part, _ in one.spans])
+            self._outstanding_bytes = written + sum([limits.PIECE_BYTES for one in attempts if one.kind == PIECE])
+            self._counted_ms = now_ms
+        return self._outstanding_bytes
+
+    def _time_out(self, attempt: Attempt, now_ms: int) -> None:
+        self._liveness.suspect(attempt.address, now_ms)
+        self._retry(attempt, f"no answer from {attempt.destination} in {now_ms - attempt.sent_ms} ms", now_ms)
 
     def _retry_all(self, addresses: set[str], detail: str, now_ms: int) -> None:
         for attempt in list(self._in_flight.attempts.values()):

@@ -33,8 +33,6 @@ from zkv.core.client.sending.shard_queue import LARGE_BYTES, ShardQueue, items_o
 from zkv.core.client.state import ClientState
 from zkv.core.protocol import features
 from zkv.core.protocol.features import OLDEST_PROTOCOL
-from zkv.core.protocol.messages import Hello
-from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, AtomicOperation, CheckRange, CheckVersion, PartGroup
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GROUP_BYTES, MAJORITY, GetWithTtl, Operation, ReadGroup, ScanGroup, WriteGroup
@@ -127,7 +125,7 @@ class Batcher:
                 self.unreachable += parts
             return
         endpoint = self._endpoints.by_address[target.address]
-        round_trip_ms = endpoint.round_trip_ms
+        round_trip_ms = endpoint.reply_ms
         for parts in groups:
             if endpoint.protocol < OLDEST_PROTOCOL and _needs_protocol(parts[0]):
                 self.outdated += parts
@@ -163,8 +161,7 @@ class Batcher:
     def _ask_protocol(self, endpoint: Endpoint, now_ms: int) -> None:
         """If the node has not stated its protocol within _GREET_AGAIN_MS of the last Hello, queue another Hello."""
         if not endpoint.protocol and now_ms - endpoint.greeted_ms >= _GREET_AGAIN_MS:
-            endpoint.greeted_ms = now_ms
-            self._outbox.add_message(endpoint.address, Hello(0, PROTOCOL_VERSION, 0))
+            self._outbox.add_message(endpoint.address, self._endpoints.greeting(endpoint, now_ms))
 
     def _fill_half(self, parts: list[SubRequest]) -> None:
         self._half -= sum([rows_of(part) for part in parts])
@@ -179,7 +176,8 @@ class Batcher:
         else:
             left_ms = max([part.request.deadline_ms for part in parts]) - now_ms
         if attempt.kind == WRITE and first.request.level != MAJORITY:
-            left_ms -= min(_REPLY_MS, left_ms // 4)  # so that the client learns of a commit with too few copies
+            # The client must learn in time of a commit with too few copies.
+            left_ms -= min(_REPLY_MS + self._distance_ms(attempt), left_ms // 4)
         budget_ms = budget_of(left_ms)
         if attempt.kind == WRITE:
             assert first.sequences is not None, "a write that is sent has a sequence number"
@@ -193,12 +191,12 @@ class Batcher:
             return WriteGroup(*head, first.first, *terms, cast(tuple[Operation, ...], items_of(parts)))
         if attempt.kind == WAIT:
             conditions = cast(tuple[CheckVersion | CheckRange, ...], first.items)
-            budget_ms = min(max(budget_ms - _REPLY_MS, 0), WAIT_ATTEMPT_MS)
+            budget_ms = min(max(budget_ms - _REPLY_MS - self._distance_ms(attempt), 0), WAIT_ATTEMPT_MS)
             return WaitForChange(attempt.id, info.shard, info.range_version, budget_ms, conditions)
         if attempt.kind == WATCH:
             window = first.items[0]
             assert isinstance(window, ChangeWindow)
-            budget_ms = 0 if window.is_retry else max(budget_ms - _CHANGES_REPLY_MS, 0)
+            budget_ms = 0 if window.is_retry else max(budget_ms - _CHANGES_REPLY_MS - self._distance_ms(attempt), 0)
             kind = ReadCauses if window.wants_causes else ReadChanges
             return kind(attempt.id, info.shard, info.range_version, budget_ms, *window[:5])
         stale = first.request.level == ANY_REPLICA
@@ -218,6 +216,9 @@ class Batcher:
             return ReadKeys(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
         kind_of_read = GetWithTtl if level & WITH_TTL else ReadGroup
         return kind_of_read(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
+
+    def _distance_ms(self, attempt: Attempt) -> int:
+        return self._endpoints.by_address[attempt.address].distance_ms
 
     def _may_fill_cache(self, attempt: Attempt, part: SubRequest) -> bool:
         """Whether this read may ask for grants, which only a first attempt at the leader does.

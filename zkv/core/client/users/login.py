@@ -8,6 +8,7 @@ from typing import Final
 
 from zkv.core.access.scram import ClientLogin, LoginRefused
 from zkv.core.client.attempts import NEVER
+from zkv.core.link_waits import wait_ms
 from zkv.core.message import Message
 from zkv.core.protocol.access_messages import Login, LoginReply, UserRequest
 from zkv.core.protocol.connection_string import Credentials
@@ -37,6 +38,7 @@ class UserSession:
         self._has_proved = False
         self._number = _FIRST_ID
         self._address = ""
+        self._began_ms = 0
         self._next_ms = 0  # when the next login may begin
         self.prefers_nodes = False  # the coordinators have no leader, and one of them has not accepted the login
 
@@ -44,12 +46,13 @@ class UserSession:
         """When the next login is due."""
         return self._next_ms if self._is_needed else NEVER
 
-    def begin(self, address: str, now_ms: int) -> list[Message]:
+    def begin(self, address: str, now_ms: int, distance_ms: int = 0) -> list[Message]:
         """Begin a login at this address if one is due, and return its first message in a list; otherwise []."""
         if now_ms < self.next_ms():
             return []
         self._number += 1
-        self._address, self._has_proved, self._next_ms = address, False, now_ms + ATTEMPT_MS
+        self._address, self._has_proved = address, False
+        self._began_ms, self._next_ms = now_ms, now_ms + wait_ms(ATTEMPT_MS, distance_ms)
         nonce = f"{self._rng.randrange(0, _NONCE_MAX):032x}"
         self._login = ClientLogin(self._credentials.user, self._credentials.password, nonce=nonce)
         return [Login(self._number, self._login.first)]
@@ -81,7 +84,7 @@ class UserSession:
             if reply.error:
                 raise LoginRefused(reply.error)
             if not self._has_proved:
-                self._has_proved = True
+                self._has_proved, self._next_ms = True, now_ms + wait_ms(ATTEMPT_MS, now_ms - self._began_ms)
                 return [Login(self._number, login.prove(reply.data))], ""
             login.check(reply.data)
         except LoginRefused as refused:

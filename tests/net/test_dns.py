@@ -155,3 +155,18 @@ def test_link_local_address_keeps_its_interface(monkeypatch: pytest.MonkeyPatch)
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
     assert dns.look_up("neighbour") == ("[fe80::1%2]",)
+
+
+@pytest.mark.interpreted
+def test_each_round_of_addresses_gives_more_time_for_a_handshake(
+    server: NameServer, context: zmq.Context[zmq.Socket[bytes]], port: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(dns, "PATIENCE_S", WITHIN_S)
+    monkeypatch.setattr(sockets, "_FOLLOW_S", 0.0)
+    server.known = {"db1": ("127.0.0.1", "127.0.0.2")}
+    tried = ""
+    with sockets.dealer(context, f"db1:{port}") as dealer:
+        for _ in range(14):
+            tried += sockets._routes[dealer].address[-1]
+            sockets.update_address(dealer)
+    assert tried == "12111222111112"

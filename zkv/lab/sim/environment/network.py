@@ -68,6 +68,7 @@ class Network:
         self._world = world
         self._links: HostLinks | None = None
         self._queues: dict[_Connection, deque[_Queued]] = {}  # only the connections that are transmitting
+        self._progress_us: dict[_Connection, int] = {}  # when a part of a long frame last passed
         self._rngs: dict[Link, Random] = {}
         self._ends: dict[str, Callable[[ReceivedFrame], None]] = {}
         self._cuts: dict[Link, Cut] = {}
@@ -92,6 +93,11 @@ class Network:
     def queued_bytes(self, source: str, target: str, channel: str) -> int:
         """Return the bytes of this connection that still wait for the link."""
         return sum([queued.bytes_left for queued in self._queues.get((source, target, channel), ())])
+
+    def quiet_us(self, source: str, target: str, channel: str) -> int | None:
+        """Return the time since this connection last carried a part of a long frame, or None if it never has."""
+        progress_us = self._progress_us.get((source, target, channel))
+        return None if progress_us is None else self._world.now_us - progress_us
 
     def discard_queued(self, name: str) -> None:
         """Lose the frames from and to this process that still wait for a link, as its end does."""
@@ -191,6 +197,7 @@ class Network:
             queued.bytes_left -= taken
             size += taken
             if size == size_max:
+                self._progress_us[connection] = self._world.now_us
                 break
         self._world.at(links.reserve(*hosts, size, self._world.now_us), partial(self._transmit, links, connection))
 

@@ -7,6 +7,7 @@ from typing import NamedTuple, cast
 
 from zkv.core.client.attempts import SubRequest
 from zkv.core.client.cache.read_cache import MISS
+from zkv.core.client.liveness import Traffic
 from zkv.core.client.loop_shortcuts import LoopShortcuts
 from zkv.core.client.operations import Receipt
 from zkv.core.client.request import ANY_REPLICA, READ, WRITE, AtomicRequest, KeyRequest
@@ -24,7 +25,7 @@ from zkv.lab.sim.environment.network import Network, ReceivedFrame
 from zkv.lab.sim.environment.world import MS, Clock, InvariantViolation, World
 from zkv.lab.sim.processes.heartbeats import known_version
 from zkv.lab.sim.processes.lanes import SimLanes
-from zkv.lab.sim.processes.process import BROADCAST, ROUTER, Process
+from zkv.lab.sim.processes.process import BROADCAST, REPLIES, ROUTER, Process
 from zkv.net import machine
 from zkv.wire import codec
 
@@ -125,6 +126,7 @@ class SimClient(Process):
         """Start the client, without any state."""
         now_ms = self.clock.now_ms()
         self.router = self._new_router(wall_ms=_WALL_MS + now_ms, now_ms=now_ms)
+        self.router.liveness.traffic = self._traffic
         self._lanes = SimLanes(self.router, self._lanes_rng)
         self._shortcuts = LoopShortcuts(self.router)
         self._links.clear()
@@ -296,6 +298,13 @@ class SimClient(Process):
             frame = ReceivedFrame(ROUTER, self._identity.encode(), codec.encode(message))
             self.network.send(self.name, target_of(address), frame, doubled=False)
         return address in self._links
+
+    def _traffic(self, address: str) -> Traffic:
+        """Report the progress of a connection, as Linux does."""
+        network, server = self.network, target_of(address)
+        both = [network.quiet_us(self.name, server, ROUTER), network.quiet_us(server, self._identity, REPLIES)]
+        known = [quiet_us // MS for quiet_us in both if quiet_us is not None]
+        return Traffic(min(known)) if known else Traffic()
 
     def handle_idle_frames(self, arrivals: list[ReceivedFrame], now_ms: int) -> bool:
         """Whether all frames only announce the map version that the client has, so that they need no turn."""

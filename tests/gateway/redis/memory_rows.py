@@ -66,7 +66,7 @@ class MemoryRows:
         self.expires_at = {}
         self.now_ms = 0
         self.version = 0
-        self.is_upgraded = True
+        self.is_upgraded = self.may_page_consumers = True
         self.events = EventSetting()
         self.quota = Quota("redis-0")
         self.commits = self.loads = self.snapshots = self.listed = 0

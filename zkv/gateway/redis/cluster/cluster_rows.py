@@ -65,6 +65,7 @@ from zkv.gateway.redis.model.working_set import too_much_data
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.time_slices import on_rows, slices_of
 from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX
+from zkv.monitoring.upgrade_release_checks import all_have_reached
 from zkv.net import machine
 
 T = TypeVar("T")
@@ -86,6 +87,7 @@ class ClusterRows:
         self._absent = AbsentRows(lambda addresses: self._commit(_checks(dict.fromkeys(addresses, 0)), []))
         self._small = SmallCommits()
         self.is_upgraded = False
+        self.may_page_consumers = False
         self.events = EventSetting(lambda: self.is_upgraded)
         self._first_changes = FirstChanges(client, self.events)
         self.large = LargeRows(client, self._first_changes)
@@ -93,11 +95,14 @@ class ClusterRows:
         self.to_sweep: dict[PagesOfKey, int] = {}
 
     async def await_upgraded(self) -> None:
-        """Poll the cluster until its upgrade from release 0.2.0 is finished, and then set `is_upgraded`."""
-        while not self.is_upgraded:
+        """Poll the cluster until `is_upgraded` is set, and then until `may_page_consumers` is."""
+        while not self.may_page_consumers:
             with suppress(ZkvError):
                 await self.read_is_upgraded()
-            await asyncio.sleep(0 if self.is_upgraded else limits.UPGRADE_POLL_S)
+                if self.is_upgraded:
+                    steps = all_have_reached((await self._client.shard_map()).cluster, "0.5.0", protocol=6)
+                    self.may_page_consumers = await run_async(self._client.ask, steps)
+            await asyncio.sleep(0 if self.may_page_consumers else limits.UPGRADE_POLL_S)
 
     async def read_is_upgraded(self) -> None:
         """Ask the cluster once whether its upgrade is finished, and if so set `is_upgraded`."""

@@ -295,7 +295,7 @@ def blmpop(c: Context, timeout: bytes, *words: bytes) -> Reply:
     """BLMPOP timeout numkeys key [key ...] LEFT | RIGHT [COUNT count]"""
     limit_s = n.timeout_s(timeout)
     keys, reply = _lmpop(c, words)
-    return reply or wait(c, keys, limit_s, NULL_ARRAY)
+    return reply or wait_to_pop(c, keys, limit_s, ListValue)
 
 
 @command("blpop", -3, all_but_last, "LPOP of several lists that waits for an element", right=WRITE, flags=BLOCKS)
@@ -316,7 +316,7 @@ def _blocking_pop(c: Context, words: Sequence[bytes], *, is_left: bool) -> Reply
         value = read_awaited(c, key, ListValue)
         if value is not None:
             return [key, *_pop(value, 1, is_left=is_left)]
-    return wait(c, keys, limit_s, NULL_ARRAY)
+    return wait_to_pop(c, keys, limit_s, ListValue)
 
 
 @command("blmove", 6, two_keys, "LMOVE that waits for an element", right=WRITE, flags=BLOCKS)
@@ -333,21 +333,25 @@ def brpoplpush(c: Context, source: bytes, target: bytes, timeout: bytes) -> Repl
 
 def _blocking_move(c: Context, source: bytes, target: bytes, from_left: bool, to_left: bool, limit_s: float) -> Reply:
     element = _move(c, source, target, from_left, to_left)
-    return wait(c, [source], limit_s, NULL_ARRAY if has_waited(c) else None) if element is None else element
+    return wait(c, Blocked([source], limit_s, [ListValue]), None) if element is None else element
 
 
-def wait(c: Context, keys: Sequence[bytes], limit_s: float, nothing: Reply) -> Reply:
-    """Return `Blocked`, which makes the engine repeat the command when a key changes, or after `limit_s`.
+def wait_to_pop(c: Context, keys: Sequence[bytes], limit_s: float, kind: type[C]) -> Reply:
+    """Wait until one of the keys is a collection of this kind; see `wait`."""
+    return wait(c, Blocked(keys, limit_s, [kind] * len(keys)))
 
-    In the last attempt, as after the timeout or in a script, it returns `nothing` instead. Raises RedisError for too
-    many keys.
+
+def wait(c: Context, blocked: Blocked, nothing: Reply = NULL_ARRAY) -> Reply:
+    """Return `blocked`, which makes the engine repeat the command when a key changes.
+
+    In a transaction or script, it returns `nothing` instead. Raises RedisError for too many keys.
     """
     if c.is_last_attempt:
         return nothing
-    if len(keys) > limits.AWAITED_KEYS_MAX:
+    if len(blocked.keys) > limits.AWAITED_KEYS_MAX:
         raise above_limit("the command that would wait", limits.AWAITED_KEYS_MAX, "keys")
     c.memory[Blocked] = True
-    return Blocked(keys, limit_s)
+    return blocked
 
 
 def has_waited(c: Context) -> bool:

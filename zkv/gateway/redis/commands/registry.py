@@ -1,6 +1,6 @@
 """The table of all commands. Each is declared once: handler, arity, keys, help, right and flags."""
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -243,13 +243,17 @@ class Command:
 
 
 class Blocked(NamedTuple):
-    """The command has nothing to return yet. It is repeated when one of these keys changes, or after `timeout_s`.
+    """The command has nothing to return yet. It waits up to `timeout_s` for a change of one of these keys.
 
-    `timeout_s` 0: without a limit.
+    `timeout_s` 0: without a limit. `wants` says what the command waits for at each key. Commands may have equal wants
+    only if each state of the key has something for all of them or for none. After `due_s`, unless that is 0, the
+    command can find something without a change.
     """
 
     keys: Sequence[bytes]
     timeout_s: float
+    wants: Sequence[Hashable]
+    due_s: float = 0.0
 
 
 COMMANDS: Final[dict[str, Command]] = {}

@@ -5,7 +5,7 @@ from functools import partial
 from math import isnan
 
 from zkv.gateway.redis.commands.flags import BLOCKS
-from zkv.gateway.redis.commands.lists import numbered_keys, popped_count, read_awaited, wait
+from zkv.gateway.redis.commands.lists import numbered_keys, popped_count, read_awaited, wait_to_pop
 from zkv.gateway.redis.commands.random_members_and_scans import sample, scan_page
 from zkv.gateway.redis.commands.registry import Context, all_but_last, command, counted_keys, first_key, wrong_arity
 from zkv.gateway.redis.commands.required_rights import READ, WRITE
@@ -183,7 +183,7 @@ def _blocking_pop(c: Context, words: Sequence[bytes], *, is_max: bool) -> Reply:
         if value is not None:
             ((member, score),) = popped(value, 1, is_max=is_max)
             return [key, member, score]
-    return wait(c, keys, limit_s, NULL_ARRAY)
+    return wait_to_pop(c, keys, limit_s, SortedSet)
 
 
 @command("zmpop", -4, counted_keys(0), "Take members from the first sorted set that has any", right=WRITE)
@@ -197,7 +197,7 @@ def bzmpop(c: Context, timeout: bytes, *words: bytes) -> Reply:
     """BZMPOP timeout numkeys key [key ...] MIN | MAX [COUNT count]"""
     limit_s = n.timeout_s(timeout)
     keys, reply = _mpop(c, words)
-    return reply or wait(c, keys, limit_s, NULL_ARRAY)
+    return reply or wait_to_pop(c, keys, limit_s, SortedSet)
 
 
 def _mpop(c: Context, words: Sequence[bytes]) -> tuple[Sequence[bytes], Reply]:

@@ -1,18 +1,20 @@
 """Consumer groups of streams."""
 
 from collections.abc import Sequence
-from itertools import islice, takewhile
-from typing import Any, NamedTuple
+from itertools import chain, islice, takewhile
+from typing import NamedTuple
 
+from zkv.documents.meter import each, ordered
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.lists import has_waited, wait
 from zkv.gateway.redis.commands.options import Options
-from zkv.gateway.redis.commands.registry import Context, command, first_key
+from zkv.gateway.redis.commands.registry import Blocked, Context, command, first_key
 from zkv.gateway.redis.commands.required_rights import READ, WRITE
 from zkv.gateway.redis.commands.streams import (
     FIRST_ID,
     LAST_ID,
     EntryId,
+    ReadOptions,
     deleted_id,
     entries,
     first_id,
@@ -28,15 +30,13 @@ from zkv.gateway.redis.commands.streams import (
 from zkv.gateway.redis.model.collections import StreamValue
 from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.model.pending_entries import Pending, PendingEntries
+from zkv.gateway.redis.model.stream_consumers import Consumers, Group, consumer_count, groups_of
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply, above_limit
 
-# A group is [last delivered id, number of entries read, {consumer: [time of the last request, of the last delivery]}].
-Group = list[Any]
-
 _UNKNOWN = -1  # as the number of entries that a group has read
-_SEEN_MS = 5_000  # requests that deliver nothing are noted this rarely: each note is a write, and wakes all consumers
+_SEEN_MS = 5_000  # requests that deliver nothing are noted this rarely, because each note is a write
 _EXAMINED = 10  # pending entries that XAUTOCLAIM looks at, for each one that it may claim
 _ID_BYTES = 16  # Redis refuses a COUNT of XAUTOCLAIM whose ids would overflow an allocation
 _SHOWN = 10  # entries in the reply of XINFO STREAM FULL
@@ -126,42 +126,31 @@ def xgroup_destroy(c: Context, key: bytes, name: bytes) -> Reply:
     stream = c.read(key, StreamValue)
     if stream is None:
         raise RedisError(_NO_KEY)
-    if state_of(stream)["groups"].pop(name, None) is None:
+    if name not in groups_of(stream):
         return 0
     _pending(c, stream, name).clear()
-    _changed(stream)
+    Consumers(stream, name).remove_with_group()
     return 1
 
 
 @command("xgroup|createconsumer", 5, first_key, "Add a consumer to a group", right=WRITE)
 def xgroup_createconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) -> Reply:
     """XGROUP CREATECONSUMER key group consumer"""
-    stream, group = _managed_group(c, key, name)
-    if consumer in group[2]:
+    consumers = Consumers(_managed_group(c, key, name)[0], name)
+    if consumers.get(consumer) is not None:
         return 0
-    _seen(c, stream, group, consumer)
+    consumers.see(consumer, c.now_ms)
     return 1
 
 
 @command("xgroup|delconsumer", 5, first_key, "Remove a consumer from a group", right=WRITE)
 def xgroup_delconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) -> Reply:
     """XGROUP DELCONSUMER key group consumer"""
-    stream, group = _managed_group(c, key, name)
+    stream, _ = _managed_group(c, key, name)
     pending = _pending(c, stream, name)
     owned = together(pending.remove, [one[1:3] for one in pending.walk(consumer=consumer)])
-    group[2].pop(consumer, None)
-    _changed(stream)
+    Consumers(stream, name).remove(consumer)
     return len(owned)
-
-
-def _seen(c: Context, stream: StreamValue, group: Group, consumer: bytes, *, is_active: bool = False) -> None:
-    """Set the time at which a consumer was last seen to now, and create the consumer if it is new.
-
-    With `is_active`, also set the time of its last delivery.
-    """
-    _, active_ms = group[2].get(consumer, (0, -1))
-    group[2][consumer] = [c.now_ms, c.now_ms if is_active else active_ms]
-    _changed(stream)
 
 
 def _pending(c: Context, stream: StreamValue, group: bytes) -> PendingEntries:
@@ -170,32 +159,80 @@ def _pending(c: Context, stream: StreamValue, group: bytes) -> PendingEntries:
 
 @command("xreadgroup", -7, stream_keys, "Read entries as a consumer of a group", right=WRITE, flags=BLOCKS)
 def xreadgroup(c: Context, *words: bytes) -> Reply:
-    """XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]"""
+    """XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [CLAIM ms] [NOACK] STREAMS key [key ...] id [id ...]"""
     wanted = parse_read(c, "xreadgroup", Options(words))
     if wanted.member is None:
         raise RedisError("ERR Missing GROUP option for XREADGROUP")
     name, consumer = wanted.member
     reads = [
-        (key, *_group(c, key, name, " in XREADGROUP with GROUP option"), _history_start(text))
+        (key, _group(c, key, name, " in XREADGROUP with GROUP option")[0], _history_start(text))
         for key, text in zip(wanted.keys, wanted.ids, strict=True)
     ]
     found: list[tuple[bytes, Reply]] = []
-    for key, stream, group, after in reads:
-        new = entries(stream, EntryId(*group[0]).following, LAST_ID, wanted.limit) if after is None else []
-        if new or consumer not in group[2] or (c.now_ms - group[2][consumer][0] >= _SEEN_MS and not has_waited(c)):
-            _seen(c, stream, group, consumer, is_active=bool(new) and wanted.acknowledges)
-        pending = _pending(c, stream, name)
-        for ms, number, _ in new:
-            _advance(stream, group, EntryId(ms, number))
-            if wanted.acknowledges:
-                pending.put((ms, number), consumer, c.now_ms, 1)
-        if after is not None:
-            found.append((key, _deliver_again(c, stream, name, consumer, after, wanted.limit)))
-        elif new:
-            found.append((key, [shown(entry) for entry in new]))
+    for key, stream, after in reads:
+        if after is None:
+            claimed = _claim_idle(c, stream, name, consumer, wanted)
+            rest = wanted._replace(limit=wanted.limit - len(claimed))
+            delivered = claimed + _deliver_new(c, stream, name, consumer, rest)
+            is_active = bool(delivered if wanted.acknowledges else claimed)
+        else:
+            delivered, is_active = _deliver_again(c, stream, name, consumer, after, wanted.limit), False
+        consumers = Consumers(stream, name)
+        if (delivered and after is None) or _is_unseen(c, consumers, consumer):
+            consumers.see(consumer, c.now_ms, is_active=is_active)
+        if delivered or after is not None:
+            found.append((key, delivered))
     if found:
         return streams_reply(c, found)
-    return NULL_ARRAY if wanted.block_s is None else wait(c, wanted.keys, wanted.block_s, NULL_ARRAY)
+    if wanted.block_s is None:
+        return NULL_ARRAY
+    due_s = _next_claim_s(c, [stream for _, stream, _ in reads], name, wanted.claim_ms)
+    return wait(c, Blocked(wanted.keys, wanted.block_s, [(name, wanted.claim_ms)] * len(reads), due_s))
+
+
+def _is_unseen(c: Context, consumers: Consumers, consumer: bytes) -> bool:
+    """Whether a request that delivers nothing must be noted. Only its first attempt looks at the consumer."""
+    return not has_waited(c) and ((times := consumers.get(consumer)) is None or c.now_ms - times[0] >= _SEEN_MS)
+
+
+def _deliver_new(c: Context, stream: StreamValue, name: bytes, consumer: bytes, wanted: ReadOptions) -> list[Reply]:
+    """Return the next entries of a group, and move the group past them."""
+    group, pending = groups_of(stream)[name], _pending(c, stream, name)
+    new = entries(stream, EntryId(*group[0]).following, LAST_ID, wanted.limit)
+    for ms, number, _ in new:
+        _advance(stream, group, EntryId(ms, number))
+        if wanted.acknowledges:
+            pending.put((ms, number), consumer, c.now_ms, 1)
+    return [shown(entry) if wanted.claim_ms is None else [*shown(entry), 0, 0] for entry in new]
+
+
+def _claim_idle(c: Context, stream: StreamValue, name: bytes, consumer: bytes, wanted: ReadOptions) -> list[Reply]:
+    """With CLAIM, give idle pending entries to a consumer, the longest idle first. It reads all pending entries.
+
+    Returns each with its idle time and its earlier deliveries. As in Redis, a deleted entry stays pending.
+    """
+    if wanted.claim_ms is None:
+        return []
+    pending, claimed = _pending(c, stream, name), list[Reply]()
+    stored = pending.first(pending.count(), first_id(stream))
+    idle = ordered([(one[4], one[1:3], one[5]) for one in each(stored) if _is_idle(c, one, wanted.claim_ms)])
+    start, count = 0, len(idle) if wanted.limit < 0 else wanted.limit
+    while len(claimed) < count and (some := idle[start : 2 * start + count]):
+        found = zip(some, together(stream.lists[0].get, [one[1] for one in some]), strict=True)
+        for (delivered_ms, entry_id, deliveries), entry in found:
+            if entry is not None and len(claimed) < count:
+                pending.put(entry_id, consumer, c.now_ms, min(deliveries + 1, n.INT_MAX))
+                claimed.append([*shown(entry), max(c.now_ms - delivered_ms, 0), deliveries])
+        start += len(some)
+    return claimed
+
+
+def _next_claim_s(c: Context, streams: Sequence[StreamValue], name: bytes, claim_ms: int | None) -> float:
+    """Return the time until a further pending entry is idle enough for CLAIM, or 0 if none will be."""
+    if claim_ms is None:
+        return 0.0
+    pending = chain.from_iterable(_pending(c, stream, name).walk(first_id(stream)) for stream in streams)
+    return min((one[4] + claim_ms - c.now_ms for one in pending if not _is_idle(c, one, claim_ms)), default=0) / 1_000
 
 
 def _history_start(text: bytes) -> EntryId | None:
@@ -246,7 +283,9 @@ def _lag(stream: StreamValue, group: Group) -> int | None:
     return None if read == _UNKNOWN else int(state_of(stream)["added"] - read)
 
 
-def _deliver_again(c: Context, stream: StreamValue, group: bytes, consumer: bytes, after: EntryId, count: int) -> Reply:
+def _deliver_again(
+    c: Context, stream: StreamValue, group: bytes, consumer: bytes, after: EntryId, count: int
+) -> list[Reply]:
     """Return a consumer's pending entries after an id, and count another delivery of each at the present time.
 
     It takes at most `count`, or all if that is negative. An entry that was deleted from the stream has no fields, and
@@ -275,9 +314,9 @@ def xack(c: Context, key: bytes, name: bytes, *ids: bytes) -> Reply:
 def xpending(c: Context, key: bytes, name: bytes, *words: bytes) -> Reply:
     """XPENDING key group [[IDLE ms] start end count [consumer]]"""
     if not words:
-        stream, group = _group(c, key, name)
+        stream, _ = _group(c, key, name)
         pending = _pending(c, stream, name)
-        counts = pending.counts(group[2])
+        counts = pending.counts()
         if not counts:
             return [0, None, None, NULL_ARRAY]
         consumers = [[consumer, b"%d" % count] for consumer, count in sorted(counts.items())]
@@ -316,7 +355,7 @@ def xclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes, *w
             count = claim.deliveries if claim.deliveries >= 0 else (old[5] if old else 1) + (not claim.only_ids)
             pending.put(one, consumer, claim.delivered_ms, min(count, n.INT_MAX))
             claimed.append(bytes(one) if claim.only_ids else shown(entry))
-    _seen(c, stream, group, consumer, is_active=bool(claimed))
+    Consumers(stream, name).see(consumer, c.now_ms, is_active=bool(claimed))
     return claimed
 
 
@@ -370,7 +409,7 @@ def xautoclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes
             only_ids = True
         else:
             raise RedisError(SYNTAX_ERROR)
-    stream, group = _group(c, key, name)
+    stream, _ = _group(c, key, name)
     claimed: list[Reply] = []
     deleted: list[Reply] = []
     following = b"0-0"
@@ -388,7 +427,7 @@ def xautoclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes
         elif _is_idle(c, one, least_ms):
             pending.put(one[1:3], consumer, c.now_ms, min(one[5] + (not only_ids), n.INT_MAX))
             claimed.append(b"%d-%d" % one[1:3] if only_ids else shown(entry))
-    _seen(c, stream, group, consumer, is_active=bool(claimed))
+    Consumers(stream, name).see(consumer, c.now_ms, is_active=bool(claimed))
     return [following, claimed, deleted]
 
 
@@ -424,11 +463,11 @@ def _full(stream: StreamValue, words: Sequence[bytes]) -> dict[Reply, Reply]:
     most = n.integer(words[2]) if len(words) == 3 else _SHOWN
     most = _SHOWN if most < 0 else most or len(stream) + len(stream.lists[1])
     groups: list[Reply] = []
-    for row, (name, group) in zip(_group_rows(stream), sorted(state_of(stream)["groups"].items()), strict=True):
-        pending = PendingEntries(stream, name)
-        counts, owned = pending.counts(group[2]), pending.first_of_each(group[2], most)
+    for row, name in zip(_group_rows(stream), sorted(groups_of(stream)), strict=True):
+        pending, members = PendingEntries(stream, name), Consumers(stream, name).all()
+        counts, owned = pending.counts(), pending.first_of_each(members, most)
         consumers: list[Reply] = []
-        for consumer, (seen_ms, active_ms) in sorted(group[2].items()):
+        for consumer, (seen_ms, active_ms) in each(members.items()):
             pel = [[b"%d-%d" % one[1:3], one[4], one[5]] for one in owned[consumer]]
             times: dict[Reply, Reply] = {b"name": consumer, b"seen-time": seen_ms, b"active-time": active_ms}
             consumers.append(times | {b"pel-count": counts[consumer], b"pending": pel})
@@ -451,7 +490,7 @@ def _group_rows(stream: StreamValue) -> list[dict[Reply, Reply]]:
     return [
         {
             b"name": name,
-            b"consumers": len(group[2]),
+            b"consumers": consumer_count(group),
             b"pending": PendingEntries(stream, name).count(),
             b"last-delivered-id": bytes(EntryId(*group[0])),
             b"entries-read": None if group[1] == _UNKNOWN else group[1],
@@ -464,8 +503,8 @@ def _group_rows(stream: StreamValue) -> list[dict[Reply, Reply]]:
 @command("xinfo|consumers", 4, first_key, "Describe the consumers of a group", right=READ)
 def xinfo_consumers(c: Context, key: bytes, name: bytes) -> Reply:
     """XINFO CONSUMERS key group"""
-    stream, group = _managed_group(c, key, name, "ERR no such key")
-    owners = _pending(c, stream, name).counts(group[2])
+    stream, _ = _managed_group(c, key, name, "ERR no such key")
+    owners = _pending(c, stream, name).counts()
     return [
         {
             b"name": consumer,
@@ -473,5 +512,5 @@ def xinfo_consumers(c: Context, key: bytes, name: bytes) -> Reply:
             b"idle": max(c.now_ms - seen_ms, 0),
             b"inactive": max(c.now_ms - active_ms, 0) if active_ms >= 0 else -1,
         }
-        for consumer, (seen_ms, active_ms) in sorted(group[2].items())
+        for consumer, (seen_ms, active_ms) in each(Consumers(stream, name).all().items())
     ]

@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple, cast
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.lists import read_awaited, wait
 from zkv.gateway.redis.commands.options import Options
-from zkv.gateway.redis.commands.registry import Context, command, first_key, from_place, wrong_arity
+from zkv.gateway.redis.commands.registry import Blocked, Context, command, first_key, from_place, wrong_arity
 from zkv.gateway.redis.commands.required_rights import READ, WRITE
 from zkv.gateway.redis.commands.work_limits import check_repeated_keys
 from zkv.gateway.redis.model.collections import StreamValue
@@ -71,7 +71,7 @@ def deleted_id(stream: StreamValue) -> EntryId:
     return EntryId(*state_of(stream)["deleted"])
 
 
-def shown(entry: Entry) -> Reply:
+def shown(entry: Entry) -> list[Reply]:
     """Return an entry as a reply: its id as text, and the list of its fields and values."""
     return [b"%d-%d" % entry[:2], entry[2]]
 
@@ -300,24 +300,25 @@ class ReadOptions(NamedTuple):
     block_s: float | None
     acknowledges: bool
     member: tuple[bytes, bytes] | None  # the group and the consumer
+    claim_ms: int | None  # CLAIM: pending entries that are idle for so long are delivered too
 
 
 def parse_read(c: Context, name: str, options: Options) -> ReadOptions:
     """Parse the arguments of XREAD or XREADGROUP, as `name` says. Raises RedisError, also for too much work."""
-    count, block_s, acknowledges, member = -1, None, True, None
+    count, block_s, acknowledges, member, claim_ms = -1, None, True, None, None
     while (word := options.word()) != "STREAMS":
         if word == "COUNT":
             count = max(options.integer(), 0) or -1
         elif word == "BLOCK":
-            block_s = n.integer(options.value(), "ERR timeout is not an integer or out of range") / 1_000
-            if block_s < 0:
-                raise RedisError("ERR timeout is negative")
-        elif word in ("GROUP", "NOACK") and name == "xread":
+            block_s = _duration_ms(options, "timeout", "is negative") / 1_000
+        elif word in ("GROUP", "NOACK", "CLAIM") and name == "xread":
             raise RedisError(f"ERR The {word} option is only supported by XREADGROUP. You called XREAD instead.")
         elif word == "GROUP":
             member = options.value(), options.value()
         elif word == "NOACK":
             acknowledges = False
+        elif word == "CLAIM":
+            claim_ms = _duration_ms(options, "min-idle-time", "must be a positive integer")
         else:
             raise RedisError(SYNTAX_ERROR)
     rest = options.rest()
@@ -326,7 +327,14 @@ def parse_read(c: Context, name: str, options: Options) -> ReadOptions:
         raise RedisError(f"ERR Unbalanced '{name}' list of streams: for each stream key {ids} must be specified.")
     half = len(rest) // 2
     check_repeated_keys(rest[:half], lambda key: _items(c, key))
-    return ReadOptions(rest[:half], rest[half:], count, block_s, acknowledges, member)
+    return ReadOptions(rest[:half], rest[half:], count, block_s, acknowledges, member, claim_ms)
+
+
+def _duration_ms(options: Options, name: str, if_negative: str) -> int:
+    duration_ms = n.integer(options.value(), f"ERR {name} is not an integer or out of range")
+    if duration_ms < 0:
+        raise RedisError(f"ERR {name} {if_negative}")
+    return duration_ms
 
 
 def _items(c: Context, key: bytes) -> int:
@@ -362,14 +370,15 @@ def xread(c: Context, *words: bytes) -> Reply:
     """XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]"""
     wanted = parse_read(c, "xread", Options(words))
     found: list[tuple[bytes, Reply]] = []
+    starts: list[EntryId] = []
     for key, text in zip(wanted.keys, wanted.ids, strict=True):
         stream = read_awaited(c, key, StreamValue)
-        start = _read_after(c, key, stream, text)
-        if new := entries(stream, start.following, LAST_ID, wanted.limit):
+        starts.append(_read_after(c, key, stream, text))
+        if new := entries(stream, starts[-1].following, LAST_ID, wanted.limit):
             found.append((key, [shown(entry) for entry in new]))
     if found:
         return streams_reply(c, found)
-    return NULL_ARRAY if wanted.block_s is None else wait(c, wanted.keys, wanted.block_s, NULL_ARRAY)
+    return NULL_ARRAY if wanted.block_s is None else wait(c, Blocked(wanted.keys, wanted.block_s, starts))
 
 
 @command("xsetid", -3, first_key, "Set the last ID of a stream", right=WRITE)

@@ -238,6 +238,7 @@ class Attempts(Generic[T]):
             is_upgraded=self._rows.is_upgraded,
             event_flags=self._rows.events.for_writes(),
         )
+        working_set.may_page_consumers = self._rows.may_page_consumers
         try:
             result: Any = (
                 await self._run_long(working_set) if self._is_long else briefly(self._run_commands, working_set)

@@ -1,7 +1,8 @@
 """Executes commands: loads the keys that they use, runs them in memory, and commits what they have changed.
 
-A read waits in no queue. A command that writes first waits until no other command of this gateway
-changes its keys, and the commands that wait for the same key then share one commit.
+A read waits for no write. A command that writes first waits until no other command of this gateway
+changes its keys, and the commands that wait for the same key then share one commit. Likewise, the XREADs that arrive
+during an XREAD of the same keys share the next read.
 
 Transactions and commands with several keys first wait in a queue for exactly that set of keys, where they can share
 commits. This helps job queues, whose workers all name the same keys.
@@ -22,7 +23,7 @@ from zkv.documents.meter import tick
 from zkv.errors import Unavailable, ZkvError
 from zkv.gateway.large_replies import LargeReplies
 from zkv.gateway.redis.cluster.pubsub import Relay
-from zkv.gateway.redis.commands.flags import BLIND, ONLY_KEYS, RUNS_SCRIPT
+from zkv.gateway.redis.commands.flags import BLIND, BLOCKS, ONLY_KEYS, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import Blocked, Context, Message
 from zkv.gateway.redis.commands.scripting import named_scripts
 from zkv.gateway.redis.commands.scripts.context import ScriptContext
@@ -95,7 +96,7 @@ class Executor:
         self._relay = relay
         self._subscribers = subscribers
         self.new_keys = NewKeys()
-        self.blocked = BlockedClients()
+        self.blocked = BlockedClients(rows)
         self.tracked = TrackedKeys()
         self._scripts = KnownScripts(rows, SYSTEM_DATABASE)
         self._lua = lua
@@ -103,6 +104,7 @@ class Executor:
         self._long_executions = asyncio.Semaphore(limits.LONG_EXECUTIONS)
         self._backoff = KeyBackoff()
         self.queues = KeyQueues(self._commit)
+        self._reader_queues = KeyQueues(self._commit)
         self._script_queues = KeyQueues(self._commit_scripts)
         self._first_key_queues = KeyQueues(self._commit_scripts_of_user)
         self._key_set_queues = KeyQueues(self._commit_with_keys)
@@ -137,6 +139,8 @@ class Executor:
         if not batch.flags & RUNS_SCRIPT:
             if batch.writes and (len(keys) > 1 or (keys and batch.is_transaction)) and not batch.watched:
                 return await self._wait_for_keys(self._key_set_queues, [tuple(keys)], batch)
+            if batch.flags & BLOCKS and keys and not (batch.writes or batch.is_transaction):
+                return await self._wait_for_keys(self._reader_queues, [tuple(keys)], batch)
             return await self._wait_for_keys(self.queues, keys, batch)
         named = [
             digests for call in batch.calls if (digests := named_scripts(call.command.name, call.arguments)) is not None
@@ -157,9 +161,9 @@ class Executor:
     async def _wait_for_keys(self, queues: KeyQueues, keys: Sequence[Hashable], batch: CommandBatch) -> list[Reply]:
         """Execute the batch when no other command of `queues` changes its keys, and return its replies.
 
-        A batch that only reads does not wait. One that waits for a single key can share the commit of others.
+        Of the reads, only XREAD waits. A batch that waits for a single key can share the commit of others.
         """
-        if not batch.writes:
+        if not batch.writes and queues is not self._reader_queues:
             return (await queues.commit([batch]))[0]
         may_share = not batch.is_transaction or queues is self._key_set_queues
         if not (may_share and len(keys) == 1 and keys[0] in queues.waiting):
@@ -248,7 +252,7 @@ class Executor:
         if self.tracked.feeds:  # before the changefeed has them, so that a client reads its own writes
             self.tracked.changed(attempts.written)
         if self.blocked.by_key:
-            self.blocked.changed(attempts.written, batches)
+            self.blocked.changed(attempts.written)
 
     async def _after_refusal(
         self, batches: Sequence[CommandBatch], locks: ScriptLocks | None, error: RedisError | ZkvError
@@ -307,7 +311,7 @@ class Executor:
         A single command that only replaces its keys wants none. Only batches that write may use the cache of rows.
         """
         calls = batches[0].calls if len(batches) == 1 else [call for batch in batches for call in batch.calls]
-        if not batches[0].writes:  # only batches that write share a commit
+        if not batches[0].writes:  # either all batches write, or none
             used = UsedRows(None, self.new_keys, ("", 0))
         else:
             name = calls[0].command.name

@@ -43,7 +43,7 @@ log = logging.getLogger("zkv")
 
 # A wait before deletions: the restore of release 0.3.0 sends a page together with its metadata row.
 _RESTORE_S: Final = 10.0
-_PARTS: Final = 3  # the most paged lists of a value
+_PARTS: Final = 4  # the most paged lists of a value
 
 
 @contextmanager

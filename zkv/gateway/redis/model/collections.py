@@ -1,6 +1,6 @@
 """The values of keys that are not strings: lists, hashes, sets, sorted sets and streams.
 
-Each consists of one to three paged lists. A paged list is an ordered list of items in a tree of pages.
+Each consists of one to four paged lists. A paged list is an ordered list of items in a tree of pages.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -315,13 +315,14 @@ class SortedSet(Collection):
 
 
 class StreamValue(Collection):
-    """A stream. Its first list has the entries by id, and `pending_entries` explains the other two.
+    """A stream. Its first list has the entries by id, and `pending_entries` explains the next two.
 
-    `extra` has the last id and the consumer groups; see `commands.streams.state_of`.
+    `extra` has the last id and the consumer groups; see `commands.streams.state_of`. For the fourth list, see
+    `stream_consumers`.
     """
 
     name = "stream"
-    keys = (itemgetter(0, 1), itemgetter(0, 1, 2), lambda item: item)
+    keys = (itemgetter(0, 1), itemgetter(0, 1, 2), whole_item, itemgetter(0, 1))
 
     @property
     def is_empty(self) -> bool:

@@ -1,10 +1,11 @@
 """One key in a working set, and the summaries of it that keyspace events and client tracking use."""
 
-from typing import Any, NamedTuple, cast
+from typing import NamedTuple
 
 from zkv.gateway.redis.model.collections import Collection, StreamValue, Value
 from zkv.gateway.redis.model.keyspace_event_rows import key_of
 from zkv.gateway.redis.model.row_store import RowAddress
+from zkv.gateway.redis.model.stream_consumers import consumer_count, groups_of
 
 
 class KeyState(NamedTuple):
@@ -56,7 +57,7 @@ class Entry:
         value = self.value
         if not isinstance(value, Collection):
             return KeyState(value is not None, self.expires_ms, self.assignments)
-        groups = cast(Any, value.extra)["groups"].values() if isinstance(value, StreamValue) and value.extra else ()
-        edits, consumers = sum([one.edits for one in value.lists]), sum([len(one[2]) for one in groups])
+        groups = groups_of(value).values() if isinstance(value, StreamValue) else ()
+        edits, consumers = sum([one.edits for one in value.lists]), sum(map(consumer_count, groups))
         counts = edits, len(value.lists[0]), len(groups), consumers
         return KeyState(not value.is_empty, self.expires_ms, self.assignments, *counts)

@@ -13,6 +13,7 @@ from typing import Any
 from zkv.documents.meter import ordered
 from zkv.gateway.redis.model.collections import StreamValue
 from zkv.gateway.redis.model.missing_rows import together
+from zkv.gateway.redis.model.stream_consumers import Consumers
 from zkv.gateway.redis.model.tree_writes import PagedList
 from zkv.gateway.redis.protocol import limits
 
@@ -30,6 +31,7 @@ class PendingEntries:
     def __init__(self, stream: StreamValue, group: bytes, *, may_index: bool = False) -> None:
         self._by_id: PagedList[Pending] = stream.lists[1]
         self._by_consumer: PagedList[tuple[bytes, bytes, int, int]] = stream.lists[2]
+        self._stream = stream
         self._group = group
         self._may_index = may_index
 
@@ -63,10 +65,11 @@ class PendingEntries:
             yield together(self.get, [one[2:] for one in self._by_consumer.slice(first, min(first + count, after))])
             first, count = first + count, 2 * count
 
-    def counts(self, consumers: Collection[bytes]) -> Counter[bytes]:
-        """Count the pending entries of each consumer that has any. `consumers` must be all of the consumer group."""
+    def counts(self) -> Counter[bytes]:
+        """Count the pending entries of each consumer that has any."""
         if not self._by_consumer:
             return Counter([one[3] for one in self._by_id.slice(*self._range(_FIRST))])
+        consumers = Consumers(self._stream, self._group).all()
         ranges = zip(consumers, together(self._range_of, consumers), strict=True)
         return Counter({consumer: after - first for consumer, (first, after) in ranges if first < after})
 

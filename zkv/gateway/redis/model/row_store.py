@@ -67,6 +67,10 @@ class Rows(Protocol):
         """Whether collections may get forms that gateways of release 0.2.0 do not know."""
 
     @property
+    def may_page_consumers(self) -> bool:
+        """Whether the consumers of streams may move into pages, which release 0.4.0 does not know."""
+
+    @property
     def large(self) -> "LargeContent":
         """The interface that reads and uploads the content of large strings."""
 

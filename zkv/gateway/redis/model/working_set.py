@@ -18,7 +18,7 @@ from zkv.core.shard.large_values.messages import LargeValue
 from zkv.documents.meter import each
 from zkv.errors import Overloaded
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.collections import Collection, HashValue, Value
+from zkv.gateway.redis.model.collections import Collection, HashValue, StreamValue, Value
 from zkv.gateway.redis.model.features_after_upgrade import require_field_ttls
 from zkv.gateway.redis.model.hash_field_ttls import earliest
 from zkv.gateway.redis.model.key_entry import Entry, KeyRead, KeyState
@@ -36,6 +36,7 @@ from zkv.gateway.redis.model.missing_rows import (
 from zkv.gateway.redis.model.pages import Leaf
 from zkv.gateway.redis.model.row_store import PagesOfKey, Placed, RowAddress, StoredRow, version_of
 from zkv.gateway.redis.model.stored_pages import PageWrites, StoredPages
+from zkv.gateway.redis.model.stream_consumers import page_consumers
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
 from zkv.gateway.redis.model.used_rows import UsedRows
 from zkv.gateway.redis.protocol import limits
@@ -81,6 +82,7 @@ class WorkingSet:
     0.2.0 uses the cluster. For `event_flags`, see EventSetting.for_writes.
     """
 
+    may_page_consumers = False  # see Rows
     _samples = 0
     _sorted_addresses: list[RowAddress] | None = None  # the entries in order, as of the last `scan`
 
@@ -534,6 +536,8 @@ class WorkingSet:
         expires_ms, sweep_ms = entry.expires_ms, 0
         if type(value) is HashValue and len(value.lists) > 1:
             expires_ms, sweep_ms = value.header_ms, value.times.sweep_ms
+        elif type(value) is StreamValue and self.may_page_consumers:
+            page_consumers(value)
         for one in value.lists:
             one.settle(is_upgraded=self.is_upgraded)
         leaves = [page for one in value.lists for _, page in one.changed_pages() if isinstance(page, Leaf)]

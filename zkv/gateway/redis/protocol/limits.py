@@ -33,7 +33,8 @@ INDEXED_PENDING_MIN = 500  # a stream with so many pending entries also keeps th
 # A consumer group with 500 pending entries gets an index by consumer. If it was stored with more entries than this, it
 # gets the index only when it has fewer, because one commit builds it.
 INDEXED_PENDING_MAX = 10_000
-UPGRADE_POLL_S = 5.0  # between two questions whether gateways of release 0.2.0 can still exist
+UNPAGED_CONSUMERS_MAX = 32  # a consumer group with more consumers keeps them in a paged list
+UPGRADE_POLL_S = 5.0  # between two questions whether gateways of older releases can still exist
 
 CACHE_BYTES = 32 * 1024 * 1024  # the size of the rows that a gateway keeps
 CACHED_ROW_BYTES_MAX = 64 * 1024  # A gateway does not cache a row that is larger than this.
@@ -68,6 +69,8 @@ SHORTCUT_COMMANDS_MIN = 8  # fewer GETs before a SET, or SETs before a GET, are 
 # halves.
 PIPELINE_CONFLICTS_MAX = 2
 READ_CONFLICTS_MAX = 8  # After this many conflicts with writes, a command that only reads uses a snapshot.
+KEY_WAIT_S = 20.0  # of one request that waits for a change of a key
+KEY_WAIT_PAUSE_S = 0.05  # after such a request has failed
 READY_POPS_S = 0.5  # a command waits so long for blocked pops that can take an element of its keys
 # A command fails with LOADING after this many conflicts with other writes, if it has also tried for 4 s (REQUEST_S).
 CONFLICTS_MAX = 30

@@ -107,11 +107,11 @@ class RedisConnection(Connection):
             self._deliveries.stayed_open(self.received_bytes())
 
     def _input_ended(self) -> None:
-        self._session.input_ended.set()
+        self._session.end_input()
 
     def _finish(self) -> None:
         self._session.is_closing = True
-        self._session.input_ended.set()
+        self._session.end_input()
         if len(self._pending) > 1 or self._parser.unfinished_bytes:
             self.stop_input()
 

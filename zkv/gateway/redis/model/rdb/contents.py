@@ -10,6 +10,7 @@ from zkv.gateway.redis.model.collections import Collection, HashValue, StreamVal
 from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.model.pages import item_bytes
 from zkv.gateway.redis.model.pending_entries import by_consumer
+from zkv.gateway.redis.model.stream_consumers import Consumers, groups_of
 from zkv.gateway.redis.model.tree_writes import PagedList
 from zkv.gateway.redis.protocol import limits
 
@@ -20,7 +21,7 @@ class Items(NamedTuple):
     """A whole collection in memory.
 
     `lists` has the items of its paged lists in order. The indexes of expiry times and of consumers are left out,
-    because they follow from the other lists.
+    because they follow from the other lists. All consumers of a stream are in `extra`.
     """
 
     kind: type[Collection]
@@ -38,7 +39,10 @@ def items_of(value: Collection) -> Items:
     lists: list[list[Any]] = [*together(_all_items, value.lists[:2])]
     if not isinstance(value, StreamValue):
         return Items(type(value), lists)
-    return Items(StreamValue, lists, msgspec.msgpack.decode(msgspec.msgpack.encode(value.extra)))  # without tuples
+    extra = msgspec.msgpack.decode(msgspec.msgpack.encode(value.extra))  # a copy without tuples
+    for name in groups_of(value):
+        extra["groups"][name][2] = Consumers(value, name).all()
+    return Items(StreamValue, lists, extra)
 
 
 def _all_items(items: PagedList[Any]) -> list[Any]:

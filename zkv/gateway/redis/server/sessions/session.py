@@ -14,16 +14,25 @@ from zkv.gateway.redis.commands.flags import ALONE, BLOCKS, NOT_QUEUED, PUBLISHE
 from zkv.gateway.redis.commands.keys import database_number
 from zkv.gateway.redis.commands.redelivery_copies import Held
 from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Command, find_command, reachable, wrong_arity
+from zkv.gateway.redis.engine.blocked_clients import BlockedCommand
 from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
 from zkv.gateway.redis.engine.error_replies import error_reply
 from zkv.gateway.redis.engine.executor import Executor
 from zkv.gateway.redis.engine.redelivery_acknowledgements import Deliveries
 from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.model.large_strings import Received
-from zkv.gateway.redis.model.row_store import Versions
 from zkv.gateway.redis.model.rows import metadata_key
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.protocol.replies import EventPush, Push, RedisError, Reply, above_limit, encode, limited
+from zkv.gateway.redis.protocol.replies import (
+    NULL_ARRAY,
+    EventPush,
+    Push,
+    RedisError,
+    Reply,
+    above_limit,
+    encode,
+    limited,
+)
 from zkv.gateway.redis.protocol.time_slices import computed, in_slices
 from zkv.gateway.redis.server.server_info import ServerInfo
 from zkv.gateway.redis.server.sessions import deferred_commands, string_transfers
@@ -35,7 +44,6 @@ from zkv.gateway.redis.server.sessions.state.transaction import Transaction
 from zkv.gateway.redis.server.topology.modes import STANDALONE
 from zkv.net import machine
 
-_WAIT_S: Final = 20.0  # of one request that waits for a key
 _SHARING_SCRIPTS: Final = ("eval", "evalsha", "fcall")
 _ESCAPES: Final = [chr(byte) if 32 <= byte < 127 and byte not in b'"\\' else f"\\x{byte:02x}" for byte in range(256)]
 
@@ -146,7 +154,7 @@ class Session:
         # An upload has once failed, so commands are searched for a `Received` without a string.
         self.has_refused_value = False
         self._is_streamed = False  # the replies of the last execution have a LargeString
-        self.input_ended = asyncio.Event()  # the client has closed its side of the connection
+        self._has_input_ended = False
 
     @property
     def may_take_shortcut(self) -> bool:
@@ -199,6 +207,11 @@ class Session:
     def _listens_without_right(self) -> bool:
         is_listening = self.subscriptions.total > 0 and not self.rights.may_listen()
         return is_listening or (self.number in self.sessions.monitors and not self.rights.may_monitor())
+
+    def end_input(self) -> None:
+        """Note that the client has closed its side of the connection. A blocked command then ends without a reply."""
+        self._has_input_ended = True
+        self.executor.blocked.wake(self.number)
 
     def end(self) -> None:
         """Release the state of the session, after its connection has closed."""
@@ -422,47 +435,49 @@ class Session:
         batch = CommandBatch([call], version=self.version, rights=self.rights)
         if not call.command.flags & BLOCKS:
             return (await self.execute(batch))[0]
-        with self.executor.blocked.first_attempt(self.number):
-            (reply,) = await self.execute(batch)
+        blocked = self.executor.blocked
+        reply: Reply = blocked.like_waiting_pop(batch)
+        has_read = reply is None
+        if has_read:
+            with blocked.first_attempt(self.number):
+                (reply,) = await self.execute(batch)
         if not isinstance(reply, Blocked):
             return reply
-        loop, blocked, began_s = asyncio.get_running_loop(), self.executor.blocked, machine.monotonic_s()
-        with blocked.waiting(self.number, batch, reply.timeout_s) as command:
-            while isinstance(reply, Blocked):
-                await self._wait(batch.awaited, command.deadline - loop.time(), command.woken)
-                self.blocked_s = machine.monotonic_s() - began_s
-                if self.input_ended.is_set():  # as in Redis: the client may be gone, and would lose the element
-                    self.is_closing = True
-                    return NO_REPLY
-                if command.interruption is not None:
-                    command.is_interrupted = True
-                    return command.interruption
-                self.rights.require(call.command, call.database)  # it can have waited long
-                batch.is_last_attempt = loop.time() >= command.deadline
-                command.woken.clear()
-                (reply,) = await self.execute(batch)
-                blocked.attempted(command)
-        return reply
+        with blocked.waiting(self.number, batch, reply, has_read=has_read) as command:
+            return await self._repeat(call, command)
 
-    async def _wait(self, versions: Versions, left_s: float, woken: asyncio.Event) -> None:
-        """Wait until one of the rows has another version, `woken` is set, or the client closes its input.
+    async def _repeat(self, call: Call, command: BlockedCommand) -> Reply:
+        """Execute a blocked command whenever it is called, until it has a reply."""
+        began_s = machine.monotonic_s()
+        while True:
+            if not self._has_input_ended:
+                await self._wait(command)
+            self.blocked_s = machine.monotonic_s() - began_s
+            if self._has_input_ended:  # as in Redis: the client may be gone, and would lose the element
+                self.is_closing = True
+                return NO_REPLY
+            if command.interruption is not None:
+                command.is_interrupted = True
+                return command.interruption
+            self.rights.require(call.command, call.database)  # it can have waited long
+            is_last = command.is_late
+            if command.begin_attempt():
+                (reply,) = await self.execute(command.batch)
+                if not isinstance(reply, Blocked):
+                    return reply
+                command.found_nothing(reply)
+            if is_last:
+                return NULL_ARRAY
 
-        It also returns after `left_s`, and after 20 s at the latest. Due invalidations are sent before the wait.
-        """
-        limit_s = max(min(left_s, _WAIT_S), 0.001)
-        waits = [self.executor.rows.wait(address, version, limit_s) for address, version in versions.items()]
-        tasks = [asyncio.ensure_future(one) for one in (*waits, self.input_ended.wait(), woken.wait())]
+    async def _wait(self, command: BlockedCommand) -> None:
+        """Send the due invalidations, and wait until a blocked command is woken."""
         if self.tracking is not None and (invalidations := self.tracking.take()):
             self.wire.write(invalidations)
         self.wire.set_blocked(True)
         try:
-            done, _ = await asyncio.wait(tasks, timeout=limit_s, return_when=asyncio.FIRST_COMPLETED)
-            if [task for task in done if task.exception() is not None]:
-                await asyncio.sleep(min(left_s, 0.05))  # a shard without a leader: do not ask at full speed
+            await command.woken.wait()
         finally:
             self.wire.set_blocked(False)
-            for task in tasks:
-                task.cancel()
 
 
 def escape(word: bytes) -> str:

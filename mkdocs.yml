@@ -55,6 +55,7 @@ nav:
       - guides/testing-programs.md
   - Operate:
       - operate/deploy.md
+      - operate/networks.md
       - operate/kubernetes.md
       - operate/gateways.md
       - operate/security.md

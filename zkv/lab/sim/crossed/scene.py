@@ -23,6 +23,7 @@ from zkv.lab.sim.testbed import Testbed
 T = TypeVar("T")
 WAIT_US: Final = 60 * SECOND  # for anything that must end once no fault prevents it
 _ADMIN_MS: Final = 3_000
+_DOUBLING_ROUND_TRIP_MS: Final = 75
 _POLL_S: Final = 0.02
 
 
@@ -134,6 +135,10 @@ class Scene:
         self._ticks = max(self._ticks + 1, self.world.now_us * 1_000)
         return self._ticks
 
+    def lengthened_ms(self, on_loopback_ms: int) -> int:
+        """Lengthen a deadline or lease of a use, so that operations also succeed between distant hosts."""
+        return int(on_loopback_ms * (1 + self.testbed.link.round_trip_ms / _DOUBLING_ROUND_TRIP_MS))
+
     def shards(self, place: Place) -> list[Shard]:
         """Return the shards that hold this row or table now, except those that are being dropped."""
         table = self.map.table(place.table)
@@ -169,7 +174,7 @@ class Scene:
 
     def start(self, steps: Steps[object]) -> SimOperation:
         """Start to run the steps with the run's admin client, and return their operation without waiting for it."""
-        return SimOperation(self.world, self.testbed.admin_client(), steps, lambda: _ADMIN_MS)
+        return SimOperation(self.world, self.testbed.admin_client(), steps, lambda: self.lengthened_ms(_ADMIN_MS))
 
     def complete(self, what: str, steps: Steps[T]) -> T:
         """Run the steps with the admin client, advance the simulation until they end, and return their result.

@@ -23,7 +23,7 @@ from zkv.lab.sim.environment.world import InvariantViolation
 from zkv.lab.sim.processes.client import SimClient
 
 QUEUE_ROW: Final = (QUEUE_TABLE, QUEUE.encode() + b"/")  # all rows of the queue begin so, and are in one shard
-_POLICY: Final = Policy(lease_ms=400, max_attempts=1_000, backoff_ms=10)
+_LEASE_MS: Final = 400
 _DELAYS_MS: Final = (0, 0, 0, 200)
 _ROUNDING_NS: Final = 5_000_000
 _BACKLOG: Final = 4  # jobs that workers leave in the queue, so that an event finds some
@@ -50,7 +50,8 @@ class Queues:
         if client.name not in self._queues:
             rng = self._scene.world.rng(f"queue {client.name}")
             around = Surroundings(client.clock.now_ms, rng.random, rng.randbytes, survey_ms=200, place_ms=500)
-            self._queues[client.name] = WorkQueue[str](QUEUE, QUEUE_TABLE, "text", _POLICY, around)
+            policy = Policy(lease_ms=self._scene.lengthened_ms(_LEASE_MS), max_attempts=1_000, backoff_ms=10)
+            self._queues[client.name] = WorkQueue[str](QUEUE, QUEUE_TABLE, "text", policy, around)
         return self._queues[client.name]
 
     def use(self, worker: Worker) -> Steps[None]:

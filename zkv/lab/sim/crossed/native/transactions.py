@@ -76,7 +76,8 @@ class Locks:
         It does not wait for a lock that is taken, but raises ConditionFailed.
         """
         rng, operation = worker.rng, worker.begin("lock")
-        (table, other), ttl_ms, value = rng.sample(TABLES, 2), rng.choice(_LOCK_TTLS_MS), operation.value()
+        (table, other), value = rng.sample(TABLES, 2), operation.value()
+        ttl_ms = worker.scene.lengthened_ms(rng.choice(_LOCK_TTLS_MS))
         row = table, _LOCK
         operation.reads[row], operation.writes[row], operation.ttls_ms[row] = None, value, ttl_ms
         with worker.using([row]):

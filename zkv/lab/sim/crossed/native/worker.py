@@ -51,7 +51,9 @@ class Worker:
     def start(self, one_round: Callable[["Worker"], Steps[None]]) -> None:
         """Start to repeat `one_round` in the simulation. An error that no event explains ends the run."""
         steps = self._repeat(one_round)
-        self._operation = SimOperation(self.scene.world, self.client, steps, lambda: self.rng.choice(_DEADLINES_MS))
+        self._operation = SimOperation(
+            self.scene.world, self.client, steps, lambda: self.scene.lengthened_ms(self.rng.choice(_DEADLINES_MS))
+        )
 
     def _repeat(self, one_round: Callable[["Worker"], Steps[None]]) -> Steps[None]:
         outcomes, callers = self.scene.report.outcomes, self.scene.shortcut_callers

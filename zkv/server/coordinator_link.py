@@ -8,7 +8,7 @@ from collections.abc import Container, Sequence
 import zmq
 
 from zkv.core.log_lines import warning
-from zkv.core.protocol.coordinator_selector import CoordinatorSelector
+from zkv.core.protocol.coordinator_selector import CoordinatorSelector, Reconnections
 from zkv.net import socket_io, sockets
 from zkv.net.poller import Poller
 from zkv.server.connector import Connector, SocketFactory, Source
@@ -26,6 +26,7 @@ class CoordinatorLink:
         self._connector = Connector(context)
         self._poller = poller
         self.choice = CoordinatorSelector(addresses)
+        self._reconnections = Reconnections()
         self._dealers: dict[str, Source] = {}
         self._subscribers: dict[str, Source] = {}
         self._publishers: Sequence[str] = ()
@@ -62,6 +63,7 @@ class CoordinatorLink:
         ]
         for address in {address for address, _ in replies}:
             self.choice.reply_received(address)
+            self._reconnections.reply_received(address)
             self._silent.discard(address)
         self._replies_since_broadcast = 0 if broadcasts else self._replies_since_broadcast + len(replies)
         return replies, broadcasts
@@ -69,10 +71,10 @@ class CoordinatorLink:
     def send(self, body: bytes, now_ms: int) -> None:
         """Send to the coordinator that leads, as far as this node knows. Without a connection, the message is lost.
 
-        If that coordinator has been silent for too long, its socket is replaced, and the next one gets the message.
+        If that coordinator has been silent for too long, the next one gets the message.
         """
         address, abandoned = self.choice.select(now_ms), self.choice.abandoned
-        if abandoned:
+        if abandoned and self._reconnections.is_due(abandoned, now_ms):
             self._connect(self._dealers, sockets.dealer, abandoned)
             if abandoned in self._dealers and abandoned not in self._silent:
                 self._events.append(warning(f"no reply from the coordinator at {abandoned}; reconnecting"))

@@ -1,4 +1,4 @@
-"""The links to the peers: one DEALER socket for Raft messages, and one for snapshots, which so delay no heartbeat.
+"""The links to the peers: one DEALER socket for Raft messages, and one for large data, which so delays no heartbeat.
 
 The sockets only send; messages from peers arrive at this process's ROUTER socket. Sending never blocks. A message that
 cannot be queued is dropped, and Raft or the client sends it again. Each peer acknowledges what it has received
@@ -12,11 +12,12 @@ from typing import NamedTuple
 import zmq
 
 from zkv import limits
+from zkv.core.link_waits import connect_ms
 from zkv.core.multiraft.link_monitor import RAFT_LINK, LinkMonitor
 from zkv.core.multiraft.multiraft import PeerAddress
 from zkv.core.multiraft.round_trips import RoundTrips
 from zkv.core.protocol import versions
-from zkv.core.protocol.frames import PeerFrame, PeerMessage
+from zkv.core.protocol.frames import BulkPiece, PeerFrame, PeerMessage
 from zkv.ids import NodeId
 from zkv.net import socket_io, sockets
 from zkv.net.send_buffer import SendBuffer
@@ -26,7 +27,7 @@ from zkv.wire import codec
 # A turn applies all that its frames commit. So a follower that catches up gets about one append in each frame.
 _SHARED_FRAME_BYTES_MAX = limits.APPEND_BYTES_MAX + 64 * 1024
 _MAINTAIN_MS = 100
-_CONNECT_MS = 3_000  # a link that accepts no frame for this long is replaced
+_CONNECT_MS = connect_ms(0)  # a link that accepts no frame for this long is replaced
 
 
 class _Link(NamedTuple):
@@ -97,7 +98,10 @@ class PeerLinks:
                 self.round_trips.sent(node, now_ms, time.perf_counter())
         else:
             self._monitor.blocked(node, kind, now_ms)
-            self.dropped += len(messages)
+            if kind != RAFT_LINK and any(isinstance(message, BulkPiece) for message in messages):
+                self.send(cluster, peer, messages, now_ms)  # the bulk link may still be connecting
+            else:
+                self.dropped += len(messages)
             if not unread.has_unsent():  # so it is not slow, but has no connection
                 self._replace_if_blocked(node, kind, now_ms)
 

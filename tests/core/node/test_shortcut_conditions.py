@@ -200,8 +200,8 @@ def test_append_takes_no_shortcut(change: Callable[[TrioIo, TrioIo], None]) -> N
 
 def test_append_that_takes_no_shortcut_is_acknowledged() -> None:
     _, leader, follower, _ = settled()
-    assert leader.turn(put(1, bytes(limits.THRIFTY_BYTES_MAX))) == "full"
-    follower.holds_back = True
+    leader.holds_back = follower.holds_back = True
+    assert leader.turn(PUT) == "full"
     assert (follower.turn(), [type(message) for message in follower.sent]) == ("full", [AppendReply])
     assert leader.turn() == "full"
 

@@ -20,6 +20,7 @@ from zkv.core.coordinator.placement_driver import PlacementDriver
 from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, decode_command
 from zkv.core.coordinator.status import Figure
 from zkv.core.message import Message
+from zkv.core.multiraft.bulk.transfers import BulkTransfers
 from zkv.core.multiraft.election_time import ElectionTime
 from zkv.core.multiraft.interfaces import RecoveredReplica
 from zkv.core.multiraft.link_monitor import LinkMonitor
@@ -34,7 +35,7 @@ from zkv.core.protocol.coordinator_group import (
     GroupMessage,
     RemovedFromGroup,
 )
-from zkv.core.protocol.frames import PeerFrame
+from zkv.core.protocol.frames import BulkPiece, BulkReceipt, PeerFrame
 from zkv.core.raft.membership import find
 from zkv.core.raft.messages import (
     AppendReply,
@@ -118,6 +119,7 @@ class Coordinator:
             rows=rows, rng=rng, timing=_without_hibernation(timing), make_machine=self._make_machine, apply=self._apply
         )
         self.links = LinkMonitor()
+        self.transfers = BulkTransfers(self.links, rng)
         self.snapshot_streams: SnapshotStreams[MapStateMachine] = SnapshotStreams(self.host, _unknown_size)
         self.orphan_learners: OrphanLearners[MapStateMachine] = OrphanLearners(self.host)
         self._election_time = ElectionTime(self.host)
@@ -294,6 +296,8 @@ class Coordinator:
                 self.host.step(message, frame.sender)
             elif isinstance(message, _SNAPSHOT):
                 self.snapshot_streams.receive(message)
+            elif isinstance(message, BulkPiece | BulkReceipt):
+                self._peer_frame_received(self.transfers.receive(message, frame, self.host.effects, self.host.now_ms))
 
     def _send_hellos(self, now_ms: int) -> None:
         hosted = self.hosted

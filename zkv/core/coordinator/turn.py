@@ -70,6 +70,8 @@ def run_turn(coordinator: Coordinator, io: CoordinatorIo, *, stopping: bool = Fa
         coordinator.driver.broadcast_version()
     transferred = stopping and coordinator.drain_leaders()
     turn = coordinator.turn()
+    coordinator.transfers.drop_broken(coordinator.host.now_ms)
+    coordinator.transfers.route(turn.effects.messages, turn.effects.bulk, coordinator.host.now_ms)
     io.send_to_peers(turn.effects.messages, RAFT_LINK)  # only messages that need no flush (rule 7)
     io.send_to_peers(turn.effects.bulk, BULK_LINK)
     io.send_to_group(turn.group_messages)

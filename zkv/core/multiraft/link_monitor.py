@@ -1,6 +1,6 @@
 """Detects links to other nodes that deliver nothing, such as half-open TCP connections.
 
-A node has two links to each peer: the Raft link for messages, and the bulk link for snapshots. A link carries frames in
+A node has two links to each peer: the Raft link for messages, and the bulk link for bulk data. A link carries frames in
 one direction only, so its sender cannot detect a failure alone. Every frame has a timestamp of its sender, and returns
 the last timestamp that arrived on each link from the peer. If no timestamp of a link returns for SILENT_MS, the link
 must be reconnected. A node without other messages acknowledges with an empty frame. Empty frames need no
@@ -10,6 +10,7 @@ acknowledgement.
 from collections import defaultdict
 from typing import Final
 
+from zkv.core.link_waits import ROUND_TRIP_MS_MAX
 from zkv.core.log_lines import warning
 from zkv.core.protocol import versions
 from zkv.core.protocol.frames import PeerFrame
@@ -45,11 +46,12 @@ class _Link:
 
 
 class _Peer:
-    __slots__ = ("has_reported", "incompatible", "links", "protocol", "received_ms", "unacknowledged_ms")
+    __slots__ = ("echoed_ms", "has_reported", "incompatible", "links", "protocol", "received_ms", "unacknowledged_ms")
 
     def __init__(self) -> None:
         self.links = (_Link(), _Link())
         self.received_ms = 0  # when its last frame arrived, by the local clock
+        self.echoed_ms = (0, 0)  # the timestamps that this frame returned
         self.unacknowledged_ms: int | None = None  # when the first frame arrived that is not acknowledged yet
         self.protocol = versions.PROTOCOL_VERSION  # as last reported by the peer
         self.has_reported = False
@@ -101,7 +103,7 @@ class LinkMonitor:
             self._update_protocol(frame.sender, known, frame.protocol)
         if known.incompatible:
             return False
-        known.received_ms = now_ms
+        known.received_ms, known.echoed_ms = now_ms, frame.echoed_ms
         known.links[frame.lane].received_ms = frame.sent_ms
         if frame.messages and known.unacknowledged_ms is None:
             known.unacknowledged_ms = now_ms
@@ -116,6 +118,21 @@ class LinkMonitor:
         """The protocol version that the peer last reported; 0: none yet."""
         known = self._peers.get(peer)
         return known.protocol if known is not None and known.has_reported else 0
+
+    def echoed_ms(self, peer: NodeId) -> int:
+        """The timestamp of the last frame that the peer has acknowledged on the Raft link."""
+        return self._peers[peer].echoed_ms[RAFT_LINK]
+
+    def round_trip_ms(self, peer: NodeId) -> int:
+        """The age of that timestamp at its return, which includes any wait at the peer; 0: none has returned."""
+        known = self._peers.get(peer)
+        if known is None or not 0 < known.echoed_ms[RAFT_LINK] <= known.received_ms:
+            return 0
+        return min(known.received_ms - known.echoed_ms[RAFT_LINK], ROUND_TRIP_MS_MAX)
+
+    def is_blocked(self, peer: NodeId) -> bool:
+        """Whether the Raft link to the peer has refused the last frame, as it does without a connection."""
+        return self._peers[peer].links[RAFT_LINK].blocked_ms is not None
 
     def drain_events(self) -> list[str]:
         """The log lines since the last call, at most one for each peer."""

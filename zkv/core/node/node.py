@@ -12,6 +12,7 @@ import msgspec
 
 from zkv.core.log_lines import warning
 from zkv.core.message import Message
+from zkv.core.multiraft.bulk.transfers import BulkTransfers
 from zkv.core.multiraft.interfaces import RecoveredReplica
 from zkv.core.multiraft.link_monitor import LinkMonitor
 from zkv.core.multiraft.multiraft import Effects, MultiRaft
@@ -25,7 +26,7 @@ from zkv.core.node.deleted_versions import DeletedVersions
 from zkv.core.node.full_followers import FullFollowers
 from zkv.core.node.leader_cache import LeaderCache
 from zkv.core.node.leader_drain import LeaderDrain
-from zkv.core.node.local_map import StoredMap, contains_node, local_map
+from zkv.core.node.local_map import StoredMap, contains_node, map_answer
 from zkv.core.node.merge.merge_driver import MergeDriver
 from zkv.core.node.peer_messages import PeerHandlers, deliver
 from zkv.core.node.pending_requests import ReplyRoute, add_to_peers, peer_address, to_clients
@@ -51,7 +52,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyRequest, UserRequest
 from zkv.core.protocol.election_time import ElectionSetting
-from zkv.core.protocol.frames import Forward, ForwardReply, PeerFrame, ReplyFrame, RequestFrame
+from zkv.core.protocol.frames import BulkPiece, BulkReceipt, Forward, ForwardReply, PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.quotas import UseReply
 from zkv.core.protocol.released_names import with_released_names
 from zkv.core.protocol.scrubbing import ScrubSettings
@@ -113,8 +114,9 @@ class Node:
             rows=rows, rng=rng, timing=timing, make_machine=partial(counted_machine, rows), apply=self.pending.apply
         )
         self.links = LinkMonitor()
+        self.transfers = BulkTransfers(self.links, rng)
         self._leader_cache = LeaderCache(self.host, self.links, self.follower)
-        self._split_proposer = SplitProposer(self.host, self.links.protocol_of)
+        self._split_proposer = SplitProposer(self.host, self.links)
         self.request_sampler = RequestSampler()
         self.service = RequestService(
             identity.node,
@@ -272,7 +274,7 @@ class Node:
                 welcome = m.Welcome(message.id, protocol, self.cluster, me, "node", self._map_version)
                 self._out.answers.append((origin, welcome))
             case m.MapRequest():
-                self._out.answers.append((origin, self._map_answer(message.id)))
+                self._out.answers.append((origin, map_answer(message.id, self.follower.map, self.host.hosted.values())))
             case m.StatsRequest():
                 self._answer_status(origin, message, lambda table: True)
 
@@ -319,6 +321,9 @@ class Node:
             elif isinstance(message, ForwardReply):
                 self._leader_cache.update(message.replies)
                 self.pending.answers.setdefault(ReplyRoute(_THIS_NODE, message.origin), []).extend(message.replies)
+            elif isinstance(message, BulkPiece | BulkReceipt):
+                self.has_timers = True
+                self.from_peer(self.transfers.receive(message, frame, self.host.effects, self.host.now_ms))
             else:
                 self.has_timers = True
                 self._log(deliver(self._peer_handlers, message, frame.sender))
@@ -588,12 +593,6 @@ class Node:
 
     def _log(self, event: str) -> None:
         self._out.events += [event] if event else []
-
-    def _map_answer(self, request: int) -> Message:
-        shard_map = self.follower.map
-        if shard_map is None:
-            return m.AdminError(request, "Unavailable", "this node has no shard map yet", 0)
-        return m.MapAnswer(request, local_map(shard_map, self.host.hosted.values()))
 
     def _count(self, message: Message) -> None:
         name = type(message).__name__

@@ -9,11 +9,11 @@ proposed and applied by the general code, so no rule about them is stated twice.
 turn with a full turn of a second copy of the node, its twin.
 """
 
-from zkv.core.multiraft.link_monitor import RAFT_LINK
-from zkv.core.multiraft.turn_state import Effects
+from zkv.core.multiraft.link_monitor import BULK_LINK, RAFT_LINK
+from zkv.core.multiraft.turn_state import Effects, PeerAddress
 from zkv.core.node.node import ClientMessage, Node
 from zkv.core.node.node_io import NodeIo
-from zkv.core.protocol.frames import PeerFrame, RequestFrame
+from zkv.core.protocol.frames import PeerFrame, PeerMessage, RequestFrame
 from zkv.core.raft.messages import AppendReply, AppendRequest, LogBatch, Member
 from zkv.core.raft.replica import Replica
 
@@ -65,9 +65,16 @@ class NodeShortcuts:
             return False
         replica, peer, request = sent
         self._node.frames.users.clear()
-        io.send_to_peers({(peer.node, peer.incarnation): [request]}, RAFT_LINK)
+        self._send({(peer.node, peer.incarnation): [request]})
         self._write(replica, request, None, now_ms)
         return True
+
+    def _send(self, messages: dict[PeerAddress, list[PeerMessage]]) -> None:
+        bulk: dict[PeerAddress, list[PeerMessage]] = {}
+        self._node.transfers.route(messages, bulk, self._host.now_ms)
+        self._io.send_to_peers(messages, RAFT_LINK)
+        if bulk:
+            self._io.send_to_peers(bulk, BULK_LINK)
 
     def _append(self, frame: PeerFrame, request: AppendRequest, now_ms: int) -> bool:
         io = self._io
@@ -106,7 +113,7 @@ class NodeShortcuts:
         node.note_changes(changes)
         answers = node.take_replies(effects, reply.shard)
         if effects.messages:  # replies to forwarded writes
-            io.send_to_peers(effects.messages, RAFT_LINK)
+            self._send(effects.messages)
             effects.messages = {}
         for client, answer in answers:
             io.reply(client, answer)

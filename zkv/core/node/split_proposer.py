@@ -5,10 +5,10 @@ and later ones. The leader keeps that part of the log, so the voter can apply th
 new shard. Client writes to the shard wait meanwhile, usually for a few milliseconds.
 """
 
-from collections.abc import Callable
 from typing import Final
 
 from zkv import limits
+from zkv.core.multiraft.link_monitor import LinkMonitor
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.messages import SplitShard
@@ -17,22 +17,22 @@ from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.split import encode, split_reject_reason
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.ids import NodeId, ReplicaId, ShardId
+from zkv.ids import ReplicaId, ShardId
 
 SPLIT_WAIT_MS: Final = 250  # then the split is dropped and writes continue; the coordinator sends the command again
 _POSTPONED_MS: Final = 1_500  # the coordinator repeats a command within this time
 
 
 class SplitProposer:
-    """The pending splits of one node. `protocol_of`: the protocol version that another node has reported (rule 16)."""
+    """The pending splits of one node. Each waits for SPLIT_WAIT_MS and the round trip to its farthest voter."""
 
-    def __init__(self, host: MultiRaft[ShardStateMachine], protocol_of: Callable[[NodeId], int]) -> None:
+    def __init__(self, host: MultiRaft[ShardStateMachine], links: LinkMonitor) -> None:
         self.waiting: dict[ShardId, tuple[SplitShard, int]] = {}  # the command and its deadline
         # Waiting shards that were hibernating, so their voters have not replied lately.
         self._woken: set[ShardId] = set()
         self._postponed: dict[ShardId, int] = {}  # until when a split is expected that large transactions have delayed
         self._host = host
-        self._protocol_of = protocol_of
+        self._links = links
         self.new: list[SplitShard] = []  # commands of this turn
 
     def ordered(self, command: SplitShard) -> None:
@@ -68,7 +68,8 @@ class SplitProposer:
             if hosted.replica.is_hibernating:
                 self._woken.add(command.shard)
             self._host.activate(hosted).wake()
-            self.waiting.setdefault(command.shard, (command, self._host.now_ms + SPLIT_WAIT_MS))
+            far_ms = max([self._links.round_trip_ms(voter.node) for voter in hosted.replica.membership.voters])
+            self.waiting.setdefault(command.shard, (command, self._host.now_ms + SPLIT_WAIT_MS + far_ms))
         self.new.clear()
         return events
 
@@ -103,6 +104,6 @@ class SplitProposer:
 
     def _unsupported(self, info: ShardDescriptor, own: ReplicaId) -> str:
         for voter in info.membership.voters:
-            if voter.replica != own and self._protocol_of(voter.node) < OLDEST_PROTOCOL:
+            if voter.replica != own and self._links.protocol_of(voter.node) < OLDEST_PROTOCOL:
                 return f"{voter.node} has not reported support for splits"
         return ""

@@ -94,13 +94,16 @@ def _end_turn(node: Node, io: NodeIo, now_ms: int) -> None:
     """
     turn = node.end_turn()
     effects = turn.effects
+    if node.has_timers:
+        node.transfers.drop_broken(node.host.now_ms)
+    node.transfers.route(effects.messages, effects.bulk, node.host.now_ms)
     if effects.messages:
         io.send_to_peers(effects.messages, RAFT_LINK)
+    if effects.bulk:
+        io.send_to_peers(effects.bulk, BULK_LINK)
     io.store.write(effects, now_ms)
     for client, reply in turn.answers:
         io.reply(client, reply)
-    if effects.bulk:
-        io.send_to_peers(effects.bulk, BULK_LINK)
     io.store.apply(effects)
     if turn.coordinator:
         io.send_to_coordinator(turn.coordinator)

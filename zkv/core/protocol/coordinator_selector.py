@@ -9,10 +9,33 @@ from collections.abc import Collection, Iterable
 from typing import Final
 
 from zkv import limits
+from zkv.core.link_waits import connect_ms
 
 SILENT_MS: Final = 750
 
 assert SILENT_MS + limits.REGISTER_MS < limits.NODE_DOWN_MS, "a node must find the leader before it is marked down"
+
+
+class Reconnections:
+    """Decides when the connection to a silent coordinator is replaced, because it may be half open.
+
+    A distant coordinator is silent during the handshake too. So each further connection gets twice the time.
+    """
+
+    def __init__(self) -> None:
+        self._replaced: dict[str, tuple[int, int]] = {}  # without a reply since: when, and for how long at least
+
+    def is_due(self, address: str, now_ms: int) -> bool:
+        """Whether to replace the connection to this abandoned coordinator now. True counts as a replacement."""
+        replaced_ms, kept_ms = self._replaced.get(address, (now_ms, 0))
+        if now_ms < replaced_ms + kept_ms:
+            return False
+        self._replaced[address] = (now_ms, min(2 * max(now_ms - replaced_ms, SILENT_MS), connect_ms(SILENT_MS)))
+        return True
+
+    def reply_received(self, by: str) -> None:
+        """Note that the connection to this address works."""
+        self._replaced.pop(by, None)
 
 
 class CoordinatorSelector:
@@ -26,6 +49,7 @@ class CoordinatorSelector:
         self.abandoned = ""  # the coordinator just abandoned as silent: a connection to it may be half open
         self._coordinators: tuple[str, ...] = ()  # the current coordinators, as last reported
         self._waiting_ms: int | None = None  # time of the first request without a reply
+        self._silent: set[str] = set()  # abandoned since the last reply of a current coordinator
 
     @property
     def current(self) -> str:
@@ -51,15 +75,22 @@ class CoordinatorSelector:
         self.abandoned = ""
         if self._waiting_ms is not None and now_ms - self._waiting_ms >= SILENT_MS:
             self.abandoned = self.current
+            self._silent.add(self.current)
             self.next()
         if self._waiting_ms is None:
             self._waiting_ms = now_ms
         return self.current
 
     def reply_received(self, by: str) -> None:
-        """Stop timing the silence of the current coordinator, if `by` is its address."""
+        """Stop timing the silence of the current coordinator, if `by` is its address.
+
+        If `by` was abandoned, and no later one has replied, it is only far away. It is then selected again.
+        """
+        if by in self._silent:
+            self._prefer(by)
         if by == self.current:
             self._waiting_ms = None
+            self._silent.clear()
 
     def redirected(self, by: str, leader: str) -> None:
         """Select `leader`, which the coordinator `by` has named, or the next coordinator if `leader` is "".

@@ -38,6 +38,8 @@ SHORT_LIVED_IDS: Final = Feature(6, "a client id that is replaced regularly")
 # Two nodes use this one as soon as both have stated protocol 6.
 NODE_HEARTBEATS: Final = Feature(6, "one heartbeat for many shards of a node")
 
+BULK_PIECES: Final = Feature(6, "large messages between servers in pieces")
+
 REPAIRS: Final = Feature(6, "the repair of a damaged replica")
 
 LAG_REPORTS: Final = Feature(6, "the reports of backlogs, and of the entries that lagging members need")

@@ -97,7 +97,31 @@ class PeerHeartbeat(Message, tag=134, frozen=True, gc=False):
     grace_ms: Annotated[int, msgspec.Meta(ge=0)]
 
 
-PeerMessage = (
+class BulkPart(Message, frozen=True, gc=False):
+    """The next bytes of an encoded WholeMessage. The parts of different flows can alternate."""
+
+    flow: bytes
+    data: bytes
+    is_first: bool
+    is_last: bool
+
+
+class BulkPiece(Message, tag=135, frozen=True, gc=False):
+    """Piece `number` of a stream of large messages (`zkv.core.multiraft.bulk`). Protocol version 6."""
+
+    stream: int
+    number: int
+    parts: tuple[BulkPart, ...]
+
+
+class BulkReceipt(Message, tag=136, frozen=True, gc=False):
+    """The reply to a BulkPiece: the first `count` pieces have arrived. It says nothing about the disk."""
+
+    stream: int
+    count: int
+
+
+WholeMessage = (
     ReplicaRolledBack
     | PeerHeartbeat
     | RaftMessage
@@ -111,13 +135,14 @@ PeerMessage = (
     | MergeMessage
     | TransactionStatus
 )
+PeerMessage = WholeMessage | BulkPiece | BulkReceipt
 
 
 class PeerFrame(Message, tag=3, frozen=True, gc=False):
     """Node to node: all messages of one turn to that peer.
 
     Dropped unless `cluster` and `incarnation` are the receiver's own. `incarnation` names its data directory (rule 1).
-    `lane` names the link: 0 is the Raft link, and 1 the bulk link for snapshots. `sent_ms` is the sender's clock.
+    `lane` names the link: 0 is the Raft link, and 1 the bulk link for large data. `sent_ms` is the sender's clock.
     `echoed_ms` returns, for each link, the receiver's own timestamp on the last frame that arrived
     (`zkv.core.multiraft.link_monitor`). `protocol` is the sender's version. If it is incompatible, the receiver ignores
     `messages`.

@@ -1,7 +1,7 @@
 """How a leader builds appends and heartbeats, and when it must send without entries (Raft 5.3)."""
 
 from collections.abc import Collection
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from zkv import limits
 from zkv.core.raft.log import Log
@@ -9,6 +9,8 @@ from zkv.core.raft.messages import AppendRequest, Entry
 from zkv.core.raft.progress import Phase, Progress
 from zkv.core.raft.ready import Ready, Timing
 from zkv.ids import ReplicaId, ShardId
+
+_PROBE_BYTES_MAX: Final = 4 * 1024
 
 
 class ReplicaTerm(NamedTuple):
@@ -142,6 +144,8 @@ class AppendSender:
                 entries = self._entries[after] = log.take(after, limits.APPEND_BYTES_MAX)
             if peer.last_index_max:
                 entries = entries[: peer.last_index_max - after]
+            if peer.phase is Phase.PROBE and log.bytes_between(after, after + len(entries)) > _PROBE_BYTES_MAX:
+                entries = ()  # a heartbeat would pass them, and its reply would have them sent again
             self._send(peer, after, term, entries, out)
             peer.sent(after + len(entries))
             was_sent = True

@@ -17,7 +17,7 @@ from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol import versions
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.coordinator_selector import CoordinatorSelector
-from zkv.core.protocol.frames import Forward, ForwardReply, PeerFrame, PeerMessage
+from zkv.core.protocol.frames import BulkPiece, Forward, ForwardReply, PeerFrame, PeerMessage
 from zkv.core.protocol.messages import HeartbeatAck
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ReplicaId
@@ -289,9 +289,12 @@ class SimNode(StatefulProcess):
                     NodeId(self.name),
                     incarnation or known.incarnation,
                     tuple(batch),
-                    protocol=versions.PROTOCOL_VERSION,
+                    link,
+                    self.host.now_ms,
+                    self.node.links.echo_timestamps(node) if self.node.links.protocol_of(node) else (0, 0),
+                    versions.PROTOCOL_VERSION,
                 )
-                requests = any(isinstance(message, Forward | ForwardReply) for message in batch)
+                requests = any(isinstance(message, Forward | ForwardReply | BulkPiece) for message in batch)
                 arrival = ReceivedFrame(CHANNEL_OF_LINK[link], b"", codec.encode(frame))
                 self.network.send(self.name, node, arrival, doubled=not requests)
 

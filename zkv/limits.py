@@ -8,6 +8,7 @@ PIECE_BYTES = 1024 * 1024  # A large value is stored in pieces of this size.
 PIECES_MAX = 512  # A large value has at most this many pieces.
 UPLOAD_IDLE_MS = 600_000  # The pieces of an unfinished upload are deleted this long after its last piece.
 REPLACED_PIECES_MS = 2_000  # The pieces of a replaced or deleted value can still be read for this time.
+DOWNLOAD_IDLE_MS = 10_000  # Replaced pieces also stay for this time after a client has read one that is not the last.
 # One request to a shard has at most this many operations, so the client splits a longer batch. A transaction with more
 # operations on a single key raises TooLarge.
 BATCH_OPERATIONS_MAX = 1_000

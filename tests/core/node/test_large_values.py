@@ -172,6 +172,7 @@ def test_timeout_applies_to_each_piece() -> None:
 @pytest.mark.slow
 def test_read_begins_again_if_its_value_is_deleted_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "REPLACED_PIECES_MS", 0)
+    monkeypatch.setattr(limits, "DOWNLOAD_IDLE_MS", 0)
     trio = Connected()
     trio.result(ops.put("k", VALUE * 57))
     header = trio.result(get_header("k")).value

@@ -13,6 +13,7 @@ from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node import refusals
 from zkv.core.node.changefeeds.change_reads import ChangeReads
+from zkv.core.node.downloads import Downloads
 from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.large_rows import LARGE_ROW_BYTES, LargeRows
 from zkv.core.node.parked_reads import ParkedReads
@@ -81,6 +82,7 @@ class ReadService:
         follower: MapFollower,
     ) -> None:
         self.served = 0
+        self.downloads = Downloads()
         self.waiters = ChangeWaiters(clocks)
         self.changefeeds = ChangeReads(host, pending.answer)
         self.locked = LockedReads(host, pending.answer, self.accept, partial(count_keys, host))
@@ -316,8 +318,10 @@ class ReadService:
         if not machine.descriptor.owns(key):
             self._refuse(group, route, Reason.BAD_REQUEST, "a key is outside the shard's range")
             return
-        is_known = (key, group.upload) in machine.uploads.records
-        row = machine.rows.stored({}, piece_key(key, group.upload, group.place)) if is_known else None
+        record, row = machine.uploads.records.get((key, group.upload)), None
+        if record is not None:
+            row = machine.rows.stored({}, piece_key(key, group.upload, group.place))
+            self.downloads.note(route.origin, record, group.place, self._host.now_ms)
         self.served += 1
         self._sent_bytes[route] = self._sent_bytes.get(route, 0) + len(row or b"")
         self._reply(route, Values(group.id, (row,)))

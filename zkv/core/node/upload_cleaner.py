@@ -6,6 +6,7 @@ does not delay the deletion.
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.node.downloads import Downloads
 from zkv.core.node.read_views.read_views import ReadViews
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
@@ -20,9 +21,10 @@ Seen = dict[UploadKey, tuple[UploadRecord, int]]  # each record, and since when 
 class UploadCleaner:
     """Watches the uploads that no row names, in all shards of one node."""
 
-    def __init__(self, host: MultiRaft[ShardStateMachine], read_views: ReadViews) -> None:
+    def __init__(self, host: MultiRaft[ShardStateMachine], read_views: ReadViews, downloads: Downloads) -> None:
         self._host = host
         self._read_views = read_views
+        self._downloads = downloads
         self._seen: dict[ShardId, Seen] = {}
 
     def run(self) -> None:
@@ -31,6 +33,7 @@ class UploadCleaner:
         The caller runs this about once a second.
         """
         now_ms = self._host.now_ms
+        being_read = self._downloads.uploads(now_ms)
         before, self._seen = self._seen, {}
         for shard, hosted in self._host.hosted.items():
             machine = hosted.machine
@@ -43,7 +46,7 @@ class UploadCleaner:
                 for key, record in machine.uploads.unnamed.items()
             }
             if hosted.replica.role is Role.LEADER and hosted.replica.is_current and shard not in self._read_views:
-                self._propose(hosted, machine, seen)
+                self._propose(hosted, machine, {key: one for key, one in seen.items() if key not in being_read})
 
     def _propose(self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, seen: Seen) -> None:
         """Propose to delete the uploads that have been unnamed for long enough, about PIECES_MAX pieces at most.

@@ -82,6 +82,7 @@ _RARE = {"lost map": 0.2, "queue": 0.4, "quota": 0.4, "large values": 0.4, READ_
 _SHORT_UPLOADS = {
     "UPLOAD_IDLE_MS": 1_000,
     "REPLACED_PIECES_MS": 0,
+    "DOWNLOAD_IDLE_MS": 0,
     "zkv.core.node.read_views.read_views.KEPT_MS": 12_000,
     "zkv.core.client.read_views.read_views.RENEW_MS": 2_000,
 }

@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from zkv.client.aio import AsyncClient
+from zkv.core.link_waits import wait_ms
 from zkv.errors import NoSuchTable, ZkvError
 from zkv.gateway.background import until_multiple_s
 from zkv.gateway.service import SETTINGS_TABLE
@@ -38,7 +39,8 @@ class Presence:
     """Keeps rows with a TTL in a table while this gateway runs, so that other processes can see the gateway.
 
     A renewal only extends the TTL of the rows. It writes them again if their values have changed, if one is missing, or
-    if the last renewal has failed. If the gateway crashes, the rows expire.
+    if the last renewal has failed. If the gateway crashes, the rows expire. On slow links, the TTL grows with the
+    time that the last two renewals have taken.
 
     `rows` returns the keys and their current values. A missing table is created only if it is SETTINGS_TABLE.
     """
@@ -56,11 +58,13 @@ class Presence:
         self._renewal = renewal
         self._table = table
         self._written: Mapping[bytes, str] | None = None  # None: the table may have other values, or none
-        self._renewed_s = float("-inf")
+        self._current_until_s = float("-inf")
+        self._ttl_s = renewal.ttl_s
+        self._took_s = 0.0
 
     def is_current(self) -> bool:
         """Whether the rows were renewed within their TTL."""
-        return machine.monotonic_s() - self._renewed_s < self._renewal.ttl_s
+        return machine.monotonic_s() < self._current_until_s
 
     async def announce(self) -> None:
         """Write all rows with their current values and a new TTL. Raises ZkvError.
@@ -100,17 +104,24 @@ class Presence:
                 await self._client.delete(key, table=self._table, timeout_s=LEAVE_S)
 
     async def _put(self) -> None:
-        began_s, rows, ttl_s = machine.monotonic_s(), self._rows(), self._renewal.ttl_s
+        began_s, rows, ttl_s = machine.monotonic_s(), self._rows(), self._ttl_s
         self._written = None
         for key, value in rows.items():
             await self._client.put(key, value, table=self._table, ttl_s=ttl_s, timeout_s=min(ttl_s, _PUT_S_MAX))
-        self._written, self._renewed_s = rows, began_s
+        self._written = rows
+        self._renewed(began_s, ttl_s)
 
     async def _extend(self) -> bool:
         """Extend the TTL of each row. Returns False if a row no longer exists."""
-        began_s, (ttl_s, _, timeout_s) = machine.monotonic_s(), self._renewal
+        began_s, ttl_s, timeout_s = machine.monotonic_s(), self._ttl_s, self._renewal.timeout_s
         for key in self._rows():
             if not await self._client.expire(key, ttl_s, table=self._table, timeout_s=timeout_s):
                 return False
-        self._renewed_s = began_s
+        self._renewed(began_s, ttl_s)
         return True
+
+    def _renewed(self, began_s: float, ttl_s: float) -> None:
+        took_s = machine.monotonic_s() - began_s
+        usual_ms = 1_000 * min(took_s, self._took_s)  # a single renewal may have waited for an election
+        self._ttl_s = wait_ms(round(1_000 * self._renewal.ttl_s), usual_ms) / 1_000
+        self._current_until_s, self._took_s = began_s + ttl_s, took_s

@@ -26,6 +26,7 @@ class Site:
         run.cluster.start()
         run._create_clients()
         run._create_tables()
+        self.testbed = run._testbed
         self.world, self.cluster, (self.writer, self.other) = run.world, run.cluster, run.clients
 
     def until(self, condition: Callable[[], object]) -> None:

@@ -5,7 +5,6 @@ import pytest
 from tests.core.node.requests import ME, results, write
 from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import atomic_group
-from zkv.core.node.read_views.read_views import PAUSE_MS
 from zkv.core.node.turn_contract import Turn
 from zkv.core.protocol.messages import TransferLeader
 from zkv.core.shard.atomic_batch import PutWithTtl
@@ -13,6 +12,8 @@ from zkv.core.shard.commands import MAJORITY, Delete, Put, Reason, Rejected, Wri
 from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
+    PAUSE_MS,
+    PAUSE_MS_MAX,
     ChangesAndClockPinned,
     ChangesPinned,
     PauseWrites,
@@ -37,7 +38,7 @@ def trio() -> Trio:
 
 
 def pause(trio: Trio, leader: str) -> WritesPaused:
-    (reply,) = trio.answer(leader, PauseWrites(800, SHARD, 1, 5_000, SNAPSHOT))
+    (reply,) = trio.answer(leader, PauseWrites(800, SHARD, 1, 400, SNAPSHOT))
     assert isinstance(reply, WritesPaused)
     return reply
 
@@ -91,7 +92,7 @@ def test_pause_waits_until_earlier_writes_are_applied(trio: Trio) -> None:
         trio.machines[other].slow_disk = True
     trio.ask(leader, write(1, Put(b"a", b"1")))
     trio.turn()
-    trio.ask(leader, PauseWrites(800, SHARD, 1, 5_000, SNAPSHOT))
+    trio.ask(leader, PauseWrites(800, SHARD, 1, 400, SNAPSHOT))
     trio.pass_ms(50)
     assert trio.answers[leader] == []
     for other in trio.others(leader):
@@ -109,7 +110,7 @@ def test_split_before_the_pause_is_noticed(trio: Trio) -> None:
     def watch(name: str, turn: Turn) -> None:
         if replica.has_pending_range_change and not asked:
             asked.append(replica.last.index)
-            trio.queue(leader, PauseWrites(800, SHARD, 1, 5_000, SNAPSHOT))
+            trio.queue(leader, PauseWrites(800, SHARD, 1, 400, SNAPSHOT))
 
     trio.watch = watch
     trio.split(b"m")
@@ -199,7 +200,7 @@ def test_closed_snapshot_releases_the_writes(trio: Trio) -> None:
 
 def test_follower_refuses_a_pause(trio: Trio) -> None:
     other = trio.others(trio.leader())[0]
-    trio.queue(other, PauseWrites(800, SHARD, 1, 5_000, SNAPSHOT), forwarding=False)
+    trio.queue(other, PauseWrites(800, SHARD, 1, 400, SNAPSHOT), forwarding=False)
     trio.run(lambda: bool(trio.answers[other]))
     (reply,) = trio.answers[other]
     assert isinstance(reply, Rejected)
@@ -229,11 +230,11 @@ def test_pauses_without_a_gap_do_not_stop_the_writes(trio: Trio, overlaps: bool)
         trio.pass_ms(PAUSE_MS // 4)
         if not overlaps:
             trio.queue(leader, RenewSnapshot(803, SHARD, 1, 0, SNAPSHOT + number - 1, NodeId(leader), False))
-        trio.queue(leader, PauseWrites(800, SHARD, 1, 5_000, SNAPSHOT + number))
+        trio.queue(leader, PauseWrites(800, SHARD, 1, 400, SNAPSHOT + number))
     trio.pass_ms(PAUSE_MS // 2)
     assert [reply.results for reply in trio.answers[leader] if isinstance(reply, Written)] == [(1,)]
     trio.pass_ms(2 * PAUSE_MS)
-    assert isinstance(trio.answer(leader, PauseWrites(800, SHARD, 1, 5_000, 1))[0], WritesPaused)
+    assert isinstance(trio.answer(leader, PauseWrites(800, SHARD, 1, 400, 1))[0], WritesPaused)
 
 
 def test_pauses_with_gaps_are_not_refused(trio: Trio) -> None:
@@ -243,3 +244,12 @@ def test_pauses_with_gaps_are_not_refused(trio: Trio) -> None:
         trio.pass_ms(PAUSE_MS // 2)
         trio.ask(leader, RenewSnapshot(803, SHARD, 1, 0, SNAPSHOT, NodeId(leader), False))
         trio.pass_ms(10)
+
+
+@pytest.mark.parametrize(("budget_ms", "pause_ms"), [(400, PAUSE_MS), (1_150, 1_000), (60_000, PAUSE_MS_MAX)])
+def test_pause_of_a_silent_client_follows_its_budget(trio: Trio, budget_ms: int, pause_ms: int) -> None:
+    leader = trio.leader()
+    trio.answer(leader, PauseWrites(800, SHARD, 1, budget_ms, SNAPSHOT))
+    began_ms = trio.now_ms
+    trio.answer(leader, write(1, Put(b"a", b"1")))
+    assert trio.now_ms - began_ms == pytest.approx(pause_ms, abs=50)

@@ -99,3 +99,13 @@ def test_prepared_write_belongs_to_a_spare_pin_if_committed(is_committed: bool) 
     trio = Paused(atomic_group(4, SHARD, 1, 5_000, ME, 4, 1, MAJORITY, False, (Put(b"d", b"new"),), home))
     trio.pin(committed=(TransactionId(ME, 100),) if is_committed else ())
     assert (b"d" in trio.keys_after(b"")) == is_committed
+
+
+def test_late_pin_without_a_state_is_not_read() -> None:
+    trio = Paused()
+    trio.answer(trio.leader(), ResumeWrites(*GROUP, trio.leader(), ()))
+    trio.answer(trio.leader(), write(4, Put(b"d", b"new")))
+    trio.pass_ms(300)
+    (reply,) = trio.answer(trio.follower, PinSpare(*GROUP, trio.follower, None, ()))
+    assert reply.state > trio.state
+    assert trio.keys_after(b"") is None

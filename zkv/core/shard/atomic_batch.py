@@ -269,7 +269,7 @@ class PartGroup(AtomicGroup, tag=20, frozen=True, gc=False):
     """A part of a large transaction, or the release of its locks.
 
     `part_count` shows how long the transaction may take. It is the number of all its parts, plus one for each
-    TIMED_PART_BYTES of their size.
+    TIMED_PART_BYTES of their size, and one for each PART_MS that the client's links may need.
 
     A shard can get several parts, and keeps a record for each. All results of a prepared part are 0. The sequence
     numbers stay within PARTS_WINDOW_SEQUENCES.

@@ -23,10 +23,15 @@ from zkv.core.client.transactions.snapshot_requests import (
     entry_of,
     position_of_pin,
 )
+from zkv.core.link_waits import wait_ms
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, leader_of
 from zkv.core.shard.large_values.read_groups import IN_PIECES, asking_for_headers
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
+    NOT_PAUSED,
+    PAUSE_MS,
+    PAUSE_MS_MAX,
+    REPLY_MS,
     ChangesPinned,
     PauseWrites,
     PinChangesAndClock,
@@ -45,17 +50,34 @@ from zkv.errors import AccessDeniedError, NoSuchTable, NotPossible, SnapshotGone
 from zkv.ids import NodeId, ShardId, TableId
 
 RENEW_MS: Final = KEPT_MS // 6
-_PAUSE_MS: Final = 400  # a leader that has not paused its writes by then is asked again, for a new snapshot
+_DISTANT_MS: Final = 100  # from this round trip on, the writes do not stay paused for the replies about spare pins
+_SPARES_AHEAD_MS: Final = 40  # the requests for spare pins then precede the end of the pause by this time
 _RETRY_MS: Final = 20  # the least time between two attempts, so that writes are not paused most of the time
 _RETRY_MS_MAX: Final = 500
+_TRIES_IN_ELECTION: Final = 4  # if a shard is silent for more attempts, its link may have become slower
 _TRIES_FOR_ALL_SPARES: Final = 5  # then a backup accepts shards without a spare pin
 _TRIES_WITH_SPARES: Final = 8  # then it asks for none, because they make the pause longer
 
 
 class _Attempt:
-    """One attempt to pause the writes of all shards at the same time."""
+    """One attempt to pause the writes of all shards at the same time.
 
-    __slots__ = ("calls", "infos", "number", "paused", "shards", "spares", "tables", "unfinished")
+    Each shard pauses for at most `pause_ms`. `resumed_ms` is when the client has sent ResumeWrites.
+    """
+
+    __slots__ = (
+        "began_ms",
+        "calls",
+        "infos",
+        "number",
+        "pause_ms",
+        "paused",
+        "resumed_ms",
+        "shards",
+        "spares",
+        "tables",
+        "unfinished",
+    )
 
     def __init__(self, number: int, shards: dict[ShardId, ShardDescriptor], infos: list[TableInfo]) -> None:
         self.number = number
@@ -66,6 +88,7 @@ class _Attempt:
         self.calls: list[ShardCall] = []
         self.spares: Spares | None = None
         self.unfinished = 0
+        self.pause_ms = self.began_ms = self.resumed_ms = 0
 
 
 class _Opening:
@@ -124,12 +147,17 @@ class ReadViews:
 
     `_openings` has the snapshots that are being taken. `_kept` refers weakly to the open ones, so a snapshot that the
     caller has dropped is closed at its next renewal.
+
+    The limit of a pause follows the client's distance. The nodes may be farther from each other, so `_least_pause_ms`
+    doubles after a pause that was too short, and falls again after a quick one.
     """
 
     def __init__(self, state: ClientState) -> None:
         self._map_cache = state.map_cache
         self._results = state.results
         self._rng = state.rng
+        self._endpoints = state.endpoints
+        self._least_pause_ms = PAUSE_MS
         self._calls = ShardCalls(state)
         self._reads_in_pieces = state.reads_in_pieces
         self._openings: list[_Opening] = []
@@ -159,7 +187,9 @@ class ReadViews:
         elif self._calls.has_older_node():
             done(NotPossible("a node of an older release cannot hash its replicas", advice="upgrade all nodes first"))
         else:
-            deadline_ms = min(request.deadline_ms, self._now_ms + request.limit_ms)
+            deadline_ms = min(
+                request.deadline_ms, self._now_ms + wait_ms(request.limit_ms, self._endpoints.distance_ms)
+            )
             call = ShardCall(request.info, request.node, request.make, done, deadline_ms)
             call.ends_if_rejected = True
             self._calls.start(call, self._now_ms)
@@ -188,6 +218,8 @@ class ReadViews:
                 waited_s = (min(now_ms, opening.request.deadline_ms) - opening.submitted_ms) / 1_000
                 what = f"no snapshot could be taken within {waited_s:g} s: {opening.detail}"
                 self._complete(opening, Timeout(what, advice="try again"))
+            elif opening.next_ms <= now_ms and opening.attempt is not None:
+                self._resume_all(opening, opening.attempt)
             elif opening.next_ms <= now_ms:
                 self._begin(opening, now_ms)
         for number, kept in list(self._kept.items()):
@@ -220,12 +252,13 @@ class ReadViews:
         if not shards:
             self._complete(opening, _opened(attempt))
             return
-        attempt.unfinished = len(shards)
+        attempt.unfinished, attempt.began_ms = len(shards), now_ms
+        attempt.pause_ms = min(wait_ms(self._least_pause_ms, self._endpoints.distance_ms), PAUSE_MS_MAX)
         opening.failed = opening.failed if opening.failed in shards else None
         self._pause(opening, attempt, shards if opening.failed is None else [opening.failed])
 
     def _pause(self, opening: _Opening, attempt: _Attempt, shards: Iterable[ShardId]) -> None:
-        deadline_ms = min(self._now_ms + _PAUSE_MS, opening.request.deadline_ms)
+        deadline_ms = min(self._now_ms + attempt.pause_ms + REPLY_MS, opening.request.deadline_ms)
         for shard in shards:
             info, done = attempt.shards[shard], partial(self._paused, opening, attempt, shard)
             make = partial(_pause, info, attempt.number, opening.request, attempt.tables)
@@ -279,6 +312,8 @@ class ReadViews:
     def _paused(self, opening: _Opening, attempt: _Attempt, shard: ShardId, reply: CallResult) -> None:
         if not isinstance(reply, WritesPaused):
             opening.failed = shard
+            if reply == NOT_PAUSED or opening.tries >= _TRIES_IN_ELECTION:
+                self._lengthen_pause(attempt, self._now_ms)
             self._retry(opening, reply if isinstance(reply, AccessDeniedError) else str(reply))
             return
         attempt.paused[shard] = reply
@@ -294,6 +329,7 @@ class ReadViews:
             opening.commit_tables |= dict.fromkeys(others)
             self._retry(opening, "a transaction on other tables has not ended")
             return
+        attempt.unfinished = len(attempt.shards)
         if opening.request.wants_spares and self._may_pin_spares(opening):
             self._pin_spares(opening, attempt)
         else:
@@ -319,7 +355,18 @@ class ReadViews:
             return
         opening.tries_with_spares += 1
         spares = attempt.spares = Spares(attempt.number, shards, self._calls, self._time_ms)
-        spares.pin(self._now_ms + _PAUSE_MS, partial(self._spares_pinned, opening, attempt, spares))
+        deadline_ms = self._now_ms + attempt.pause_ms + REPLY_MS
+        if self._endpoints.distance_ms < _DISTANT_MS:
+            spares.pin(deadline_ms, partial(self._spares_pinned, opening, attempt, spares), at_once=False)
+        else:
+            attempt.unfinished += 1
+            opening.next_ms = self._now_ms + _SPARES_AHEAD_MS
+            spares.pin(deadline_ms, partial(self._finish, opening, attempt), at_once=True)
+
+    def _lengthen_pause(self, attempt: _Attempt, needed_until_ms: int) -> None:
+        """Double the limit of later pauses, if this failed attempt has used most of its own."""
+        if 2 * (needed_until_ms - attempt.began_ms) > attempt.pause_ms:
+            self._least_pause_ms = 2 * attempt.pause_ms
 
     def _time_ms(self) -> int:
         return self._now_ms
@@ -332,7 +379,7 @@ class ReadViews:
 
     def _resume_all(self, opening: _Opening, attempt: _Attempt) -> None:
         committed = committed_in(attempt.paused)
-        attempt.unfinished = len(attempt.shards)
+        attempt.resumed_ms, opening.next_ms = self._now_ms, opening.request.deadline_ms
         for other, info in attempt.shards.items():
             node, done = attempt.paused[other].node, partial(self._resumed, opening, attempt)
             make = partial(_resume, info, attempt.number, node, committed[other])
@@ -343,11 +390,17 @@ class ReadViews:
             self._retry(opening, reply)
             return
         if not isinstance(reply, WritesResumed) or not reply.is_valid:
+            self._lengthen_pause(attempt, attempt.resumed_ms)
             self._retry(opening, "a shard has changed meanwhile")
             return
+        self._finish(opening, attempt)
+
+    def _finish(self, opening: _Opening, attempt: _Attempt) -> None:
+        """Count one of the last replies of a valid attempt. After all of them, open the snapshot."""
         attempt.unfinished -= 1
         if attempt.unfinished:
             return
+        self._least_pause_ms = min(self._least_pause_ms, wait_ms(PAUSE_MS, attempt.resumed_ms - attempt.began_ms))
         nodes = {attempt.paused[shard].node: info for shard, info in attempt.shards.items()}
         if attempt.spares is not None:
             nodes |= attempt.spares.nodes()

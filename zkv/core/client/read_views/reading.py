@@ -2,12 +2,13 @@
 
 from collections import deque
 from contextlib import suppress
-from typing import Final, Generic
+from typing import Generic
 
 from zkv.core.client.durations import Duration
 from zkv.core.client.paging import Fetch, Pending
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
+from zkv.core.client.transactions.shard_calls import PAGES_AT_A_TIME
 from zkv.core.client.transactions.snapshot_requests import (
     CloseRequest,
     EntryPage,
@@ -16,8 +17,6 @@ from zkv.core.client.transactions.snapshot_requests import (
     TableReader,
 )
 from zkv.errors import InvalidRequest, ZkvError
-
-_SHARDS_AT_A_TIME: Final = 4  # each with a page of up to 1 MiB
 
 
 class ViewPages(Generic[Pending]):
@@ -33,7 +32,7 @@ class ViewPages(Generic[Pending]):
 
     def next_page(self) -> Pending | None:
         """Return the future of the next page, or None after the last. Up to four readers are asked in advance."""
-        while self._waiting and len(self._asked) < _SHARDS_AT_A_TIME:
+        while self._waiting and len(self._asked) < PAGES_AT_A_TIME:
             self._ask(self._waiting.popleft())
         return self._asked[0][1] if self._asked else None
 

@@ -40,8 +40,13 @@ class SharedShard:
         self.committed = committed
         self.sources = list(nodes)
         self.state: PinnedState | None = None
-        self.has_spare = False
-        self.unanswered = len(nodes) - 1
+        self.spare_states: list[PinnedState] = []
+        self.unanswered = 0
+
+    @property
+    def has_spare(self) -> bool:
+        """Whether a follower has pinned the same state as the leader."""
+        return self.state in self.spare_states
 
 
 class Spares:
@@ -66,43 +71,52 @@ class Spares:
         """Whether each shard with a follower that is up has a spare pin."""
         return all(one.has_spare or len(one.nodes) == 1 for one in self.shards.values())
 
-    def pin(self, deadline_ms: int, done: Callable[[], None]) -> None:
+    def pin(self, deadline_ms: int, done: Callable[[], None], *, at_once: bool) -> None:
         """Ask all followers for spare pins. Call `done` once each shard has one, or cannot get one.
 
-        The writes are paused meanwhile, so this does not wait for the slower followers.
+        This does not wait for the slower followers. With `at_once`, they are asked before the leader has named its
+        state. That saves a round trip, but the pin of a follower that lags is then of no use.
         """
         for one in self.shards.values():
             make = self._make(SharePin, one.info, one.nodes[0])
-            replied = partial(self._shared, one, deadline_ms, done)
-            self._start(ShardCall(one.info, one.nodes[0], make, replied, deadline_ms))
+            replied = partial(self._shared, one, deadline_ms, done, at_once)
+            self._start(one, ShardCall(one.info, one.nodes[0], make, replied, deadline_ms))
+            if at_once:
+                self._ask_followers(one, deadline_ms, done)
 
     def stop_pinning(self) -> None:
         """Cancel the open calls of `pin`."""
         self._calls.drop(self._pinning)
         self._pinning = []
 
-    def _shared(self, one: SharedShard, deadline_ms: int, done: Callable[[], None], reply: CallResult) -> None:
+    def _shared(
+        self, one: SharedShard, deadline_ms: int, done: Callable[[], None], at_once: bool, reply: CallResult
+    ) -> None:
         one.state = reply.state if isinstance(reply, StatePinned) else None
-        if one.state is None or not one.unanswered:
-            self._settle(one, done)
-            return
+        if one.state is not None and not at_once:
+            self._ask_followers(one, deadline_ms, done)
+        self._answered(one, done)
+
+    def _ask_followers(self, one: SharedShard, deadline_ms: int, done: Callable[[], None]) -> None:
         for node in one.nodes[1:]:
             make = self._make(PinSpare, one.info, node, one.state, one.committed)
-            self._start(ShardCall(one.info, node, make, partial(self._pinned, one, done), deadline_ms))
+            self._start(one, ShardCall(one.info, node, make, partial(self._pinned, one, done), deadline_ms))
 
     def _pinned(self, one: SharedShard, done: Callable[[], None], reply: CallResult) -> None:
-        one.unanswered -= 1
-        one.has_spare |= isinstance(reply, StatePinned)
-        if one.has_spare or not one.unanswered:
-            self._settle(one, done)
+        if isinstance(reply, StatePinned):
+            one.spare_states.append(reply.state)
+        self._answered(one, done)
 
-    def _settle(self, one: SharedShard, done: Callable[[], None]) -> None:
-        self._unsettled.pop(one.info.shard, None)
+    def _answered(self, one: SharedShard, done: Callable[[], None]) -> None:
+        one.unanswered -= 1
+        if one.has_spare or not one.unanswered:
+            self._unsettled.pop(one.info.shard, None)
         if not self._unsettled:
             self.stop_pinning()
             done()
 
-    def _start(self, call: ShardCall) -> None:
+    def _start(self, one: SharedShard, call: ShardCall) -> None:
+        one.unanswered += 1
         call.ends_if_rejected = True
         self._pinning.append(call)
         self._calls.start(call, self._now_ms())
@@ -111,7 +125,8 @@ class Spares:
         """Read the page after this key from any node that has it. After the last page, all nodes drop the rows."""
         if not after:
             one.sources.sort(key=lambda node: self._silences.get(node, 0))
-        self._ask(one, after, deadline_ms, done, max(1, min(_PATIENCE_MS, (deadline_ms - self._now_ms()) // 3)))
+        patience_ms = _PATIENCE_MS + self._calls.pages_ms()
+        self._ask(one, after, deadline_ms, done, max(1, min(patience_ms, (deadline_ms - self._now_ms()) // 3)))
 
     def _ask(self, one: SharedShard, after: bytes, deadline_ms: int, done: PageDone, patience_ms: int) -> None:
         node = one.sources[0]

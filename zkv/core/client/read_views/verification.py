@@ -15,7 +15,7 @@ from zkv.core.client.steps import Pause, Steps, Together
 from zkv.core.client.transactions.shard_calls import DigestCall
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
-from zkv.core.shard.read_views.messages import PauseWrites, RenewSnapshot, WritesPaused
+from zkv.core.shard.read_views.messages import PAUSE_MS, REPLY_MS, PauseWrites, RenewSnapshot, WritesPaused
 from zkv.core.shard.read_views.spares import Digest, PinDigest, ReadDigest, SharePin, StatePinned
 from zkv.core.shardmap.messages import TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
@@ -75,18 +75,18 @@ class Verification:
             done = table.table
 
     def _compare_shard(self, table: TableInfo, position: bytes) -> Steps[bytes]:
-        """Compare the shard that has this partition key, and return its end."""
-        for retry_s in (*_RETRIES_S, 0.0):
+        """Compare the shard that has this partition key, and return its end. Each attempt allows a longer pause."""
+        for tries, retry_s in enumerate((*_RETRIES_S, 0.0), 1):
             info = next((one for one in self._map.shards_of(table.table) if one.owns(position)), None)
             if table.table not in self._map.tables or (info is not None and info.state is ShardState.DROPPING):
                 return b""
-            if info is not None and (yield from self._attempt(table, info, is_last=not retry_s)):
+            if info is not None and (yield from self._attempt(table, info, tries * PAUSE_MS, is_last=not retry_s)):
                 return info.end
             yield Pause(retry_s)
             self._map = ShardMap((yield AdminRequest()))
         raise Unavailable(f"the shards of table {table.name} keep changing", advice="try again")
 
-    def _attempt(self, table: TableInfo, info: ShardDescriptor, *, is_last: bool) -> Steps[bool]:
+    def _attempt(self, table: TableInfo, info: ShardDescriptor, pause_ms: int, *, is_last: bool) -> Steps[bool]:
         """Add the shard's result and return True, unless a further attempt may compare more voters."""
         self._number += 2  # the pause has the number below
         nodes, entry = [voter.node for voter in info.membership.voters], None
@@ -94,7 +94,7 @@ class Verification:
         if down := self._map.down_with_voters():
             answers.update(dict.fromkeys(nodes, f"{down[0]} is down"))
         else:
-            entry, refusals = yield from self._pin(info, nodes)
+            entry, refusals = yield from self._pin(info, nodes, pause_ms)
             answers.update(refusals or (yield from self._digests(info, nodes)))
             for node in nodes:
                 yield DigestCall(info, node, RenewSnapshot, (self._number, node, False))
@@ -104,10 +104,12 @@ class Verification:
         self._report(self._rows)
         return True
 
-    def _pin(self, info: ShardDescriptor, nodes: list[NodeId]) -> Steps[tuple[int | None, dict[NodeId, str]]]:
+    def _pin(
+        self, info: ShardDescriptor, nodes: list[NodeId], pause_ms: int
+    ) -> Steps[tuple[int | None, dict[NodeId, str]]]:
         """Let these nodes pin the leader's last entry. Return its index, and the reason of each node that has not."""
         pause, entry = self._number - 1, None
-        paused = yield DigestCall(info, NodeId(""), PauseWrites, (pause,), _PIN_MS)
+        paused = yield DigestCall(info, NodeId(""), PauseWrites, (pause,), pause_ms + REPLY_MS)
         if not isinstance(paused, WritesPaused):
             return None, dict.fromkeys(nodes, f"no leader has paused the writes: {paused}")
         shared = yield DigestCall(info, paused.node, SharePin, (pause, paused.node), _PIN_MS)

@@ -3,7 +3,7 @@
 Each shard gets one atomic batch. If there are several, all but one first prepare: they lock the keys and store the
 writes. Then the commit shard gets its batch, which is the commit. It is the shard of the first key of the transaction,
 in the order of tables and partition keys. So two transactions over the same two shards have the same commit shard, and
-one of them always gets through. `large_commits` commits the transactions that are too large for this.
+one of them always gets through. `large_commits` commits the transactions that are too large or too slow for this.
 """
 
 from collections.abc import Sequence
@@ -25,6 +25,7 @@ from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import Timeout, ZkvError
 from zkv.ids import ShardId
 
+_LINK_MS_MAX = 800  # locks count as abandoned after a second, and only a commit in parts can ask for more time
 _SHARDS_MAX = 64  # a limit from release 0.2.0, whose nodes accepted no more participants
 
 
@@ -130,7 +131,7 @@ class Commits:
         if isinstance(parts, ZkvError):
             self._complete(commit, parts)
             return
-        if parts is None or len(parts) > _SHARDS_MAX or (len(parts) > 1 and _count(parts) > limits.WINDOW_SEQUENCES):
+        if parts is None or (len(parts) > 1 and self._is_large(commit, parts)):
             self._large.begin(commit, now_ms)
             return
         if len(parts) > 1 and not self._number(parts, shard_map.version if shard_map is not None else 0, now_ms):
@@ -139,6 +140,11 @@ class Commits:
         commit.begin(parts)
         for part in parts[1:] or parts:
             self._send(part, now_ms)
+
+    def _is_large(self, commit: Commit, parts: Sequence[Part]) -> bool:
+        if len(parts) > _SHARDS_MAX or _count(parts) > limits.WINDOW_SEQUENCES:
+            return True
+        return self._large.link_ms(commit, len(parts)) > _LINK_MS_MAX
 
     def _number(self, parts: Sequence[Part], map_version: int, now_ms: int) -> bool:
         """Allot the sequence numbers of all batches, and link the participants with the commit shard.

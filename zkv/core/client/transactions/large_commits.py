@@ -25,6 +25,7 @@ from zkv.core.client.transactions.part_plan import (
 from zkv.core.client.transactions.parts import Commit
 from zkv.core.client.transactions.reservation_calls import ReservationCalls
 from zkv.core.client.write_sessions import SequenceRange
+from zkv.core.link_waits import transfer_ms
 from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks, batch_overhead_bytes
 from zkv.core.shard.commands import MAJORITY, Failed
 from zkv.core.shard.transactions.records import CommitShard
@@ -104,12 +105,22 @@ class LargeCommits:
     ) -> None:
         self._reservations = reservations
         self._map_cache = state.map_cache
+        self._endpoints = state.endpoints
         self._routing = state.routing
         self._results = state.results
         self._sessions = state.sessions
         self._begin_again = begin_again
         self._probe = probe
         self.planning: deque[tuple[Commit, Plan]] = deque()
+
+    def link_ms(self, commit: Commit, shards: int) -> int:
+        """Return how long the links may keep the locks of this transaction from its commit.
+
+        Each round of parts takes one round trip to the leaders, and one from them to their followers.
+        """
+        request, distance_ms = commit.request, self._endpoints.distance_ms
+        rounds = 1 + len(request.items) // limits.PART_OPERATIONS_MAX + int(shards * _LOAD_MIN / _LOAD_MAX)
+        return min(int(2 * rounds * distance_ms) + transfer_ms(request.size, distance_ms), limits.PARTS_MS_MAX)
 
     def begin(self, commit: Commit, now_ms: int) -> None:
         """Begin to cut the transaction into parts. `plan` continues that work, and the parts are sent after it."""
@@ -164,7 +175,9 @@ class LargeCommits:
         count = len(commit.request.items) + min(2 * len(shards) + 64, 2 * limits.TRANSACTION_SHARDS_MAX)
         numbers = self._sessions.for_parts(count, now_ms).allot(count)
         assert self._map_cache.map is not None
-        self._continue(_Attempt(commit, shards, numbers, self._map_cache.map.version), now_ms)
+        attempt = _Attempt(commit, shards, numbers, self._map_cache.map.version)
+        attempt.part_count += self.link_ms(commit, len(shards)) // limits.PART_MS
+        self._continue(attempt, now_ms)
 
     def _continue(self, attempt: _Attempt, now_ms: int) -> None:
         """Send the next parts, the commit, or the releases."""

@@ -3,23 +3,27 @@
 from collections.abc import Callable
 from typing import Final
 
+from zkv import limits
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.endpoints import RequestTarget
+from zkv.core.client.liveness import LOOK_AGAIN_MS
 from zkv.core.client.request import Request
 from zkv.core.client.retry_policy import attempt_ms, budget_of
 from zkv.core.client.state import ClientState
+from zkv.core.link_waits import transfer_ms, within_timeout
 from zkv.core.protocol import features
 from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.shard.commands import GROUP_BYTES, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.large_values.read_groups import IN_PIECES
-from zkv.core.shard.read_views.messages import PauseWrites, PinChangesAndClock, PinnedGroup
-from zkv.core.shard.read_views.spares import SpareGroup
+from zkv.core.shard.read_views.messages import PauseWrites, PinChangesAndClock, PinnedGroup, SnapshotPage
+from zkv.core.shard.read_views.spares import PageAfter, SpareGroup
 from zkv.core.shard.request_groups import GroupReply, PinReply
 from zkv.errors import AccessDeniedError
 from zkv.ids import NodeId
 
 _FIRST_ID: Final = 1 << 62  # above the ids of all attempts, with which these share the frames
+PAGES_AT_A_TIME: Final = 4  # of one reader, each from another shard
 _UNREACHABLE_MS: Final = 20
 
 MakeGroup = Callable[[int, int], PauseWrites | PinnedGroup | SpareGroup]  # gets the id and the remaining time
@@ -33,7 +37,7 @@ class ShardCall:
     If `node` is "", the request goes to the shard's leader, and a rejection ends the call.
     """
 
-    __slots__ = ("deadline_ms", "detail", "done", "ends_if_rejected", "info", "lost", "make", "next_ms", "node")
+    __slots__ = ("deadline_ms", "detail", "done", "ends_if_rejected", "info", "lost", "make", "next_ms", "node", "sent")
 
     def __init__(self, info: ShardDescriptor, node: NodeId, make: MakeGroup, done: Done, deadline_ms: int) -> None:
         self.info = info
@@ -45,12 +49,13 @@ class ShardCall:
         self.next_ms = 0
         self.lost = 0  # attempts without a reply
         self.detail = ""
+        self.sent = ("", 0)  # the address and time of an unanswered request for a page
 
 
 class DigestCall(Request[object]):
     """One step of a Verification, whose result is a CallResult. A rejection ends it, and so does `limit_ms`.
 
-    It sends a message of this `kind` as a ShardCall does, with `fields` after the budget.
+    That limit grows with the distance. It sends a message of this `kind`, with `fields` after the budget.
     """
 
     __slots__ = ("fields", "info", "kind", "limit_ms", "node")
@@ -81,6 +86,7 @@ class ShardCalls:
     def __init__(self, state: ClientState) -> None:
         self._map_cache = state.map_cache
         self._endpoints = state.endpoints
+        self._liveness = state.liveness
         self._outbox = state.outbox
         self._calls: dict[ShardCall, None] = {}
         self._sent: dict[int, ShardCall] = {}  # by the id of each attempt
@@ -102,6 +108,10 @@ class ShardCalls:
         if not isinstance(target, str) and self._is_known_to(target, group):
             self._outbox.add_group(target, group, GROUP_BYTES)
 
+    def pages_ms(self) -> int:
+        """The time that the link may need for the pages that are read at the same time."""
+        return transfer_ms(PAGES_AT_A_TIME * limits.SCAN_PAGE_BYTES_MAX, self._endpoints.distance_ms)
+
     def has_older_node(self) -> bool:
         """Whether a connected node has stated a protocol without spare pins."""
         nodes = [one for one in self._endpoints.by_address.values() if one.role == "node" and one.usable]
@@ -122,6 +132,8 @@ class ShardCalls:
         for call in list(self._calls):
             if call.deadline_ms <= now_ms and call in self._calls:
                 self._end(call, call.detail or "no reply")
+            elif call.next_ms <= now_ms and self._liveness.is_transferring(*call.sent, now_ms):
+                call.next_ms = now_ms + LOOK_AGAIN_MS
             elif call.next_ms <= now_ms and call in self._calls:
                 self._send(call, now_ms)
 
@@ -134,6 +146,7 @@ class ShardCalls:
             if isinstance(reply, PinReply):
                 self._end(call, reply)
             return True
+        call.sent = ("", 0)
         if reply.descriptor is not None:
             self._map_cache.learn(reply.descriptor)
         if reply.reason in (Reason.STALE_RANGE, Reason.NO_SHARD):
@@ -167,7 +180,12 @@ class ShardCalls:
             call.detail = f"no reply from {target.address}"
         self._sent[number] = call
         self._outbox.add_group(target, group, GROUP_BYTES)
-        call.next_ms = now_ms + attempt_ms(self._endpoints.by_address[target.address].round_trip_ms, call.lost)
+        endpoint = self._endpoints.by_address[target.address]
+        reply_ms = attempt_ms(endpoint.reply_ms, call.lost)
+        if isinstance(group, SnapshotPage | PageAfter):
+            call.sent = (target.address, now_ms)
+            reply_ms = within_timeout(reply_ms + self.pages_ms(), reply_ms, call.deadline_ms - now_ms)
+        call.next_ms = now_ms + reply_ms
         call.lost += 1
 
     def _target(self, info: ShardDescriptor, node: NodeId, now_ms: int) -> RequestTarget | str:

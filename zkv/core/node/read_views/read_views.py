@@ -25,6 +25,8 @@ from zkv.core.shard.large_values.read_groups import KnowsHeaders, in_pieces
 from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
+    NOT_PAUSED,
+    PAUSE_MS,
     ChangesAndClockPinned,
     ChangesPinned,
     PauseWrites,
@@ -51,8 +53,7 @@ from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ShardId, TableId
 
-PAUSE_MS: Final = 250  # writes wait no longer for one read view, whatever its client does
-_REFUSED_MS: Final = 2 * PAUSE_MS  # the pauses in progress end within the first half
+_REFUSED_MS: Final = 2 * PAUSE_MS  # it begins again if a long pause is still in progress
 _NEXT_TURN_MS: Final = 5
 _LOG_MS: Final = 2  # until the log is checked again for entries that are not applied
 _SWEEP_MS: Final = 1_000
@@ -169,7 +170,7 @@ class ReadViews:
             if group.snapshot not in self._pauses.get(group.shard, ()) and not self._admit_pause(group.shard):
                 self._refuse(group, route, Reason.OVERLOADED, "other snapshots have paused the writes for too long")
                 return
-            self._pauses.setdefault(group.shard, {}).setdefault(group.snapshot, self._host.now_ms + PAUSE_MS)
+            self._pauses.setdefault(group.shard, {}).setdefault(group.snapshot, self._host.now_ms + group.pause_ms)
             self._host.activate(hosted).wake()
             self.is_busy = True
         self._pin(group, route)
@@ -235,7 +236,7 @@ class ReadViews:
         if pin is None:
             machine = hosted.machine if hosted is not None and hosted.replica.role is Role.LEADER else None
             if hosted is None or machine is None or group.snapshot not in self._pauses.get(group.shard, ()):
-                self._refuse(group, route, Reason.UNAVAILABLE, "the writes could not be paused in time")
+                self._refuse(group, route, Reason.UNAVAILABLE, NOT_PAUSED)
                 return
             replica = hosted.replica
             if not replica.is_current or replica.applied < replica.last.index:

@@ -24,11 +24,12 @@ from zkv.ids import TableId
 
 
 class _Waiting(NamedTuple):
-    """A request that waits until the follower has applied the leader's last entry."""
+    """A request that waits until the follower has applied the log up to the index `entry`."""
 
     group: PinSpare
     route: ReplyRoute
     deadline_ms: int
+    entry: int
 
 
 class SparePins:
@@ -74,7 +75,8 @@ class SparePins:
             self._refuse(group, route, TOO_MANY)
             return
         deadline_ms = self._host.now_ms + min(group.budget_ms, self._kept_ms)
-        self.waiting[group.snapshot, group.shard] = _Waiting(group, route, deadline_ms)
+        entry = hosted.replica.last.index if group.state is None else group.state.entry
+        self.waiting[group.snapshot, group.shard] = _Waiting(group, route, deadline_ms, entry)
 
     def read_digest(self, pin: Pin | None, group: ReadDigest, route: ReplyRoute) -> None:
         """Hash the next rows of the pin, and reply."""
@@ -115,9 +117,9 @@ class SparePins:
         machine = None if hosted is None or hosted.installing else hosted.machine
         if key not in self._pins and machine is not None and host.now_ms <= waiting.deadline_ms:
             applied = machine.applied
-            if applied.index < group.state.entry or host.effects.changes:  # the engine lacks such changes
+            if applied.index < waiting.entry or host.effects.changes:  # the engine lacks such changes
                 return False
-            if PinnedState(applied.index, applied.term, machine.counter) == group.state:
+            if group.state is None or PinnedState(applied.index, applied.term, machine.counter) == group.state:
                 kind = PinnedDigest if isinstance(group, PinDigest) else PinnedShard
                 shard = kind(machine, host.rows, applied)
                 shard.open(group.committed)

@@ -19,6 +19,10 @@ from zkv.core.shard.transactions.records import TransactionId
 from zkv.ids import NodeId, ShardId, TableId
 
 KEPT_MS: Final = 60_000  # a node drops the rows of a snapshot that its client has not renewed for this long
+PAUSE_MS: Final = 250  # the limit of a pause on fast links
+PAUSE_MS_MAX: Final = 3_000  # writes wait no longer for one read view, whatever its client does
+REPLY_MS: Final = 150  # of the budget of PauseWrites; the rest limits the pause
+NOT_PAUSED: Final = "the writes could not be paused in time"
 Budget = Annotated[int, Meta(ge=0, le=limits.DEADLINE_MS_MAX)]
 
 
@@ -35,6 +39,11 @@ class PauseWrites(Message, tag=9, frozen=True, gc=False):
     def count(self) -> int:
         """The number of operations."""
         return 1
+
+    @property
+    def pause_ms(self) -> int:
+        """After this time, the writes continue without ResumeWrites. A node of protocol 5 always uses PAUSE_MS."""
+        return min(max(self.budget_ms - REPLY_MS, PAUSE_MS), PAUSE_MS_MAX)
 
 
 class PinChanges(PauseWrites, tag=42, frozen=True, gc=False):

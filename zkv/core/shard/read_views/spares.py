@@ -31,9 +31,12 @@ class SharePin(PinnedRequest, tag=150, frozen=True, gc=False):
 
 
 class PinSpare(PinnedRequest, tag=151, frozen=True, gc=False):
-    """Ask a follower to pin its rows when it has reached `state`. `committed` is as in ResumeWrites."""
+    """Ask a follower to pin its rows when it has reached `state`. `committed` is as in ResumeWrites.
 
-    state: PinnedState
+    Without `state`, the follower pins when it has applied its present log. That may be another state than the leader's.
+    """
+
+    state: PinnedState | None
     committed: tuple[TransactionId, ...]
 
 

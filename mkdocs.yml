@@ -63,6 +63,7 @@ nav:
       - operate/monitor.md
       - operate/console.md
       - operate/cluster.md
+      - operate/leaders.md
       - operate/backup.md
       - operate/restore.md
       - operate/point-in-time.md

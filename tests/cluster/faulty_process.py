@@ -27,12 +27,13 @@ def fail_flushes(trigger: Path) -> None:
     os.fdatasync = failing  # type: ignore[assignment]  # all callers pass a descriptor
 
 
-def slow_flushes(delay_s: float) -> None:
-    """Simulate a slow disk."""
+def slow_flushes(delay_s: float, trigger: Path | None = None) -> None:
+    """Simulate a slow disk. With `trigger`, it is slow only while that file exists."""
     fdatasync = os.fdatasync
 
     def slow(file: int) -> None:
-        time.sleep(delay_s)
+        if trigger is None or trigger.exists():
+            time.sleep(delay_s)
         fdatasync(file)
 
     os.fdatasync = slow  # type: ignore[assignment]  # all callers pass a descriptor
@@ -66,6 +67,8 @@ if __name__ == "__main__":
         fail_flushes(Path(value))
     elif fault == "hang":
         hang_flushes(Path(value))
+    elif fault == "throttled":
+        slow_flushes(0.5, Path(value))
     elif fault == "slow":
         slow_flushes(float(value))
     else:

@@ -24,5 +24,5 @@ def test_wait_lasts_until_the_disk_answers(tmp_path: Path, monkeypatch: pytest.M
     monkeypatch.setattr(disk_watch, "now_ms", iter(range(10**6)).__next__)
     with closing(disk_watch.DiskWatch(tmp_path, lambda: 0)) as watch:
         watch.start()
-        assert [starts.get(timeout=30) for _ in range(6)] == [0, 1, 1, 1, 2, 3]
+        assert [starts.get(timeout=30) for _ in range(6)] == [0, 2, 2, 2, 4, 5]
         assert list(tmp_path.iterdir()) == []

@@ -164,6 +164,7 @@ class AsyncClient:
     receipt = _request(calls.receipt)
     drop_table = _request(calls.drop_table)
     set_quota = _request(calls.set_quota)
+    set_leader_zone = _request(calls.set_leader_zone)
     quotas = _steps(calls.StepCalls.quotas)
     merge_shards = _request(calls.merge_shards)
     split_table = _request(calls.split_table)

@@ -76,6 +76,12 @@ class RecentLatencies:
     def __init__(self) -> None:
         self.total = LatencyHistogram()
         self._copies = deque([self.total.copy()], maxlen=SLICES + 1)  # one every SLICE_MS, the oldest first
+        self._taken = self._copies[0]
+
+    def take_median_ms(self) -> float | None:
+        """Return the median of the latencies since the last call, or None if there are none."""
+        before, self._taken = self._taken, self.total.copy()
+        return _milliseconds(self._taken.since(before).quantile(0.5))
 
     def end_slice(self) -> None:
         """Keep a copy of `total` as the start of the next slice. The owner calls this every SLICE_MS."""

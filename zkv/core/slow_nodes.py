@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 FACTOR: Final = 3.0  # a node is slow if it takes this many times the median of the others,
 EXCESS_MS: Final = 2.0  # and this much more
+SLOW_LEADER_MS: Final = 50.0  # with this much more, its leaders leave it; see `coordinator.nodes.speeds`
 
 
 class NodeSpeed(NamedTuple):

@@ -55,7 +55,11 @@ class ClusterState:
     @cached_property
     def slow_nodes(self) -> dict[str, Slowness]:
         """The nodes whose CPU, disk or network is slower than that of the others, each with the measured reason."""
-        return find_slow_nodes({name: _speed(status) for name, status in self.statuses.items()})
+        avoided = self.coordinator.slow_nodes.items()
+        found = find_slow_nodes({name: _speed(status) for name, status in self.statuses.items()})
+        return found | {
+            name: Slowness(one.reason, one.node_ms, one.others_ms) for name, one in avoided if name in self.statuses
+        }
 
     @cached_property
     def under_replicated(self) -> list[ShardId]:
@@ -281,6 +285,7 @@ class ClusterState:
             "below_replicas": sum(shard.shard in self.under_replicated for shard in shards),
             "keys": None if None in counts else sum(count or 0 for count in counts),
             "keys_estimated": self._is_estimated(shards),
+            **({"leader_zone": zone} if (zone := self.coordinator.leader_zones.get(table.name)) else {}),
             **self.coordinator.quotas.get(table.name, {}),
         }
 

@@ -15,6 +15,7 @@ from zkv.core.shardmap.shard_map import is_live
 from zkv.errors import NoSuchTable, NotPossible, Unavailable
 from zkv.ids import NodeId, ShardId
 from zkv.monitoring.cluster_state import ClusterState, Row, range_text
+from zkv.monitoring.problems import avoided_nodes
 
 
 class Explanations:
@@ -58,7 +59,8 @@ class Explanations:
         if info.state == ShardState.DROPPING:
             return [*lines, "the table was dropped: the replicas are being deleted"]
         lines += [self._placement(table, info), self._state.live.leader_text(info)]
-        lines += self._gathering([voter.node for voter in info.membership.voters])
+        voters = [voter.node for voter in info.membership.voters]
+        lines += avoided_nodes(self._state, voters) + self._zone(table, voters) + self._gathering(voters)
         lines += [
             self._lost_replica(info, voter.node) for voter in info.membership.voters if not is_live(self._map, voter)
         ]
@@ -80,11 +82,24 @@ class Explanations:
             f"{f'zone {node.zone}' if node.zone else 'its own zone'}",
             f"it has {row['shards']} replicas, {row['leaders']} of them leaders",
         ]
-        lines += self._share(NodeId(name)) + self._gathering([name])
+        lines += self._share(NodeId(name)) + avoided_nodes(self._state, [name]) + self._gathering([name])
+        lines += [
+            f"table {table} prefers {'its zone' if zone == node.zone else f'zone {zone}'} for leaders"
+            for table, zone in sorted(self._state.coordinator.leader_zones.items())
+            if self._map.table(table) is not None
+        ]
         if node.state == NodeState.DOWN:
             lines.append(self._failure(NodeId(name)))
         rows = [row for row in self._state.operator_rows() if name in (row["from"], row["to"])]
         return lines + self._operators(rows, "no operator is running for this node")
+
+    def _zone(self, table: TableInfo, voters: Collection[NodeId]) -> list[str]:
+        zone = self._state.coordinator.leader_zones.get(table.name)
+        if zone is None:
+            return []
+        inside = [name for name, node in sorted(self._map.nodes.items()) if node.zone == zone and name in voters]
+        where = f": {', '.join(inside)}" if inside else ", but the shard has no replica there"
+        return [f"table {table.name} prefers zone {zone} for leaders{where}"]
 
     def _gathering(self, nodes: Collection[str]) -> list[str]:
         return [

@@ -1,6 +1,6 @@
 """What is wrong with a cluster, in one line for each problem."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from zkv.core.coordinator.nodes.reachability import describe_unreachable
@@ -15,7 +15,7 @@ from zkv.monitoring.clocks import wrong_clocks
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.durations import human_duration
 from zkv.monitoring.lagging_copies import Lag, lagging_coordinators, lagging_nodes
-from zkv.monitoring.process_status import NodeStatus
+from zkv.monitoring.process_status import NodeStatus, SlowNode
 
 _LISTED_MAX: Final = 10  # shards in one line of `problems`
 _SLOW: Final = {
@@ -36,10 +36,25 @@ def all_missing(state: ClusterState) -> list[str]:
 
 
 def warnings(state: ClusterState) -> list[str]:
-    """Return a line for each disk that will soon be full, for each wrong clock, and for tables with few replicas."""
+    """Return a line for each filling disk, wrong clock, node that leaders avoid, and for few replicas."""
     statuses = sorted(state.statuses.items())
     disks = [_low_disk(name, status) for name, status in statuses if status.disk_low and not status.disk_full]
-    return [*disks, *wrong_clocks(state.clocks, state.gateways or ()), *_few_replicas(state)]
+    return [
+        *disks,
+        *avoided_nodes(state, state.statuses),
+        *wrong_clocks(state.clocks, state.gateways or ()),
+        *_few_replicas(state),
+    ]
+
+
+def avoided_nodes(state: ClusterState, among: Collection[str]) -> list[str]:
+    """Return a line for each of these nodes that is so slow that leaders avoid it."""
+    return [
+        f"{name} is slow: {_slowness_text(slow)}; leaders avoid it until it has been fast for "
+        f"{human_duration(slow.recovery_ms / 1_000)}"
+        for name, slow in sorted(state.coordinator.slow_nodes.items())
+        if name in among
+    ]
 
 
 def _few_replicas(state: ClusterState) -> Iterator[str]:
@@ -215,8 +230,8 @@ def _last_heartbeat(state: ClusterState, name: str) -> str:
     return "" if age_ms is None else f"; its last message came {human_duration(age_ms / 1_000)} ago"
 
 
-def _slowness_text(slow: Slowness) -> str:
-    return f"{_SLOW[slow.reason].format(f'{slow.node_ms:.3g} ms')}, on the other nodes {slow.others_ms:.3g} ms"
+def _slowness_text(slow: Slowness | SlowNode) -> str:
+    return f"{_SLOW[slow.reason].format(f'{slow.node_ms:g} ms')}, on the other nodes {slow.others_ms:.3g} ms"
 
 
 def _absent_nodes(state: ClusterState, shard: ShardDescriptor) -> list[NodeId]:

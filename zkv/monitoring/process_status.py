@@ -98,6 +98,15 @@ class GroupMember(msgspec.Struct, frozen=True):
     state: str
 
 
+class SlowNode(msgspec.Struct, frozen=True):
+    """Why leaders avoid a node, and for how long it must be fast before they return."""
+
+    reason: str
+    node_ms: float
+    others_ms: float
+    recovery_ms: int
+
+
 class CoordinatorStatus(msgspec.Struct, frozen=True):
     """The fields of a coordinator's status that the commands use."""
 
@@ -112,6 +121,8 @@ class CoordinatorStatus(msgspec.Struct, frozen=True):
     hot_keys: tuple[int, ...] = ()
     one_group: tuple[int, ...] = ()
     gathered: tuple[GatheredLeaders, ...] = ()
+    slow_nodes: dict[str, SlowNode] = {}
+    leader_zones: dict[str, str] = {}  # by table name
     waiting_drops: dict[str, str] = {}  # what each waits for, by the name of its table
     quotas: dict[str, dict[str, int | str]] = {}
     backups: dict[str, int] = {}  # the time that the last backup of each kind has saved, in seconds since 1970

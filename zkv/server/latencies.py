@@ -3,11 +3,13 @@
 import time
 from typing import Final
 
+from zkv import limits
 from zkv.core.latency_histogram import SLICE_MS, RecentLatencies
 from zkv.core.loop_delay import LoopDelay
 from zkv.core.multiraft.round_trips import RoundTrips
 from zkv.core.node.stats.request_latencies import RequestLatencies
 from zkv.core.shardmap.map_follower import MapFollower
+from zkv.core.slow_nodes import NodeSpeed
 from zkv.ids import ShardId
 from zkv.server.slow_log import SLOW_LOG
 
@@ -80,6 +82,14 @@ class NodeLatencies:
         self._slice_ends_ms = now_ms + SLICE_MS
         for latencies in (*self._by_name().values(), *self._round_trips.latencies().values()):
             latencies.end_slice()
+
+    def take_speed(self, disk_test_ms: int | None, flush_wait_ms: int) -> NodeSpeed:
+        """Return the medians since the last call. If no flush has ended, a stalled one or a disk test counts."""
+        flush_ms = self._flushes.take_median_ms()
+        if flush_ms is None:
+            flush_ms = flush_wait_ms if flush_wait_ms >= limits.DISK_STALL_MS else disk_test_ms
+        trips = [ms for one in self._round_trips.latencies().values() if (ms := one.take_median_ms()) is not None]
+        return NodeSpeed(self._loop_delay.latencies.take_median_ms(), flush_ms, min(trips, default=None))
 
     def statistics(self) -> dict[str, object]:
         """Return summaries of the latencies of reads, writes, flushes, the loop and each peer, for the status."""

@@ -20,6 +20,7 @@ from zkv.core.node.node_io import Received
 from zkv.core.node.readiness import node_problems
 from zkv.core.node.registration import NodeIdentity
 from zkv.core.node.shortcuts import NodeShortcuts
+from zkv.core.node.stats.speed_reporter import SpeedReporter
 from zkv.core.node.turn import run_turn
 from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol.coordinator_group import NotLeader
@@ -27,6 +28,7 @@ from zkv.core.protocol.frames import PeerFrame, PeerMessage, ReplyFrame, Request
 from zkv.core.raft.ready import Timing
 from zkv.core.shard.sessions import client_id_birth_max
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
+from zkv.core.slow_nodes import NodeSpeed
 from zkv.errors import BadFrame, StorageError
 from zkv.ids import NodeId
 from zkv.net import socket_io, sockets
@@ -124,6 +126,7 @@ class NodeProcess:
         )
         self.link = CoordinatorLink(self.context, settings.join, self._poller)
         self.node.read_clock = partial(clock_metric, settings.id)
+        self._speed_reporter = SpeedReporter(self.node, self._take_speed)
         self._run_queue = RunQueueDelay()
         self.node.registration.cpu.read_times = CpuMeter(self._run_queue.total_s).read
         self._throttle = SnapshotThrottle(self.node.snapshot_streams, self._run_queue)
@@ -221,9 +224,13 @@ class NodeProcess:
             self.store.flusher.has_other_clients = active > 1
             self._frames_by_client.clear()
             report_left_out_lines()
+            self.send_to_coordinator(self._speed_reporter.due())
             shard_map = node.follower.map  # a finding stops this node for its repair, so it waits for the others
             if shard_map is not None and not shard_map.down_with_voters() and not store.is_disk_stalled(now):
                 self._scrub(now)
+
+    def _take_speed(self) -> NodeSpeed:
+        return self._latencies.take_speed(self.store.watch.take_duration_ms(), self.store.flush_wait_ms(self._now_ms))
 
     def _scrub(self, now: int) -> None:
         """Continue the scrub. Its finding has interrupted no request, so it waits until the repair has space."""

@@ -24,6 +24,7 @@ from zkv.core.protocol.election_time import ElectionSetting
 from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import KeyStepAnswer, SetKeyStep
+from zkv.core.protocol.leaders import SpeedReport
 from zkv.core.protocol.quotas import CountingUseReport, KnownQuotas, QuotaAnswer, UpgradedUseReply, UseReply, UseReport
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.protocol.spreading import SpreadAnswer
@@ -34,7 +35,7 @@ from zkv.wire.version_handshake import decode_incompatible_hello
 ClientFrame = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | Login | UserRequest
 ToNode: TypeAlias = ClientFrame | PeerFrame
 ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion | ClosedShards
-StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport
+StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport | SpeedReport
 _QuotaReport = UseReport | CountingUseReport | KnownQuotas
 NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | PolicyAnswer | _QuotaReport
 GroupFrame = PeerFrame | CoordinatorHello | BootstrapGroup | RemovedFromGroup

@@ -20,6 +20,7 @@ from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.gathering import SetGathering
+from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_for
@@ -95,6 +96,7 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (m.SplitTable(1, "orders", b"k"), TABLE_ADMINS),
     (CutGroup(1, "orders", b"k"), TABLE_ADMINS),
     (m.MergeTable(1, "orders", b"k"), TABLE_ADMINS),
+    (SetLeaderZone(1, "orders", "a"), TABLE_ADMINS),
     (SetQuota(1, ("orders",), 5, None), TABLE_ADMINS),
     (SetQuota(1, ("orders", "logs"), 5, None), ADMINS),
     (QuotaRequest(1), USERS),

@@ -35,8 +35,8 @@ def health(
     Every shard must have a leader and all its copies, and no copy may lag or be damaged. No coordinator or gateway may
     be down, and no disk may be full or hang. A table with fewer than three replicas still needs each of its nodes.
 
-    Prints a line for each missing part, and warns of wrong clocks and filling disks. The shards that only lack the
-    copy on a failed node share one line.
+    Prints a line for each missing part, and warns of slow nodes, wrong clocks and filling disks. The shards that only
+    lack the copy on a failed node share one line.
     Exit code: 0 if nothing is missing, 1 otherwise, 4 without an answer.
 
     Example: zkv health --wait 60

@@ -80,7 +80,7 @@ def create(
 
 
 @app.command("set")
-def set_quota(
+def set_options(
     name: NameArgument,
     max_bytes: Annotated[
         int | None,
@@ -92,17 +92,23 @@ def set_quota(
         Literal["refuse", "evict", "evict-ttl"] | None,
         typer.Option(help="Above the quota: refuse writes (default), evict rows, or evict only rows with a TTL."),
     ] = None,
+    leader_zone: Annotated[
+        str | None, typer.Option(help="Zone whose nodes should lead the shards; '': none.", metavar="ZONE")
+    ] = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
 ) -> None:
-    """Set the quota of a table.
+    """Set the quota of a table, or the zone of its leaders.
 
     The quota applies to one copy of the table. An option that is not given keeps its value.
 
     Example: zkv table set events --max-bytes 200MB --when-full evict
     """
     with o.connected(address, timeout) as client:
-        client.set_quota(name, max_bytes, when_full)
+        if leader_zone is not None:
+            client.set_leader_zone(name, leader_zone)
+        if leader_zone is None or max_bytes is not None or when_full is not None:
+            client.set_quota(name, max_bytes, when_full)
 
 
 @app.command()
@@ -231,10 +237,13 @@ def show(
 
 
 def _table_cells(rows: list[Row]) -> list[Row]:
-    """Return the rows for display. The columns `delimiter` and `quota` appear only if some table has one."""
+    """Return the rows for display. The columns of delimiter, zone and quota appear only if some table has one."""
     rows = [marked_estimate(row) for row in rows]
     headings = {"led": "with leader", "below_replicas": "under-replicated"}
     hidden = set() if any(row["delimiter"] for row in rows) else {"delimiter"}
+    if any("leader_zone" in row for row in rows):
+        rows = [row | {"leader zone": row.get("leader_zone")} for row in rows]
+        hidden.add("leader_zone")
     if any("max_bytes" in row for row in rows):
         rows = [row | {"quota": _quota_cell(row)} for row in rows]
         hidden |= {"max_bytes", "when_full", "used_bytes"}

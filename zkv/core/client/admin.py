@@ -15,6 +15,7 @@ from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorI
 from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.election_time import ELECTION_MS_MAX, SetElectionTime
 from zkv.core.protocol.gathering import SetGathering
+from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota, WhenFull
 from zkv.core.protocol.scrubbing import SetScrub
@@ -140,6 +141,13 @@ def set_quota(
 def quotas() -> AdminRequest[QuotaAnswer]:
     """Ask the coordinator for the quotas of the tables, with the last reported size of each table."""
     return AdminRequest(QuotaRequest(0))
+
+
+def set_leader_zone(name: str, zone: str | None) -> AdminRequest[None]:
+    """Set the zone that a table prefers for its leaders. None or "": no zone."""
+    if not isinstance(zone, str | None) or not (zone or "").isprintable():
+        raise InvalidRequest(f"a zone is printable text or None, not {zone!r}")
+    return AdminRequest(SetLeaderZone(0, _table_name(name), zone or ""))
 
 
 def set_gathering(*, is_on: bool) -> AdminRequest[None]:

@@ -168,6 +168,15 @@ def set_quota(
     return quota_change([name], max_bytes, when_full), timeout_s
 
 
+def set_leader_zone(name: str, zone: str | None, *, timeout_s: Duration | None = None) -> Call[None]:
+    """Prefer the nodes of `zone` as the leaders of a table's shards; None: no zone. The leaders move after the call.
+
+    The preference moves no replicas, and also applies to a later table of this name. Raises NoSuchTable, and
+    NotPossible if no node is in the zone.
+    """
+    return admin.set_leader_zone(name, zone), timeout_s
+
+
 def merge_shards(name: str, at: Bytes, *, timeout_s: Duration | None = None) -> Call[None]:
     """Merge the two shards of the table `name` that meet at the key `at`; in a hash table, at the slot of this key.
 

@@ -13,6 +13,7 @@ from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.gathering import SetGathering
+from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.scrubbing import SetScrub
@@ -51,6 +52,7 @@ AdminCommand = (
     | SwitchTables
     | MoveReplica
     | MoveLeadership
+    | SetLeaderZone
     | SetGathering
     | SetScrub
     | SetElectionTime

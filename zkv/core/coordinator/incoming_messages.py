@@ -7,6 +7,7 @@ from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ClosedShards, ForceDrop
 from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.gathering import CpuReport, SetGathering
+from zkv.core.protocol.leaders import SetLeaderZone, SpeedReport
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseReport
 from zkv.core.protocol.scrubbing import SetScrub
@@ -19,6 +20,7 @@ ChangeMessage = (
     | m.CancelOperator
     | m.ChangeSettings
     | ChangeCoordinators
+    | SetLeaderZone
     | SetGathering
     | SetScrub
     | SetElectionTime
@@ -29,7 +31,7 @@ ChangeMessage = (
 )
 PendingMessage = TableMessage | ForceDrop | ChangeMessage | PolicyChange | MoveReplica | MoveLeadership | SetQuota
 AdminMessage = PendingMessage | m.PlanRequest | m.RecoverShard
-NodeStatistics = m.ShardStatsReport | m.UnreachablePeers | UseReport | CpuReport
+NodeStatistics = m.ShardStatsReport | m.UnreachablePeers | UseReport | CpuReport | SpeedReport
 NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | ClosedShards | NodeStatistics
 RecoveryMessage = m.MapAnswer | m.RecoverMap | PolicyAnswer | KnownQuotas
 ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | m.RecoverMap | QuotaRequest | SpreadRequest | AdminMessage

@@ -28,6 +28,7 @@ from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.nodes.reachability import Reachability
 from zkv.core.coordinator.nodes.registry import NodeRegistry
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports, has_unfinished_changes
+from zkv.core.coordinator.nodes.speeds import NodeSpeeds
 from zkv.core.coordinator.nodes.table_sizes import TableSizes
 from zkv.core.coordinator.operators.dispatcher import OrderDispatcher
 from zkv.core.coordinator.operators.merge import MergeTimeouts
@@ -36,10 +37,11 @@ from zkv.core.coordinator.operators.replace import update_creating_shards
 from zkv.core.coordinator.operators.split import update_descriptors, update_split_plans
 from zkv.core.coordinator.recovery.cluster_search import ClusterSearch
 from zkv.core.coordinator.recovery.unplanned_changes import complete_unplanned_changes
-from zkv.core.coordinator.schedulers.home_transfers import HomeTransfers
 from zkv.core.coordinator.schedulers.leader_gathering import Gathering
+from zkv.core.coordinator.schedulers.leader_preferences import LeaderPreferences, nodes_outside_zones
 from zkv.core.coordinator.schedulers.leaders import LeaderScheduler
 from zkv.core.coordinator.schedulers.merges import MergeScheduler
+from zkv.core.coordinator.schedulers.preferred_transfers import PreferredTransfers
 from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler
 from zkv.core.coordinator.schedulers.splits import SplitScheduler
 from zkv.core.coordinator.state.changeset import Changeset
@@ -54,6 +56,7 @@ from zkv.core.protocol.access_messages import PolicyAnswer
 from zkv.core.protocol.coordinator_group import CoordinatorInfo, NotLeader
 from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.gathering import CpuReport
+from zkv.core.protocol.leaders import SpeedReport
 from zkv.core.protocol.quotas import KnownQuotas, QuotaAnswer, QuotaRequest, UseReport
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.raft.ready import Rng
@@ -114,7 +117,9 @@ class PlacementDriver:
         self.dispatcher = OrderDispatcher(state, self.reports, self.liveness, self.node_registry.lost_replicas)
         self.leader_scheduler = LeaderScheduler()
         self.gathering = Gathering(state)
-        self._home_transfers = HomeTransfers(self.liveness)
+        self.speeds = NodeSpeeds()
+        self._preferred_transfers = PreferredTransfers(self.liveness, self.gathering.can_lead)
+        self._preferences_basis: tuple[object, ...] = ()
         self.split_scheduler = SplitScheduler()
         self.merge_scheduler = MergeScheduler()
         self.replica_scheduler = ReplicaScheduler(state, self.liveness)
@@ -196,6 +201,7 @@ class PlacementDriver:
         self.reachability.clear()
         self.reports.clear()
         self.gathering.clear()
+        self.speeds = NodeSpeeds()
         self.split_scheduler.clear()
         self.merge_scheduler.clear()
         self.table_sizes.clear()
@@ -247,19 +253,31 @@ class PlacementDriver:
         self.gathering.update(now_ms)
         self._transfer_leaders(now_ms)
 
+    def _update_preferences(self) -> None:
+        """Tell the schedulers which nodes should lead, if that has changed."""
+        slow, homes = self.speeds.slow, self.gathering.homes
+        if (basis := (slow, homes, self.state.map.version)) == self._preferences_basis:
+            return
+        self._preferences_basis = basis
+        preferences = LeaderPreferences(slow["disk"], nodes_outside_zones(self.state), slow["network"], homes)
+        if preferences != self.leader_scheduler.preferences:
+            self.leader_scheduler.preferences = self.replica_scheduler.range_balance.preferences = preferences
+            self.split_scheduler.homes, self.gathering.slow_nodes = homes, slow["disk"] | slow["network"]
+
     def _transfer_leaders(self, now_ms: int) -> None:
-        """Queue the commands that transfer shard leadership to gather or balance leaders, if any are due."""
-        homes, scheduler, balance = self.gathering.homes, self.leader_scheduler, self.replica_scheduler.range_balance
-        scheduler.homes = balance.homes = self.split_scheduler.homes = homes
-        is_gathering = self._home_transfers.is_due(homes)
-        if not is_gathering and not scheduler.is_due(now_ms):
+        """Queue the commands that balance leaders or transfer them to preferred nodes, if any are due."""
+        self._update_preferences()
+        scheduler, balance = self.leader_scheduler, self.replica_scheduler.range_balance
+        preferences = scheduler.preferences
+        is_round_due = self._preferred_transfers.is_due(preferences)
+        if not is_round_due and not scheduler.is_due(now_ms):
             return
         busy = {plan.shard for plan in self.state.operators.values()} | shards_in_merge(self.state.merges.values())
         busy |= {plan.shard for plan in self.state.splits.values()}
         order = scheduler.next_order(self.state.map, now_ms, busy, balance.leader_transfers, balance.busy_hash_shards)
         orders = [order] if order is not None else []
-        if is_gathering:
-            orders += self._home_transfers.orders(self.state.map, homes, busy | scheduler.pinned(now_ms))
+        if is_round_due:
+            orders += self._preferred_transfers.orders(self.state.map, preferences, busy | scheduler.pinned(now_ms))
         if orders:
             self._active_until_ms = now_ms + _ACTIVE_MS
         connections = self.liveness.connections
@@ -293,6 +311,7 @@ class PlacementDriver:
             self.liveness.start()  # while there was no map, no node was connected
         for node in command.delta.dropped_nodes:
             self.node_registry.forget(node)
+            self.speeds.forget(node)
         self.table_sizes.map_changed(command.delta)
         self._last_deltas = [command.delta]
         self._broadcasts += self._last_deltas
@@ -345,7 +364,7 @@ class PlacementDriver:
     def events(self) -> list[str]:
         """Return the log lines since the last call."""
         events = self.search.events() + self._event_log.drain()
-        return events + self.node_registry.drain_events() + self.gathering.drain_events()
+        return events + self.node_registry.drain_events() + self.gathering.drain_events() + self.speeds.drain_events()
 
     def _handle(self, source: bytes, message: AdmittedMessage) -> None:
         match message:
@@ -375,6 +394,9 @@ class PlacementDriver:
                 self._outbox += [(source, self.table_sizes.record(source, message))] if self._leading else []
             case CpuReport():
                 self.gathering.record(message, self.liveness.now_ms)
+            case SpeedReport():
+                if self.liveness.is_registered(source):
+                    self.speeds.record(message, self.liveness.now_ms)
             case ClosedShards():
                 self._has_changes |= self._leading and self.dispatcher.closings.record(message)
             case m.UnreachablePeers():
@@ -458,6 +480,7 @@ class PlacementDriver:
             **(self.search.findings(self.liveness.now_ms) if not self.state.map.version else {}),
             **self.table_sizes.statistics(),
             **self.gathering.statistics(),
+            "slow_nodes": self.speeds.statistics(),
             **self._gauges(),
         }
         yield len(shards)
@@ -497,6 +520,7 @@ class PlacementDriver:
         without_quota = self.requests.switches.apply_to(changeset, self.liveness.now_ms)
         update_tables(changeset, self.requests.tables, self.default_table, self.liveness.now_ms)
         self.requests.quotas.apply_to(changeset, without_quota)
+        self.requests.leader_zones.apply_to(changeset)
         self.requests.gathering.apply_to(changeset)
         self.requests.node_settings.apply_to(changeset)
         self.requests.upgrade.apply_to(changeset)

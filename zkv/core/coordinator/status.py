@@ -118,6 +118,7 @@ def coordinator_stats(
         "operators": [row._asdict() for row in operator_rows(state, reports)],
         "tuning": tuning,
         "backups": state.backups,
+        "leader_zones": state.leader_zones or {},
         "messages": with_released_names(received),
         "map_requests": received.get("MapRequest", 0),
     }

@@ -42,7 +42,7 @@ class BalancerShard(NamedTuple):
 
     `requests`: recent average, per second. `requests_long`: average over about the cool-down. `is_free`: may be moved.
     `is_on_ring`: it belongs to a hash table, so its replicas stay and its bytes do not count.
-    `barred`: nodes that do not get it for its requests, because leaders gather on one of its voters.
+    `barred`: nodes that do not get it for its requests, because one of its voters is preferred as the leader.
     """
 
     shard: ShardId

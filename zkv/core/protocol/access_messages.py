@@ -18,6 +18,7 @@ from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.gathering import SetGathering
+from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.scrubbing import SetScrub
@@ -128,6 +129,7 @@ SettingFrame = (
     ChangeFrame
     | SetQuota
     | QuotaRequest
+    | SetLeaderZone
     | SetGathering
     | SetScrub
     | SetElectionTime

@@ -54,6 +54,10 @@ SCRUB_SETTINGS: Final = Feature(6, "a setting of the scrub")
 
 ELECTION_TIME: Final = Feature(6, "a setting of the election timeout")
 
+SPEED_REPORTS: Final = Feature(6, "a report of the speed of a node")
+
+LEADER_ZONES: Final = Feature(6, "a preferred zone for leaders")
+
 SIZE_BOUNDS: Final = Feature(6, "a lower bound of the size of a shard that is being counted")
 
 # All accepted peers have these features. The coordinator refuses them only while the version of a process is unknown.

@@ -20,6 +20,7 @@ from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.frames import PeerFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.protocol.key_migration import SetKeyStep
+from zkv.core.protocol.leaders import SetLeaderZone, SpeedReport
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import CountingUseReport, KnownQuotas, QuotaRequest, SetQuota, UseReport
 from zkv.core.protocol.scrubbing import SetScrub
@@ -74,6 +75,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.SplitTable: Right.ADMIN,
     m.MergeTable: Right.ADMIN,
     SetQuota: Right.ADMIN,
+    SetLeaderZone: Right.ADMIN,
     m.SetSplitThresholds: Right.ADMIN,
     m.SetMergeThresholds: Right.ADMIN,
     m.ChangeNode: Right.ADMIN,
@@ -112,6 +114,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     UseReport: Sender.SERVER,
     CountingUseReport: Sender.SERVER,
     CpuReport: Sender.SERVER,
+    SpeedReport: Sender.SERVER,
     ClosedShards: Sender.SERVER,
     KnownQuotas: Sender.SERVER,
     PeerFrame: Sender.SERVER,
@@ -161,7 +164,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     EndReservation: Right.READ,
 }
 
-_OF_A_TABLE: Final = (m.CreateTable, m.DropTable, m.SplitTable, m.MergeTable, RenewStaging)
+_OF_A_TABLE: Final = (m.CreateTable, m.DropTable, m.SplitTable, m.MergeTable, RenewStaging, SetLeaderZone)
 
 
 def tables_of(message: Message) -> list[str]:

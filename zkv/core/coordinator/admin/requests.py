@@ -9,6 +9,7 @@ from zkv.core.coordinator.admin.coordinators import CoordinatorRequests
 from zkv.core.coordinator.admin.drops import DropRequests
 from zkv.core.coordinator.admin.first_versions import FirstVersions
 from zkv.core.coordinator.admin.gathering import GatheringRequests
+from zkv.core.coordinator.admin.leader_zones import LeaderZoneRequests
 from zkv.core.coordinator.admin.merges import MergeRequests
 from zkv.core.coordinator.admin.moves import MoveRequests
 from zkv.core.coordinator.admin.node_settings import NodeSettingRequests
@@ -35,6 +36,7 @@ from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.gathering import SetGathering
+from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import SetQuota
 from zkv.core.protocol.scrubbing import SetScrub
@@ -69,6 +71,7 @@ class AdminRequests:
         self.moves = MoveRequests(state, replica_scheduler, leader_scheduler, eligibility)
         self.users = UserRequests(state, rng)
         self.quotas = QuotaRequests(state)
+        self.leader_zones = LeaderZoneRequests(state)
         self.gathering = GatheringRequests(state)
         self.node_settings = NodeSettingRequests(state)
         self.upgrade = UpgradeRequests(state)
@@ -84,6 +87,7 @@ class AdminRequests:
             self.moves,
             self.users,
             self.quotas,
+            self.leader_zones,
             self.gathering,
             self.node_settings,
             self.upgrade,
@@ -116,6 +120,8 @@ class AdminRequests:
                 return self.moves.submit(source, message, now_ms)
             case SetQuota():
                 return self.quotas.submit(source, message, now_ms)
+            case SetLeaderZone():
+                return self.leader_zones.submit(source, message, now_ms)
             case SetGathering():
                 return self.gathering.submit(source, message, now_ms)
             case SetScrub() | SetElectionTime():

@@ -25,6 +25,7 @@ from zkv.core.protocol.access_messages import PolicyAnswer
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.gathering import CpuReport
+from zkv.core.protocol.leaders import SpeedReport
 from zkv.core.protocol.quotas import KnownQuotas, Quotas, UseReport
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
@@ -113,9 +114,9 @@ class ClusterSearch:
                     return [(source, m.AdminError(message.id, "NotPossible", reason, EFFECT_NONE))]
                 self._chosen, self._look_at_ms = message.cluster, 0
                 self._keep(source, message)
-            case m.ShardStatsReport() | m.UnreachablePeers() | UseReport() | CpuReport() | ClosedShards():
+            case m.ShardStatsReport() | m.UnreachablePeers() | UseReport() | CpuReport() | SpeedReport():
                 pass
-            case m.ReplicaDeleted() | m.MapRequest():
+            case m.ReplicaDeleted() | ClosedShards() | m.MapRequest():
                 pass  # nodes and clients repeat a request for the map
             case _:
                 what = f"coordinator {self.name} has no shard map and waits for nodes (see `zkv recover map`)"

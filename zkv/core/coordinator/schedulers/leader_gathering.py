@@ -76,6 +76,7 @@ class Gathering:
 
     def __init__(self, state: CoordinatorState) -> None:
         self.homes: Homes = {}
+        self.slow_nodes = NO_NODES  # these cannot be homes
         self._state = state
         self._reports: dict[NodeId, tuple[int, CpuReport]] = {}  # with their times, the newest last
         self._machines: dict[int, _Machine] = {}
@@ -101,6 +102,10 @@ class Gathering:
             self._reports[report.node] = (now_ms, report)
         if not report.can_lead and report.node in self.homes:
             self._next_ms = 0
+
+    def can_lead(self, node: NodeId) -> bool:
+        """Return False if the node has last reported that it gives its leaders away."""
+        return node not in self._reports or self._reports[node][1].can_lead
 
     def node_registered(self, node: NodeId) -> None:
         """If the node is a home, choose again: after a restart, it leads nothing and its replicas lag."""
@@ -154,7 +159,8 @@ class Gathering:
         None: no node of the machine can lead.
         """
         led = self._state.map.leader_counts
-        able = [(one.node == present, led[one.node], one.requests, one.node) for one in reports if one.can_lead]
+        fast = [one for one in reports if one.node not in self.slow_nodes]
+        able = [(one.node == present, led[one.node], one.requests, one.node) for one in fast if one.can_lead]
         return max(able)[-1] if able else None
 
     def states(self) -> dict[int, bool]:

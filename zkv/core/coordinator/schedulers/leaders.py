@@ -2,7 +2,7 @@
 
 Leaders of range tables and of busy shards of hash tables are balanced by requests, see `range_balance`. The others are
 balanced by count, and so are all if balancing is off. A node that leads nothing gets a shard of a hash table first.
-No node gets a shard that the home of its machine could lead, see `leader_gathering`.
+No node gets a shard that it should not lead, see `leader_preferences`.
 """
 
 from collections import Counter, deque
@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from zkv.core.coordinator.schedulers.leader_gathering import Homes, barred_leaders
+from zkv.core.coordinator.schedulers.leader_preferences import LeaderPreferences
 from zkv.core.placement.range_balancer import ReplicaMove
 from zkv.core.placement.sliced_work import SlicedWork, Steps, in_slices
 from zkv.core.protocol.messages import TransferLeader
@@ -39,7 +39,7 @@ class LeaderScheduler:
     """
 
     enabled: bool = True
-    homes: Homes = field(default_factory=dict)
+    preferences: LeaderPreferences = field(default_factory=LeaderPreferences)
     last_order: tuple[NodeId, TransferLeader] | None = None
     _stable_from_ms: int = 0
     _next_ms: int = 0
@@ -82,9 +82,9 @@ class LeaderScheduler:
         """
         if not self.is_due(now_ms):
             return None
-        basis = (shard_map, shard_map.version, by_requests, self.homes)
+        basis = (shard_map, shard_map.version, by_requests, self.preferences)
         if basis != self._basis and self._search.steps is None:
-            self._basis, self._search.steps = basis, _transfers(shard_map, by_requests, self.homes)
+            self._basis, self._search.steps = basis, _transfers(shard_map, by_requests, self.preferences)
         if self._search.steps is not None:
             found = self._search.advance()
             if found is None:
@@ -93,7 +93,7 @@ class LeaderScheduler:
         self._next_ms = now_ms + TRANSFER_EVERY_MS
         self._paused_until_ms = {shard: end for shard, end in self._paused_until_ms.items() if now_ms < end}
         self.last_order = self._first_found(shard_map, now_ms, busy) or _next_transfer(
-            shard_map, busy, transfers or deque(), self.homes
+            shard_map, busy, transfers or deque(), self.preferences
         )
         return self.last_order
 
@@ -103,17 +103,20 @@ class LeaderScheduler:
         for info, target in self._found:
             leader = info.leader_member() if shard_map.shards.get(info.shard) == info else None
             is_free = info.shard not in self._paused_until_ms and info.shard not in busy
-            if is_free and leader is not None and target in _candidates(info, self.homes):
+            if is_free and leader is not None and target in _candidates(info, self.preferences):
                 self._paused_until_ms[info.shard] = now_ms + RETRY_MS
                 return leader.node, TransferLeader(info.shard, target.replica)
         return None
 
 
-def _transfers(shard_map: ShardMap, by_requests: Collection[ShardId], homes: Homes) -> Steps[list[Transfer]]:
-    return (yield from _first_leaders(shard_map)) + (yield from _transfers_by_count(shard_map, by_requests, homes))
+def _transfers(
+    shard_map: ShardMap, by_requests: Collection[ShardId], preferences: LeaderPreferences
+) -> Steps[list[Transfer]]:
+    first = yield from _first_leaders(shard_map, preferences)
+    return first + (yield from _transfers_by_count(shard_map, by_requests, preferences))
 
 
-def _first_leaders(shard_map: ShardMap) -> Steps[list[Transfer]]:
+def _first_leaders(shard_map: ShardMap, preferences: LeaderPreferences) -> Steps[list[Transfer]]:
     """Return transfers to nodes that lead nothing although their fair share is a shard or more, the best first.
 
     While a shard that can have a leader has none, the result is empty, because an election may give a node that shard.
@@ -135,7 +138,7 @@ def _first_leaders(shard_map: ShardMap) -> Steps[list[Transfer]]:
         return [
             (info, voter)
             for info in part
-            for voter in info.membership.voters
+            for voter in _candidates(info, preferences)
             if voter.node in wanting and (leader := movable_leader(shard_map, info)) and led[leader.node] > 1
         ]
 
@@ -144,22 +147,27 @@ def _first_leaders(shard_map: ShardMap) -> Steps[list[Transfer]]:
     return sorted(found, key=lambda transfer: -led[leader_of(transfer[0])])
 
 
-def _transfers_by_count(shard_map: ShardMap, by_requests: Collection[ShardId], homes: Homes) -> Steps[list[Transfer]]:
-    """Return the transfers from the nodes with the highest `excess_leaders` to voters with at least two fewer.
+def _transfers_by_count(
+    shard_map: ShardMap, by_requests: Collection[ShardId], preferences: LeaderPreferences
+) -> Steps[list[Transfer]]:
+    """Return transfers from nodes whose `excess_leaders` is above one, to voters with at least two fewer.
 
-    The list is empty unless that excess is above one.
+    Of the nodes that can give a leader away, only those with the highest excess do.
     """
     excess = (yield from excess_leaders(shard_map, by_requests)) or {}
     most = max(excess.values(), default=0)
 
-    def search(part: Sequence[ShardDescriptor]) -> Iterator[Transfer]:
+    def search(part: Sequence[ShardDescriptor]) -> Iterator[tuple[float, Transfer]]:
         for info in part:
-            if excess.get(leader_of(info)) == most and movable_leader(shard_map, info):
-                target = min(_candidates(info, homes), key=lambda voter: (excess.get(voter.node, most), voter.node))
-                yield from [(info, target)] if most - excess.get(target.node, most) >= 2 else []
+            own = excess.get(leader_of(info), 0)
+            if own > 1 and movable_leader(shard_map, info) and (voters := _candidates(info, preferences)):
+                target = min(voters, key=lambda voter: (excess.get(voter.node, most), voter.node))
+                yield from [(own, (info, target))] if own - excess.get(target.node, most) >= 2 else []
 
     shards = _balanced_by_count(shard_map, by_requests) if most > 1 else []
-    found = yield from in_slices(shards, search)
+    possible = yield from in_slices(shards, search)
+    highest = max([own for own, _ in possible], default=0)
+    found = [transfer for own, transfer in possible if own == highest]
     return (yield from _most_uneven_table_first(shard_map, found, shards))
 
 
@@ -227,7 +235,7 @@ def _balanced_by_count(shard_map: ShardMap, by_requests: Collection[ShardId]) ->
 
 
 def _next_transfer(
-    shard_map: ShardMap, busy: Collection[ShardId], transfers: "deque[ReplicaMove]", homes: Homes
+    shard_map: ShardMap, busy: Collection[ShardId], transfers: "deque[ReplicaMove]", preferences: LeaderPreferences
 ) -> tuple[NodeId, TransferLeader] | None:
     """Return the first valid transfer of the queue as a command, with the leader's node. None: there is none.
 
@@ -238,22 +246,20 @@ def _next_transfer(
         info = shard_map.shards.get(transfer.shard)
         if info is None or transfer.shard in busy:
             continue
-        leader, voters = movable_leader(shard_map, info), _candidates(info, homes)
+        leader, voters = movable_leader(shard_map, info), _candidates(info, preferences)
         target = next((voter for voter in voters if voter.node == transfer.target), None)
         if leader is not None and leader.node == transfer.source and target is not None:
             return leader.node, TransferLeader(transfer.shard, target.replica)
     return None
 
 
-def _candidates(info: ShardDescriptor, homes: Homes) -> list[Member]:
+def _candidates(info: ShardDescriptor, preferences: LeaderPreferences) -> list[Member]:
     """Return the voters that may lead the shard.
 
-    If the leader should be on the home of its machine, only the leader is returned: `home_transfers` moves it.
+    If the leader is not among them, the list is empty: `preferred_transfers` moves it.
     """
-    barred = barred_leaders(homes, [voter.node for voter in info.membership.voters])
-    if leader_of(info) in barred:
-        return [voter for voter in info.membership.voters if voter.replica == info.leader]
-    return [voter for voter in info.membership.voters if voter.node not in barred]
+    allowed = preferences.allowed(info)
+    return allowed if info.leader_member() in allowed else []
 
 
 def movable_leader(shard_map: ShardMap, info: ShardDescriptor) -> Member | None:

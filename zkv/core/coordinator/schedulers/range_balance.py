@@ -14,7 +14,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility, zone_of_node
-from zkv.core.coordinator.schedulers.leader_gathering import Homes, barred_leaders
+from zkv.core.coordinator.schedulers.leader_preferences import LeaderPreferences
 from zkv.core.coordinator.schedulers.replica_targets import Move
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan
@@ -54,7 +54,7 @@ class RangeBalanceScheduler:
         self.every_ms, self.first_ms = EVERY_MS, FIRST_MS
         self.leader_transfers: deque[ReplicaMove] = deque()
         self.busy_hash_shards: frozenset[ShardId] = frozenset()
-        self.homes: Homes = {}
+        self.preferences = LeaderPreferences()
         self.balancer = RangeBalancer()
         self._loads = LoadAverages()
         self._deciding: SlicedWork[tuple[BalanceDecision, dict[ShardId, ShardDescriptor]]] = SlicedWork()
@@ -205,7 +205,8 @@ class RangeBalanceScheduler:
         load = self._loads.of(info.shard)
         nodes = tuple(voter.node for voter in voters)
         led_by = leader.node if leader is not None else NodeId("")
-        loads, barred = (load.bytes, load.requests_short, load.requests_long), barred_leaders(self.homes, nodes)
+        loads = (load.bytes, load.requests_short, load.requests_long)
+        barred = self.preferences.barred(info.table, nodes)
         return BalancerShard(info.shard, nodes, led_by, *loads, is_free, is_on_ring, barred)
 
 

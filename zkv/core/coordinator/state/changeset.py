@@ -66,6 +66,7 @@ class Changeset:
         self._election: ElectionSetting | None = None
         self._scrub: ScrubSettings | None = None
         self._gathers: bool | None = None
+        self._leader_zones: dict[str, str] | None = None
         self._is_upgraded: bool | None = None
         self._backups: BackupTimes | None = None
         self._access: AccessPolicy | None = None
@@ -315,6 +316,10 @@ class Changeset:
         """Set whether leaders gather."""
         self._gathers = is_on if is_on != self._state.gathers else None
 
+    def put_leader_zones(self, zones: dict[str, str]) -> None:
+        """Replace the zones that tables prefer for their leaders."""
+        self._leader_zones = zones if zones != (self._state.leader_zones or {}) else None
+
     def put_backup_time(self, kind: str, time_s: int) -> None:
         """Set the time of the last backup of this kind."""
         times = self._state.backups | {kind: time_s}
@@ -416,6 +421,7 @@ class Changeset:
             scrub=self._scrub,
             election=self._election,
             gathers=self._gathers,
+            leader_zones=self._leader_zones,
             spreads=self._is_upgraded,
             backups=self._backups,
             version_floor=self._version_floor,

@@ -38,6 +38,7 @@ _MERGE: Final = b"cj"
 _ACCESS: Final = b"ca"
 _VERSION_FLOOR: Final = b"cv"
 _QUOTAS: Final = b"ck"
+_LEADER_ZONES: Final = b"ci"
 _GATHERS: Final = b"cl"
 _SCRUB: Final = b"cx"
 _SPREADS: Final = b"cr"
@@ -45,7 +46,7 @@ _BACKUPS: Final = b"cz"
 _PROTOCOL: Final = b"cf"
 _ELECTION: Final = b"ch"
 _CLOSED_TABLES: Final = b"cd"
-_ADDED_FIELDS: Final = (2, 2, 5)  # how many of the last fields of MapCommand came with protocols 6, 5 and 4
+_ADDED_FIELDS: Final = (3, 2, 5)  # how many of the last fields of MapCommand came with protocols 6, 5 and 4
 _START, _END = b"c", b"d"
 DROPPED_SETTINGS_MAX: Final = 256  # creation requests of dropped tables, kept to recognise a late retry
 IDS_PER_RECOVERY: Final = 2**32  # more than a cluster assigns between two recoveries of its map
@@ -143,6 +144,7 @@ class MapCommand(Message, frozen=True, gc=False):
     closed_tables: tuple[TableId, ...] | None = None
     scrub: ScrubSettings | None = None
     election: ElectionSetting | None = None
+    leader_zones: dict[str, str] | None = None
 
     def bounds(self) -> dict[str, int]:
         """Return the thresholds of splits and merges that this command changes, by name."""
@@ -215,6 +217,7 @@ class CoordinatorState:
         self.is_split_size_set = False  # by an operator, even if it equals the default
         self.access = AccessPolicy()
         self.quotas = Quotas()
+        self.leader_zones: dict[str, str] | None = None  # by table name; None: an operator has never set one
         self.gathers = True  # see `schedulers.leader_gathering`
         self.scrub: ScrubSettings | None = None  # None: an operator has never set them
         self.election: ElectionSetting | None = None  # likewise
@@ -251,6 +254,8 @@ class CoordinatorState:
                     state.access = _access.decode(value)
                 case b"ck":
                     state.quotas = _quotas.decode(value)
+                case b"ci":
+                    state.leader_zones = msgspec.msgpack.decode(value, type=dict[str, str])
                 case b"cl":
                     state.gathers = bool(value[0])
                 case b"cx":
@@ -350,6 +355,8 @@ class CoordinatorState:
         self.scrub = command.scrub or self.scrub
         self.backups = command.backups or self.backups
         self.is_upgraded = self.is_upgraded or bool(command.spreads)
+        if command.leader_zones is not None:
+            self.leader_zones = command.leader_zones
         if command.gathers is not None:
             self.gathers = command.gathers
         if command.version_floor is not None:
@@ -366,6 +373,8 @@ class CoordinatorState:
         """The oldest protocol whose coordinators can read this state and its log."""
         if self.scrub is not None or self.election is not None:
             return features.SCRUB_SETTINGS.since
+        if self.leader_zones is not None:
+            return features.LEADER_ZONES.since
         return features.CLUSTER_PROTOCOL.since if self._has_rows_of_protocol_5 else OLDEST_PROTOCOL
 
     @property
@@ -436,6 +445,8 @@ class CoordinatorState:
             changes[_SCRUB] = encode(command.scrub)
         if command.gathers is not None:
             changes[_GATHERS] = bytes([command.gathers])
+        if command.leader_zones is not None:
+            changes[_LEADER_ZONES] = encode(command.leader_zones)
         if command.backups is not None:
             changes[_BACKUPS] = encode(command.backups)
         if command.spreads:

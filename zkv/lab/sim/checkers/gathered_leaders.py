@@ -61,7 +61,6 @@ class GatheringChecker:
 
 def _check_balancer(order: TransferLeader, driver: PlacementDriver) -> None:
     info = driver.state.map.shards.get(order.shard)
-    voters = {voter.replica: voter.node for voter in info.membership.voters} if info is not None else {}
-    for home, others in driver.leader_scheduler.homes.items():
-        if home in voters.values() and voters.get(order.target) in others:
-            raise InvariantViolation(f"the balancer moves the leader of shard {order.shard} beside its home {home}")
+    allowed = driver.leader_scheduler.preferences.allowed(info) if info is not None else []
+    if allowed and all(voter.replica != order.target for voter in allowed):
+        raise InvariantViolation(f"the balancer moves the leader of shard {order.shard} to a node that should not lead")

@@ -10,7 +10,14 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from zkv.core.client.admin import cancel_operator, change_node, change_settings, merge_shards, split_table
+from zkv.core.client.admin import (
+    cancel_operator,
+    change_node,
+    change_settings,
+    merge_shards,
+    set_leader_zone,
+    split_table,
+)
 from zkv.core.coordinator.schedulers.replicas import cancel_reject_reason
 from zkv.core.shardmap.messages import ClusterSettings, NodeAdminState
 from zkv.core.shardmap.slots import border_at, key_at
@@ -238,6 +245,9 @@ class ClusterChangeFaults:
             return ""
         weight = self._rng.choice([0.5, 1.0, 2.0])
         self._order(change_node(node.name, "set", weight=weight, zone=self._rng.choice(["", "a", "b"])))
+        shard_map = self._cluster.coordinator.core.state.map
+        for name in sorted(shard_map.tables_by_name):
+            self._order(set_leader_zone(name, self._rng.choice(["", *[one.zone for one in shard_map.nodes.values()]])))
         return f"{node.name} to {weight}"
 
     def _cancel(self) -> str:

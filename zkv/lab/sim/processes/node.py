@@ -12,6 +12,7 @@ from zkv.core.node.node_io import NodeIo, Received
 from zkv.core.node.registration import NodeIdentity
 from zkv.core.node.shortcuts import NodeShortcuts
 from zkv.core.node.stats.cpu_reporter import CpuTimes
+from zkv.core.node.stats.speed_reporter import SpeedReporter
 from zkv.core.node.turn import run_turn
 from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol import versions
@@ -20,6 +21,7 @@ from zkv.core.protocol.coordinator_selector import CoordinatorSelector
 from zkv.core.protocol.frames import BulkPiece, Forward, ForwardReply, PeerFrame, PeerMessage
 from zkv.core.protocol.messages import HeartbeatAck
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.slow_nodes import NodeSpeed
 from zkv.ids import NodeId, ReplicaId
 from zkv.lab.sim.environment.network import Network, ReceivedFrame
 from zkv.lab.sim.environment.old_format import remove_derived_data
@@ -65,6 +67,7 @@ class SimNode(StatefulProcess):
 
     node: Node
     shortcuts: NodeShortcuts
+    _speed_reporter: SpeedReporter
     choice: CoordinatorSelector
 
     def __init__(
@@ -93,6 +96,7 @@ class SimNode(StatefulProcess):
         self._io: NodeIo = self
         self._continues_turns = world.rng("continued turns").random() < _CONTINUING  # in this run
         self._has_cold_rows = world.rng("cold rows").random() < _COLD_ROWS
+        self._speed_rng = world.rng(f"speed {name}")
         self._more_rng = world.rng(f"continued turns {name}")
         self._continuations = 0  # how often the present turn has continued
         self._has_more = False
@@ -125,6 +129,7 @@ class SimNode(StatefulProcess):
             engine, recovered = data_dir.copies()
             self._twin = twin = Twin(self, self.store, self.node, self._load(engine, recovered, twins_rng), engine)
             self._io = twin.recorder
+        self._speed_reporter = SpeedReporter(self.node, self._speed)
         self.shortcuts = NodeShortcuts(self.node, self._io)
         self._stopping_ms = None
         self.choice, self._coordinators = CoordinatorSelector(self._join()), ()
@@ -153,6 +158,11 @@ class SimNode(StatefulProcess):
         """Whether the node refuses its data directory permanently."""
         return bool(self.machine.data_dir.start_error)
 
+    def _speed(self) -> NodeSpeed:
+        """Return one drawn flush time and the distance to the nearest node, in place of measurements."""
+        trips_ms = [self.network.round_trip_us(self.name, peer) / 1_000 for peer in self.node.addresses()]
+        return NodeSpeed(0.0, self.machine.speed.draw_us(self._speed_rng) / 1_000, min(trips_ms, default=None))
+
     def _disk_failed(self) -> None:
         """End the process after a failed flush, and record that in the data directory (rule 4)."""
         self.ended()
@@ -177,6 +187,7 @@ class SimNode(StatefulProcess):
         transferred = run_turn(self.node, self._io, self.shortcuts, stopping=stopping)
         if self._twin is not None:
             self._twin.repeat_turn(stopping=stopping, took_shortcut=self.shortcuts.count > 0)
+        self.send_to_coordinator(self._speed_reporter.due())
         if self.store.has_flushed:  # the second flush of the turn has ended in it too
             self.wake()
         self.steady_turns += self.shortcuts.count

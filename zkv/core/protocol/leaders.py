@@ -1,0 +1,26 @@
+"""Messages that decide which nodes should lead. Protocol version 6."""
+
+from typing import Final
+
+from zkv.core.message import Message
+from zkv.core.shardmap.messages import Name
+from zkv.ids import NodeId
+
+SPEED_REPORT_MS: Final = 2_000
+
+
+class SpeedReport(Message, tag=172, frozen=True, gc=False):
+    """Node to coordinator, every SPEED_REPORT_MS: its `NodeSpeed` since its last report."""
+
+    node: NodeId
+    loop_delay_ms: float | None
+    flush_ms: float | None
+    round_trip_ms: float | None
+
+
+class SetLeaderZone(Message, tag=173, frozen=True, gc=False):
+    """Client to coordinator: set the zone that the table with this name prefers for its leaders. "": none."""
+
+    id: int
+    name: Name
+    zone: str

@@ -30,4 +30,4 @@ def test_leaders_leave_and_return(flush_us: int, round_trip_ms: int) -> None:
     site.cluster.network.shape(HostLink(0), node.name)
     assert not leaders_after(25)
     assert terms == [info.term for info in shard_map.shards.values()]
-    assert leaders_after(15)
+    assert leaders_after(20)

@@ -217,6 +217,7 @@ class NodeProcess:
         if store.has_replaced_rows and node.repairs.have_sound_copies():
             store.delete_replaced_rows()
         self._latencies.maintain(now)
+        self.send_to_coordinator(self._speed_reporter.due())
         self.gauges.update(now, node.service.reads.served, node.pending.writes_applied)
         if now >= self._client_count_at_ms:
             self._client_count_at_ms = now + _ACTIVE_CLIENT_MS
@@ -224,7 +225,6 @@ class NodeProcess:
             self.store.flusher.has_other_clients = active > 1
             self._frames_by_client.clear()
             report_left_out_lines()
-            self.send_to_coordinator(self._speed_reporter.due())
             shard_map = node.follower.map  # a finding stops this node for its repair, so it waits for the others
             if shard_map is not None and not shard_map.down_with_voters() and not store.is_disk_stalled(now):
                 self._scrub(now)

@@ -7,6 +7,7 @@ from zkv.core.shardmap.messages import Name
 from zkv.ids import NodeId
 
 SPEED_REPORT_MS: Final = 2_000
+FAST_REPORT_MS: Final = 8_000  # the interval of a node whose times are too short for any limit
 
 
 class SpeedReport(Message, tag=172, frozen=True, gc=False):

@@ -9,14 +9,14 @@ from statistics import median
 from typing import Final
 
 from zkv.core.log_lines import warning
-from zkv.core.protocol.leaders import SpeedReport
+from zkv.core.protocol.leaders import FAST_REPORT_MS, SpeedReport
 from zkv.core.slow_nodes import FACTOR, SLOW_LEADER_MS, Slowness
 from zkv.ids import NodeId
 
 SLOW_REPORTS: Final = 4  # in a row
 RECOVERY_MS: Final = 30_000
 _RECOVERY_MS_MAX: Final = 32 * RECOVERY_MS  # a node that is slow again within twice this time has a relapse
-_VALID_MS: Final = 15_000  # of a measurement; an idle node tests its disk more often
+_VALID_MS: Final = 3 * FAST_REPORT_MS  # of a measurement; an idle node tests its disk more often
 
 
 @dataclass(slots=True)

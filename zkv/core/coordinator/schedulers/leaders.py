@@ -101,9 +101,10 @@ class LeaderScheduler:
         self, shard_map: ShardMap, now_ms: int, busy: Collection[ShardId]
     ) -> tuple[NodeId, TransferLeader] | None:
         for info, target in self._found:
+            if info.shard in self._paused_until_ms or info.shard in busy:
+                continue
             leader = info.leader_member() if shard_map.shards.get(info.shard) == info else None
-            is_free = info.shard not in self._paused_until_ms and info.shard not in busy
-            if is_free and leader is not None and target in _candidates(info, self.preferences):
+            if leader is not None and target in _candidates(info, self.preferences):
                 self._paused_until_ms[info.shard] = now_ms + RETRY_MS
                 return leader.node, TransferLeader(info.shard, target.replica)
         return None

@@ -196,3 +196,10 @@ def test_loads_of_gateways_pass_while_gateways_are_killed(tmp_path: Path) -> Non
     checks = msgspec.convert(verdict["checks"], dict[str, str])
     assert [checks[name] for name in REAL_LOADS] == ["passed"] * len(REAL_LOADS)
     assert processes_of(tmp_path) == []
+
+
+@pytest.mark.release
+@pytest.mark.skipif(sys.platform != "linux", reason="the proxy needs Linux")
+def test_run_on_thin_links_passes(tmp_path: Path) -> None:
+    options = ["--network", "thin", "--no-namespaces", "--faults", "kill-leader", "--keep", str(tmp_path)]
+    assert chaos("--for", "5s", "--seed", "1", *options)["passed"] is True

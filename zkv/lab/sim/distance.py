@@ -11,7 +11,7 @@ from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.testbed import Testbed
 
 _FIRST_SEED: Final = 1_000  # tests rely on the events of lower seeds
-_SHARE: Final = 0.0
+_SHARE: Final = 0.25
 _LINKS: Final = NETWORKS | {"far": HostLink(300, 20)}
 _BULK_MS: Final = 60_000
 

@@ -9,7 +9,7 @@ from zkv.documents.store.layout import limits as document_limits
 from zkv.gateway.redis.protocol import limits as redis_limits
 
 _REDIS = {"PAGE_BYTES": 300, "PAGES_AHEAD": 8, "CACHE_BYTES": 20_000, "PIPELINE_COMMANDS_MAX": 3}
-_REDIS |= {"INDEXED_PENDING_MIN": 2}
+_REDIS |= {"INDEXED_PENDING_MIN": 2, "UNPAGED_CONSUMERS_MAX": 1}
 _QUERIES = {"SPILL_BYTES": 3_000, "SPILL_CHUNK_BYTES": 1_500, "JOIN_VALUES": 3}
 _DOCUMENTS = {
     **dict.fromkeys(("PAGE_ROWS", "FIRST_PAGE_ROWS", "READ_ROWS", "MODIFY_PAGE_ROWS", "BUILD_PAGE_ROWS"), 3),

@@ -9,7 +9,7 @@ reply. A line with only marks reads the next reply or message.
 | code | of an error, only the first word counts |
 | varies | only the types of the values count |
 | type | only the type of the whole reply counts |
-| times PLACE... | in innermost arrays, the integers at these places are times |
+| times PLACE... | in all arrays, the integers at these places are times |
 | without PATTERN... | the fields with such names are left out |
 | rounded | numbers with a point have ten digits |
 | save NAME | keeps the reply |
@@ -81,11 +81,11 @@ def normalized(reply: Reply, marks: dict[str, list[str]]) -> Reply:
 
 def _normalized_items(items: list[Reply], marks: dict[str, list[str]]) -> list[Reply]:
     items = without_fields(items, marks.get("without", ()))
-    if any(isinstance(one.value, list) for one in items):
-        return items
     for place in map(int, marks.get("times", ())):
         if len(items) > place and items[place].kind == ":":
             items[place] = Reply("?", b"time")
+    if any(isinstance(one.value, list) for one in items):
+        return items
     if "pairs" in marks:
         return [one for pair in sorted(zip(items[::2], items[1::2], strict=True)) for one in pair]
     return sorted(items, key=show) if "unordered" in marks else items

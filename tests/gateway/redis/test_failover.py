@@ -3,6 +3,7 @@
 import importlib
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -127,3 +128,37 @@ def test_celery_does_all_jobs_and_a_chord(tmp_path, monkeypatch):
     assert checksum == zlib.crc32("".join(map(jobs.part, range(parts))).encode())
     twice = len(done.read_bytes().split()) - JOBS
     sys.stdout.write(f"all done after {time.monotonic() - began_s:.0f} s; {twice} jobs ran twice\n")
+
+
+@pytest.mark.timeout(7_200)
+def test_100_celery_workers_lose_no_task_when_a_gateway_and_a_node_are_killed(tmp_path):
+    celery = pytest.importorskip("celery")
+    pytest.importorskip("redis", minversion="6.1")  # for kombu; arq installs an older one
+    done, log = tmp_path / "done", tmp_path / "worker.log"
+    done.touch()
+    command = [sys.executable, "-m", "tests.gateway.redis.queues.celery_many_workers", "100", *WITHOUT_GOSSIP]
+    with gateways_as("sentinel", 2, "--redeliver", "celery*") as (cluster, ports), ExitStack() as stack:
+        url, output = ";".join(f"sentinel://127.0.0.1:{port}/0" for port in ports), stack.enter_context(log.open("wb"))
+        environment = os.environ | {"SENTINEL_URL": url, "DONE_FILE": str(done)}
+        workers = subprocess.Popen(command, stdout=output, stderr=output, env=environment, process_group=0)
+        stack.callback(os.killpg, stack.enter_context(workers).pid, signal.SIGKILL)
+        stores = {
+            name: stack.enter_context(redis.from_url(cluster.gateway(name).redis_url))
+            for name in ("gateway1", "gateway2")
+        }
+
+        def blocked_at(name):
+            return stores[name].info("clients")["blocked_clients"]
+
+        wait_until(lambda: sum(map(blocked_at, stores)), 100, log)
+        spare, used = sorted(stores, key=blocked_at)
+        producer = stack.enter_context(celery.Celery(broker=cluster.gateway(spare).redis_url, set_as_current=False))
+        pool, began_s = stack.enter_context(ThreadPoolExecutor(8)), time.monotonic()
+        sent = pool.map(lambda number: producer.send_task("record", (number,), ignore_result=True), range(JOBS))
+        for share, name in ((0.2, used), (0.5, "node1")):
+            wait_until(lambda: len(done.read_bytes().split()), JOBS * share, log)
+            cluster.kill(name)
+        assert len([*sent]) == JOBS
+        wait_until(lambda: len(set(done.read_bytes().split())), JOBS, log)
+    twice = len(done.read_bytes().split()) - JOBS
+    sys.stdout.write(f"\n{JOBS} tasks done after {time.monotonic() - began_s:.0f} s; {twice} ran twice\n")

@@ -186,3 +186,17 @@ def test_gateway_can_serve_clients_without_a_login_too(loop):
     assert client("SET", "a", 1) == b"OK"
     assert client("AUTH", "reader", "readerreader") == b"OK"
     assert client("SET", "a", 1).startswith("NOPERM ")
+
+
+@pytest.mark.parametrize(("take", "add"), [("BLPOP k 0", "RPUSH k a"), ("XREAD BLOCK 0 STREAMS k 0", "XADD k 1 a b")])
+def test_a_blocked_client_that_has_lost_its_right_is_passed_over(server, access, loop, take, add):
+    clients = [RedisClient(server, loop) for _ in range(3)]
+    for client, user in zip(clients, ("writer", "app", "admin"), strict=True):
+        client.session.rights.login = login_of(user, POLICY)
+    first, second = (client.start(*take.split()) for client in clients[:2])
+    while b"blocked_clients:2" not in clients[2]("INFO", "clients"):
+        pass
+    access.use(rules_of(2, **USERS | {"writer": (Right.WRITE, "redis-1")}))
+    clients[2](*add.split())
+    assert str(clients[0].finish(first)).startswith("NOPERM")
+    assert isinstance(clients[1].finish(second), list)

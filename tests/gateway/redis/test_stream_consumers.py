@@ -1,0 +1,51 @@
+"""A group with many consumers keeps them outside the stream's metadata row."""
+
+import pytest
+
+from zkv.gateway.redis.model.rows import metadata_key
+from zkv.gateway.redis.protocol import limits
+
+
+@pytest.fixture(autouse=True)
+def unpaged(redis, rows, clock):
+    """A stream with two groups of 150 consumers, as release 0.4.0 stores it."""
+    rows.may_page_consumers = False
+    redis("MULTI")
+    redis("XADD", "s", 1, "a", "b")
+    for group in ("g", "gg"):
+        redis("XGROUP", "CREATE", "s", group, 0)
+        for number in range(150):
+            redis("XREADGROUP", "GROUP", group, f"{number:036}", "STREAMS", "s", ">")
+    redis("EXEC")
+    assert not is_paged(rows, b"s")
+    rows.may_page_consumers = True
+
+
+def is_paged(rows, key):
+    return len(rows.rows[0, metadata_key(key)].value) < limits.PAGE_BYTES
+
+
+def test_the_next_write_moves_the_consumers_and_copies_keep_them(redis, remote, rows):
+    before = redis("XINFO", "STREAM", "s", "FULL")
+    redis("XSETID", "s", 1)
+    redis("COPY", "s", "copy")
+    restore = [b"RESTORE", b"restored", b"0", redis("DUMP", "s")]
+    assert redis.finish(redis.session.handle(restore)) == b"OK"
+    for key in ("s", "copy", "restored"):
+        assert is_paged(rows, key.encode())
+        assert remote("XINFO", "STREAM", key, "FULL") == before
+
+
+def test_a_change_of_one_group_leaves_the_other(redis):
+    before = redis("XINFO", "CONSUMERS", "s", "gg")
+    assert [redis("XGROUP", "CREATECONSUMER", "s", "g", "") for _ in range(2)] == [1, 0]
+    assert [redis("XGROUP", "DELCONSUMER", "s", "g", "0" * 36) for _ in range(2)] == [1, 0]
+    assert [one[1] for one in redis("XINFO", "CONSUMERS", "s", "g")] == [b"", *[one[1] for one in before[1:]]]
+    assert redis("XGROUP", "DESTROY", "s", "g") == 1
+    assert redis("XINFO", "CONSUMERS", "s", "gg") == before
+
+
+def test_no_page_is_left_after_the_last_group(redis, rows):
+    for command in ("XSETID s 1", "XGROUP DESTROY s gg", "XGROUP DESTROY s g"):
+        redis(*command.split())
+    assert len(rows.rows) == 1

@@ -103,6 +103,7 @@ def memory_kib(cluster: Cluster, name: str) -> int:
     return int(status.partition("VmRSS:")[2].split()[0])
 
 
+@pytest.mark.release
 @pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="needs /proc")
 def test_connections_without_keys_take_little_memory(cluster: Cluster, client: zkv.Client) -> None:
     names = [cluster.names[0], cluster.names[1]]

@@ -48,6 +48,12 @@ def test_value_crosses_slow_link_once(link: HostLink, size: int) -> None:
     check_sent_once(with_link(link, "client"), size)
 
 
+def test_value_is_sent_once_to_nodes_with_slow_links() -> None:
+    group = with_link(HostLink(30, 10))
+    group.cluster.network.shape(HostLink(), "client")
+    check_sent_once(group, 3 * MIB)
+
+
 def test_pieces_are_sent_once_without_reports_of_progress() -> None:
     group = with_link(HostLink(30, 5), "client")
     group.client.router.liveness.traffic = lambda address: Traffic()

@@ -1,5 +1,7 @@
 """The client waits for slow connections, and replaces dead ones."""
 
+from functools import partial
+
 import pytest
 
 from tests.core.client.fake_cluster import FakeCluster
@@ -11,6 +13,7 @@ from zkv.core.message import Message
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.core.protocol.messages import StatsRequest
 from zkv.core.shard.commands import ReadGroup
+from zkv.errors import Timeout
 
 LARGE = bytes(1_000_000)
 
@@ -94,6 +97,15 @@ def test_large_write_leaves_killed_leader_at_once(cluster: Cluster) -> None:
     cluster.kill("n1:1")
     cluster.run(call, for_ms=10)
     assert call.outcome == 1
+
+
+def test_too_short_timeout_of_distant_status_blames_no_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = FakeCluster()
+    monkeypatch.setattr(cluster, "reply", partial(cluster.reply, after_ms=599))
+    cluster.stopped |= {"n1:1", "n2:1", "n3:1"}  # their handshakes have not ended
+    error = cluster.result(admin.status(), timeout_ms=3_000)
+    assert isinstance(error, Timeout)
+    assert "600 ms away" in str(error)
 
 
 def test_status_waits_for_node_that_is_farther_than_coordinator() -> None:

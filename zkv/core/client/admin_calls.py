@@ -401,12 +401,13 @@ class AdminCalls:
             return False
         if now_ms - call.submitted_ms < CONNECT_MS:
             return True
-        is_urgent = call.request.deadline_ms - now_ms < CONNECT_MS + self._endpoints.distance_ms
-        if endpoint.protocol or endpoint.reject_reason or is_down or is_urgent:
+        if endpoint.protocol or endpoint.reject_reason or is_down:
             return False
-        wanted_ms = connect_ms(CONNECT_MS, self._endpoints.distance_ms)
-        if endpoint.role == "node" or endpoint.is_port_open or endpoint.connected:
-            wanted_ms = within_timeout(connect_ms(CONNECT_MS), wanted_ms, call.request.deadline_ms - call.submitted_ms)
+        distance_ms, deadline_ms = self._endpoints.distance_ms, call.request.deadline_ms
+        wanted_ms = connect_ms(0, distance_ms)
+        seems_to_run = endpoint.role == "node" or endpoint.is_port_open or endpoint.connected
+        if seems_to_run and deadline_ms - now_ms > CONNECT_MS + distance_ms:
+            wanted_ms = within_timeout(connect_ms(0), wanted_ms, deadline_ms - call.submitted_ms)
         return now_ms - endpoint.added_ms < wanted_ms
 
     def _awaits_reply(self, call: _Call) -> bool:
@@ -427,6 +428,10 @@ class AdminCalls:
         rejection = self._endpoints.rejection()
         if rejection is not None and isinstance(call.request.command, PolicyRequest):
             return rejection
+        distance_ms = self._endpoints.distance_ms
+        if call.request.all_nodes and rejection is None and 2 * connect_ms(0, distance_ms) > now_ms - call.submitted_ms:
+            what = f"no status within {waited}: the cluster is {distance_ms} ms away"
+            return Timeout(what, effect="none", advice="give a longer timeout")
         if call.maybe_applied or self._awaits_reply(call):
             effect: Effect = "unknown" if _changes(call.request.command) and not call.finds_table else "none"
             detail = f": {call.detail}" if call.detail else ""

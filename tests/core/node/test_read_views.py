@@ -253,3 +253,13 @@ def test_pause_of_a_silent_client_follows_its_budget(trio: Trio, budget_ms: int,
     began_ms = trio.now_ms
     trio.answer(leader, write(1, Put(b"a", b"1")))
     assert trio.now_ms - began_ms == pytest.approx(pause_ms, abs=50)
+
+
+def test_long_pauses_in_a_loop_leave_most_of_the_time_to_writes(trio: Trio) -> None:
+    leader, is_paused = trio.leader(), []
+    for number in range(160):
+        trio.queue(leader, PauseWrites(800, SHARD, 1, 60_000, SNAPSHOT + number))
+        trio.pass_ms(100, 20)
+        is_paused.append(SHARD in trio.machines[leader].node.service.read_views)
+    assert 0.2 < sum(is_paused) / len(is_paused) < 0.4
+    pause(trio, leader)

@@ -41,6 +41,7 @@ from zkv.core.shard.read_views.messages import (
     SnapshotRows,
     WritesPaused,
     WritesResumed,
+    rest_ms,
 )
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.transactions.records import TransactionId
@@ -414,6 +415,8 @@ class ReadViews:
 
         If `detail` is an AccessDeniedError, the request ends with it instead.
         """
+        attempt = opening.attempt
+        paused_ms = min(self._now_ms - attempt.began_ms, attempt.pause_ms) if attempt and attempt.paused else 0
         self._give_up(opening)
         if isinstance(detail, AccessDeniedError):
             self._complete(opening, detail)
@@ -421,7 +424,7 @@ class ReadViews:
         opening.detail = detail
         opening.tries += 1
         most_ms = min(_RETRY_MS_MAX, _RETRY_MS << min(opening.tries, 8))
-        opening.next_ms = self._now_ms + _RETRY_MS + self._rng.randrange(0, most_ms)
+        opening.next_ms = self._now_ms + _RETRY_MS + rest_ms(paused_ms) + self._rng.randrange(0, most_ms)
 
     def _give_up(self, opening: _Opening) -> None:
         attempt, opening.attempt = opening.attempt, None

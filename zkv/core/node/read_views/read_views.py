@@ -4,7 +4,7 @@ During a pause, the leader appends no entry for client writes, resolved transact
 be valid while many clients write. Its validity does not depend on that: the leader compares the log before and after.
 
 The pauses of several read views can overlap. When they have lasted for PAUSE_MS together, the shard refuses further
-ones for a while, so that its writes continue.
+ones for a while, so that its writes continue. After a long pause, it refuses long ones for `rest_ms`.
 """
 
 from collections.abc import Callable
@@ -27,6 +27,7 @@ from zkv.core.shard.read_views.messages import (
     KEPT_MS,
     NOT_PAUSED,
     PAUSE_MS,
+    PAUSE_MS_MAX,
     ChangesAndClockPinned,
     ChangesPinned,
     PauseWrites,
@@ -39,6 +40,7 @@ from zkv.core.shard.read_views.messages import (
     SnapshotRows,
     WritesPaused,
     WritesResumed,
+    rest_ms,
 )
 from zkv.core.shard.read_views.spares import (
     KeepPieces,
@@ -97,6 +99,7 @@ class ReadViews:
         self._pauses: dict[ShardId, dict[int, int]] = {}  # snapshot -> end of its pause
         self._paused_since_ms: dict[ShardId, int] = {}  # since then, no turn has ended without a pause
         self._refused_until_ms: dict[ShardId, int] = {}
+        self._rests_until_ms: dict[ShardId, int] = {}
         self._waiting: list[_Waiting] = []
         self._confirmations: list[_Confirmation] = []
         self._pins: dict[PinKey, Pin] = {}
@@ -139,6 +142,7 @@ class ReadViews:
                 del self._pins[key]
             self._spares.sweep()
             self._refused_until_ms = {shard: end for shard, end in self._refused_until_ms.items() if end > now_ms}
+            self._rests_until_ms = {shard: end for shard, end in self._rests_until_ms.items() if end > now_ms}
         waiting, self._waiting = self._waiting, []
         for group, route in waiting:
             self._pin(group, route)
@@ -167,7 +171,7 @@ class ReadViews:
             if len(self._pins) >= PINNED_MAX:
                 self._refuse(group, route, Reason.OVERLOADED, TOO_MANY)
                 return
-            if group.snapshot not in self._pauses.get(group.shard, ()) and not self._admit_pause(group.shard):
+            if group.snapshot not in self._pauses.get(group.shard, ()) and not self._admit_pause(group):
                 self._refuse(group, route, Reason.OVERLOADED, "other snapshots have paused the writes for too long")
                 return
             self._pauses.setdefault(group.shard, {}).setdefault(group.snapshot, self._host.now_ms + group.pause_ms)
@@ -196,9 +200,11 @@ class ReadViews:
             self._spares.keep_pieces(group)
         self._note_work()
 
-    def _admit_pause(self, shard: ShardId) -> bool:
+    def _admit_pause(self, group: PauseWrites) -> bool:
         """Whether a further pause may begin. The caller then begins it."""
-        now_ms = self._host.now_ms
+        now_ms, shard = self._host.now_ms, group.shard
+        if group.pause_ms > PAUSE_MS and now_ms < self._rests_until_ms.get(shard, 0):
+            return False
         if now_ms < self._refused_until_ms.get(shard, 0):
             return False
         if now_ms < self._paused_since_ms.setdefault(shard, now_ms) + PAUSE_MS:
@@ -316,9 +322,10 @@ class ReadViews:
 
     def _end_pause(self, shard: ShardId, snapshot: int) -> None:
         pauses = self._pauses.get(shard, {})
-        pauses.pop(snapshot, None)
-        if not pauses:
-            self._pauses.pop(shard, None)
+        if pauses.pop(snapshot, None) is not None and not pauses:
+            del self._pauses[shard]
+            if rest := rest_ms(min(self._host.now_ms - self._paused_since_ms[shard], PAUSE_MS_MAX)):
+                self._rests_until_ms[shard] = self._host.now_ms + rest
 
     def _refuse(self, group: PauseWrites, route: ReplyRoute, reason: Reason, detail: str) -> None:
         self._reply(route, Rejected(group.id, reason, EFFECT_NONE, detail))

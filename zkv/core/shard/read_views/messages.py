@@ -20,10 +20,15 @@ from zkv.ids import NodeId, ShardId, TableId
 
 KEPT_MS: Final = 60_000  # a node drops the rows of a snapshot that its client has not renewed for this long
 PAUSE_MS: Final = 250  # the limit of a pause on fast links
-PAUSE_MS_MAX: Final = 3_000  # writes wait no longer for one read view, whatever its client does
+PAUSE_MS_MAX: Final = 2_400  # writes wait no longer for one read view, whatever its client does
 REPLY_MS: Final = 150  # of the budget of PauseWrites; the rest limits the pause
 NOT_PAUSED: Final = "the writes could not be paused in time"
 Budget = Annotated[int, Meta(ge=0, le=limits.DEADLINE_MS_MAX)]
+
+
+def rest_ms(paused_ms: int) -> int:
+    """Return how long a shard refuses pauses above PAUSE_MS, after its writes have been paused for this long."""
+    return 3 * max(0, paused_ms - 2 * PAUSE_MS)
 
 
 class PauseWrites(Message, tag=9, frozen=True, gc=False):

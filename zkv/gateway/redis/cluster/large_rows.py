@@ -2,13 +2,15 @@
 
 from collections.abc import AsyncIterator, Iterable
 from hashlib import blake2b
+from typing import Final
 
 from msgspec.structs import replace
 
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
 from zkv.core.client.large_values.reads import read_range
-from zkv.core.client.large_values.uploads import Upload, end_upload
+from zkv.core.client.large_values.uploads import PIECES_AT_ONCE, Upload, end_upload
+from zkv.core.link_waits import wait_ms
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.gateway.connections.incoming_values import upload_parts
 from zkv.gateway.redis.cluster.events.first_changes import FirstChanges
@@ -16,6 +18,8 @@ from zkv.gateway.redis.model.large_strings import LargeString, Part, Span
 from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.model.tables import create_table, has_table, table_name
 from zkv.gateway.redis.protocol import limits
+
+_PIECES_S: Final = wait_ms(int(1_000 * limits.REQUEST_S), 0, PIECES_AT_ONCE * limits.PIECE_BYTES) / 1_000
 
 
 class LargeRows:
@@ -29,7 +33,7 @@ class LargeRows:
         """Read a span of a large row from the cluster. Raises ValueReplaced if the row has another value now."""
         database, key = span.address
         steps = read_range(key, span.row, span.start, span.end, table=table_name(database))
-        return await run_async(self._client.ask, steps, limits.REQUEST_S)
+        return await run_async(self._client.ask, steps, _PIECES_S)
 
     async def content(self, string: LargeString) -> AsyncIterator[bytes]:
         """Yield the bytes of a string piece by piece, and read the stored pieces from the cluster."""
@@ -46,7 +50,7 @@ class LargeRows:
         if not await has_table(self._client, table):
             await create_table(self._client, table)
         upload = Upload(address.key, table=table, piece_bytes=limits.PIECE_BYTES)
-        return await upload_parts(self._client.ask, upload, _after(header, parts), limits.REQUEST_S)
+        return await upload_parts(self._client.ask, upload, _after(header, parts), _PIECES_S)
 
     async def discard(self, address: RowAddress, row: LargeValue) -> None:
         """Let the cluster delete the pieces of an upload, unless a commit has named it."""

@@ -6,6 +6,7 @@ from tests.sim.group_cluster import GroupCluster
 from zkv.core.client import admin
 from zkv.core.client import operations as op
 from zkv.core.multiraft.election_time import ElectionTime
+from zkv.core.protocol.messages import PromoteReplica
 from zkv.core.raft.replica import Replica
 from zkv.errors import InvalidRequest, ZkvError
 from zkv.lab.links import HostLink
@@ -58,6 +59,8 @@ def test_lease_ends_before_the_next_election(event: str) -> None:
     assert now_ms < old.promise_lease() <= now_ms + 500
     if event == "lowering":
         site.ask(admin.set_election_time(0.6))
+        site.wait_until(lambda: not any(node.host.timing.promise_ms for node in followers))
+        assert [node.host.timing.election_ms for node in followers] == [4_000, 4_000]
     for node in followers if event in ("restart", "damage") else ():
         site.cut(node, site.cluster.coordinators)
         node.kill(power=True)
@@ -67,6 +70,22 @@ def test_lease_ends_before_the_next_election(event: str) -> None:
     assert not old.holds_lease_at(leader.host.now_ms)
     if event in ("lowering", "damage"):
         site.wait_until(lambda: all(node.host.timing.election_ms == 600 for node in followers))
+
+
+def test_recovery_of_a_shard_waits_for_the_promise_of_its_replica() -> None:
+    site = Site()
+    site.tune(4, site.cluster.nodes)
+    site.write()
+    *lost, node = site.by_role()
+    for other in lost:
+        other.kill(power=True)
+    replica, incarnation = site.replica(node), node.node.identity.incarnation
+    for wait_ms, voters in ((2_000, 3), (3_000, 1)):
+        site.run_for(wait_ms)
+        node.node.from_coordinator(
+            PromoteReplica(incarnation=incarnation, shard=replica.shard, replica=replica.id, version=99)
+        )
+        assert len(replica.membership.voters) == voters
 
 
 def test_longer_promise_waits_for_its_flush() -> None:

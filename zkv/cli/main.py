@@ -121,7 +121,9 @@ COMMANDS: Final = {
         _CLUSTER,
         "Compare the replicas of each shard while the cluster serves, and name those that differ.",
     ),
-    "tune": _Command("cluster.tune", "tune", _CLUSTER, "Show or change the settings of the balancer and of the scrub."),
+    "tune": _Command(
+        "cluster.tune", "tune", _CLUSTER, "Show or change the settings of the balancer, the scrub and elections."
+    ),
     "upgrade": _Command("cluster.upgrade_command", "app", _CLUSTER, "Finish an upgrade of the cluster."),
     "nodes": _Command("cluster.nodes", "app", _CLUSTER, "List the nodes, or change one with a subcommand."),
     "coordinators": _Command("cluster.coordinators", "app", _CLUSTER, "List the coordinators, or add and remove one."),

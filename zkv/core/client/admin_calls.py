@@ -24,6 +24,7 @@ from zkv.core.protocol.access_messages import (
 )
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.drops import ForceDrop
+from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
 from zkv.core.protocol.scrubbing import SetScrub
@@ -37,6 +38,7 @@ from zkv.ids import TableId
 _NEEDS: Final[dict[type, features.Feature]] = {  # commands that older coordinators lack
     SetLeaderZone: features.LEADER_ZONES,
     ForceDrop: features.FORCED_DROPS,
+    SetElectionTime: features.ELECTION_TIME,
     SetScrub: features.SCRUB_SETTINGS,
     StageTable: features.STAGED_TABLES,
     RenewStaging: features.STAGED_TABLES,

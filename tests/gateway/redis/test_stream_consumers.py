@@ -49,3 +49,21 @@ def test_no_page_is_left_after_the_last_group(redis, rows):
     for command in ("XSETID s 1", "XGROUP DESTROY s gg", "XGROUP DESTROY s g"):
         redis(*command.split())
     assert len(rows.rows) == 1
+
+
+@pytest.mark.parametrize("by_xclaim", [False, True])
+def test_claim_reads_many_pending_entries_only_if_one_can_be_idle(redis, remote, rows, clock, monkeypatch, by_xclaim):
+    monkeypatch.setattr(limits, "INDEXED_PENDING_MIN", 20)
+    monkeypatch.setattr(limits, "PAGE_BYTES", 200)
+    claim = ("XREADGROUP", "GROUP", "g", "me", "COUNT", 1, "CLAIM", 1_000, "STREAMS", "t", ">")
+    redis("XGROUP", "CREATE", "t", "g", 0, "MKSTREAM")
+    for number in range(1, 30):
+        redis("XADD", "t", number, "a", "b")
+        redis(*claim)
+    loads = rows.loads
+    assert (remote(*claim), rows.loads) == (None, loads + 1)
+    if by_xclaim:
+        redis("XCLAIM", "t", "g", "me", 0, 1, "IDLE", 1_000, "JUSTID")
+    else:
+        clock.now_s += 1
+    assert remote(*claim) == [[b"t", [[b"1-0", [b"a", b"b"], 1_000, 1]]]]

@@ -154,3 +154,10 @@ def test_each_element_is_taken_once_amid_timeouts_and_delays(block, redis, remot
 
     rows.between = delay
     loop.run_until_complete(produce())
+
+
+def test_a_move_that_fails_leaves_the_element_to_the_next_client(block, remote):
+    remote("SET", "string", 1)
+    (first, failing), (second, moving) = (block(f"BRPOPLPUSH jobs {target} 0") for target in ("string", "list"))
+    remote("RPUSH", "jobs", "job")
+    assert (str(first.finish(failing))[:9], second.finish(moving)) == ("WRONGTYPE", b"job")

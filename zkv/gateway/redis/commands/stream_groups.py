@@ -1,7 +1,7 @@
 """Consumer groups of streams."""
 
 from collections.abc import Sequence
-from itertools import chain, islice, takewhile
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 from zkv.documents.meter import each, ordered
@@ -169,9 +169,11 @@ def xreadgroup(c: Context, *words: bytes) -> Reply:
         for key, text in zip(wanted.keys, wanted.ids, strict=True)
     ]
     found: list[tuple[bytes, Reply]] = []
+    waits_ms: list[int] = []
     for key, stream, after in reads:
         if after is None:
-            claimed = _claim_idle(c, stream, name, consumer, wanted)
+            claimed, wait_ms = _claim_idle(c, stream, name, consumer, wanted)
+            waits_ms.append(wait_ms)
             rest = wanted._replace(limit=wanted.limit - len(claimed))
             delivered = claimed + _deliver_new(c, stream, name, consumer, rest)
             is_active = bool(delivered if wanted.acknowledges else claimed)
@@ -186,7 +188,7 @@ def xreadgroup(c: Context, *words: bytes) -> Reply:
         return streams_reply(c, found)
     if wanted.block_s is None:
         return NULL_ARRAY
-    due_s = _next_claim_s(c, [stream for _, stream, _ in reads], name, wanted.claim_ms)
+    due_s = min(filter(None, waits_ms), default=0) / 1_000
     return wait(c, Blocked(wanted.keys, wanted.block_s, [(name, wanted.claim_ms)] * len(reads), due_s))
 
 
@@ -206,13 +208,19 @@ def _deliver_new(c: Context, stream: StreamValue, name: bytes, consumer: bytes, 
     return [shown(entry) if wanted.claim_ms is None else [*shown(entry), 0, 0] for entry in new]
 
 
-def _claim_idle(c: Context, stream: StreamValue, name: bytes, consumer: bytes, wanted: ReadOptions) -> list[Reply]:
-    """With CLAIM, give idle pending entries to a consumer, the longest idle first. It reads all pending entries.
+def _claim_idle(
+    c: Context, stream: StreamValue, name: bytes, consumer: bytes, wanted: ReadOptions
+) -> tuple[list[Reply], int]:
+    """With CLAIM, give idle pending entries to a consumer, the longest idle first. Deleted entries stay, as in Redis.
 
-    Returns each with its idle time and its earlier deliveries. As in Redis, a deleted entry stays pending.
+    Returns each with its idle time and its earlier deliveries. If there is none, it also returns the ms until one can
+    be idle, or 0 for never. A group with many pending entries notes their oldest time, which saves reading them again.
     """
     if wanted.claim_ms is None:
-        return []
+        return [], 0
+    group, idle_from_ms = groups_of(stream)[name], c.now_ms - wanted.claim_ms
+    if wanted.claim_ms and len(group) > 3 and group[3] > idle_from_ms:
+        return [], group[3] - idle_from_ms
     pending, claimed = _pending(c, stream, name), list[Reply]()
     stored = pending.first(pending.count(), first_id(stream))
     idle = ordered([(one[4], one[1:3], one[5]) for one in each(stored) if _is_idle(c, one, wanted.claim_ms)])
@@ -224,15 +232,13 @@ def _claim_idle(c: Context, stream: StreamValue, name: bytes, consumer: bytes, w
                 pending.put(entry_id, consumer, c.now_ms, min(deliveries + 1, n.INT_MAX))
                 claimed.append([*shown(entry), max(c.now_ms - delivered_ms, 0), deliveries])
         start += len(some)
-    return claimed
-
-
-def _next_claim_s(c: Context, streams: Sequence[StreamValue], name: bytes, claim_ms: int | None) -> float:
-    """Return the time until a further pending entry is idle enough for CLAIM, or 0 if none will be."""
-    if claim_ms is None:
-        return 0.0
-    pending = chain.from_iterable(_pending(c, stream, name).walk(first_id(stream)) for stream in streams)
-    return min((one[4] + claim_ms - c.now_ms for one in pending if not _is_idle(c, one, claim_ms)), default=0) / 1_000
+    if claimed or len(idle) == len(stored):
+        return claimed, 0
+    oldest_ms = min([one[4] for one in each(stored) if one[4] > idle_from_ms])
+    if len(stored) >= limits.INDEXED_PENDING_MIN and oldest_ms <= c.now_ms:
+        group[3:] = [oldest_ms]
+        _changed(stream)
+    return [], oldest_ms - idle_from_ms
 
 
 def _history_start(text: bytes) -> EntryId | None:
@@ -344,6 +350,7 @@ def xclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes, *w
     at = next((place for place, word in enumerate(words) if not word[:1].isdigit()), len(words))
     wanted, claim = [parse_id(one) for one in words[:at]], _parse_claim(Options(words[at:]), c.now_ms)
     group[0] = max(EntryId(*group[0]), claim.last)
+    group[3:] = [min(oldest_ms, claim.delivered_ms) for oldest_ms in group[3:]]
     claimed: list[Reply] = []
     pending = _pending(c, stream, name)
     together(lambda one: (pending.get(one), stream.lists[0].get(one)), wanted)

@@ -12,7 +12,9 @@ from zkv.gateway.redis.model.collections import StreamValue
 from zkv.gateway.redis.model.tree_writes import PagedList
 from zkv.gateway.redis.protocol import limits
 
-Group = list[Any]  # the last delivered id, the number of entries read, and the consumers
+# The last delivered id, the number of entries read, the consumers, and optionally a time before which no entry that
+# can be claimed was delivered.
+Group = list[Any]
 Times = list[int]  # of a consumer's last request, and of its last delivery or -1
 
 

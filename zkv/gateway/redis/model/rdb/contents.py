@@ -41,7 +41,7 @@ def items_of(value: Collection) -> Items:
         return Items(type(value), lists)
     extra = msgspec.msgpack.decode(msgspec.msgpack.encode(value.extra))  # a copy without tuples
     for name in groups_of(value):
-        extra["groups"][name][2] = Consumers(value, name).all()
+        extra["groups"][name][2:] = [Consumers(value, name).all()]
     return Items(StreamValue, lists, extra)
 
 

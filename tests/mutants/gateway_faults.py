@@ -369,7 +369,7 @@ FAULTS = (
         "retry ignores the outcome of the first attempt",
         "42",
         "a write takes effect twice",
-        (Edit(_STORE + "layout/retryable_writes.py", "return row.outcome(self.id.number, statement)", "return None"),),
+        (Edit(_STORE + "layout/retryable_writes.py", "= row.outcome(self.id.number, statement)", "= None"),),
         include=("mongo appends", "quiet"),
     ),
     Mutant(

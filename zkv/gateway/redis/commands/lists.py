@@ -336,7 +336,7 @@ def _blocking_move(c: Context, source: bytes, target: bytes, from_left: bool, to
     return wait(c, Blocked([source], limit_s, [ListValue]), None) if element is None else element
 
 
-def wait_to_pop(c: Context, keys: Sequence[bytes], limit_s: float, kind: type[C]) -> Reply:
+def wait_to_pop(c: Context, keys: Sequence[bytes], limit_s: float, kind: type) -> Reply:
     """Wait until one of the keys is a collection of this kind; see `wait`."""
     return wait(c, Blocked(keys, limit_s, [kind] * len(keys)))
 

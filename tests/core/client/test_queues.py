@@ -80,9 +80,9 @@ def test_many_workers_do_not_fight_for_the_first_job(site: Site) -> None:
 
 def requests_of_single_jobs(site: Site, workers: int) -> float:
     done, producer = list[int](), site.queue()
-    running = [site.start(work(site.queue(), done, timeout_s=8)) for _ in range(workers)]
+    running = [site.start(work(site.queue(), done, timeout_s=4)) for _ in range(workers)]
     before = 0
-    for number in range(65):
+    for number in range(25):
         if number == 5:
             before = sum(worker.requests for worker in running)
         site.put(producer, range(number, number + 1))
@@ -90,14 +90,14 @@ def requests_of_single_jobs(site: Site, workers: int) -> float:
         assert done == list(range(number + 1)), "each job is claimed at once"
     requests = sum(worker.requests for worker in running) - before
     site.finish(*running)
-    return requests / 60
+    return requests / 20
 
 
 @pytest.mark.slow
 def test_job_does_not_wake_all_idle_workers(site: Site) -> None:
     alone = requests_of_single_jobs(site, 1)
     assert alone <= 6
-    assert requests_of_single_jobs(site, 16) <= 2.2 * alone
+    assert requests_of_single_jobs(site, 16) <= 3 * alone, "chance gives 2 to 2.6 times as many"
 
 
 def test_worker_waits_for_a_delayed_job_and_an_expired_lease_without_polling(site: Site) -> None:

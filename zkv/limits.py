@@ -249,7 +249,12 @@ GRANTS_PER_HOLDER_MAX = 100_000
 GRANT_BYTES_PER_NODE_MAX = 64 * 1024 * 1024
 
 # Reservations, by which a repeated transaction delays other writes. Above a limit, it runs without one.
-RESERVATION_MS = 1_000  # A reservation lasts at most this long, and a write waits at most this long for reservations.
+# A reservation lasts at most this long unless it is renewed, and a write waits at most this long for reservations.
+RESERVATION_MS = 1_000
+RESERVATION_RENEWAL_MS = 3_000  # A renewed reservation ends this long after its last renewal.
+# A Redis gateway can renew the reservation of a long script or transaction for this long. Other writes of its keys are
+# refused meanwhile, and their clients repeat them until their timeout.
+RENEWED_RESERVATION_MS_MAX = 60_000
 RESERVATION_WAIT_MS = 3_000  # A transaction waits at most this long for its reservation.
 # A transaction that is repeated after a conflict reserves at most this many keys, which delays other writes to them.
 RESERVED_KEYS_MAX = 10_000
@@ -261,7 +266,7 @@ RESERVED_RANGES_MAX = 16
 RESERVATIONS_PER_SHARD_MAX = 1_024
 # A node's records of reserved keys have at most this size, with 128 further bytes for each key. Further transactions
 # run without a reservation.
-RESERVATION_BYTES_PER_NODE_MAX = 32 * 1024 * 1024
+RESERVATION_BYTES_PER_NODE_MAX = 64 * 1024 * 1024
 
 # Moving replicas.
 MOVES_PER_NODE_MAX = 64  # The setting for how many replicas move to or from one node at a time can be at most this.

@@ -9,8 +9,8 @@ from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import as_part, atomic_group
 from zkv import limits
 from zkv.core.shard import atomic_batch as a
-from zkv.core.shard.commands import EFFECT_NONE, MAJORITY, Put, Reason, Rejected, Written
-from zkv.core.shard.grants.reservations import RESERVED, EndReservation, Reserve, Reserved
+from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN, MAJORITY, Put, Reason, Rejected, Written
+from zkv.core.shard.grants.reservations import RESERVED, EndReservation, RenewReservation, Reserve, Reserved
 from zkv.core.shard.key_layout import unpack_row
 from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shard.transactions.records import CommitShard
@@ -228,3 +228,33 @@ def test_request_is_forwarded_only_to_a_leader_that_knows_it(leader: Leader, pro
     trio.pass_ms(200)
     (reply,) = trio.answer(follower, reserve(1))
     assert (reply.is_held, leader.figure("reservations")) == (protocol == 5, protocol == 5)
+
+
+def renew(holder: int) -> RenewReservation:
+    return RenewReservation(0, SHARD, 1, 0, holder)
+
+
+def test_renewed_reservation_refuses_writes_until_its_commit(leader: Leader) -> None:
+    leader.send(reserve(5))
+    leader.send(write(1, Put(b"k", b"waits")))
+    leader.send(renew(5), reserve(4), ms=2 * limits.RESERVATION_MS)
+    leader.send(structs.replace(write(2, Put(b"k", b"repeated")), retry=True), write(3, Put(b"other", b"")))
+    assert [getattr(leader.reply(number), "effect", None) for number in (1, 2)] == [EFFECT_NONE, EFFECT_UNKNOWN]
+    assert isinstance(leader.reply(3), Written)
+    assert leader.holders() == [5]
+    leader.send(end(5, 7), commit(7))
+    assert isinstance(leader.reply(7), Written)
+
+
+def test_renewals_have_a_bound_and_leave_as_much_time_to_writes(
+    leader: Leader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "RENEWED_RESERVATION_MS_MAX", 4_000)
+    leader.send(reserve(1), renew(1), write(1, Put(b"k", b"")), ms=2_500)
+    leader.send(renew(1), ms=1_000)
+    assert leader.figure("reservations") == 1
+    leader.send(renew(1), ms=2_000)
+    assert leader.figure("reservations") == 0
+    leader.send(reserve(2), renew(2), write(2, Put(b"k", b"")), ms=limits.RESERVATION_MS + ROUND_MS)
+    assert leader.holders() == [1, 2]
+    assert isinstance(leader.reply(2), Written)

@@ -26,7 +26,7 @@ from zkv.core.client.shortcut import IDS_PER_SHORTCUT, Handover, Shortcut, is_cu
 from zkv.core.client.state import ClientState
 from zkv.core.client.timeouts import TimeoutHandler
 from zkv.core.client.transactions.commits import Commits
-from zkv.core.client.transactions.reservation import ReleaseCall, ReserveCall
+from zkv.core.client.transactions.reservation import ReleaseCall, RenewCall, ReserveCall
 from zkv.core.client.transactions.reservation_calls import ReservationCalls
 from zkv.core.client.users.login import UserSession
 from zkv.core.message import Message
@@ -161,6 +161,8 @@ class Router:
             self._reservations.reserve(request, now_ms)
         elif isinstance(request, ReleaseCall):
             self._reservations.release(request, now_ms)
+        elif isinstance(request, RenewCall):
+            self._reservations.renew(request, now_ms)
         else:
             self._read_views.submit(request, now_ms)
 

@@ -56,7 +56,7 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.grants.messages import HolderRequest, ReleaseGrants, RenewLease
-from zkv.core.shard.grants.reservations import EndReservation, ReservationRequest, Reserve, Reserved
+from zkv.core.shard.grants.reservations import EndReservation, RenewReservation, ReservationRequest, Reserve, Reserved
 from zkv.core.shard.key_reads import WithoutValues
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, PinnedRequest
@@ -315,12 +315,17 @@ class RequestService:
             self._reply(route, rejection or self.grants.renew(hosted, group, route))
 
     def _submit_reservation(
-        self, group: Reserve | EndReservation, route: ReplyRoute, info: ShardDescriptor | None, *, forward: bool
+        self,
+        group: Reserve | EndReservation | RenewReservation,
+        route: ReplyRoute,
+        info: ShardDescriptor | None,
+        *,
+        forward: bool,
     ) -> None:
-        """Make or end a reservation at the leader, or forward the request there.
+        """Make, renew or end a reservation at the leader, or forward the request there.
 
         A Reserve that cannot be forwarded is rejected with a redirect, or denied if the leader has not stated a
-        protocol with reservations. An EndReservation is dropped in both cases.
+        protocol with reservations. The other requests are dropped in both cases.
         """
         hosted = self._host.hosted.get(group.shard)
         machine = None if hosted is None else hosted.machine
@@ -332,13 +337,16 @@ class RequestService:
         else:
             if isinstance(group, EndReservation):
                 self.grants.end_reservation(group)
+            elif isinstance(group, RenewReservation):
+                self.grants.renew_reservation(group)
             elif (rejection := refusals.reject_reason(group, hosted, machine)) is not None:
                 self._reply(route, rejection)
             else:
                 self.grants.reserve(hosted, group, route)
             return
         is_forwarded = forward and bool(leader) and leader != self.me
-        if is_forwarded and self._protocol_of(leader) >= features.RESERVATIONS.since:
+        feature = features.RENEWED_RESERVATIONS if isinstance(group, RenewReservation) else features.RESERVATIONS
+        if is_forwarded and self._protocol_of(leader) >= feature.since:
             self.forwards.setdefault(leader, {}).setdefault(route.origin, []).append(group)
         elif isinstance(group, Reserve):
             denied = Reserved(group.id, False) if is_forwarded else refusals.not_leader(group, leader, self.me, info)

@@ -31,7 +31,7 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
-from zkv.core.shard.grants.reservations import EndReservation, Reserve
+from zkv.core.shard.grants.reservations import EndReservation, RenewReservation, Reserve
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values import read_groups as large
@@ -162,6 +162,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     ReleaseGrants: Right.READ,
     Reserve: Right.READ,  # WRITE if it has keys to write
     EndReservation: Right.READ,
+    RenewReservation: Right.WRITE,
 }
 
 _OF_A_TABLE: Final = (m.CreateTable, m.DropTable, m.SplitTable, m.MergeTable, RenewStaging, SetLeaderZone)

@@ -21,7 +21,7 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, Granted, Invalidate, ReleaseGrants, Renewed, RenewLease
-from zkv.core.shard.grants.reservations import EndReservation, Reserve, Reserved
+from zkv.core.shard.grants.reservations import EndReservation, RenewReservation, Reserve, Reserved
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import HeaderReads, ReadPiece, SnapshotHeaders
@@ -35,7 +35,7 @@ _Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead
 ReadingGroup = _Reads | _Scans | WaitForChange | ReadChanges | HeaderReads
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites | PinChanges | PinChangesAndClock  # for the leader of the shard
 _OfPins = PinnedGroup | SnapshotHeaders | SpareGroup
-Group = LeaderGroup | _OfPins | RenewLease | ReleaseGrants | Reserve | EndReservation
+Group = LeaderGroup | _OfPins | RenewLease | ReleaseGrants | Reserve | EndReservation | RenewReservation
 _Changes = Changes | CausedChanges
 _OfGrants = Granted | Renewed | Invalidate | Reserved
 PinReply = SnapshotReply | StatePinned | Digest

@@ -49,6 +49,16 @@ class ReleaseCall(Request[None]):
         self.holding = holding
 
 
+class RenewCall(Request[None]):
+    """Renew the reservation in all shards. The call does not wait for a reply."""
+
+    __slots__ = ("holding",)
+
+    def __init__(self, holding: Holding) -> None:
+        super().__init__()
+        self.holding = holding
+
+
 class Reservation(Holding):
     """The keys and ranges that one attempt of a transaction has reserved.
 
@@ -59,6 +69,7 @@ class Reservation(Holding):
 
     def __init__(self, age_s: float, wait_s: float = _WAIT_S_MAX, clock: Callable[[], float] = lambda: 0.0) -> None:
         super().__init__(int(age_s * 1_000))
+        self.keys_max = limits.RESERVED_KEYS_MAX  # a holder that renews has the time for more
         self._clock = clock
         self._rows: Rows = {}
         self._rows_until_s = 0.0
@@ -92,7 +103,7 @@ class Reservation(Holding):
                 read[table, operation.key] = None
             elif not isinstance(operation, Append):
                 written.append((table, operation.key))
-        room = max(limits.RESERVED_KEYS_MAX - len(self._keys) - len(read), 0)
+        room = max(self.keys_max - len(self._keys) - len(read), 0)
         unchecked = [row for row in written if row not in read][:room]
         yield from self._reserve(list(read), [row for row in written if row in read] + unchecked, ranges)
 
@@ -104,6 +115,13 @@ class Reservation(Holding):
     def range(self, table: str, start: bytes, end: bytes) -> Steps[None]:
         """Reserve the keys [start, end) of a range table before a scan. `end` b"": no end."""
         yield from self._reserve([], [], [(table, start, end)])
+
+    def renew(self) -> Steps[None]:
+        """Ask the leaders to keep the reservation for another RESERVATION_RENEWAL_MS."""
+        try:
+            yield RenewCall(self)
+        except ZkvError:
+            self.is_held = False
 
     def release(self) -> Steps[None]:
         """End the reservation in the shards where the commit has not ended it."""
@@ -124,7 +142,7 @@ class Reservation(Holding):
         self._keys.update(dict.fromkeys(read, False))
         self._keys.update(dict.fromkeys(written, True))
         self._ranges += ranges
-        if len(self._keys) > limits.RESERVED_KEYS_MAX or len(self._ranges) > limits.RESERVATIONS_PER_SHARD_MAX:
+        if len(self._keys) > self.keys_max or len(self._ranges) > limits.RESERVATIONS_PER_SHARD_MAX:
             self.is_held = False
             return
         try:

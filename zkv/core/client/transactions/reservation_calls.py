@@ -12,11 +12,11 @@ from zkv.core.client.request import Holding
 from zkv.core.client.retry_policy import ATTEMPT_MS
 from zkv.core.client.state import ClientState
 from zkv.core.client.timeouts import has_leader_moved
-from zkv.core.client.transactions.reservation import ReleaseCall, ReserveCall, RowKey, Rows
+from zkv.core.client.transactions.reservation import ReleaseCall, RenewCall, ReserveCall, RowKey, Rows
 from zkv.core.protocol import features
 from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.grants.reservations import EndReservation, Reserve, Reserved
+from zkv.core.shard.grants.reservations import EndReservation, RenewReservation, Reserve, Reserved
 from zkv.core.shard.key_layout import unpack_row
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shardmap.messages import Partitioner
@@ -101,6 +101,17 @@ class ReservationCalls:
         self._give_up([number for number, sent in self._sent.items() if sent.call.request.holding is holding])
         self._results.complete(request.token, None)
 
+    def renew(self, request: RenewCall, now_ms: int) -> None:
+        """Renew the reservation in each shard whose node can decode that."""
+        holding, shard_map = request.holding, self._map_cache.map
+        for shard in holding.shards:
+            info = None if shard_map is None else shard_map.shards.get(shard)
+            target = None if info is None else self._target(info, now_ms, features.RENEWED_RESERVATIONS)
+            if info is not None and target is not None:
+                renewal = RenewReservation(0, shard, info.range_version, 0, holding.holder)
+                self._outbox.add_group(target, renewal, GROUP_BYTES)
+        self._results.complete(request.token, None)
+
     def announce(self, holding: Holding, shard: ShardId, client: bytes, first: int, now_ms: int) -> None:
         """Tell the shard's leader that the batch (`client`, `first`) is the commit that ends the reservation.
 
@@ -165,12 +176,14 @@ class ReservationCalls:
             call.unanswered += 1
             ranges = ()
 
-    def _target(self, info: ShardDescriptor, now_ms: int) -> RequestTarget | None:
+    def _target(
+        self, info: ShardDescriptor, now_ms: int, feature: features.Feature = features.RESERVATIONS
+    ) -> RequestTarget | None:
         """Return where to send a reservation, or None if no node is reachable or the node is too old to decode it."""
         shard_map = self._map_cache.map
         assert shard_map is not None
         target = self._endpoints.target(info, shard_map.nodes, now_ms, any_replica=False)
-        if target is None or self._endpoints.by_address[target.address].protocol < features.RESERVATIONS.since:
+        if target is None or self._endpoints.by_address[target.address].protocol < feature.since:
             return None
         return target
 

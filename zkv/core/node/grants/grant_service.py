@@ -19,7 +19,7 @@ from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.raft.election import FOREVER_MS
 from zkv.core.shard.commands import Values
 from zkv.core.shard.grants.messages import CachedRead, Granted, ReleaseGrants, Renewed, RenewLease
-from zkv.core.shard.grants.reservations import EndReservation, Reserve, Reserved
+from zkv.core.shard.grants.reservations import EndReservation, RenewReservation, Reserve, Reserved
 from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, LARGE_HEADER, WriteBatch, expiry_of
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ReplicaId, ShardId
@@ -126,6 +126,13 @@ class GrantService:
             grants.reservations.end(group)
             if not group.first:
                 self.serve(group.shard)
+
+    def renew_reservation(self, group: RenewReservation) -> None:
+        """Extend a reservation, and refuse the writes that wait for it."""
+        grants = self.shards.get(group.shard)
+        if grants is not None:
+            grants.reservations.renew(group.holder)
+            self.serve(group.shard)
 
     def serve(self, shard: ShardId) -> None:
         """Resume the shard's writes that need not wait any more, and then give the next reservations.

@@ -45,6 +45,7 @@ class Reservation:
     - `delays_since_ms`: since when a write waits for it.
     - `excludes_since_ms`: since when a holder that wants to write waits for it.
     - `commit`: the session and first sequence number of the holder's commit, once it is announced.
+    - `is_renewed`: it can last until `last_ms`, and no other holder or write ends it.
     """
 
     def __init__(self, first: ReserveRequest, now_ms: int) -> None:
@@ -53,6 +54,8 @@ class Reservation:
         self.claims = Claims()
         self.size = 0
         self.end_ms = now_ms + limits.RESERVATION_MS
+        self.last_ms = now_ms + limits.RENEWED_RESERVATION_MS_MAX
+        self.is_renewed = False
         self.delays_since_ms = FOREVER_MS
         self.excludes_since_ms = FOREVER_MS
         self.commit = (b"", 0)
@@ -63,7 +66,7 @@ class Reservation:
 
         This prevents holders from waiting in a circle.
         """
-        return age < self.age and now_ms >= self._protected_until_ms
+        return age < self.age and now_ms >= self._protected_until_ms and not self.is_renewed
 
 
 class Rest(NamedTuple):

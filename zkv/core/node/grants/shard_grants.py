@@ -21,7 +21,7 @@ from zkv.core.node.grants.shard_reservations import ShardReservations, Verdict, 
 from zkv.core.node.pending_requests import PendingWrite
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.raft.messages import EntryKind
-from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
+from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN, Reason, Rejected
 from zkv.core.shard.grants.messages import ALL_KEYS, Invalidate
 from zkv.core.shard.state_machine import ShardStateMachine
 
@@ -137,8 +137,9 @@ class ShardGrants:
             own = reservations.own_of(group) if reservations.held else None
             verdict = reservations.judge(write, changed, own) if reservations.held else Verdict.PASS
             if verdict is Verdict.REFUSE:
+                effect = EFFECT_UNKNOWN if group.retry else EFFECT_NONE
                 self._pending.finish(
-                    write, Rejected(group.id, Reason.OVERLOADED, EFFECT_NONE, reservations.refusal(changed))
+                    write, Rejected(group.id, Reason.OVERLOADED, effect, reservations.refusal(changed))
                 )
                 continue
             is_granted, is_reserved = self._invalidate(changed), verdict is Verdict.WAIT

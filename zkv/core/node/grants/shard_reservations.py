@@ -4,6 +4,8 @@ A reservation ends with its holder's commit, and after RESERVATION_MS at the lat
 reservation goes before the next holder. The keys then rest: they are not reserved again for as long as the write has
 waited. So writes wait for at most half of the time. Only writes of clients wait. The leader's own entries and a
 transfer of the leadership ignore reservations.
+
+A holder with long work can renew its reservation. Writes are then refused, because they cannot wait that long.
 """
 
 from collections.abc import Callable
@@ -55,6 +57,7 @@ class ShardReservations:
         self.settling: list[ReserveRequest] = []
         self._rests: list[Rest] = []
         self._refused: dict[tuple[bytes, int, int], None] = {}  # the last commits that were refused
+        self._renewable_ms = 0  # before this, no reservation gets its first renewal
         self._host = host
         self._hosted = hosted
         self._counts = counts
@@ -63,7 +66,7 @@ class ShardReservations:
     @property
     def is_empty(self) -> bool:
         """Whether nothing is reserved, asked for, or resting."""
-        return not (self.held or self.waiting or self._rests)
+        return not (self.held or self.waiting or self._rests) and self._host.now_ms >= self._renewable_ms
 
     def next_ms(self) -> int:
         """When the next reservation or rest ends."""
@@ -96,12 +99,19 @@ class ShardReservations:
             self._end(reservation)
         self._deny_waiting(lambda request: request.group.holder == group.holder)
 
+    def renew(self, holder: int) -> None:
+        """Extend the holder's reservation, unless writes must first have the time that earlier renewals took."""
+        own, now_ms = self.held.get(holder), self._host.now_ms
+        if own is not None and (own.is_renewed or now_ms >= self._renewable_ms):
+            own.is_renewed, own.end_ms = True, min(now_ms + limits.RESERVATION_RENEWAL_MS, own.last_ms)
+
     def end_all(self) -> None:
         """End all reservations and requests, because the replica does not lead any more."""
         for reservation in list(self.held.values()):
             self._end(reservation)
         self._deny_waiting(lambda request: True)
         self._end_rests(FOREVER_MS)
+        self._renewable_ms = 0
 
     def expire(self) -> None:
         """End the reservations and requests whose time is over."""
@@ -174,23 +184,26 @@ class ShardReservations:
             return Verdict.PASS
         if own is not None:
             self._end(own)
-        if self._refuses_once(write.group):
+        renewed = [other for other in others if other.is_renewed]
+        for other in renewed:
+            other.delays_since_ms = min(other.delays_since_ms, write.arrived_ms)
+        if renewed or self._refuses_once(write.group):
             self._counts.refused_commits += 1
             return Verdict.REFUSE
         return Verdict.WAIT if self.delays(write, changed) else Verdict.PASS
 
     def refusal(self, changed: ChangedKeys) -> str:
         """The detail for a commit that `judge` has refused."""
-        claims = Claims()
-        for other in self._in_the_way(changed, None):
-            claims.add(other.claims)
-        return RESERVED + shown_key(claims.first_changed(changed))
+        keys = [other.claims.first_changed(changed) for other in self._in_the_way(changed, None)]
+        return RESERVED + shown_key(min(keys, default=b""))
 
     def delays(self, write: PendingWrite, changed: ChangedKeys) -> bool:
         """Whether the write must wait. If it has waited long enough, the reservations in its way end."""
         others, arrived_ms = self._in_the_way(changed, None), write.arrived_ms
         for other in others:
             other.delays_since_ms = min(other.delays_since_ms, arrived_ms)
+        if any(other.is_renewed for other in others):  # `judge` refuses it
+            return False
         if self._host.now_ms < due_ms(write):
             return bool(others)
         for other in others:
@@ -226,7 +239,7 @@ class ShardReservations:
         now_ms, own = self._host.now_ms, self.held.get(request.group.holder)
         others = [held for held in self.held.values() if held is not own and held.claims.excludes(request.claims)]
         if request.claims.written and now_ms >= request.overdue_ms:  # it has waited for readers as long as any write
-            for other in [held for held in others if not held.claims.written]:
+            for other in [held for held in others if not (held.claims.written or held.is_renewed)]:
                 self._end(other)
                 others.remove(other)
         if not self._displace(others, request.age):
@@ -276,6 +289,8 @@ class ShardReservations:
             self.waiting += unanswered
         self._counts.size -= reservation.size - sum([request.size for request in unanswered])
         self._rest(reservation, reservation.delays_since_ms, only_for_readers=False)
+        if reservation.is_renewed and (now_ms := self._host.now_ms) > reservation.delays_since_ms:
+            self._renewable_ms = max(self._renewable_ms, now_ms) + now_ms - reservation.delays_since_ms
         if not reservation.claims.written:  # a user that may only read must not keep transactions from writing
             self._rest(reservation, reservation.excludes_since_ms, only_for_readers=True)
 

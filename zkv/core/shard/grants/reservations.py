@@ -69,6 +69,10 @@ class EndReservation(ReservationRequest, tag=51, frozen=True, gc=False):
     first: Count = 0
 
 
+class RenewReservation(ReservationRequest, tag=52, frozen=True, gc=False):
+    """Keep the holder's reservation, because its work takes long. It gets no reply. Protocol version 6."""
+
+
 def shown_key(key: bytes) -> str:
     """A key as the message of a conflict names it."""
     return repr(key[:_SHOWN_BYTES_MAX]) + ("..." if len(key) > _SHOWN_BYTES_MAX else "")

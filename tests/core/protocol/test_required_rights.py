@@ -32,7 +32,7 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
-from zkv.core.shard.grants.reservations import EndReservation, Reserve
+from zkv.core.shard.grants.reservations import EndReservation, RenewReservation, Reserve
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
@@ -167,6 +167,7 @@ GROUP_REQUESTS += [
     (Reserve(*GROUP, 1, 0, (b"k",), (), ()), READERS),
     (Reserve(*GROUP, 1, 0, (b"k",), (b"k",), ()), WRITERS),
     (EndReservation(*GROUP, 1), READERS),
+    (RenewReservation(*GROUP, 1), WRITERS),
     (ReleaseGrants(*GROUP, ID, 1, ()), READERS),
     (atomic_group(*GROUP, bytes(16), 1, 1, -1, False, (PutPiece(b"k", 1, 0, b"v"),)), WRITERS),
     (atomic_group(*GROUP, bytes(16), 1, 1, -1, False, (EndUpload(b"k", 1),)), WRITERS),

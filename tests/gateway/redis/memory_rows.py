@@ -118,6 +118,9 @@ class MemoryRows:
     async def reserve(self, reservation, rows, written):
         self.reserved.setdefault(reservation, {}).update({one: one in written for one in rows})
 
+    def renew(self, reservation):
+        """Reservations do not expire here."""
+
     def release(self, reservation):
         self.reserved.pop(reservation, None)
 

@@ -172,7 +172,6 @@ def test_transfers_through_three_gateways_keep_their_sum(rows, loop, monkeypatch
     small = {"PAGE_BYTES": 40, "PAGES_AHEAD": 1, "LOAD_ROWS_MAX": choose.choice([2, 5, 50]), "CACHE_BYTES": 3_000}
     for name, value in small.items():
         monkeypatch.setattr(limits, name, value)
-    monkeypatch.setattr("zkv.gateway.redis.engine.attempts._PAUSE_S", 0)
     monkeypatch.setattr(machine, "random", choose.random)
     servers = [RedisServer(rows, 6379, Channels()) for _ in range(3)]
     transfer = "redis.call('HINCRBY', KEYS[1], ARGV[1], -1); return redis.call('HINCRBY', KEYS[2], ARGV[2], 1)"
@@ -215,7 +214,6 @@ def test_a_command_that_makes_progress_has_no_time_limit(redis, remote, monkeypa
 
 def test_a_write_that_always_conflicts_fails_without_an_effect(redis, remote, rows, monkeypatch):
     monkeypatch.setattr(limits, "REQUEST_S", 0)
-    monkeypatch.setattr("zkv.gateway.redis.engine.attempts._PAUSE_S", 0)
     beside(rows, lambda number: remote.ask("SET", "text", "x"))
     assert redis("APPEND", "text", "y").startswith("LOADING zkv: other clients changed the key 'text'")
 
@@ -440,7 +438,6 @@ def test_a_pop_that_keeps_losing_its_page_takes_no_snapshot(redis, remote, rows,
 def test_a_script_that_only_reads_and_keeps_losing_its_page_gets_a_snapshot(redis, remote, rows, clock, monkeypatch):
     """No execution ends, so none shows that the script writes nothing."""
     monkeypatch.setattr(limits, "PAGE_BYTES", 50)
-    monkeypatch.setattr("zkv.gateway.redis.engine.attempts._PAUSE_S", 0)
     remote("RPUSH", "jobs", *[f"{number:040}" for number in range(600)])
 
     async def pop(number):

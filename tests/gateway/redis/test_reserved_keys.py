@@ -48,12 +48,12 @@ def test_slow_transaction_reserves_after_its_first_conflict(redis, rows, contend
     assert rows.passed == {PRICE: False, TOTAL: True}
 
 
-def test_quick_command_reserves_after_several_conflicts(redis, contend):
+def test_quick_command_reserves_after_its_first_conflict(redis, contend):
     contend("total", seconds=0)
-    assert redis("INCRBY", "total", 100) == 100 + limits.UNRESERVED_CONFLICTS
+    assert redis("INCRBY", "total", 100) == 101
 
 
-def test_outdated_cache_causes_no_reservation(redis, remote, rows):
+def test_outdated_cache_causes_no_reservation(redis, remote, rows, clock):
     redis("MSET", "price", 10, "total", 0)
     assert redis("EVAL", COPY, 1, "total") == 10
     remote("INCR", "total")

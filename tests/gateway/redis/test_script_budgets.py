@@ -163,6 +163,7 @@ def test_waiting_is_not_part_of_the_budget(ada, rows, loop, monkeypatch, workers
 
 def test_the_attempts_of_a_script_share_a_budget(ada, monkeypatch):
     monkeypatch.setattr(limits, "SCRIPT_ATTEMPTS_S_MAX", 0.1)
+    monkeypatch.setattr(limits, "RESTARTS_MAX", 10**6)
     names_a_new_key_in_each_attempt = "for i = 1, 1e6 do end return redis.call('GET', os.clock())"
     assert "ran for too long" in ada("EVAL", names_a_new_key_in_each_attempt, 0)
 
@@ -170,6 +171,7 @@ def test_the_attempts_of_a_script_share_a_budget(ada, monkeypatch):
 def test_the_attempts_of_a_script_share_the_time_by_the_clock(ada, monkeypatch, patient):
     assert ada("EVAL", "return 1", 0) == 1
     monkeypatch.setattr(limits, "SCRIPT_WALL_S_MAX", 0.2)
+    monkeypatch.setattr(limits, "RESTARTS_MAX", 10**6)
     names_a_new_key_in_each_attempt = "for i = 1, 1e6 do end return redis.call('GET', os.clock())"
     assert "too long by the clock" in ada("EVAL", names_a_new_key_in_each_attempt, 0)
 

@@ -30,6 +30,7 @@ PAGES_IN_QUOTAS: Final = Feature(5, "a quota that counts the pages of a Redis ke
 POINT_CLOCKS: Final = Feature(5, "the shard clock in a point of a continuous backup")
 KEYS_ONLY: Final = Feature(5, "a read of Redis keys without their values")
 RESERVATIONS: Final = Feature(5, "a reservation of keys for a repeated transaction")
+RENEWED_RESERVATIONS: Final = Feature(6, "the renewal of a reservation")
 GARBAGE_SCANS: Final = Feature(6, "a scan of a Redis database that returns only what can be garbage")
 
 # Clients state this one. A node keeps idle sessions while it may serve a client without it.

@@ -268,13 +268,23 @@ class ClusterRows:
 
     async def reserve(
         self, reservation: Reservation, rows: Sequence[RowAddress], written: Container[RowAddress]
-    ) -> None:
-        """Delay other writes of these rows until the commit or `release`. The `written` rows are held exclusively."""
-        items = _named(
-            [(row.database, Delete(row.key) if row in written else CheckVersion(row.key, 0)) for row in rows]
-        )
-        await run_async(self._client.ask, reservation.take(items), limits.REQUEST_S)
-        reservation.rows.clear()
+    ) -> Loaded | None:
+        """See Rows.reserve."""
+        is_read = len(rows) <= limits.RESERVED_READ_ROWS_MAX
+        items = _checks({row: 0 for row in rows if is_read or row not in written})
+        items += [(row.database, Delete(row.key)) for row in rows if row in written]
+        await run_async(self._client.ask, reservation.take(_named(items)), limits.REQUEST_S)
+        replied, found = reservation.rows, dict[RowAddress, StoredRow | None]()
+        for row in rows if is_read and len(replied) == len(rows) else ():
+            value, version = replied[table_name(row.database), row.key]
+            found[row] = None if value is None else StoredRow(value, version)
+        replied.clear()
+        size = sum([len(row.value) for row in found.values() if row])
+        return Loaded(found, len(reservation.shards) == 1, size) if found else None
+
+    def renew(self, reservation: Reservation) -> None:
+        """See Rows.renew."""
+        runners.start(run_async(self._client.ask, reservation.renew(), limits.REQUEST_S))
 
     def release(self, reservation: Reservation) -> None:
         """Start a request in the background that ends the reservation, and return at once."""

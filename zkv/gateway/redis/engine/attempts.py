@@ -29,12 +29,14 @@ from zkv.gateway.redis.model.collections import HashValue
 from zkv.gateway.redis.model.expired_keys import delete_expired
 from zkv.gateway.redis.model.keyspace_event_rows import key_of
 from zkv.gateway.redis.model.missing_rows import (
+    LoadFailed,
     Missing,
     MissingContent,
     MissingDigest,
     MissingIsUpgraded,
     MissingNames,
     MissingPage,
+    OutdatedPage,
     UnrecordedExpiry,
 )
 from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
@@ -43,13 +45,13 @@ from zkv.gateway.redis.model.rows import now_ms
 from zkv.gateway.redis.model.used_rows import UsedRows
 from zkv.gateway.redis.model.working_set import LargeWrite, WorkingSet
 from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.pauses import sliced, wait_for, with_pauses
 from zkv.gateway.redis.protocol.replies import Abandoned, RedisError
 from zkv.gateway.redis.protocol.time_slices import briefly, in_slices, on_rows, slices_of
 from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.net import machine
 
 T = TypeVar("T")
-_PAUSE_S: Final = 0.002  # the longest random pause after a conflict
 _SMALL_CONFLICT: Final = 0.25  # the weight of a conflict after which the execution has still made progress
 _HASHES_MAX: Final = 16  # the hashes whose expired fields one execution records at the same time
 
@@ -67,7 +69,7 @@ class Attempts(Generic[T]):
     """The attempts of one execution. Each loads rows, runs the commands on a new working set, and commits.
 
     An attempt ends early if the commands miss a row, and its commit fails if another client has changed a row. The next
-    attempt then has more rows, or newer ones.
+    attempt then has more rows, or newer ones. After RESTARTS_MAX attempts that missed rows, a run pauses for its loads.
 
     Invariants:
     - at most one commit takes effect, and `result` returns the result of its run
@@ -103,6 +105,8 @@ class Attempts(Generic[T]):
         self._run_commands = run
         self._long_executions = long_executions
         self._is_long = False
+        self._restarts = 0
+        self._missed = 1  # the number of pages that the last run has asked for
         self._is_divisible = is_divisible
         # The commit may exceed one batch; other commands are halved instead, which needs no locks.
         self._may_have_parts = not (is_divisible or is_shared)
@@ -110,7 +114,7 @@ class Attempts(Generic[T]):
         self._generation = machine.token_bytes(8)  # the same for all attempts; see WorkingSet
         self._conflicts = 0.0
         self._has_watch = has_watch
-        self._reserved: ReservedKeys | None = None  # None: no commit of loaded rows has failed
+        self.reserved: ReservedKeys | None = None  # None: there is no sign of another writer
         self._has_writes = False  # the last complete run had writes
         # A snapshot helps only reads: the commit of a write checks the versions anyway.
         self._may_only_read = used.has_reads
@@ -135,8 +139,8 @@ class Attempts(Generic[T]):
                     return run.result
                 del run  # its memory is not counted any more
         finally:
-            if self._reserved is not None:
-                self._reserved.release()
+            if self.reserved is not None:
+                self.reserved.release()
 
     def release(self, error: BaseException | None = None) -> None:
         """Free the memory of the execution, which has ended.
@@ -151,11 +155,6 @@ class Attempts(Generic[T]):
             self._used.restart()
         while error is not None:
             error = error.with_traceback(None).__cause__ or error.__context__
-
-    @property
-    def has_conflicted(self) -> bool:
-        """Whether the execution has had to discard its rows and load them again."""
-        return self._used.has_restarted
 
     @property
     def lookups(self) -> tuple[int, int]:
@@ -187,9 +186,7 @@ class Attempts(Generic[T]):
         # With so many rows, no run may get far enough to show that it only reads.
         self._may_only_read |= len(used.loaded) + len(used.wanted) > limits.LOAD_ROWS_MAX
         if self._has_writes or not self._may_only_read or self._conflicts < limits.READ_CONFLICTS_MAX:
-            load = await (
-                self._load_rows(used.next_load()) if self._reserved is None else self._load_again(self._reserved)
-            )
+            load = await self._load_reserved(used.next_load())
             if not await on_rows(len(load.rows) + len(used.loaded), used.add, load):
                 self._count_conflict(_SMALL_CONFLICT if load.is_one_moment and used.only_reads else 1)
             return
@@ -200,19 +197,26 @@ class Attempts(Generic[T]):
             await on_rows(len(rows), used.replace, rows)
             self._snapshot_ms = began_ms
 
-    async def _load_again(self, reserved: ReservedKeys) -> Loaded:
-        """Load the wanted rows after a failed commit. Their keys are reserved first if `reserved` decides so."""
-        addresses = self._used.next_load()
-        await reserved.reserve(addresses)
-        self._used.is_reserved = reserved.is_held
-        load = await self._load_rows(addresses)
-        await on_rows(len(load.rows), reserved.note_load, load.rows)
+    async def _load_reserved(self, addresses: Sequence[RowAddress]) -> Loaded:
+        """Load rows. If there are other writers, reserve the keys first."""
+        if self.reserved is None:
+            return await self._load_rows(addresses)
+        load = await self.reserved.reserve(addresses) or await self._load_rows(addresses)
+        self._used.is_reserved = self.reserved.is_held
+        await on_rows(len(load.rows), self.reserved.note_load, load.rows)
         return load
+
+    def _load_now(self, addresses: Sequence[RowAddress]) -> None:
+        """Pause the run until these rows are loaded."""
+        try:
+            self._used.extend(wait_for(self._load_reserved(addresses)))
+        except (RedisError, ZkvError) as error:
+            raise LoadFailed(error) from None
 
     def _release_keys(self) -> None:
         """End the reservation. A write other than the commit needs this first, or it would wait for the reservation."""
-        if self._reserved is not None:
-            self._reserved.release()
+        if self.reserved is not None:
+            self.reserved.release()
 
     def _load_rows(self, addresses: Sequence[RowAddress]) -> Coroutine[Any, Any, Loaded]:
         """Start the cheapest load that suffices: without the content of strings, from the read cache, or in full.
@@ -240,13 +244,19 @@ class Attempts(Generic[T]):
         )
         working_set.may_page_consumers = self._rows.may_page_consumers
         try:
-            result: Any = (
-                await self._run_long(working_set) if self._is_long else briefly(self._run_commands, working_set)
-            )
-            if isinstance(result, Coroutine):  # there are scripts
-                result = await result
-            is_large = self._is_long or working_set.key_count > BATCH_OPERATIONS_MAX
-            writes = await in_slices(WorkingSet.writes, working_set) if is_large else working_set.writes()
+            result: Any
+            if self._restarts >= limits.RESTARTS_MAX and not self._snapshot_ms:
+                result, writes = await with_pauses(self._run_pausing(working_set))
+            else:
+                result = (
+                    await self._run_long(working_set) if self._is_long else briefly(self._run_commands, working_set)
+                )
+                if isinstance(result, Coroutine):  # there are scripts
+                    result = await result
+                is_large = self._is_long or working_set.key_count > BATCH_OPERATIONS_MAX
+                writes = await in_slices(WorkingSet.writes, working_set) if is_large else working_set.writes()
+        except LoadFailed as failed:
+            raise failed.error from None
         except NotBrief:
             self._is_long = True
             return None
@@ -257,6 +267,8 @@ class Attempts(Generic[T]):
             self._may_only_read |= not (has_writes or working_set.guessed)
             return _Run(working_set, result, writes if has_writes else None)
         try:
+            if isinstance(failure, OutdatedPage | MissingPage) and not self._used.only_reads:
+                await self._note_failure(working_set, ())
             if isinstance(failure, Missing | MissingNames):
                 await self._want(working_set, failure)
             elif await self._confirm_refusal(working_set):
@@ -270,6 +282,19 @@ class Attempts(Generic[T]):
         async with self._long_executions:
             working_set.now_ms = self._snapshot_ms or now_ms()
             return await in_slices(self._run_commands, working_set)
+
+    async def _run_pausing(self, working_set: WorkingSet) -> tuple[Any, list[Placed]]:
+        """Run the commands with a pause for each load, and return their result and their writes."""
+        self._used.load_now = self._load_now
+        try:
+            async with self._long_executions:
+                working_set.now_ms = now_ms()
+                result: Any = sliced(self._run_commands, working_set)
+            if isinstance(result, Coroutine):
+                result = await result
+            return result, sliced(WorkingSet.writes, working_set)
+        finally:
+            self._used.load_now = None
 
     async def _want(self, working_set: WorkingSet, missing: Missing | MissingNames) -> None:
         """Provide what a run has missed, so that the next run gets further.
@@ -292,6 +317,9 @@ class Attempts(Generic[T]):
         elif self._snapshot_ms:  # a snapshot has all pages that exist, so these do not exist
             used.loaded |= dict.fromkeys(missing.addresses)
         else:
+            # While the runs descend a tree, each asks for more pages at once than a pause would.
+            self._restarts += len(missing.addresses) <= self._missed
+            self._missed = len(missing.addresses)
             used.wanted = [*dict.fromkeys((*missing.addresses, *missing.ahead, *working_set.guessed))]
 
     async def _load_content(self, missing: MissingContent | MissingDigest) -> None:
@@ -336,6 +364,7 @@ class Attempts(Generic[T]):
         if not await on_rows(
             len(working_set.guessed), partial(used.accept, has_writes=self._has_writes), working_set.guessed
         ):
+            self._restarts += 1
             return False
         if used.assumed and (writes is None or working_set.expired):
             seen = used.loaded | used.assumed
@@ -354,7 +383,6 @@ class Attempts(Generic[T]):
         else:
             self._release_keys()
             self._count_conflict()
-            await asyncio.sleep(machine.random() * _PAUSE_S)
         await on_rows(len(used.loaded) + len(used.assumed), partial(UsedRows.restart, keeps_content=True), used)
         return False
 
@@ -424,7 +452,7 @@ class Attempts(Generic[T]):
                 writes = [*writes, *await self._uploaded(working_set.large_writes)]
             except ValueReplaced:
                 return False
-        reservation = None if self._reserved is None else self._reserved.reservation
+        reservation = None if self.reserved is None else self.reserved.reservation
         versions = await self._rows.commit(
             working_set.required, writes, working_set.flushed, self._may_have_parts, reservation
         )
@@ -451,16 +479,16 @@ class Attempts(Generic[T]):
         return True
 
     async def _note_failure(self, working_set: WorkingSet, writes: Sequence[Placed]) -> None:
-        """Count a failed commit toward a reservation.
+        """Let the next attempt reserve its keys.
 
-        A commit that used cached or guessed rows is not counted, because it can fail without any contention.
+        A quick attempt with cached or guessed rows does not count, because it can fail without any contention.
         """
-        if self._used.assumed:
+        if self._used.assumed and machine.monotonic_s() - self._began_s < limits.UNRESERVED_S:
             return
-        if self._reserved is None:
-            self._reserved = ReservedKeys(self._rows, self._began_s, has_watch=self._has_watch)
+        if self.reserved is None:
+            self.reserved = ReservedKeys(self._rows, self._began_s, has_watch=self._has_watch)
         await on_rows(
-            len(working_set.required) + len(writes), partial(self._reserved.note_failure, working_set.required), writes
+            len(working_set.required) + len(writes), partial(self.reserved.note_failure, working_set.required), writes
         )
 
     async def _uploaded(self, writes: Sequence[LargeWrite]) -> list[Placed]:
@@ -483,11 +511,13 @@ class Attempts(Generic[T]):
     def _count_conflict(self, weight: float = 1) -> None:
         """Count a conflict. Raises RedisError if the execution must give up, or be divided into halves."""
         self._conflicts += weight
-        lost = 0 if self._reserved is None else self._reserved.lost
+        if self._used.only_reads:  # without pauses, one load can have all rows of one moment
+            self._restarts = 0
+        lost = 0 if self.reserved is None else self.reserved.lost
         has_tried = self._conflicts >= limits.CONFLICTS_MAX or lost >= limits.RESERVED_CONFLICTS_MAX
         is_late = has_tried and machine.monotonic_s() - self._began_s >= limits.REQUEST_S
         if is_late or (self._is_divisible and self._conflicts >= limits.PIPELINE_CONFLICTS_MAX):
-            name = "the keys" if self._reserved is None else self._reserved.name
+            name = "the keys" if self.reserved is None else self.reserved.name
             raise RedisError(f"LOADING zkv: other clients changed {name} during each of {self._conflicts:.0f} attempts")
 
 

@@ -1,7 +1,7 @@
 """Commands that a client has sent, as the executor gets them."""
 
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Hashable, Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 from zkv.documents.meter import each
 from zkv.errors import ZkvError
@@ -11,6 +11,9 @@ from zkv.gateway.redis.model.key_entry import KeyRead
 from zkv.gateway.redis.model.row_store import RowAddress, Versions
 from zkv.gateway.redis.model.rows import metadata_key
 from zkv.gateway.redis.protocol.replies import RedisError, Reply
+
+if TYPE_CHECKING:
+    from zkv.gateway.redis.engine.key_queues import KeyQueues
 
 
 class Call(NamedTuple):
@@ -32,7 +35,10 @@ class CommandBatch:
     - `rights` says what the client may do; None means everything
     - `watched` has the versions that metadata rows must still have, or else the reply is a null array
     - `is_last_attempt`: a blocking command replies at once in place of waiting
+    - `queue` is set if a task of that queue executes the batch, so that further waiters can share its commit
     """
+
+    queue: "tuple[KeyQueues, Hashable] | None" = None
 
     def __init__(
         self,

@@ -15,7 +15,7 @@ of each user.
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Hashable, Iterator, Sequence
 from functools import partial
-from itertools import chain, count
+from itertools import chain
 from typing import NamedTuple, TypeVar
 from zlib import crc32
 
@@ -33,12 +33,12 @@ from zkv.gateway.redis.engine.attempts import Attempts
 from zkv.gateway.redis.engine.blocked_clients import BlockedClients
 from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
 from zkv.gateway.redis.engine.error_replies import error_reply, is_outage, lacks_room
-from zkv.gateway.redis.engine.key_backoff import KeyBackoff
 from zkv.gateway.redis.engine.key_queues import KeyQueues, ScriptLocks
 from zkv.gateway.redis.engine.statistics import Statistics
 from zkv.gateway.redis.engine.tracking.tracked_keys import TrackedKeys
+from zkv.gateway.redis.engine.turns import Turn, Turns
 from zkv.gateway.redis.engine.watched_keys import has_changed
-from zkv.gateway.redis.model.missing_rows import Missing, together
+from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
 from zkv.gateway.redis.model.row_store import RowAddress, Rows
 from zkv.gateway.redis.model.rows import metadata_key
@@ -102,8 +102,8 @@ class Executor:
         self._lua = lua
         self.running_scripts = lua.running
         self._long_executions = asyncio.Semaphore(limits.LONG_EXECUTIONS)
-        self._backoff = KeyBackoff()
-        self.queues = KeyQueues(self._commit)
+        self._turns = Turns(rows)
+        self.queues = KeyQueues(self._commit_in_turn)
         self._reader_queues = KeyQueues(self._commit)
         self._script_queues = KeyQueues(self._commit_scripts)
         self._first_key_queues = KeyQueues(self._commit_scripts_of_user)
@@ -162,11 +162,12 @@ class Executor:
         """Execute the batch when no other command of `queues` changes its keys, and return its replies.
 
         Of the reads, only XREAD waits. A batch that waits for a single key can share the commit of others.
+        If it may need a turn, the queue's task executes it, so that its client cannot cancel a shared commit.
         """
         if not batch.writes and queues is not self._reader_queues:
             return (await queues.commit([batch]))[0]
         may_share = not batch.is_transaction or queues is self._key_set_queues
-        if not (may_share and len(keys) == 1 and keys[0] in queues.waiting):
+        if not (may_share and len(keys) == 1 and (keys[0] in queues.waiting or self._turns.contended)):
             return (await _commit_locked(queues, keys, [batch]))[0]
         try:
             return await queues.join(keys[0], batch)
@@ -187,27 +188,49 @@ class Executor:
         locks = ScriptLocks(self.queues, _written_keys(batches))
         try:
             await locks.lock()
-            return await self._commit(batches, locks)
+            return await self._commit_in_turn(batches, locks)
         except Unavailable as error:  # the commands that held the key before got no reply from the cluster
             return _refuse_all(batches, error)
         finally:
             locks.release(batches[-1].outage)
 
-    async def _commit(self, batches: Sequence[CommandBatch], locks: ScriptLocks | None = None) -> list[list[Reply]]:
+    def _commit_in_turn(
+        self, batches: Sequence[CommandBatch], locks: ScriptLocks | None = None
+    ) -> Coroutine[object, object, list[list[Reply]]]:
+        """Commit batches that hold their keys in this gateway. On a contended key, first wait for the turn."""
+        if (
+            self._turns.contended
+            and not batches[0].watched
+            and (turn := self._turns.needed_for(_written_keys(batches)))
+        ):
+            return self._commit_after(turn, batches, locks)
+        return self._commit(batches, locks)
+
+    async def _commit_after(
+        self, turn: Turn, batches: Sequence[CommandBatch], locks: ScriptLocks | None
+    ) -> list[list[Reply]]:
+        """Wait for the turn, and commit the batches together with those that have arrived meanwhile."""
+        commit, queue = partial(self._commit, locks=locks, turn=turn), batches[0].queue
+        try:
+            await turn.wait()
+            return await (commit(batches) if queue is None else queue[0].commit_with_waiting(queue[1], batches, commit))
+        finally:
+            turn.reserved.release()
+
+    async def _commit(
+        self, batches: Sequence[CommandBatch], locks: ScriptLocks | None = None, turn: Turn | None = None
+    ) -> list[list[Reply]]:
         """Execute batches with one commit, publish their messages, and return the replies of each batch.
 
-        If that commit is refused, it executes smaller parts one after the other where that can help. A write on a busy
-        key can first pause; see KeyBackoff. `locks` is given if the batches have scripts.
+        If that commit is refused, it executes smaller parts one after the other where that can help. `locks` is given
+        if the batches have scripts.
         """
         is_divisible = len(batches) == 1 and batches[0].is_divisible
-        key = next(iter(batches[0].keys), None) if batches[0].writes else None
-        if key in self._backoff.streaks and (pause_s := self._backoff.pause_s(key, machine.monotonic_s())):
-            await asyncio.sleep(pause_s)
-        used, began_s = await self._used_rows(batches), machine.monotonic_s()
+        used = await self._used_rows(batches)
         if locks is None:
             run: _Execution = partial(self._outcomes, batches)
         else:
-            run = partial(self._script_outcomes, batches, locks, used, count(1))
+            run = partial(self._script_outcomes, batches, locks, used)
         attempts = Attempts[list[_Outcome]](
             self.rows,
             self.recent,
@@ -218,6 +241,9 @@ class Executor:
             is_shared=len(batches) > 1,
             has_watch=bool(batches[0].watched),
         )
+        if turn is not None:
+            attempts.reserved = turn.reserved
+            turn.fill(used, [key for batch in batches for key in batch.keys])
         try:
             outcomes: list[_Outcome] | RedisError | ZkvError = await attempts.result()
         except (RedisError, ZkvError) as error:
@@ -226,8 +252,8 @@ class Executor:
             attempts.release(outcomes)
             return await self._after_refusal(batches, locks, outcomes)
         attempts.release()
-        if attempts.written and (len(batches) > 1 or key in self._backoff.streaks):
-            self._backoff.committed(key, began_s, machine.monotonic_s(), has_conflicted=attempts.has_conflicted)
+        if attempts.reserved is not None:
+            self._turns.committed(attempts.reserved.changed, attempts.written)
         self._pass_on(attempts, batches, outcomes)
         if any(outcome.messages for outcome in outcomes):
             await self._publish(batches, outcomes)
@@ -350,24 +376,18 @@ class Executor:
         batches: Sequence[CommandBatch],
         locks: ScriptLocks,
         rows: UsedRows,
-        misses: Iterator[int],
         working_set: WorkingSet,
     ) -> list[_Outcome]:
         """Run batches with scripts on one working set.
 
         A conflict or a missing page of one script makes all of them run again. So this raises Abandoned, which makes
-        the caller try halves, after several missing pages or if a slow script shares the commit.
+        the caller try halves, if a slow script shares the commit.
         """
         used, may_halve = WorkingSetMemory(working_set), len(batches) > 1 or batches[0].is_divisible
         if may_halve and any(runner.is_slow for batch in batches for runner in batch.runners):
             raise Abandoned("a script is too slow to share a commit")
-        try:
-            with locks:
-                outcomes = [await self._script_outcome(working_set, batch, used) for batch in batches]
-        except Missing:
-            if next(misses) > limits.SHARED_MISSES_MAX and may_halve:
-                raise Abandoned("the scripts lack too many pages to share a commit") from None
-            raise
+        with locks:
+            outcomes = [await self._script_outcome(working_set, batch, used) for batch in batches]
         if not rows.is_reserved:  # otherwise a command that has a lock can be waiting for this commit
             await locks.ended()
         return outcomes

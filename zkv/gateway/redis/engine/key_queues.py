@@ -17,6 +17,8 @@ from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import Reply
 from zkv.net import machine
 
+Commit = Callable[[Sequence[CommandBatch]], Awaitable[list[list[Reply]]]]
+
 
 class _Waiter(NamedTuple):
     """A client that waits for a key.
@@ -40,18 +42,21 @@ class KeyQueues:
     `commit` executes several batches with one commit, and returns the replies of each.
     """
 
-    def __init__(self, commit: Callable[[Sequence[CommandBatch]], Awaitable[list[list[Reply]]]]) -> None:
+    def __init__(self, commit: Commit) -> None:
         self.commit = commit
         self.waiting: dict[Hashable, deque[_Waiter]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
     def join(self, key: Hashable, batch: CommandBatch | None) -> asyncio.Future[list[Reply]]:
-        """Queue a batch for a key that is in use. The future has its replies, or raises Unavailable.
+        """Queue a batch for a key. The future has its replies, or raises Unavailable.
 
         With `batch` None, the future ends with no replies when the caller has got the key as a lock.
         """
         result: asyncio.Future[list[Reply]] = asyncio.get_running_loop().create_future()
+        is_free = self.try_lock(key)
         self.waiting[key].append(_Waiter(batch, result, machine.monotonic_s()))
+        if is_free:
+            self.release(key, None)
         return result
 
     def try_lock(self, key: Hashable) -> bool:
@@ -84,46 +89,68 @@ class KeyQueues:
             result = waiting.popleft().result
             if not result.cancelled():
                 result.set_exception(Unavailable(outage.what))
-        together: list[_Waiter] = []
-        further_keys = 0
-        while waiting and len(together) < limits.COMMANDS_OF_KEY_MAX:
-            if together:
-                further_keys += _further_keys(together[0].batch, waiting[0].batch)
-                if waiting[0].batch is None or further_keys > limits.FURTHER_KEYS_MAX:
-                    break
-            waiter = waiting.popleft()
-            if waiter.result.cancelled():
-                continue
-            if waiter.batch is None:
-                waiter.result.set_result([])
-                return
-            together.append(waiter)
-        if not together:
+        while waiting and waiting[0].result.cancelled():
+            waiting.popleft()
+        if not waiting:
             del self.waiting[key]
             return
+        first = waiting.popleft()
+        if first.batch is None:
+            first.result.set_result([])
+            return
+        first.batch.queue = self, key
+        together = [first, *_take_sharing(waiting, [first.batch])]
         task = asyncio.get_running_loop().create_task(self._commit_together(key, together))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
+    async def commit_with_waiting(
+        self, key: Hashable, batches: Sequence[CommandBatch], commit: Commit
+    ) -> list[list[Reply]]:
+        """Commit the batches that hold a key together with those that now wait for it. Returns their own replies."""
+        return await _commit_and_reply(commit, batches, _take_sharing(self.waiting[key], batches))
+
     async def _commit_together(self, key: Hashable, waiting: Sequence[_Waiter]) -> None:
-        batches = [waiter.batch for waiter in waiting if waiter.batch is not None]
         try:
-            for waiter, replies in zip(waiting, await self.commit(batches), strict=True):
-                if not waiter.result.done():
-                    waiter.result.set_result(replies)
-        except Exception as error:  # a bug: each connection answers it
-            for waiter in waiting:
-                if not waiter.result.done():
-                    waiter.result.set_exception(error)
+            with suppress(Exception):  # the waiters have got it
+                await _commit_and_reply(self.commit, (), waiting)
         finally:
-            for waiter in waiting:
-                waiter.result.cancel()
-            self.release(key, batches[-1].outage)
+            last = waiting[-1].batch
+            self.release(key, None if last is None else last.outage)
 
 
-def _further_keys(first: CommandBatch | None, other: CommandBatch | None) -> int:
-    """The number of keys that another batch adds to the commit of the first."""
-    return 0 if first is None or other is None else len(other.keys.keys() - first.keys.keys())
+def _take_sharing(waiting: deque[_Waiter], batches: Sequence[CommandBatch]) -> list[_Waiter]:
+    """Remove and return the first waiters, as far as they fit one commit with these batches."""
+    keys, taken = batches[0].keys.keys(), list[_Waiter]()
+    further_keys = sum([len(one.keys.keys() - keys) for one in batches[1:]])
+    while waiting and (batch := waiting[0].batch) and len(batches) + len(taken) < limits.COMMANDS_OF_KEY_MAX:
+        further_keys += len(batch.keys.keys() - keys)
+        if further_keys > limits.FURTHER_KEYS_MAX:
+            break
+        waiter = waiting.popleft()
+        if not waiter.result.cancelled():
+            taken.append(waiter)
+    return taken
+
+
+async def _commit_and_reply(
+    commit: Commit, own: Sequence[CommandBatch], waiting: Sequence[_Waiter]
+) -> list[list[Reply]]:
+    """Commit the caller's `own` batches and those of the waiters, who get their replies. Returns the other replies."""
+    try:
+        replies = await commit([*own, *[waiter.batch for waiter in waiting if waiter.batch is not None]])
+        for waiter, reply in zip(waiting, replies[len(own) :], strict=True):
+            if not waiter.result.done():
+                waiter.result.set_result(reply)
+        return replies[: len(own)]
+    except Exception as error:  # a bug: each connection answers it
+        for waiter in waiting:
+            if not waiter.result.done():
+                waiter.result.set_exception(error)
+        raise
+    finally:
+        for waiter in waiting:
+            waiter.result.cancel()
 
 
 class ScriptLocks:
@@ -166,6 +193,6 @@ class ScriptLocks:
         """If the keys were released while the scripts ran, increase `hold_s`, and try to take them for the commit."""
         if len(self._locked) < len(self._keys):
             took_s = max(machine.monotonic_s() - self._began_s, self.hold_s)
-            self.hold_s = min(2 * took_s, limits.SCRIPT_S_MAX + limits.SCRIPT_COMMANDS_S_MAX)
+            self.hold_s = min(2 * took_s, limits.SCRIPT_S_MAX)
             with suppress(Unavailable):  # the commit needs no lock, and reports the outage by itself
                 await self.lock()

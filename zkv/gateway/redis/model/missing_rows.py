@@ -44,6 +44,14 @@ class MissingIsUpgraded(Missing):
     """A command needs a finished upgrade. The cluster must be asked again before the command is refused."""
 
 
+class LoadFailed(Missing):
+    """The load for a paused run has raised `error`. No handler may take that as the reply of its half-done command."""
+
+    def __init__(self, error: Exception) -> None:
+        super().__init__(())
+        self.error = error
+
+
 class MissingNames(Exception):
     """A run needs names of keys. The caller awaits `load`, and then repeats the run."""
 

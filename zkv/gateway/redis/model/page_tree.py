@@ -23,7 +23,7 @@ class Source(Protocol):
     """The stored pages of one paged list. The methods raise Missing."""
 
     def require(self, level: int, numbers: Sequence[int], ahead: Sequence[int] = ()) -> None:
-        """Raise Missing unless these pages are loaded. `ahead` names further pages to load with them."""
+        """Load these pages, or raise Missing. `ahead` names further pages to load with them."""
 
     def read(self, level: int, number: int) -> Sequence[Any] | None:
         """The items of a leaf or the columns of a branch. None: there is no such row."""
@@ -50,6 +50,7 @@ class PageTree(Generic[T]):
         self.separator_bytes = separator_bytes
         self.leaves: dict[int, Leaf] = {}  # those that were read or made, by number
         self._length = root.count
+        self._leaves_read = 0
 
     def __len__(self) -> int:
         return self._length
@@ -72,7 +73,7 @@ class PageTree(Generic[T]):
         while level:
             wanted = [one for branch, first in level for one in _overlapping(branch, first, start, stop)]
             numbers = [branch.numbers[at] for branch, at, _ in wanted if branch.numbers[at] not in branch.children]
-            if numbers:
+            if len(numbers) > 1:
                 self._source().require(level[0][0].level - 1, numbers)
             level = []
             for branch, at, first in wanted:
@@ -205,14 +206,16 @@ class PageTree(Generic[T]):
         if child is not None:
             return child
         source, level = self._source(), branch.level - 1
-        if not level and len(self.leaves) >= _LEAVES_BEFORE_AHEAD:
-            source.require(0, (number,), branch.numbers[at + 1 : at + limits.PAGES_AHEAD])
+        if not level and self._leaves_read >= _LEAVES_BEFORE_AHEAD:
+            first = at - at % limits.PAGES_AHEAD  # an aligned block serves reads in either direction, and in none
+            source.require(0, (number,), branch.numbers[first : first + limits.PAGES_AHEAD])
         stored = source.read(level, number)
         if stored is None:
             raise source.absent()
         if level:
             child = Branch(number, level, stored, is_stored=True)
         else:
+            self._leaves_read += 1
             child = self.leaves[number] = Leaf(number, cast(list[Any], stored), branch.sizes[at], is_stored=True)
         if child.count != branch.counts[at]:
             raise OutdatedPage(f"page {number} has {child.count} items in place of {branch.counts[at]}")

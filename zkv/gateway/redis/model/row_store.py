@@ -101,8 +101,14 @@ class Rows(Protocol):
 
     async def reserve(
         self, reservation: Reservation, rows: Sequence[RowAddress], written: Container[RowAddress]
-    ) -> None:
-        """Delay other writes of these rows until the commit or `release`. The `written` rows are held exclusively."""
+    ) -> Loaded | None:
+        """Delay other writes of these rows until the commit or `release`. The `written` rows are held exclusively.
+
+        Returns the rows if the replies had them all. It raises no error.
+        """
+
+    def renew(self, reservation: Reservation) -> None:
+        """Renew a reservation in the background."""
 
     def release(self, reservation: Reservation) -> None:
         """End a reservation in the background."""

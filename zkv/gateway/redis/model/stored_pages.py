@@ -10,7 +10,7 @@ from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import Collection
 from zkv.gateway.redis.model.large_elements import loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import LargeString
-from zkv.gateway.redis.model.missing_rows import Missing, MissingPage
+from zkv.gateway.redis.model.missing_rows import MissingPage
 from zkv.gateway.redis.model.page_tree import Key
 from zkv.gateway.redis.model.pages import Branch, Leaf
 from zkv.gateway.redis.model.row_store import RowAddress
@@ -29,6 +29,9 @@ class PageRows(Protocol):
     def is_known(self, address: RowAddress) -> bool:
         """Whether the row is loaded or cached."""
 
+    def load(self, addresses: Sequence[RowAddress], ahead: Iterable[RowAddress] = ()) -> None:
+        """Pause until these rows and those `ahead` are loaded, or raise Missing."""
+
     def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
         """Decode a row that is loaded or cached. Returns None if the row does not exist."""
 
@@ -45,9 +48,9 @@ class StoredPages:
         self._part = part
 
     def require(self, level: int, numbers: Sequence[int], ahead: Sequence[int] = ()) -> None:
-        """Raise Missing unless these pages are loaded or cached. `ahead` names further pages to load with them."""
+        """Load those of these pages that are not known yet. `ahead` names further pages to load with them."""
         if missing := [*self._unknown(level, each(numbers))]:
-            raise Missing(missing, self._unknown(level, ahead))
+            self._rows.load(missing, self._unknown(level, ahead))
 
     def _unknown(self, level: int, numbers: Iterable[int]) -> Iterator[RowAddress]:
         """Yield the pages that must be loaded. It is lazy, because most lists of pages ahead are never used."""
@@ -56,10 +59,10 @@ class StoredPages:
                 yield address
 
     def read(self, level: int, number: int) -> Sequence[Any] | None:
-        """Return a leaf's items or a branch's columns, or None without a row. Raises Missing if not loaded."""
+        """Return a leaf's items or a branch's columns, or None without a row. Can raise Missing."""
         address = self._address(level, number)
         if not self._rows.is_known(address):
-            raise Missing([address])
+            self._rows.load([address])
         return self._rows.page(address, r.decode_branch if level else r.decode_page)
 
     def absent(self) -> Exception:

@@ -4,7 +4,7 @@ Each change of a page also changes its metadata row. So a page belongs to a vers
 read at one moment, or if the metadata row had that version before and after the page was read.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
 from zkv.budget import Charge
@@ -19,6 +19,7 @@ from zkv.gateway.redis.protocol import limits
 from zkv.limits import SMALL_WORK_BYTES
 
 ROW_BYTES: Final = 320  # the memory of a loaded row, besides its value
+_FEW_GUESSES: Final = 0.25  # of the known rows; a run that finds more new keys has paid for its repetition
 
 
 class UsedRows:
@@ -35,7 +36,12 @@ class UsedRows:
     - `is_one_moment`: all loaded rows were current at the same time, so a read needs no further check
     - `only_keys`: the commands use no content of strings, so loaded rows can lack it and do not enter `recent`
     - `command` names the command for NewKeys, and `charge` counts the memory in the budget of the process
+    - `load_now` pauses the present run until rows are loaded; it is None if the run cannot pause
+    - `key_pauses`: for how many more unknown keys a run that can pause does so; it takes further ones as absent
     """
+
+    load_now: Callable[[Sequence[RowAddress]], None] | None = None
+    key_pauses = 0
 
     def __init__(self, recent: RecentRows | None, new_keys: NewKeys, command: CommandKind) -> None:
         self.recent = recent
@@ -45,7 +51,6 @@ class UsedRows:
         self._new_keys = new_keys
         self._command = command
         self._has_changed = False
-        self.has_restarted = False
         self.is_reserved = False  # other writes of the loaded keys wait for the commit
         self.wanted: Sequence[RowAddress] = ()
         self.loaded: dict[RowAddress, StoredRow | None] = {}
@@ -129,6 +134,9 @@ class UsedRows:
             self.assumed |= dict.fromkeys(guessed)
             return True
         self.wanted = list(guessed)
+        if guessed:
+            known = len(self.loaded) + len(self.assumed)
+            self.key_pauses = known if len(guessed) <= known * _FEW_GUESSES else 0
         return not guessed
 
     def _is_new(self, address: RowAddress) -> bool:
@@ -188,6 +196,13 @@ class UsedRows:
             self._new_keys.found(self._command, is_new=not any(rows.values()))
         return not has_changed
 
+    def extend(self, load: Loaded) -> None:
+        """Add the rows for which a run has paused. They were not known before. Raises Overloaded."""
+        self.loaded.update(load.rows)
+        self.is_one_moment = False
+        self._row_bytes += load.size
+        self.charge.require(self.charge.size + load.size)
+
     def has_loaded(self, rows: RowsByAddress) -> bool:
         """Whether all these rows were loaded, with the same versions."""
         loaded = self.loaded
@@ -220,7 +235,6 @@ class UsedRows:
         used = [*dict.fromkeys((*self.loaded, *self.assumed, *self.wanted))]
         self.wanted = used if len(used) <= limits.LOAD_ROWS_MAX else _metadata_among(used)
         self.loaded, self.assumed, self.names, self.recent = {}, {}, {}, None
-        self.has_restarted = True
         self.content, self._row_bytes = kept, sum(map(len, kept.values()))
 
 

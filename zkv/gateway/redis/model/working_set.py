@@ -2,11 +2,11 @@
 
 A key that is not loaded is taken as absent, so that one run finds most of the keys that it needs. A page that is not
 loaded raises `Missing`. In both cases the caller loads the rows, and runs the commands again on a new working set. So a
-handler must have no effect outside its working set.
+handler must have no effect outside its working set. After a few repetitions, a run pauses for its loads instead.
 """
 
 from bisect import bisect_left, insort
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from hashlib import blake2b
 from itertools import islice
@@ -28,6 +28,7 @@ from zkv.gateway.redis.model.keyspace_event_rows import EventLog, key_of
 from zkv.gateway.redis.model.large_elements import LeafReader, loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, Span, String, stored_string
 from zkv.gateway.redis.model.missing_rows import (
+    Missing,
     MissingContent,
     MissingDigest,
     UnrecordedExpiry,
@@ -460,11 +461,20 @@ class WorkingSet:
         used.assumed[address] = used.recent[address]
         return True
 
+    def load(self, addresses: Sequence[RowAddress], ahead: Iterable[RowAddress] = ()) -> None:
+        """Pause until these rows and those `ahead` are loaded. Raises Missing if the run cannot pause."""
+        if self._used.load_now is None:
+            raise Missing(addresses, ahead)
+        self._used.load_now([*dict.fromkeys((*addresses, *ahead))])
+
     def _row(self, address: RowAddress) -> StoredRow | None:
-        if not self.is_known(address):
-            self.guessed[address] = None
-            return None
         used = self._used
+        if not self.is_known(address):
+            if not used.key_pauses or used.load_now is None:
+                self.guessed[address] = None
+                return None
+            used.key_pauses -= 1
+            self.load([address])
         return used.assumed[address] if address in used.assumed else used.loaded[address]
 
     def _metadata(self, address: RowAddress) -> StoredRow | None:

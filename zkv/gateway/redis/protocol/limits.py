@@ -52,9 +52,8 @@ PIPELINE_COMMANDS_MAX = 100  # At most this many commands of a pipeline share a 
 PIPELINE_SCRIPTS_MAX = 16  # At most this many scripts of a pipeline share a commit.
 PIPELINE_SCRIPTS_S = 0.1  # after scripts of a pipeline have run for so long, the next ones get another commit
 SHARED_SCRIPT_S = 0.5  # a script whose runs have used so much CPU time runs again only with a commit of its own
-# Scripts that share a commit run again when they need a page that is not loaded. After this many such runs, they are
-# executed in two halves.
-SHARED_MISSES_MAX = 6
+# Commands run again this many times for rows that are not loaded. Afterwards they pause for each load.
+RESTARTS_MAX = 4
 PIPELINE_BYTES_MAX = 256 * 1024  # The commands of a pipeline that share a commit have at most this size together.
 SHORTCUT_COMMANDS_MAX = 1_000  # At most this many GETs or SETs of a pipeline share one request to the cluster.
 # If the values of the GETs in one request exceed this size, fewer GETs share a request.
@@ -77,12 +76,11 @@ CONFLICTS_MAX = 30
 # A command that has reserved its keys fails with LOADING after this many conflicts in spite of that, if it has also
 # tried for 4 s (REQUEST_S).
 RESERVED_CONFLICTS_MAX = 3
-# After this many conflicts, commands reserve their keys. Quick commands mostly succeed earlier.
-UNRESERVED_CONFLICTS = 4
-UNRESERVED_S = 0.05  # commands that have taken so long reserve their keys after a conflict
-KEY_STREAK_S = 0.2  # after commits of one key for so long without a break, a gateway pauses for the other gateways
-KEY_SHARED_S = 10.0  # A key counts as shared with other gateways for this long after a conflict.
-UNSHARED_STREAKS = 5  # For a key that is not shared, a gateway pauses only after this many streaks of commits.
+# Commands that have taken so long reserve their keys after a conflict, even if an outdated cache can be its cause.
+UNRESERVED_S = 0.25
+RENEWAL_S = 0.25  # between two renewals of a reservation
+RESERVED_READ_ROWS_MAX = 32  # A gateway reads at most this many rows with the request that reserves them.
+CONTENDED_S = 2.0  # A gateway takes turns at a key until no other writer has changed it for this long.
 
 # How long a job list of `--redeliver` keeps a popped element without an acknowledgement. Then the next blocking pop
 # returns it to the list.
@@ -135,13 +133,13 @@ SWEEP_COMMITS_MAX = 20
 SCRIPT_S_MAX = 2.0
 # This limits the gateway's CPU time for the commands of one run of a script. Above it, the script is killed and writes
 # nothing.
-SCRIPT_COMMANDS_S_MAX = 4.0
+SCRIPT_COMMANDS_S_MAX = 30.0
 # This limits the CPU time of all scripts of one command or transaction, with their commands and their repetitions after
 # a conflict or a missing key. Above it, the script is killed and writes nothing.
-SCRIPT_ATTEMPTS_S_MAX = 10.0
+SCRIPT_ATTEMPTS_S_MAX = 90.0
 # The scripts of one command or transaction have a worker for at most this wall-clock time, including their repetitions.
 # It matters if the machine is busy or the worker is stopped. Above it, the script is killed and writes nothing.
-SCRIPT_WALL_S_MAX = 60.0
+SCRIPT_WALL_S_MAX = 180.0
 # This limits the memory of the Lua values of a script, with garbage. Above it, the script is killed and writes nothing.
 SCRIPT_MEMORY_BYTES_MAX = 256 * 1024 * 1024
 # This limits the address space of a worker process on Linux, which also bounds the memory outside Lua. Above it, the
@@ -152,7 +150,7 @@ SCRIPT_WORKER_BYTES_MAX = 512 * 1024 * 1024
 SCRIPT_MESSAGE_BYTES_MAX = 32 * 1024 * 1024
 # This limits the size of the keys, uncommitted writes, messages and results of the scripts of one command or
 # transaction. Each key counts 500 bytes. Above it, the script is killed and writes nothing.
-SCRIPT_DATA_BYTES_MAX = 64 * 1024 * 1024
+SCRIPT_DATA_BYTES_MAX = 128 * 1024 * 1024
 # This limits the size of the sources of the scripts that a gateway keeps, and as much for libraries. Above it, the
 # least recently used ones are dropped. EVALSHA of a dropped script replies NOSCRIPT, unless SCRIPT LOAD has stored it.
 SCRIPTS_BYTES_MAX = 32 * 1024 * 1024

@@ -14,6 +14,7 @@ import msgspec
 import zkv
 from zkv.gateway.redis.commands.scripts import messages as m
 from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.pauses import can_pause, own_cpu_s
 from zkv.gateway.redis.protocol.time_slices import TimeSlice
 from zkv.net import machine
 
@@ -73,6 +74,7 @@ class WorkerProcess(asyncio.Protocol):
         self._input = bytearray()
         self._ask: m.Ask | None = None
         self._left_s = 0.0
+        self._has_input: asyncio.Event | None = None  # set if `run` answers the questions itself
         self._outcome: asyncio.Future[m.Outcome | None] | None = None  # None: the process has closed its socket
 
     @property
@@ -93,10 +95,21 @@ class WorkerProcess(asyncio.Protocol):
             if self._process is None:
                 await self._start()
             self._send(request, min(left_s, limits.SCRIPT_S_MAX))
+            if can_pause():
+                await self._answer_until(waiting)
             outcome = await waiting
         finally:
-            self._ask = self._outcome = None
+            self._ask = self._outcome = self._has_input = None
         return await self._cause_of_exit() if outcome is None else outcome
+
+    async def _answer_until(self, outcome: "asyncio.Future[m.Outcome | None]") -> None:
+        """Answer the questions in the task of the script, where a command can pause for a load."""
+        has_input = self._has_input = asyncio.Event()
+        outcome.add_done_callback(lambda _: has_input.set())
+        while not outcome.done():
+            has_input.clear()
+            self._answer()
+            await has_input.wait()
 
     async def _start(self) -> None:
         environment = {name: os.environ[name] for name in _INHERITED if name in os.environ}
@@ -144,6 +157,12 @@ class WorkerProcess(asyncio.Protocol):
         Answering here, and not in `run`, saves a pass of the loop.
         """
         self._input += data
+        if self._has_input is None:
+            self._answer()
+        else:
+            self._has_input.set()
+
+    def _answer(self) -> None:
         time_slice = TimeSlice()
         try:
             while self._handle_next() and self._input:
@@ -167,7 +186,7 @@ class WorkerProcess(asyncio.Protocol):
             raise WorkerFailed(_UNEXPECTED)
         if len(self._input) < end:
             return False
-        began_s = machine.thread_cpu_s()
+        began_s = own_cpu_s()
         message = self._take_message(end)
         if not isinstance(message, m.Question):
             self.used_s += reported_s if reported_s >= 0 else self._left_s  # also for nan
@@ -178,7 +197,7 @@ class WorkerProcess(asyncio.Protocol):
             answer = self._ask(message)
             if type(message) is not m.Statement:
                 self._send(answer, 0)
-            self.used_s += machine.thread_cpu_s() - began_s
+            self.used_s += own_cpu_s() - began_s
         return True
 
     def _take_message(self, end: int) -> m.Question | m.Outcome:
@@ -240,26 +259,29 @@ class LocalWorker:
         self._engine = Engine(_settings(), self._answer, lambda: machine.monotonic_s() > self._deadline_s)
         self._deadline_s = 0.0
         self._ask: m.Ask | None = None
-        self._error: Exception | None = None
+        self._error: BaseException | None = None
 
     async def run(self, request: m.Request, ask: m.Ask, left_s: float) -> m.Outcome:
         """Run a request in this process, with `ask` for its questions and at most `left_s`, and return the outcome."""
         await asyncio.sleep(0)  # other commands run meanwhile, as with a process
-        began_s = machine.monotonic_s()
-        self._ask, self._deadline_s = ask, began_s + min(left_s, limits.SCRIPT_S_MAX)
+        granted_s = min(left_s, limits.SCRIPT_S_MAX)
+        self._ask, self._deadline_s = ask, machine.monotonic_s() + granted_s
         outcome = self._engine.handle(m.decode_in_worker(m.encode(request)))
-        self._ask, self.used_s = None, machine.monotonic_s() - began_s
+        self._ask, self.used_s = None, machine.monotonic_s() - self._deadline_s + granted_s
         if self._error is not None:
             raise self._error
         return cast(m.Outcome, m.decode_in_gateway(m.encode(outcome)))
 
     def _answer(self, question: m.Question) -> m.Answer:
         assert self._ask is not None
+        asked_s = machine.monotonic_s()
         try:
             answer: m.Answer = m.decode_in_worker(m.encode(self._ask(m.decode_in_gateway(m.encode(question)))))
-        except Exception as error:  # `run` raises it
+        except BaseException as error:  # `run` raises it
             self._error = error
             return m.Answer(None, is_aborted=True)
+        if can_pause():
+            self._deadline_s += machine.monotonic_s() - asked_s
         return m.NO_ANSWER if type(question) is m.Statement else answer
 
     def interrupt(self, error: Exception) -> None:

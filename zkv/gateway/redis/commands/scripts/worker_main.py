@@ -21,6 +21,7 @@ from zkv.net import machine
 
 _NICE: Final = 5  # the gateway comes first; with much more, scripts would hardly run on a busy machine
 _EXTENSION_S: Final = 0.01  # of the timer, at least
+_CONVERSION_S: Final = 0.000_05  # is spared for each question, whose words and reply pass between Lua and Python
 
 
 class _Timer:
@@ -35,7 +36,7 @@ class _Timer:
     def spare(self, since_s: float) -> None:
         """Extend the limit by the CPU time used since `since_s`. Small extensions wait until they add up to 10 ms."""
         now_s = machine.thread_cpu_s()
-        self._spared_s += now_s - since_s
+        self._spared_s += now_s - since_s + _CONVERSION_S
         if self._spared_s >= _EXTENSION_S:
             self._end_s, self._spared_s = self._end_s + self._spared_s, 0.0
             signal.setitimer(signal.ITIMER_PROF, max(self._end_s - now_s, 1e-6))
@@ -75,12 +76,12 @@ class _Gateway:
 
     def ask(self, question: m.Question) -> m.Answer:
         """Send a question and wait for its answer. A Statement is only buffered, until the next other message."""
+        since_s, answer = machine.thread_cpu_s(), m.NO_ANSWER
         if type(question) is m.Statement:
             self._add(question, 0)
-            return m.NO_ANSWER
-        since_s = machine.thread_cpu_s()
-        self.send(question, 0)
-        answer: m.Answer = self.receive()[0]
+        else:
+            self.send(question, 0)
+            answer = self.receive()[0]
         self.timer.spare(since_s)
         return answer
 

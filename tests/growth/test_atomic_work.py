@@ -1,0 +1,124 @@
+"""What large scripts and transactions cost, and how Redis gateways share a key."""
+
+import asyncio
+from collections import Counter
+from contextlib import closing
+
+import pytest
+
+from tests.growth.cluster import CountedCluster, pass_time
+from tests.growth.meters import BYTES_SENT, ROWS
+from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
+from zkv.gateway.redis.commands.registry import Context
+from zkv.gateway.redis.protocol import limits
+
+pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
+
+COMMANDS = "commands run"
+SCHEDULE = """local jobs = redis.call('ZRANGEBYSCORE', KEYS[1], 1, 2)
+for _, job in ipairs(jobs) do redis.call('ZADD', KEYS[1], 0, job) redis.call('RPUSH', KEYS[2], job) end
+return #jobs"""
+EMPTY = """local count = 0
+for job in function() return redis.call('LPOP', KEYS[1]) or nil end do count = count + redis.call('DEL', job) end
+return count"""
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    monkeypatch.setattr(limits, "PAGE_BYTES", 2_000)
+    with closing(CountedCluster(("redis",))) as cluster:
+        call = Context.call
+        monkeypatch.setattr(Context, "call", lambda *arguments: cluster.counts.update([COMMANDS]) or call(*arguments))
+        yield cluster
+
+
+async def send(cluster, gateway, commands, expected=None):
+    reply = (await (await cluster.driver.redis(gateway)).send(commands, 60))[-1]
+    assert expected in (None, reply)
+
+
+def strings(names):
+    return ("MSET", *[word for name in names for word in (name, "old")])
+
+
+def delete_pattern(key, names):
+    return [strings(names)], [("MULTI",), *[("DEL", name) for name in names], ("EXEC",)], [1] * len(names)
+
+
+def schedule(key, names):
+    return (
+        [("ZADD", key, *[word for name in names for word in ("1", name)])],
+        [("EVAL", SCHEDULE, "2", key, key + ":due")],
+        len(names),
+    )
+
+
+def empty(key, names):
+    return [strings(names), ("RPUSH", key, *names)], [("EVAL", EMPTY, "1", key)], len(names)
+
+
+@pytest.mark.parametrize("case", [delete_pattern, schedule, empty])
+def test_cost_is_linear_in_the_keys(cluster, case):
+    costs = []
+    for count in (1_500, 4_500):
+        fill, work, expected = case(f"jobs{count}", [f"{count:04}:{number:030}" for number in range(count)])
+        cluster.run(send(cluster, 1, fill))
+        costs.append(cluster.run(send(cluster, 0, work, expected)))
+    for name in (COMMANDS, ROWS, BYTES_SENT):
+        assert costs[1][name] <= 4 * costs[0][name], costs
+
+
+@pytest.mark.parametrize("keys", [1, 100])
+def test_slow_transaction_keeps_its_turn_beside_a_writer(cluster, monkeypatch, keys):
+    commit, slow = ClusterRows.commit, []
+
+    async def late(self, required, *rest):
+        if len(required) > 1:
+            slow.append(await pass_time(2.5))
+        return await commit(self, required, *rest)
+
+    async def both():
+        commands = [("MULTI",), ("LREM", "jobs", "1", "old"), ("EXISTS", *map(str, range(keys))), ("EXEC",)]
+        retry, pushes = asyncio.create_task(send(cluster, 0, commands, [1, 0])), 0
+        while not retry.done():
+            await send(cluster, 1, [("LPUSH", "jobs", "new")])
+            await pass_time(0.2)
+            pushes += 1
+        await retry
+        await send(cluster, 1, [("LLEN", "jobs")], pushes)
+
+    cluster.run(send(cluster, 1, [("RPUSH", "jobs", "old")]))
+    monkeypatch.setattr("zkv.limits.RESERVED_KEYS_MAX", 10)
+    monkeypatch.setattr(ClusterRows, "commit", late)
+    cluster.run(both())
+    assert len(slow) == 2
+
+
+@pytest.mark.parametrize(
+    "command", [("INCR", "k"), ("LPUSH", "k", "x" * 20), ("EVAL", "return redis.call('INCR', KEYS[1])", "1", "k")]
+)
+def test_gateways_take_turns_with_their_waiting_commands(cluster, monkeypatch, command):
+    commit, commits, replies = ClusterRows.commit, Counter(), {}
+
+    async def counted(*arguments):
+        versions = await commit(*arguments)
+        commits[versions is not None] += 1
+        return versions
+
+    async def work(gateway):
+        connection = await cluster.driver.redis(gateway)
+        while len(replies) < 400:
+            (reply,) = await connection.send([command], 10)
+            assert reply not in replies
+            replies[reply] = gateway
+
+    async def all_clients():
+        await asyncio.gather(*[work(number % 2) for number in range(8)])
+
+    cluster.run(send(cluster, 0, [("SET", "other", "")]))
+    monkeypatch.setattr(ClusterRows, "commit", counted)
+    cluster.run(all_clients())
+    assert sorted(replies) == list(range(1, len(replies) + 1))
+    assert 150 < sum(replies.values()) < 250
+    assert commits[False] < 15, commits
+    assert commits[True] < 140, commits

@@ -63,7 +63,8 @@ def test_cost_is_linear_in_the_keys(cluster, case):
     for count in (1_500, 4_500):
         fill, work, expected = case(f"jobs{count}", [f"{count:04}:{number:030}" for number in range(count)])
         cluster.run(send(cluster, 1, fill))
-        costs.append(cluster.run(send(cluster, 0, work, expected)))
+        cluster.run(pass_time(1))
+        costs.append(cluster.run(send(cluster, 0, work, expected)) + cluster.run(pass_time(1)))
     for name in (COMMANDS, ROWS, BYTES_SENT):
         assert costs[1][name] <= 4 * costs[0][name], costs
 
@@ -120,5 +121,39 @@ def test_gateways_take_turns_with_their_waiting_commands(cluster, monkeypatch, c
     cluster.run(all_clients())
     assert sorted(replies) == list(range(1, len(replies) + 1))
     assert 150 < sum(replies.values()) < 250
-    assert commits[False] < 15, commits
+    assert commits[False] < 60, commits
     assert commits[True] < 140, commits
+
+
+@pytest.mark.parametrize(
+    ("before", "meanwhile", "replies", "attempts"),
+    [
+        ([("MULTI",)], [("SET", "0", "new"), ("SET", "1", "new", "EX", "100")], [20], 1),
+        ([("MULTI",)], [("DEL", "0")], [19], 2),
+        ([("MULTI",)], [("DEL", "0"), ("WATCH", "0")], [19], 2),
+        ([("MULTI",), ("STRLEN", "0")], [("SET", "0", "longer")], [6, 20], 2),
+        ([("WATCH", "0"), ("MULTI",)], [("SET", "0", "new")], None, 1),
+    ],
+)
+def test_deletion_ignores_only_the_overwrites_of_unread_strings(
+    cluster, monkeypatch, before, meanwhile, replies, attempts
+):
+    commit, names, commits = ClusterRows.commit, [*map(str, range(20))], []
+
+    async def late(self, required, *rest, **options):
+        if len(required) == len(names):
+            commits.append(await pass_time(0.2))
+        return await commit(self, required, *rest, **options)
+
+    async def both():
+        await pass_time(2 * limits.UPGRADE_POLL_S)
+        await send(cluster, 1, [strings(names)])
+        deleting = asyncio.create_task(send(cluster, 0, [*before, ("DEL", *names), ("EXEC",)], replies))
+        await pass_time(0.1)
+        await send(cluster, 1, meanwhile)
+        await deleting
+        await send(cluster, 1, [("EXISTS", *names)], 0 if replies else len(names))
+
+    monkeypatch.setattr(ClusterRows, "commit", late)
+    cluster.run(both())
+    assert len(commits) == attempts

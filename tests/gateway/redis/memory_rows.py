@@ -15,13 +15,17 @@ from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.key_listing import ALL_NAMES
 from zkv.gateway.redis.model.key_scan_cursors import Places
 from zkv.gateway.redis.model.keyspace_event_setting import EventSetting
-from zkv.gateway.redis.model.row_store import Loaded, RowAddress, stored_row, version_of
+from zkv.gateway.redis.model.row_store import ANY_STRING, Loaded, RowAddress, stored_row, version_of
 from zkv.gateway.redis.protocol import limits
 from zkv.limits import BATCH_OPERATIONS_MAX
 
 
 def _upload_of(write):
     return write.value.upload if isinstance(write, PutLarge) else 0
+
+
+def _fits(row, version):
+    return row and not row.large and r.is_string(row.value) if version == ANY_STRING else version_of(row) == version
 
 
 class MemoryLargeRows(LargeRows):
@@ -66,7 +70,7 @@ class MemoryRows:
         self.expires_at = {}
         self.now_ms = 0
         self.version = 0
-        self.is_upgraded = self.may_page_consumers = True
+        self.is_upgraded = self.has_protocol_6 = True
         self.events = EventSetting()
         self.quota = Quota("redis-0")
         self.commits = self.loads = self.snapshots = self.listed = 0
@@ -113,7 +117,7 @@ class MemoryRows:
 
     async def hold(self, versions):
         await self.between()
-        return all(version_of(self._get(address)) == version for address, version in versions.items())
+        return all(_fits(self._get(address), version) for address, version in versions.items())
 
     async def reserve(self, reservation, rows, written):
         self.reserved.setdefault(reservation, {}).update({one: one in written for one in rows})

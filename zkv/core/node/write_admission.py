@@ -12,6 +12,7 @@ from zkv.core.shard.atomic_batch import (
     Append,
     AtomicBatch,
     AtomicGroup,
+    CheckFirstByte,
     ExtendTtl,
     PartGroup,
 )
@@ -94,8 +95,12 @@ def unsupported_reason(group: Group, descriptor: ShardDescriptor, me: NodeId, pr
     if not isinstance(group, AtomicGroup | ReadChanges):
         return ""
     for member in (*descriptor.membership.voters, *descriptor.membership.learners):
-        if member.node != me and protocol_of(member.node) < OLDEST_PROTOCOL:
+        if member.node == me or protocol_of(member.node) >= features.FIRST_BYTE_CHECKS.since:
+            continue
+        if protocol_of(member.node) < OLDEST_PROTOCOL:
             return features.not_stated(member.node)
+        if isinstance(group, AtomicGroup) and CheckFirstByte in map(type, group.operations):
+            return f"{features.FIRST_BYTE_CHECKS.text} needs protocol 6: upgrade {member.node}"
     return ""
 
 

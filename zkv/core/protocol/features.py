@@ -31,6 +31,7 @@ POINT_CLOCKS: Final = Feature(5, "the shard clock in a point of a continuous bac
 KEYS_ONLY: Final = Feature(5, "a read of Redis keys without their values")
 RESERVATIONS: Final = Feature(5, "a reservation of keys for a repeated transaction")
 RENEWED_RESERVATIONS: Final = Feature(6, "the renewal of a reservation")
+FIRST_BYTE_CHECKS: Final = Feature(6, "a deletion of Redis strings that ignores their overwrites")
 GARBAGE_SCANS: Final = Feature(6, "a scan of a Redis database that returns only what can be garbage")
 
 # Clients state this one. A node keeps idle sessions while it may serve a client without it.

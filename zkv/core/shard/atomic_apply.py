@@ -11,6 +11,7 @@ from zkv.core.shard.atomic_batch import (
     AtomicBatch,
     AtomicGroup,
     AtomicOperation,
+    CheckFirstByte,
     CheckRange,
     CheckVersion,
     EndUpload,
@@ -41,7 +42,15 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.eviction import is_lock_owner
 from zkv.core.shard.expiry.deletions import ExpiryDeletions
 from zkv.core.shard.expiry.expirations import Expirations
-from zkv.core.shard.key_layout import LARGE_HEADER, NEVER_EVICTED, VERSION_BYTES, WriteBatch, pack_row
+from zkv.core.shard.key_layout import (
+    FLAGS_AT,
+    LARGE_HEADER,
+    NEVER_EVICTED,
+    VERSION_BYTES,
+    WriteBatch,
+    pack_row,
+    unpack_row_with_ttl,
+)
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue, decode_header, encode
 from zkv.core.shard.row_writes import ReadRow, WriteOutcome
 from zkv.core.shard.shard_rows import KEEP_TTL, SAME_ROW, RowChange, ShardRows
@@ -293,7 +302,10 @@ class AtomicApplier:
         return all(type(result) is not Failed for result in results)
 
     def _check_version(self, check: CheckVersion, overlay: Overlay) -> Result:
-        found = _version(overlay.get(self._partition(check.key)))
+        stored = overlay.get(self._partition(check.key))
+        found = _version(stored)
+        if type(check) is CheckFirstByte and _first_byte(stored) != check.first:
+            return Failed(ConditionError.VERSION, found)
         holds = found > 0 if check.version == ANY_VERSION else found == check.version
         return found if holds else Failed(ConditionError.VERSION, found)
 
@@ -338,6 +350,10 @@ def _stored_value(change: RowChange) -> StoredValue | None:
 
 def _version(stored: bytes | None) -> int:
     return int.from_bytes(stored[:VERSION_BYTES], "big") if stored else 0
+
+
+def _first_byte(stored: bytes | None) -> bytes:
+    return b"" if stored is None or stored[FLAGS_AT] & LARGE_HEADER else unpack_row_with_ttl(stored)[0].value[:1]
 
 
 def _without_version(result: Result) -> Result:

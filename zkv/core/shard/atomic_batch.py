@@ -30,6 +30,12 @@ class CheckVersion(Message, tag=5, frozen=True, gc=False):
     version: Annotated[int, Meta(ge=-1, le=2**63 - 1)]
 
 
+class CheckFirstByte(CheckVersion, tag=14, frozen=True, gc=False):
+    """As CheckVersion, and there must be a row whose value is not large and begins with `first`. Protocol version 6."""
+
+    first: Annotated[bytes, Meta(min_length=1, max_length=1)]
+
+
 class CheckRange(Message, tag=6, frozen=True, gc=False):
     """The partition keys [start, end) must still have this fingerprint. Result: `newest`, or Failed.
 
@@ -163,6 +169,7 @@ AtomicOperation = (
     | Delete
     | Increment
     | CheckVersion
+    | CheckFirstByte
     | CheckRange
     | PutWithTtl
     | ExtendTtl

@@ -21,7 +21,7 @@ from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.size_limit import operation_bytes, require_transaction_size
 from zkv.core.client.transactions.transaction import commit_request, parts_s
 from zkv.core.protocol.quotas import Quota, WhenFull
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
+from zkv.core.shard.atomic_batch import ANY_VERSION, AtomicOperation, CheckFirstByte, CheckVersion
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Put
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.key_layout import unpack_row
@@ -41,6 +41,7 @@ from zkv.gateway.redis.model.key_listing import Names
 from zkv.gateway.redis.model.key_scan_cursors import Places
 from zkv.gateway.redis.model.keyspace_event_setting import EventSetting
 from zkv.gateway.redis.model.row_store import (
+    ANY_STRING,
     Loaded,
     PagesOfKey,
     Placed,
@@ -69,6 +70,7 @@ from zkv.monitoring.upgrade_release_checks import all_have_reached
 from zkv.net import machine
 
 T = TypeVar("T")
+_STRING_TYPE: Final = r.encode_string(b"", 0)[:1]
 _REQUESTS_MAX: Final = 4  # the requests of one load in flight; later ones get a time limit of their own
 _LEFT_S_MIN: Final = 0.1  # the least time for a transaction that follows a batch which has met several shards
 
@@ -87,7 +89,7 @@ class ClusterRows:
         self._absent = AbsentRows(lambda addresses: self._commit(_checks(dict.fromkeys(addresses, 0)), []))
         self._small = SmallCommits()
         self.is_upgraded = False
-        self.may_page_consumers = False
+        self.has_protocol_6 = False
         self.events = EventSetting(lambda: self.is_upgraded)
         self._first_changes = FirstChanges(client, self.events)
         self.large = LargeRows(client, self._first_changes)
@@ -95,14 +97,14 @@ class ClusterRows:
         self.to_sweep: dict[PagesOfKey, int] = {}
 
     async def await_upgraded(self) -> None:
-        """Poll the cluster until `is_upgraded` is set, and then until `may_page_consumers` is."""
-        while not self.may_page_consumers:
+        """Poll the cluster until `is_upgraded` is set, and then until `has_protocol_6` is."""
+        while not self.has_protocol_6:
             with suppress(ZkvError):
                 await self.read_is_upgraded()
                 if self.is_upgraded:
                     steps = all_have_reached((await self._client.shard_map()).cluster, "0.5.0", protocol=6)
-                    self.may_page_consumers = await run_async(self._client.ask, steps)
-            await asyncio.sleep(0 if self.may_page_consumers else limits.UPGRADE_POLL_S)
+                    self.has_protocol_6 = await run_async(self._client.ask, steps)
+            await asyncio.sleep(0 if self.has_protocol_6 else limits.UPGRADE_POLL_S)
 
     async def read_is_upgraded(self) -> None:
         """Ask the cluster once whether its upgrade is finished, and if so set `is_upgraded`."""
@@ -447,7 +449,13 @@ def _have_versions(versions: Versions, rows: RowsByAddress) -> bool:
 
 
 def _checks(versions: Versions) -> list[Placed]:
-    return [(address.database, CheckVersion(address.key, version)) for address, version in each(versions.items())]
+    return [
+        (
+            database,
+            CheckFirstByte(key, ANY_VERSION, _STRING_TYPE) if version == ANY_STRING else CheckVersion(key, version),
+        )
+        for (database, key), version in each(versions.items())
+    ]
 
 
 def _parts(addresses: Collection[RowAddress], keys_max: int) -> list[tuple[int, Sequence[bytes]]]:

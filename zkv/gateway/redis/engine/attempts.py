@@ -242,7 +242,7 @@ class Attempts(Generic[T]):
             is_upgraded=self._rows.is_upgraded,
             event_flags=self._rows.events.for_writes(),
         )
-        working_set.may_page_consumers = self._rows.may_page_consumers
+        working_set.has_protocol_6 = self._rows.has_protocol_6
         try:
             result: Any
             if self._restarts >= limits.RESTARTS_MAX and not self._snapshot_ms:
@@ -454,7 +454,7 @@ class Attempts(Generic[T]):
                 return False
         reservation = None if self.reserved is None else self.reserved.reservation
         versions = await self._rows.commit(
-            working_set.required, writes, working_set.flushed, self._may_have_parts, reservation
+            working_set.conditions(), writes, working_set.flushed, self._may_have_parts, reservation
         )
         if versions is None:
             await self._note_failure(working_set, writes)

@@ -102,11 +102,7 @@ class Keys:
 
     def delete(self, key: bytes) -> bool:
         """Delete the key. Returns whether it existed."""
-        entry = self._entry(key)
-        if entry.value is None:
-            return False
-        self._working_set.delete(entry)
-        return True
+        return self._opened().delete_key(self.database, key)
 
     def rename(self, key: bytes, name: bytes) -> None:
         """Move an existing key's value and expiry time to `name`, and replace any value there.

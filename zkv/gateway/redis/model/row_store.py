@@ -1,7 +1,7 @@
 """The interface through which the engine reads and writes rows. `cluster.cluster_rows` implements it."""
 
 from collections.abc import Container, Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.protocol.quotas import Quota, WhenFull
@@ -38,6 +38,7 @@ class StoredRow(NamedTuple):
 
 RowsByAddress = Mapping[RowAddress, StoredRow | None]  # None: there is no such row
 Versions = Mapping[RowAddress, int]  # 0: there is no such row
+ANY_STRING: Final = -1  # in place of a version that a commit requires: the row is that of a string, and is not large
 
 
 class Loaded(NamedTuple):
@@ -67,8 +68,8 @@ class Rows(Protocol):
         """Whether collections may get forms that gateways of release 0.2.0 do not know."""
 
     @property
-    def may_page_consumers(self) -> bool:
-        """Whether the consumers of streams may move into pages, which release 0.4.0 does not know."""
+    def has_protocol_6(self) -> bool:
+        """Whether no process of release 0.4.0 is left, which knows neither paged consumers nor ANY_STRING."""
 
     @property
     def large(self) -> "LargeContent":

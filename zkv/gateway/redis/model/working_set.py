@@ -35,7 +35,15 @@ from zkv.gateway.redis.model.missing_rows import (
     together,
 )
 from zkv.gateway.redis.model.pages import Leaf
-from zkv.gateway.redis.model.row_store import PagesOfKey, Placed, RowAddress, StoredRow, version_of
+from zkv.gateway.redis.model.row_store import (
+    ANY_STRING,
+    PagesOfKey,
+    Placed,
+    RowAddress,
+    StoredRow,
+    Versions,
+    version_of,
+)
 from zkv.gateway.redis.model.stored_pages import PageWrites, StoredPages
 from zkv.gateway.redis.model.stream_consumers import page_consumers
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
@@ -83,7 +91,7 @@ class WorkingSet:
     0.2.0 uses the cluster. For `event_flags`, see EventSetting.for_writes.
     """
 
-    may_page_consumers = False  # see Rows
+    has_protocol_6 = False  # see Rows
     _samples = 0
     _sorted_addresses: list[RowAddress] | None = None  # the entries in order, as of the last `scan`
 
@@ -108,6 +116,7 @@ class WorkingSet:
         self.is_streamed = False  # a reply has a LargeString
         self.has_large_elements = False  # replies can have a LargeElement
         self.copied: list[CopiedString] = []  # the strings of replies that must be copied before the commit
+        self._deleted_strings: dict[RowAddress, int] = {}  # of which the run has seen only that they exist
         self._shown_bytes = 0  # of the large strings that were loaded for replies
         self._bytes = 0  # of the values that were read and made
         self._written_keys = 0
@@ -280,6 +289,23 @@ class WorkingSet:
         self._will_write(entry)
         entry.value, entry.expires_ms = None, 0
 
+    def delete_key(self, database: int, key: bytes) -> bool:
+        """Delete a key without reading its value. Returns whether it existed."""
+        known = len(self.required)
+        entry = self.entry(database, key)
+        if entry.value is None:
+            return False
+        if type(entry.value) is bytes and len(self.required) > known:  # no command or WATCH has used it before
+            self._deleted_strings[entry.address] = ANY_STRING
+        self.delete(entry)
+        return True
+
+    def conditions(self) -> Versions:
+        """Return what the commit requires. If it deletes many strings, other clients may have overwritten them."""
+        if len(self._deleted_strings) < limits.DELETED_STRINGS_MIN or not self.has_protocol_6:
+            return self.required
+        return self.required | self._deleted_strings
+
     def _will_write(self, entry: Entry) -> None:
         """Count a change of a key. Raises RedisError if the commit would certainly have too many keys."""
         self._written_keys += not entry.assignments
@@ -370,6 +396,7 @@ class WorkingSet:
 
         The commit will require that the row is unchanged. Can raise UnrecordedExpiry.
         """
+        self._deleted_strings.pop(address, None)
         row = self._metadata(address)
         if row is None or address in self.expired:
             return 0
@@ -546,7 +573,7 @@ class WorkingSet:
         expires_ms, sweep_ms = entry.expires_ms, 0
         if type(value) is HashValue and len(value.lists) > 1:
             expires_ms, sweep_ms = value.header_ms, value.times.sweep_ms
-        elif type(value) is StreamValue and self.may_page_consumers:
+        elif type(value) is StreamValue and self.has_protocol_6:
             page_consumers(value)
         for one in value.lists:
             one.settle(is_upgraded=self.is_upgraded)

@@ -78,6 +78,7 @@ CONFLICTS_MAX = 30
 RESERVED_CONFLICTS_MAX = 3
 # Commands that have taken so long reserve their keys after a conflict, even if an outdated cache can be its cause.
 UNRESERVED_S = 0.25
+DELETED_STRINGS_MIN = 16  # A commit that deletes this many strings does not conflict with their overwrites.
 RENEWAL_S = 0.25  # between two renewals of a reservation
 RESERVED_READ_ROWS_MAX = 32  # A gateway reads at most this many rows with the request that reserves them.
 CONTENDED_S = 2.0  # A gateway takes turns at a key until no other writer has changed it for this long.

@@ -41,6 +41,7 @@ _SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
     _REDIS + "BRIEF_S": (0,),
     _REDIS + "BRIEF_STEPS": (1,),
     _REDIS + "PAGES_AHEAD": (1, 2),
+    _REDIS + "DELETED_STRINGS_MIN": (1,),
     _REDIS + "RESTARTS_MAX": (0, 1),
     "zkv.limits.COUNTED_ROWS": (5, 20),
     _REDIS + "SEPARATOR_BYTES": (1, 3),

@@ -40,6 +40,8 @@ DEEP_FUNCTIONS = {
 
 # Top level of a process, of a simulation or of a script: every error ends it and is reported as its result.
 TOP_LEVEL = {"zkv/server/run.py", "zkv/lab/sim/run.py", "zkv/gateway/redis/commands/scripts/worker_handles.py"}
+# The paused coroutine raises the error again.
+TOP_LEVEL |= {"zkv/gateway/redis/protocol/pauses.py"}
 # Top level of a client's command: every error becomes its reply and a line of the log.
 TOP_LEVEL |= {f"zkv/gateway/{folder}/connection.py" for folder in ("connections", "http", "mongo", "redis/server")}
 TOP_LEVEL |= {"zkv/gateway/redis/server/command_queue.py"}

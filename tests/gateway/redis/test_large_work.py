@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from zkv.errors import Unavailable
-from zkv.gateway.redis.commands.scripts.worker_handles import LocalWorker, WorkerProcess
 from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.commands.scripts.worker_handles import LocalWorker, WorkerProcess
 from zkv.gateway.redis.engine.attempts import Attempts
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.pauses import can_pause

@@ -1,5 +1,7 @@
 """Commands whose commits fail reserve their keys."""
 
+import asyncio
+
 import pytest
 
 from zkv.gateway.redis.model.row_store import RowAddress
@@ -92,3 +94,43 @@ def test_contention_ends_with_the_name_of_the_key(redis, rows, contend):
     )
     assert len(commits) == 1 + limits.RESERVED_CONFLICTS_MAX
     assert not rows.reserved
+
+
+@pytest.fixture
+def turn(redis, rows, contend, clock):
+    """Makes `total` contended. The reply to a reservation then has its rows, and arrives when the event is set."""
+    commit, arrives = rows.commit, asyncio.Event()
+
+    async def reserve(reservation, addresses, written):
+        load = await rows.load(addresses)
+        await arrives.wait()
+        return load
+
+    contend("total")
+    assert redis("INCR", "total") == 2
+    rows.commit, rows.reserve = commit, reserve
+    return arrives
+
+
+def test_command_that_joins_a_turn_sees_the_writes_before_it(redis, other, remote, turn):
+    first = redis.start("PERSIST", "total")
+    remote("GET", "total"), remote("DEL", "total")
+    joining = other.start("SETNX", "total", 7)
+    remote("GET", "total"), turn.set()
+    assert (redis.finish(first), other.finish(joining)) == (0, 1)
+
+
+def test_turn_outlasts_the_client_that_began_it(redis, other, remote, rows, turn):
+    first, commits = redis.start("INCR", "total"), rows.commits
+    remote("GET", "total")
+    joining = other.start("INCR", "total")
+    remote("GET", "total"), first.cancel(), turn.set()
+    assert (other.finish(joining), rows.commits) == (4, commits + 1)
+
+
+def test_turns_end_without_another_writer(redis, rows, turn, clock):
+    turn.set()
+    assert redis("INCR", "total") == 3
+    clock.now_s += limits.CONTENDED_S
+    rows.reserve = None
+    assert redis("INCR", "total") == 4

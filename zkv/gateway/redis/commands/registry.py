@@ -10,6 +10,7 @@ from zkv.core.access.rules import Right
 from zkv.gateway.redis.commands.flags import PUBLISHES, RUNS_SCRIPT
 from zkv.gateway.redis.commands.keyspace_event_names import add_events
 from zkv.gateway.redis.commands.required_rights import Need
+from zkv.gateway.redis.model.database_rights import DatabaseRights
 from zkv.gateway.redis.model.key_entry import Entry, KeyRead, KeyState
 from zkv.gateway.redis.model.keys import Keys
 from zkv.gateway.redis.model.keyspace_event_setting import has_command_events
@@ -17,7 +18,7 @@ from zkv.gateway.redis.model.large_elements import shown_elements
 from zkv.gateway.redis.model.large_strings import LargeElement, LargeString, Received, String, string_of
 from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
-from zkv.gateway.redis.model.working_set import DatabaseRights, WorkingSet
+from zkv.gateway.redis.model.working_set import WorkingSet
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import RedisError, Reply, above_limit
 

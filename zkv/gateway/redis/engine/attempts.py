@@ -28,6 +28,7 @@ from zkv.gateway.redis.engine.reserved_keys import ReservedKeys
 from zkv.gateway.redis.model.collections import HashValue
 from zkv.gateway.redis.model.expired_keys import delete_expired
 from zkv.gateway.redis.model.keyspace_event_rows import key_of
+from zkv.gateway.redis.model.large_strings import LargeWrite
 from zkv.gateway.redis.model.missing_rows import (
     LoadFailed,
     Missing,
@@ -43,7 +44,7 @@ from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
 from zkv.gateway.redis.model.row_store import Loaded, Placed, RowAddress, Rows, StoredRow, version_of
 from zkv.gateway.redis.model.rows import now_ms
 from zkv.gateway.redis.model.used_rows import UsedRows
-from zkv.gateway.redis.model.working_set import LargeWrite, WorkingSet
+from zkv.gateway.redis.model.working_set import WorkingSet
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.pauses import sliced, wait_for, with_pauses
 from zkv.gateway.redis.protocol.replies import Abandoned, RedisError

@@ -136,7 +136,7 @@ def _take_sharing(waiting: deque[_Waiter], batches: Sequence[CommandBatch]) -> l
 async def _commit_and_reply(
     commit: Commit, own: Sequence[CommandBatch], waiting: Sequence[_Waiter]
 ) -> list[list[Reply]]:
-    """Commit the caller's `own` batches and those of the waiters, who get their replies. Returns the other replies."""
+    """Commit the caller's `own` batches and those of the waiters, answer the waiters, and return the other replies."""
     try:
         replies = await commit([*own, *[waiter.batch for waiter in waiting if waiter.batch is not None]])
         for waiter, reply in zip(waiting, replies[len(own) :], strict=True):

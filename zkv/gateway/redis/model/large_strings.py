@@ -142,3 +142,12 @@ def _cut(part: Part, start: int, end: int) -> Part:
     if isinstance(part, Span):
         return part._replace(start=part.start + start, end=part.start + end)
     return Zeros(end - start) if isinstance(part, Zeros) else part[start:end]
+
+
+class LargeWrite(NamedTuple):
+    """The write of a string or page in pieces. `header` has the first bytes of its row. `ttl_ms` is 0 without a TTL."""
+
+    address: RowAddress
+    header: bytes
+    string: LargeString
+    ttl_ms: int

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from hashlib import blake2b
 from itertools import islice
-from typing import Any, Final, NamedTuple, Protocol, cast
+from typing import Any, Final, cast
 
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Delete, Put
@@ -19,6 +19,7 @@ from zkv.documents.meter import each
 from zkv.errors import Overloaded
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import Collection, HashValue, StreamValue, Value
+from zkv.gateway.redis.model.database_rights import DatabaseRights
 from zkv.gateway.redis.model.features_after_upgrade import require_field_ttls
 from zkv.gateway.redis.model.hash_field_ttls import earliest
 from zkv.gateway.redis.model.key_entry import Entry, KeyRead, KeyState
@@ -26,14 +27,8 @@ from zkv.gateway.redis.model.key_listing import ALL_NAMES, ListedKey, Names
 from zkv.gateway.redis.model.key_scan_cursors import KeyPage, cut_page, keys_needed
 from zkv.gateway.redis.model.keyspace_event_rows import EventLog, key_of
 from zkv.gateway.redis.model.large_elements import LeafReader, loaded_bytes_max
-from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, Span, String, stored_string
-from zkv.gateway.redis.model.missing_rows import (
-    Missing,
-    MissingContent,
-    MissingDigest,
-    UnrecordedExpiry,
-    together,
-)
+from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, LargeWrite, Span, String, stored_string
+from zkv.gateway.redis.model.missing_rows import Missing, MissingContent, MissingDigest, UnrecordedExpiry, together
 from zkv.gateway.redis.model.pages import Leaf
 from zkv.gateway.redis.model.row_store import (
     ANY_STRING,
@@ -57,25 +52,6 @@ _ITEM_BYTES: Final = 48  # the memory of an item of a page, besides its text
 # The strings that are copied into the writes; no commit would take more.
 _COPIED_BYTES_MAX: Final = TRANSACTION_BYTES_MAX
 _SAMPLES_MAX: Final = 5  # the RANDOMKEY commands of one run that share a sample
-
-
-class LargeWrite(NamedTuple):
-    """The write of a string or page in pieces. `header` has the first bytes of its row. `ttl_ms` is 0 without a TTL."""
-
-    address: RowAddress
-    header: bytes
-    string: LargeString
-    ttl_ms: int
-
-
-class DatabaseRights(Protocol):
-    """What a client may do with the databases now. The methods raise RedisError if it may not."""
-
-    def require_read(self, database: int) -> None:
-        """Check that the client may read a database."""
-
-    def require_write(self, database: int, key: bytes = b"") -> None:
-        """Check that the client may change a database, or this key of it."""
 
 
 class WorkingSet:

@@ -18,8 +18,18 @@ SERVERS = (1, 2, 3, 4)
 log = logging.getLogger(__name__)
 
 
+class DistantHosts(Hosts):
+    """The servers start on their slow links."""
+
+    def _deploy(self) -> None:
+        for host in SERVERS:
+            self.distance(host, 150, to=SERVERS)
+            self.thin(host, 20)
+        super()._deploy()
+
+
 def test_large_puts_and_a_rebuild_at_150_ms_and_20_mbit_cause_no_election_and_no_error() -> None:
-    with Hosts(zones="abcd") as hosts, hosts.connect() as client, hosts.connect() as other:
+    with DistantHosts(zones="abcd") as hosts, hosts.connect() as client, hosts.connect() as other:
 
         def voters(table: str) -> set[str]:
             shown = client.shard_map()
@@ -34,9 +44,6 @@ def test_large_puts_and_a_rebuild_at_150_ms_and_20_mbit_cause_no_election_and_no
             return sum(hosts[source].sent[target] for source in SERVERS for target in SERVERS)
 
         client.create_table("large", shards=1)
-        for host in SERVERS:
-            hosts.distance(host, 150, to=SERVERS)
-            hosts.thin(host, 20)
         value, elected, before, began_s = os.urandom(16 * MIB), elections(), sent(), time.monotonic()
         with Load(lambda number: other.put(f"key{number}", "value"), threads=2, pause_s=0.05) as small:
             for key in ("a", "b"):
@@ -51,5 +58,7 @@ def test_large_puts_and_a_rebuild_at_150_ms_and_20_mbit_cause_no_election_and_no
         copies = (sent() - before) / (3 * 2 * len(value))
         log.info(f"puts {stored_s - began_s:.0f} s, rebuild {time.monotonic() - stored_s:.0f} s, bytes {copies:.2f}")
         log.info(f"small writes: median {small.ms(0.5):.0f} ms, slowest {small.ms(1):.0f} ms")
+        for name in sorted(set(hosts.processes) - {"router"}):
+            log.debug(hosts.log(name))
         assert (elections(), small.errors) == (elected, [])
         assert copies < 1.3

@@ -109,6 +109,18 @@ def test_writes_continue_after_connections_have_lost_pieces() -> None:
     assert max(group.sent_to(node.name) for node in group.cluster.nodes) < 1.5 * 4 * MIB
 
 
+def test_leader_that_fills_a_far_link_outlasts_the_repetition_of_lost_packets() -> None:
+    group = SlowCluster()
+    group.prepare(HostLink(150, 20))
+    group.put_all(4, MIB)
+    group.run_for(2_000)
+    group.cluster.network.cut([(group.source, node.name) for node in group.cluster.nodes], "hold")
+    group.run_for(1_100)
+    group.cluster.network.repair_all()
+    group.small_writes_until(lambda: len(group.results) == 4)
+    assert group.elections() == 0
+
+
 def test_operators_finish_at_a_distance() -> None:
     group = SlowCluster()
     group.prepare(HostLink(300, 20))
@@ -125,3 +137,4 @@ def test_operators_finish_at_a_distance() -> None:
     group.call(admin.transfer_leadership(group.shard("small").shard, other))
     group.call(admin.create_table("new", 3, replicas=3, shards=2))
     group.call(admin.drop_table("large"))
+    assert group.elections() == 0

@@ -19,7 +19,8 @@ _REPLIES_WITHOUT_BROADCAST_MAX = 40  # replies of 10 s, in which a coordinator p
 class CoordinatorLink:
     """Sends to one coordinator at a time, which `choice` selects. Registers its sockets with `poller`.
 
-    A half-open connection accepts messages and delivers none. A silent connection is therefore replaced.
+    A half-open connection accepts messages and delivers none. A silent connection is therefore replaced. It stays
+    in use until its replacement has connected, because a far link may only be repeating lost packets.
     """
 
     def __init__(self, context: zmq.Context[Source], addresses: Sequence[str], poller: Poller) -> None:
@@ -28,6 +29,7 @@ class CoordinatorLink:
         self.choice = CoordinatorSelector(addresses)
         self._reconnections = Reconnections()
         self._dealers: dict[str, Source] = {}
+        self._replacements: dict[str, Source] = {}
         self._subscribers: dict[str, Source] = {}
         self._publishers: Sequence[str] = ()
         self._silent: set[str] = set()  # logged as silent, and no reply since
@@ -64,6 +66,7 @@ class CoordinatorLink:
         for address in {address for address, _ in replies}:
             self.choice.reply_received(address)
             self._reconnections.reply_received(address)
+            self._disconnect(self._replacements, address)
             self._silent.discard(address)
         self._replies_since_broadcast = 0 if broadcasts else self._replies_since_broadcast + len(replies)
         return replies, broadcasts
@@ -75,11 +78,14 @@ class CoordinatorLink:
         """
         address, abandoned = self.choice.select(now_ms), self.choice.abandoned
         if abandoned and self._reconnections.is_due(abandoned, now_ms):
-            self._connect(self._dealers, sockets.dealer, abandoned)
+            self._connect(self._replacements, sockets.dealer, abandoned)
             if abandoned in self._dealers and abandoned not in self._silent:
                 self._events.append(warning(f"no reply from the coordinator at {abandoned}; reconnecting"))
             self._silent.add(abandoned)
         self._subscribe()
+        if address in self._replacements and sockets.is_connected(self._replacements[address]):
+            self._disconnect(self._dealers, address)
+            self._dealers[address] = self._replacements.pop(address)
         if address not in self._dealers:
             self._connect(self._dealers, sockets.dealer, address)
         dealer = self._dealers.get(address)
@@ -100,17 +106,19 @@ class CoordinatorLink:
     def reconnect(self) -> None:
         """Replace all connections, after the way in which this process connects has changed."""
         for address in list(self._dealers):
+            self._disconnect(self._replacements, address)
             self._connect(self._dealers, sockets.dealer, address)
         for address in list(self._subscribers):
             self._connect(self._subscribers, sockets.subscriber, address)
 
     def unconnected(self) -> list[str]:
         """Return the addresses of the coordinators that have a socket, but no connection."""
-        return [address for address, dealer in self._dealers.items() if not sockets.is_connected(dealer)]
+        waiting = [address for address, dealer in self._replacements.items() if sockets.is_connected(dealer)]
+        return [at for at, dealer in self._dealers.items() if at not in waiting and not sockets.is_connected(dealer)]
 
     def close(self) -> None:
         """Close all sockets."""
-        for source in (*self._dealers.values(), *self._subscribers.values()):
+        for source in (*self._dealers.values(), *self._replacements.values(), *self._subscribers.values()):
             sockets.close(source, clean=True)
 
     def _subscribe(self) -> None:

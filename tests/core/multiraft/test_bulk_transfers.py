@@ -108,7 +108,7 @@ def test_stream_that_has_lost_a_piece_is_replaced(is_blocked: bool) -> None:
     assert pair.deliver() == []
     if is_blocked:
         pair.links.blocked(PEER[0], RAFT_LINK, 1)
-    pair.sender.drop_broken(1 if is_blocked else 5_000)
+    pair.sender.tick(1 if is_blocked else 5_000)
     pair.send(append(2), append(1, LARGE))
     assert pair.deliver() == [append(2), append(1, LARGE)]
 

@@ -8,6 +8,7 @@ from tests.core.node.recording_io import RecordingIo
 from zkv.core.node.node import Node
 from zkv.core.node.registration import NodeIdentity
 from zkv.core.node.turn import run_turn
+from zkv.core.protocol.frames import BulkReceipt
 from zkv.core.raft.ready import Timing
 from zkv.ids import NodeId
 from zkv.storage.memory import MemoryEngine
@@ -22,7 +23,7 @@ def new_node() -> Node:
 
 def test_clock_is_read_after_receive_and_sends_precede_write() -> None:
     node, io, peer = new_node(), RecordingIo(), (NodeId("n2"), 1)
-    node.host.effects.messages[peer] = node.host.effects.bulk[peer] = []
+    node.host.effects.messages[peer] = node.host.effects.bulk[peer] = [BulkReceipt(1, 1)]
     assert not run_turn(node, io)
     assert io.steps == [
         "receive",

@@ -1,7 +1,7 @@
 """Selection of the coordinator: the leader, and none that is silent for so long that a node is marked down."""
 
 from zkv import limits
-from zkv.core.protocol.coordinator_selector import SILENT_MS, CoordinatorSelector
+from zkv.core.protocol.coordinator_selector import SILENT_MS, CoordinatorSelector, Reconnections
 
 
 def test_selected_coordinator_changes_after_silence() -> None:
@@ -70,3 +70,18 @@ def test_stale_redirect_is_followed_by_the_next_coordinator() -> None:
     selector.redirected("stale:1", "leader:1")
     selector.select(0)
     assert selector.select(SILENT_MS) == "knows:1"
+
+
+def test_distant_coordinator_is_selected_again_when_its_reply_arrives() -> None:
+    selector = CoordinatorSelector(["a:1", "b:1"])
+    assert [selector.select(now_ms) for now_ms in (0, SILENT_MS)] == ["a:1", "b:1"]
+    selector.reply_received("a:1")
+    assert selector.select(1_000) == "a:1"
+
+
+def test_each_further_connection_gets_more_time_until_a_reply() -> None:
+    reconnections = Reconnections()
+    replaced_ms = [now_ms for now_ms in range(0, 30_000, 250) if reconnections.is_due("a:1", now_ms)]
+    assert replaced_ms == [0, 1_500, 4_500, 10_500, 18_500, 26_500]
+    reconnections.reply_received("a:1")
+    assert reconnections.is_due("a:1", 30_000)

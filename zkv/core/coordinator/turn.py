@@ -6,7 +6,8 @@ from typing import Protocol
 from zkv.core.coordinator.coordinator import Coordinator
 from zkv.core.coordinator.incoming_messages import IncomingMessage
 from zkv.core.message import Message
-from zkv.core.multiraft.link_monitor import BULK_LINK, RAFT_LINK
+from zkv.core.multiraft.bulk.transfers import send_bulk
+from zkv.core.multiraft.link_monitor import RAFT_LINK
 from zkv.core.multiraft.turn_state import EffectsStore, PeerAddress
 from zkv.core.protocol.coordinator_group import GroupMessage
 from zkv.core.protocol.frames import PeerFrame, PeerMessage
@@ -70,10 +71,10 @@ def run_turn(coordinator: Coordinator, io: CoordinatorIo, *, stopping: bool = Fa
         coordinator.driver.broadcast_version()
     transferred = stopping and coordinator.drain_leaders()
     turn = coordinator.turn()
-    coordinator.transfers.drop_broken(coordinator.host.now_ms)
+    coordinator.transfers.tick(coordinator.host.now_ms)
     coordinator.transfers.route(turn.effects.messages, turn.effects.bulk, coordinator.host.now_ms)
     io.send_to_peers(turn.effects.messages, RAFT_LINK)  # only messages that need no flush (rule 7)
-    io.send_to_peers(turn.effects.bulk, BULK_LINK)
+    send_bulk(turn.effects.bulk, io.send_to_peers)
     io.send_to_group(turn.group_messages)
     io.store.write(turn.effects, now_ms)
     io.store.apply(turn.effects)

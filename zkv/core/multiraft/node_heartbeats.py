@@ -9,7 +9,7 @@ These messages are no round, so they give no lease and confirm no read (rule 8).
 step-downs. A leader that has restarted or stepped down is not listed, so its followers time out as usual.
 
 A node whose timers are repeatedly late, or whose turns lack the time for its entries, is overloaded. It waits longer
-for its peers, and asks them to do the same.
+for its peers, and asks them to do the same. So does a node whose data fills a far link.
 """
 
 from bisect import bisect_right
@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from zkv import limits
+from zkv.core.multiraft.bulk.transfers import BulkTransfers
 from zkv.core.multiraft.campaigns import start_waiting_campaigns
 from zkv.core.multiraft.election_time import ElectionTime
 from zkv.core.multiraft.hibernation import HibernationMonitor
@@ -65,6 +66,7 @@ class NodeHeartbeats:
         self,
         host: MultiRaft[ShardStateMachine],
         links: LinkMonitor,
+        transfers: BulkTransfers,
         addresses: Callable[[], Mapping[NodeId, tuple[str, int]]],
     ) -> None:
         self.due_ms = 0
@@ -72,6 +74,7 @@ class NodeHeartbeats:
         self._host = host
         self._gate = host.lifecycle.gate
         self._links = links
+        self._transfers = transfers
         self._addresses = addresses
         self._hibernation = HibernationMonitor(links, host.timing)
         self._all, self._unanswered = _Rotation(), _Rotation()
@@ -142,7 +145,7 @@ class NodeHeartbeats:
         delay_ms = sorted([late_ms for _, late_ms in delays])[-3] if len(delays) > 2 else 0
         if host.loads.has_backlog:
             host.loads.has_backlog, self._backlog_until_ms = False, host.now_ms + _OVERLOAD_KEPT_MS
-        if host.now_ms < self._backlog_until_ms:
+        if host.now_ms < self._backlog_until_ms or self._transfers.has_filled_far_link(host.now_ms - _OVERLOAD_KEPT_MS):
             delay_ms = max(delay_ms, _BULK_DELAY_MS)
         self._requested_grace_ms = min(_GRACE_PER_DELAY * delay_ms, most_ms)
         self._gate.own_grace_ms = max(self._requested_grace_ms, min(len(host.hosted) - _SHARDS_WITHOUT_GRACE, most_ms))

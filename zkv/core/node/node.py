@@ -70,7 +70,7 @@ from zkv.ids import NodeId, ReplicaId, ShardId
 _THIS_NODE = NodeId("")
 _NORMAL = NodeConditions()
 _RAFT = (AppendRequest, AppendReply, VoteRequest, VoteReply, TimeoutNow)
-_SNAPSHOT_TURN_MS = 20  # between two turns while a snapshot is sent or received
+_SNAPSHOT_TURN_MS = 20  # between two turns while a snapshot or a large message is in transfer
 _TIMERS_MS = 20  # between two turns with timers, while messages arrive
 _NOTHING = Turn(Effects())
 _encode = msgspec.msgpack.Encoder().encode
@@ -156,7 +156,7 @@ class Node:
 
     def _create_maintenance(self) -> None:
         """Create the parts that keep and change the shards, on timers and on orders of the coordinator."""
-        self._heartbeats = NodeHeartbeats(self.host, self.links, self.addresses)
+        self._heartbeats = NodeHeartbeats(self.host, self.links, self.transfers, self.addresses)
         self._leader_drain, self._full_followers = LeaderDrain(self.host), FullFollowers(self.host)
         self.merge_driver = MergeDriver(
             self.host,
@@ -508,7 +508,7 @@ class Node:
             self.derived.next_ms(),
             self._shard_closer.next_ms(),
         )
-        if self.snapshot_streams.busy:
+        if self.snapshot_streams.busy or self.transfers.is_sending:
             due_ms = min(due_ms, self.host.now_ms + _SNAPSHOT_TURN_MS)
         return self.periodic_work.run_by(due_ms) - self.host.clock.shift_ms
 

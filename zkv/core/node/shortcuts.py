@@ -9,7 +9,8 @@ proposed and applied by the general code, so no rule about them is stated twice.
 turn with a full turn of a second copy of the node, its twin.
 """
 
-from zkv.core.multiraft.link_monitor import BULK_LINK, RAFT_LINK
+from zkv.core.multiraft.bulk.transfers import send_bulk
+from zkv.core.multiraft.link_monitor import RAFT_LINK
 from zkv.core.multiraft.turn_state import Effects, PeerAddress
 from zkv.core.node.node import ClientMessage, Node
 from zkv.core.node.node_io import NodeIo
@@ -74,7 +75,7 @@ class NodeShortcuts:
         self._node.transfers.route(messages, bulk, self._host.now_ms)
         self._io.send_to_peers(messages, RAFT_LINK)
         if bulk:
-            self._io.send_to_peers(bulk, BULK_LINK)
+            send_bulk(bulk, self._io.send_to_peers)
 
     def _append(self, frame: PeerFrame, request: AppendRequest, now_ms: int) -> bool:
         io = self._io

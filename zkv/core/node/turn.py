@@ -7,7 +7,8 @@ deadlines, periodic and background work, and the committed entries of followers.
 A shortcut turn (`shortcuts.py`) has the same result as a full turn without timers, for the most frequent messages.
 """
 
-from zkv.core.multiraft.link_monitor import BULK_LINK, RAFT_LINK
+from zkv.core.multiraft.bulk.transfers import send_bulk
+from zkv.core.multiraft.link_monitor import RAFT_LINK
 from zkv.core.node.node import Node
 from zkv.core.node.node_io import NodeIo, Received
 from zkv.core.node.shortcuts import NodeShortcuts
@@ -95,12 +96,12 @@ def _end_turn(node: Node, io: NodeIo, now_ms: int) -> None:
     turn = node.end_turn()
     effects = turn.effects
     if node.has_timers:
-        node.transfers.drop_broken(node.host.now_ms)
+        node.transfers.tick(node.host.now_ms)
     node.transfers.route(effects.messages, effects.bulk, node.host.now_ms)
     if effects.messages:
         io.send_to_peers(effects.messages, RAFT_LINK)
     if effects.bulk:
-        io.send_to_peers(effects.bulk, BULK_LINK)
+        send_bulk(effects.bulk, io.send_to_peers)
     io.store.write(effects, now_ms)
     for client, reply in turn.answers:
         io.reply(client, reply)

@@ -13,8 +13,10 @@ from zkv.core.multiraft.bulk.window import PERIOD_MS, Window
 from zkv.core.multiraft.link_monitor import SILENT_MS
 from zkv.core.protocol.frames import BulkPart, BulkPiece, PeerMessage
 
-_PIECES_PER_WINDOW: Final = 4
+_PIECES_PER_WINDOW: Final = 8
 _PIECE_BYTES_MAX: Final = 512 * 1024
+_BURST_BYTES: Final = 24 * 1024
+_BURST_MS: Final = 25
 _STALLED_MS: Final = SILENT_MS + 500  # a silent link was replaced by then
 
 
@@ -46,10 +48,11 @@ class OutgoingStream:
         self._sent: deque[_SentPiece] = deque()
         self._confirmed = 0  # the number of the first piece in `_sent`
         self._unsent_bytes = self._in_flight = 0
-        self._progress_ms = now_ms
+        self._progress_ms = self._paced_ms = now_ms
         self._period = now_ms // PERIOD_MS
         self._needs_marker = False
         window.resume(now_ms)
+        self._allowed_bytes = max(window.bytes_in(0), _BURST_BYTES)
 
     def add(self, name: bytes, message: PeerMessage, body: bytes) -> None:
         """Queue a message with its encoding. It is lost if the queue is full."""
@@ -72,20 +75,26 @@ class OutgoingStream:
             self._turns.remove(flow)
             self._unsent_bytes -= sum([len(body) for body in flow.unsent]) - flow.offset
 
+    def pace(self, now_ms: int) -> None:
+        """Allow the bytes for the time since the last call. A whole window at once would overflow a router's queue."""
+        allowed = self._allowed_bytes + self._window.bytes_in(now_ms - self._paced_ms)
+        self._allowed_bytes, self._paced_ms = min(allowed, max(self._window.bytes_in(_BURST_MS), _BURST_BYTES)), now_ms
+
     def take_pieces(self, now_ms: int) -> list[BulkPiece]:
         """Return the pieces that the window allows now.
 
         A piece without parts is a *marker*, for the Raft link. The peer handles pieces in their order, so a new flow
         cannot pass the earlier messages on that link. A marker also measures the round trip.
         """
-        if now_ms // PERIOD_MS != self._period:
+        if self._paced_ms // PERIOD_MS != self._period:
             if self._sent:
                 return []
-            self._period, self._needs_marker = now_ms // PERIOD_MS, True
+            self._period, self._needs_marker = self._paced_ms // PERIOD_MS, True
         pieces = [self._cut(0, now_ms)] if self._needs_marker else []
         self._needs_marker = False
-        while self._turns and self._in_flight < self._window.size:
-            pieces.append(self._cut(min(self._window.size // _PIECES_PER_WINDOW, _PIECE_BYTES_MAX), now_ms))
+        size = min(self._window.size // _PIECES_PER_WINDOW, _PIECE_BYTES_MAX)
+        while self._turns and self._allowed_bytes > 0 and self._in_flight + size <= self._window.size:
+            pieces.append(self._cut(size, now_ms))
         return pieces
 
     def confirm(self, count: int, now_ms: int) -> None:
@@ -123,6 +132,7 @@ class OutgoingStream:
             if flow.unsent:
                 self._turns.append(flow)
         self._unsent_bytes -= size
+        self._allowed_bytes -= size
         self._in_flight += size
         self._sent.append(_SentPiece(size, self._in_flight, now_ms, completed))
         return BulkPiece(self.id, self._confirmed + len(self._sent) - 1, tuple(parts))

@@ -1,6 +1,7 @@
 """Decides which messages to other servers go at once, and which in a stream of pieces over the bulk link."""
 
 from collections import defaultdict
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
@@ -8,7 +9,7 @@ import msgspec
 
 from zkv.core.multiraft.bulk.streams import Flow, IncomingStream, OutgoingStream
 from zkv.core.multiraft.bulk.window import Window
-from zkv.core.multiraft.link_monitor import LinkMonitor
+from zkv.core.multiraft.link_monitor import BULK_LINK, LinkMonitor
 from zkv.core.multiraft.turn_state import Effects, PeerAddress
 from zkv.core.protocol.features import BULK_PIECES
 from zkv.core.protocol.frames import BulkPiece, BulkReceipt, Forward, ForwardReply, PeerFrame, PeerMessage, WholeMessage
@@ -43,23 +44,32 @@ class BulkTransfers:
         if not (self._outgoing or bulk) and len(_encode(messages)) <= _UNCOUNTED_BYTES:
             return
         for peer, batch in messages.items():
-            if self._links.protocol_of(peer[0]) >= BULK_PIECES.since:
+            is_able = self._links.protocol_of(peer[0]) >= BULK_PIECES.since
+            if is_able and (peer in self._outgoing or not self._take_uncut(peer[0], _encode(batch), now_ms)):
                 batch[:] = [kept for message in batch if (kept := self._route(peer, message, now_ms)) is not None]
-        for peer, batch in list(bulk.items()):
+        for peer, batch in bulk.items():
             if self._links.protocol_of(peer[0]) >= BULK_PIECES.since:
                 batch[:] = [message for message in batch if not self._takes_bulk(peer, message, now_ms)]
-                if not batch:
-                    del bulk[peer]
         for peer, stream in self._outgoing.items():
             for piece in stream.take_pieces(now_ms):
                 (bulk if piece.parts else messages).setdefault(peer, []).append(piece)
 
-    def drop_broken(self, now_ms: int) -> None:
-        """Drop the streams that have lost a piece. Call it after the messages of a turn, which can have receipts."""
+    @property
+    def is_sending(self) -> bool:
+        """Whether a stream needs `tick` about every 20 ms."""
+        return bool(self._outgoing)
+
+    def tick(self, now_ms: int) -> None:
+        """Pace the streams, and drop those that have lost a piece. Call it after the messages of a turn."""
         for peer, stream in list(self._outgoing.items()):
+            stream.pace(now_ms)
             if stream.is_stalled(now_ms) or self._links.is_blocked(peer[0]):
                 del self._outgoing[peer]
                 self._windows.pop(peer[0], None)
+
+    def has_filled_far_link(self, since_ms: int) -> bool:
+        """Whether a stream has filled a far link since then. A full link drops packets, which TCP repeats late."""
+        return any(window.full_ms is not None and window.full_ms >= since_ms for window in self._windows.values())
 
     def receive(self, message: BulkPiece | BulkReceipt, frame: PeerFrame, effects: Effects, now_ms: int) -> PeerFrame:
         """Handle a piece or a receipt, and return a copy of its frame with the valid messages that are now complete."""
@@ -67,7 +77,8 @@ class BulkTransfers:
             self._confirm(message, now_ms)
             return msgspec.structs.replace(frame, messages=())
         streams = self._incoming.setdefault(frame.sender, {})
-        stream = streams[message.stream] = streams.pop(message.stream, None) or IncomingStream()
+        stream = streams.pop(message.stream) if message.stream in streams else IncomingStream()
+        streams[message.stream] = stream
         if len(streams) > _INCOMING_STREAMS_MAX:
             del streams[next(iter(streams))]
         complete: list[PeerMessage] = []
@@ -98,11 +109,14 @@ class BulkTransfers:
             name = b"f" + message.origin
         else:
             return message
-        body, window = _encode(message), self._windows[peer[0]]
-        if self._flow(peer, name) is None and window.take_uncut(len(body), self._links.echoed_ms(peer[0]), now_ms):
+        body = _encode(message)
+        if self._flow(peer, name) is None and self._take_uncut(peer[0], body, now_ms):
             return message
         self._stream(peer, now_ms).add(name, message, body)
         return None
+
+    def _take_uncut(self, node: NodeId, body: bytes, now_ms: int) -> bool:
+        return self._windows[node].take_uncut(len(body), self._links.echoed_ms(node), now_ms)
 
     def _takes_bulk(self, peer: PeerAddress, message: PeerMessage, now_ms: int) -> bool:
         """Whether a stream takes a message of the bulk link, or has it already: its sender repeats it on a timer."""
@@ -125,6 +139,13 @@ class BulkTransfers:
         if peer not in self._outgoing:
             self._outgoing[peer] = OutgoingStream(self._rng.randrange(0, 2**63), self._windows[peer[0]], now_ms)
         return self._outgoing[peer]
+
+
+def send_bulk(bulk: _Batches, send: Callable[[_Batches, int], None]) -> None:
+    """Send each message of the bulk link in a frame of its own, so that no receipt waits for later pieces."""
+    for peer, batch in bulk.items():
+        for message in batch:
+            send({peer: [message]}, BULK_LINK)
 
 
 def _continues(append: AppendRequest, last: PeerMessage) -> bool:

@@ -8,11 +8,12 @@ from typing import Final
 
 PERIOD_MS: Final = 4_000  # a stream lets the queue drain once in this time, to measure the round trip without it
 _QUEUE_MS: Final = 80
+_FULL_QUEUE_MS: Final = 40  # after a far link was full: its router may drop packets that would wait longer
 _BYTES_MIN: Final = 32 * 1024
 _BYTES_MAX: Final = 8 * 1024 * 1024
 _GROWTH_MAX: Final = 4  # in one round trip
 _SHARE_BYTES: Final = 8 * 1024  # added to each estimate, so that streams over one link approach equal shares
-_IDLE_MS: Final = 1_000  # after this time without a receipt, the link may have changed
+_IDLE_MS: Final = 2_000  # after this time without a receipt, the link may have changed
 _UNMEASURED_BYTES_MAX: Final = 128 * 1024
 _NEAR_MS: Final = 10
 _FAR_UNCUT_BYTES: Final = 12 * 1024  # TCP's slow start would delay a heartbeat behind more by further round trips
@@ -22,7 +23,8 @@ class Window:
     """The measurements of the link to one peer. `size` is the window, and `round_trip_ms` the shortest recent one."""
 
     def __init__(self) -> None:
-        self.size = _BYTES_MIN
+        self.size = 2 * _BYTES_MIN
+        self.full_ms: int | None = None  # when a far link was last found to be full
         self.round_trip_ms = 0
         self._shortest_ms: dict[int, int] = {}  # by period: the present one and the one before
         self._measured_ms = 0
@@ -42,12 +44,21 @@ class Window:
         earlier_ms = shortest.get(period - 1, present_ms)
         self._shortest_ms, self._measured_ms = {period - 1: earlier_ms, period: present_ms}, now_ms
         self.round_trip_ms = min(earlier_ms, present_ms)
-        target_ms = self.round_trip_ms + _QUEUE_MS
+        may_overflow = self.full_ms is not None and self.size > _UNMEASURED_BYTES_MAX
+        target_ms = self.round_trip_ms + (_FULL_QUEUE_MS if may_overflow else _QUEUE_MS)
         estimate = in_flight * target_ms // elapsed_ms + _SHARE_BYTES
         if elapsed_ms <= target_ms:
-            self.size = max(self.size, min(estimate, _GROWTH_MAX * in_flight, _BYTES_MAX))
+            if self.full_ms is None or sent_ms >= self.full_ms:  # else `in_flight` has bytes that had arrived already
+                self.size = max(self.size, min(estimate, _GROWTH_MAX * in_flight, _BYTES_MAX))
         elif 2 * in_flight >= self.size:  # the delay of a few bytes does not show the rate
-            self.size = min(max(estimate, _BYTES_MIN), _BYTES_MAX)
+            self.size = min(max(estimate, self.size - self.size // 16, _BYTES_MIN), _BYTES_MAX)
+            self.full_ms = now_ms if self.round_trip_ms > _NEAR_MS else None
+
+    def bytes_in(self, elapsed_ms: int) -> int:
+        """Return how much may be sent in this time. On a near link, only the window limits that."""
+        if self.round_trip_ms <= _NEAR_MS:
+            return _BYTES_MAX
+        return self.size * elapsed_ms // (self.round_trip_ms + _FULL_QUEUE_MS // 2)
 
     def take_uncut(self, size: int, echoed_ms: int, now_ms: int) -> bool:
         """Whether the Raft link has room for these bytes of data, which saves the cost of a stream.

@@ -438,6 +438,7 @@ class NodeProcess:
             return
         self._map_version = version
         self.peers.learn(self.node.addresses())
+        self.peers.connect_all()
         self.link.follow(shard_map.coordinators, shard_map.publishers)
         if self.node.cluster and not self.store.data_dir.cluster:
             self.store.data_dir.set_cluster(self.node.cluster)

@@ -13,7 +13,7 @@ import zmq
 
 from zkv import limits
 from zkv.core.link_waits import connect_ms
-from zkv.core.multiraft.link_monitor import RAFT_LINK, LinkMonitor
+from zkv.core.multiraft.link_monitor import LINK_KINDS, RAFT_LINK, LinkMonitor
 from zkv.core.multiraft.multiraft import PeerAddress
 from zkv.core.multiraft.round_trips import RoundTrips
 from zkv.core.protocol import versions
@@ -44,8 +44,6 @@ class PeerLinks:
     """
 
     def __init__(self, context: zmq.Context[zmq.Socket[bytes]], me: NodeId, monitor: LinkMonitor) -> None:
-        self.sent = 0
-        self.dropped = 0
         self.round_trips = RoundTrips()
         self._monitor = monitor
         self._maintain_at_ms = 0
@@ -63,17 +61,23 @@ class PeerLinks:
             if node not in addresses or addresses[node][0] != link.address:
                 sockets.close(self._links.pop((node, kind)).socket, clean=False)
 
+    def connect_all(self) -> None:
+        """Open all links, unless the cluster is large. A handshake with a far peer takes longer than an election."""
+        if len(self._addresses) < limits.CONNECTED_NODES_MAX:
+            for node, (address, _) in self._addresses.items():
+                for kind in LINK_KINDS:
+                    self._link(node, address, kind)
+
     def send(
         self, cluster: int, peer: PeerAddress, messages: Sequence[PeerMessage], now_ms: int, *, kind: int = RAFT_LINK
     ) -> None:
         """Send the messages to a peer over the link `kind`, in one frame or in several if it would be too large.
 
-        Messages for an unknown peer, or that the link cannot take now, only count in `dropped`.
+        Messages for an unknown peer, or that the link cannot take now, are dropped.
         """
         node, incarnation = peer
         known = self._addresses.get(node)
         if known is None:
-            self.dropped += len(messages)
             return
         address, latest = known
         echo_ms, protocol = self._monitor.echo_timestamps(node), versions.PROTOCOL_VERSION
@@ -86,13 +90,11 @@ class PeerLinks:
             return
         link = self._links.get((node, kind)) or self._link(node, address, kind)
         if link is None:
-            self.dropped += len(messages)
             return
         unread = link.unread
         if unread.send(link.socket, body):
             if self._blocked_ms:
                 self._blocked_ms.pop((node, kind), None)
-            self.sent += 1
             self._monitor.sent(node, kind, now_ms, empty=not messages)
             if kind == RAFT_LINK:
                 self.round_trips.sent(node, now_ms, time.perf_counter())
@@ -100,8 +102,6 @@ class PeerLinks:
             self._monitor.blocked(node, kind, now_ms)
             if kind != RAFT_LINK and any(isinstance(message, BulkPiece) for message in messages):
                 self.send(cluster, peer, messages, now_ms)  # the bulk link may still be connecting
-            else:
-                self.dropped += len(messages)
             if not unread.has_unsent():  # so it is not slow, but has no connection
                 self._replace_if_blocked(node, kind, now_ms)
 

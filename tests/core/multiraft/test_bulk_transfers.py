@@ -126,8 +126,10 @@ def test_invalid_message_is_dropped() -> None:
 
 
 def test_window_follows_the_rate_of_the_link() -> None:
-    window, round_trip_ms = Window(), 50
+    window, round_trip_ms, now_ms = Window(), 50, 0
     for bytes_per_ms in (12_500, 625, 2_500):
-        for _ in range(40):
-            window.delivered(window.size, 0, max(round_trip_ms, window.size // bytes_per_ms))
+        for _ in range(60):
+            window.delivered(0, now_ms, now_ms + round_trip_ms)
+            sent_ms, now_ms = now_ms, now_ms + max(round_trip_ms, window.size // bytes_per_ms)
+            window.delivered(window.size, sent_ms, now_ms)
         assert round_trip_ms < window.size / bytes_per_ms < round_trip_ms + 100

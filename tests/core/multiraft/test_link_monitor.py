@@ -156,3 +156,12 @@ def test_peer_behind_blocked_link_is_unacknowledged_until_it_answers() -> None:
     pair.send(A)
     pair.send(B)
     assert pair.watches[A].unacknowledged_peers() == []
+
+
+def test_far_link_is_not_silent_after_its_last_frame_was_acknowledged() -> None:
+    watch = LinkMonitor()
+    for sent_ms in (10, 20, 30):
+        watch.sent(B, RAFT_LINK, sent_ms, empty=sent_ms == 30)
+    for sent_ms in (10, 20):
+        watch.received(PeerFrame(1, B, 1, (), echoed_ms=(sent_ms, 0), protocol=6), sent_ms + 150)
+    assert watch.silent(10_000) == []

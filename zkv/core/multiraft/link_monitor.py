@@ -29,20 +29,22 @@ class _Link:
     `lost`: the link was reported as silent, and has delivered nothing since.
     """
 
-    __slots__ = ("blocked_ms", "lost", "received_ms", "sent_ms", "waiting_ms")
+    __slots__ = ("awaited_ms", "blocked_ms", "lost", "received_ms", "sent_ms", "waiting_ms")
 
     def __init__(self) -> None:
         self.received_ms = 0  # the peer's timestamp on the last frame that arrived on the peer's link of this kind
         self.sent_ms = 0
+        self.awaited_ms = 0  # of the last frame that needs an acknowledgement
         self.lost = False
         self.waiting_ms: int | None = None
         self.blocked_ms: int | None = None  # since when the link has accepted no frame, or None
 
     def echoed(self, echo_ms: int, now_ms: int) -> None:
         """Note a returned timestamp: the link works if it is that of an unacknowledged frame."""
-        if self.waiting_ms is not None and self.waiting_ms <= echo_ms <= self.sent_ms:
-            self.waiting_ms = now_ms if echo_ms < self.sent_ms else None
-            self.lost = False
+        if self.awaited_ms <= echo_ms <= self.sent_ms:
+            self.waiting_ms, self.lost = None, False
+        elif self.waiting_ms is not None and self.waiting_ms <= echo_ms <= self.sent_ms:
+            self.waiting_ms, self.lost = now_ms, False
 
 
 class _Peer:
@@ -81,8 +83,10 @@ class LinkMonitor:
         link.blocked_ms = None
         if kind == RAFT_LINK:
             known.unacknowledged_ms = None
-        if link.waiting_ms is None and not empty:
-            link.waiting_ms = now_ms
+        if not empty:
+            link.awaited_ms = now_ms
+            if link.waiting_ms is None:
+                link.waiting_ms = now_ms
 
     def blocked(self, peer: NodeId, kind: int, now_ms: int) -> None:
         """Note that the link accepted no frame, as without a connection. After SILENT_MS of that it is lost."""

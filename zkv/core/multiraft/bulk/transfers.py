@@ -103,7 +103,10 @@ class BulkTransfers:
             flow = self._flow(peer, name)
             if not message.entries:
                 return message if flow is None else _passing_heartbeat(message, flow.messages[0])
-            if flow is not None and not _continues(message, flow.messages[-1]):
+            gap = 0 if flow is None else _gap(message, flow.messages[-1])
+            if gap > 0:
+                return None  # a full queue has lost the append before it
+            if flow is not None and gap < 0:
                 self._outgoing[peer].cancel(flow)  # each rejection of these appends would make the leader begin again
         elif isinstance(message, Forward | ForwardReply):
             name = b"f" + message.origin
@@ -148,9 +151,10 @@ def send_bulk(bulk: _Batches, send: Callable[[_Batches, int], None]) -> None:
             send({peer: [message]}, BULK_LINK)
 
 
-def _continues(append: AppendRequest, last: PeerMessage) -> bool:
+def _gap(append: AppendRequest, last: PeerMessage) -> int:
+    """Return the number of entries between the `last` append and this one; negative if the leader has gone back."""
     assert isinstance(last, AppendRequest)
-    return append.term == last.term and append.previous_index == last.entries[-1].index
+    return append.previous_index - last.entries[-1].index if append.term == last.term else -1
 
 
 def _passing_heartbeat(heartbeat: AppendRequest, first: PeerMessage) -> AppendRequest:

@@ -1,10 +1,14 @@
 """Runs on links with distance and bandwidth."""
 
 from pathlib import Path
+from random import Random
 
 import pytest
 
 from tools import round_trips
+from zkv.core.raft.election import ElectionTimer, ReplicaOrigin
+from zkv.core.raft.election_gate import ElectionGate
+from zkv.core.raft.ready import Timing
 from zkv.lab.checkers.sent_once import Traffic, excess_traffic
 from zkv.lab.links import LOOPBACK
 from zkv.lab.sim.distance import draw_link
@@ -40,6 +44,15 @@ def test_election_fails_a_run_without_faults() -> None:
     run.world.at(8 * SECOND, node.resume)
     run.go()
     assert any("elections have begun" in failure for failure in run.report.failures)
+
+
+def test_campaigns_lose_their_places_at_different_times() -> None:
+    """Otherwise distant nodes serve their queues of campaigns in step, and split the votes each time."""
+    gate = ElectionGate(Timing())
+    for replica in range(10):
+        timer = ElectionTimer(Timing(), Random(replica), 0, origin=ReplicaOrigin.RESTARTED, only_voter=False)
+        assert gate.admits(replica, timer, None)
+    assert max(gate.running.values()) - min(gate.running.values()) > 100
 
 
 @pytest.mark.slow

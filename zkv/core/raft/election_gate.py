@@ -45,7 +45,7 @@ class ElectionGate:
         self.running.pop(replica, None)
         if self.has_room and next(iter(self.waiting), replica) == replica:
             self.waiting.pop(replica, None)
-            self.running[replica] = timer.now_ms + self._timing.election_ms // 2 + grace_ms // 4
+            self.running[replica] = timer.now_ms + timer.campaign_ms + grace_ms // 4
             return True
         self.waiting[replica] = timer.silent_since_ms
         timer.deadline_ms = timer.now_ms + self._timing.election_ms

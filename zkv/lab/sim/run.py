@@ -199,8 +199,8 @@ class Run:
         if "squeeze" not in self.swarm.kinds and not self._plan.elastic:  # tiny logs and moves cause snapshots
             for failure in check_bulk_rows(self._testbed, TABLES[0]):
                 self.report.fail(failure)
-        if self.checkers.unseated:
-            self.report.fail(f"without a fault, {self.checkers.unseated} elections have begun")
+        if elections := sum([server.host.lifecycle.gate.elections for server in self.cluster.servers()]):
+            self.report.fail(f"without a fault, {elections} elections have begun")
 
     @contextmanager
     def ending(self) -> Iterator[None]:
@@ -312,6 +312,8 @@ class Run:
         backups. All failures go to the report.
         """
         began_us = self.world.now_us
+        if self.gateways is not None:
+            self._testbed.remove_distance()
         if self._plan.elastic:  # a node that joined last gets its fair share of replicas only after a stable period
             self.world.run(began_us + STABLE_MS * MS + SECOND)
         settle_us = CHANGES_COMPLETE_US if self._plan.elastic else SETTLE_US

@@ -51,7 +51,7 @@ class Testbed:
             coordinators=coordinators,
             has_twins=has_twins,
         )
-        self.link = link  # of all hosts, during the whole run
+        self.link = link  # of all hosts
         if link != LOOPBACK:
             self.cluster.network.shape(link)
         self.clients: list[SimClient] = []
@@ -145,6 +145,11 @@ class Testbed:
         shard_map = self.cluster.coordinator.core.state.map
         serving = {info.shard for info in shard_map.shards.values() if info.state is not ShardState.DROPPING}
         return bool(serving) and led >= serving - self.cluster.uncreatable_shards()
+
+    def remove_distance(self) -> None:
+        """Make all links fast. Gateways keep renewing their rows, so distant replicas may never be equal at once."""
+        if self.link != LOOPBACK:
+            self.cluster.network.shape(LOOPBACK)
 
     def has_recovered(self) -> bool:
         """Whether all requests have ended, all shards have leaders, and all replicas and maps agree.

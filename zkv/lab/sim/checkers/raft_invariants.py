@@ -96,13 +96,11 @@ class RaftInvariants:
 
     It remembers what all replicas of each Raft group have done so far, and compares each change with that. A broken
     invariant raises InvariantViolation, which ends the run. `leaders_elected` counts the elections that it has seen.
-    `unseated` counts the campaigns after a time-out, in Raft groups that have had a leader.
     """
 
     def __init__(self, world: World, state: Callable[[], CoordinatorState]) -> None:
         """`state` returns the leading coordinator's state."""
         self.leaders_elected = 0
-        self.unseated = 0
         self._world = world
         self._state = state
         self._nodes: dict[str, Server] = {}
@@ -183,7 +181,6 @@ class RaftInvariants:
         term, role, committed, applied, last = seen.facts
         if replica.term < term:
             raise InvariantViolation(f"{process.name}: the term of {hosted.shard} fell to {replica.term}")
-        self.unseated += role is Role.PRE_CANDIDATE and replica.role is Role.CANDIDATE and bool(group.leaders)
         if replica.last != last or replica.term != term:
             self._check_entries(process, hosted, group, min(last.index, committed))
         group.leading.pop(process.name, None)

@@ -98,6 +98,7 @@ class CrossedRun:
             self._burst(aiming)
         load.stop()
         load.check()
+        testbed.remove_distance()
         began_us = self.world.now_us
         if not self.world.run(began_us + WAIT_US, testbed.has_recovered):
             for what in testbed.recovery_errors():

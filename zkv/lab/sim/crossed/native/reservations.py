@@ -193,6 +193,8 @@ def _check_waits(node: SimNode, check_others: Callable[[], None]) -> None:
     if not node.alive:
         return
     latest_ms = node.node.host.now_ms - _TIMERS_MS
+    if 0 < node.node.service.grants.due_ms < latest_ms:
+        return  # the turn was continued after a pause, so only the next one runs these timers
     for shard, grants in node.node.service.grants.shards.items():
         ends_ms = [held.end_ms for held in grants.reservations.held.values()]
         lines = [held for line, held in grants.waiting.items() if line.is_for_reservations]

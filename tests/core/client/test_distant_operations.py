@@ -14,6 +14,7 @@ from zkv.core.client.request import AdminRequest
 from zkv.core.client.transactions.snapshot_requests import SnapshotRequest, TableReader
 from zkv.core.shard.commands import Put
 from zkv.core.shardmap.shard_map import ShardMap
+from zkv.errors import Conflict
 from zkv.lab.links import HostLink
 from zkv.lab.sim.environment.world import MS, SECOND
 
@@ -114,6 +115,15 @@ def test_commit_over_two_shards_is_not_taken_for_abandoned(rows: int, size: int)
     site = Distant()
     site.move(600, 300)
     assert site.commit([*[Put(b"a/%d" % number, bytes(size)) for number in range(rows)], Put(b"z", b"v")]) is None
+
+
+@pytest.mark.parametrize("rows", [1, 6])
+def test_repeated_commit_allows_for_a_near_but_thin_link(rows: int) -> None:
+    site = Distant()
+    site.cluster.network.shape(HostLink(2, 10))
+    writes = [*[Put(b"a/%d" % number, bytes(900_000)) for number in range(rows)], Put(b"z", b"v")]
+    assert isinstance(site.commit([*writes]), Conflict)
+    assert site.commit([*writes]) is None
 
 
 def test_download_ends_although_the_value_is_replaced_meanwhile() -> None:

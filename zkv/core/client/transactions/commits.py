@@ -13,7 +13,7 @@ from zkv import limits
 from zkv.core.client.attempts import NEVER, SubRequest
 from zkv.core.client.request import WRITE, AtomicRequest, CommitRequest, Holding, InnerToken, ReplyInfo
 from zkv.core.client.state import ClientState
-from zkv.core.client.transactions.large_commits import RELEASE_MS, LargeCommits, LargePart, with_reply
+from zkv.core.client.transactions.large_commits import LINK_MS_MAX, RELEASE_MS, LargeCommits, LargePart, with_reply
 from zkv.core.client.transactions.part_plan import needs_parts
 from zkv.core.client.transactions.parts import Commit, Part, find_parts, probe
 from zkv.core.client.transactions.reservation_calls import ReservationCalls
@@ -25,7 +25,6 @@ from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import Timeout, ZkvError
 from zkv.ids import ShardId
 
-_LINK_MS_MAX = 800  # locks count as abandoned after a second, and only a commit in parts can ask for more time
 _SHARDS_MAX = 64  # a limit from release 0.2.0, whose nodes accepted no more participants
 
 
@@ -144,7 +143,7 @@ class Commits:
     def _is_large(self, commit: Commit, parts: Sequence[Part]) -> bool:
         if len(parts) > _SHARDS_MAX or _count(parts) > limits.WINDOW_SEQUENCES:
             return True
-        return self._large.link_ms(commit, len(parts)) > _LINK_MS_MAX
+        return self._large.link_ms(commit, len(parts)) > LINK_MS_MAX
 
     def _number(self, parts: Sequence[Part], map_version: int, now_ms: int) -> bool:
         """Allot the sequence numbers of all batches, and link the participants with the commit shard.
@@ -218,6 +217,8 @@ class Commits:
                 self._complete(commit, commit.request.convert(results, commit.reply))
                 return
             part.has_failed = any(type(one) is Failed for one in results)
+            if part.has_failed:
+                self._large.note_failure(commit, results[0])
             commit.store(part, results)
         if commit.unfinished:
             return

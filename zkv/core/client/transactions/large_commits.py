@@ -25,14 +25,16 @@ from zkv.core.client.transactions.part_plan import (
 from zkv.core.client.transactions.parts import Commit
 from zkv.core.client.transactions.reservation_calls import ReservationCalls
 from zkv.core.client.write_sessions import SequenceRange
-from zkv.core.link_waits import transfer_ms
+from zkv.core.link_waits import transfer_ms, wait_ms
 from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks, batch_overhead_bytes
-from zkv.core.shard.commands import MAJORITY, Failed
+from zkv.core.shard.commands import MAJORITY, ConditionError, Failed
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.errors import Conflict, Timeout, ZkvError
 from zkv.ids import ShardId
 
 RELEASE_MS: Final = 1_000  # later, the shards end the locks by themselves
+LINK_MS_MAX: Final = 800  # locks count as abandoned after a second, and only a commit in parts can ask for more time
+_THIN_MS: Final = 600_000  # how long the links count as thin after they have made a commit late
 _LOAD_MAX: Final = 2.0  # full parts in flight
 _LOAD_MIN: Final = 1 / 32  # even the smallest part counts as this share of a full one
 
@@ -111,6 +113,7 @@ class LargeCommits:
         self._sessions = state.sessions
         self._begin_again = begin_again
         self._probe = probe
+        self._thin_until_ms = 0
         self.planning: deque[tuple[Commit, Plan]] = deque()
 
     def link_ms(self, commit: Commit, shards: int) -> int:
@@ -120,7 +123,15 @@ class LargeCommits:
         """
         request, distance_ms = commit.request, self._endpoints.distance_ms
         rounds = 1 + len(request.items) // limits.PART_OPERATIONS_MAX + int(shards * _LOAD_MIN / _LOAD_MAX)
-        return min(int(2 * rounds * distance_ms) + transfer_ms(request.size, distance_ms), limits.PARTS_MS_MAX)
+        is_thin = request.submitted_ms < self._thin_until_ms
+        bytes_ms = wait_ms(0, 0, request.size) if is_thin else transfer_ms(request.size, distance_ms)
+        return min(int(2 * rounds * distance_ms) + bytes_ms, limits.PARTS_MS_MAX)
+
+    def note_failure(self, commit: Commit, first_result: object) -> None:
+        """If a commit came too late and its size can explain that, let the next ones allow for a thin link."""
+        is_late = isinstance(first_result, Failed) and first_result.reason == ConditionError.ABORTED
+        if is_late and wait_ms(0, 0, commit.request.size) > LINK_MS_MAX:
+            self._thin_until_ms = commit.request.submitted_ms + _THIN_MS
 
     def begin(self, commit: Commit, now_ms: int) -> None:
         """Begin to cut the transaction into parts. `plan` continues that work, and the parts are sent after it."""
@@ -201,6 +212,8 @@ class LargeCommits:
         attempt = part.attempt
         has_failed = type(results[0]) is Failed  # then all are
         attempt.has_failed, attempt.commit.reply = attempt.has_failed or has_failed, reply
+        if has_failed:
+            self.note_failure(attempt.commit, results[0])
         if has_failed or is_home:
             for (place, _), result in zip(part.planned.operations, results, strict=True):
                 attempt.results[place] = result

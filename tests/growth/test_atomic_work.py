@@ -121,7 +121,7 @@ def test_gateways_take_turns_with_their_waiting_commands(cluster, monkeypatch, c
     cluster.run(all_clients())
     assert sorted(replies) == list(range(1, len(replies) + 1))
     assert 150 < sum(replies.values()) < 250
-    assert commits[False] < 60, commits
+    assert commits[False] < 15, commits
     assert commits[True] < 140, commits
 
 

@@ -5,14 +5,14 @@ asyncio is imported at its first use, so that the synchronous client does not lo
 
 import time
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
 from zkv.client import guards
 from zkv.client.future import ResultFuture
 from zkv.core.client.durations import Duration
 from zkv.core.client.request import Request
-from zkv.core.client.steps import Pause, Steps, TimeLimited, Together
+from zkv.core.client.steps import Pause, Steps, TimeLimited, Together, Unawaited
 from zkv.errors import ZkvError
 
 if TYPE_CHECKING:
@@ -123,14 +123,34 @@ def submit(ask: AsyncAsk, step: Request[Any], timeout_s: Duration | None = None)
     A `Together` gives a list of results or errors, a `TimeLimited` uses its own timeout, and a `Pause` only sleeps.
     """
     if type(step) is TimeLimited:
-        return ask(step.request, timeout_s=step.timeout_s)
-    if type(step) is not Together and type(step) is not Pause:
+        result = ask(step.request, timeout_s=step.timeout_s)
+        return result if step.if_cancelled is None else _or_if_cancelled(ask, result, step.if_cancelled)
+    if type(step) is not Together and type(step) is not Pause and type(step) is not Unawaited:
         return ask(step, timeout_s=timeout_s)
     import asyncio
 
+    if isinstance(step, Unawaited):
+        return _send_unawaited(ask, step.request)
     if isinstance(step, Pause):
         return asyncio.sleep(step.pause_s)
     return asyncio.gather(*[ask(one, timeout_s=timeout_s) for one in step.requests], return_exceptions=True)
+
+
+async def _or_if_cancelled(ask: AsyncAsk, result: Awaitable[T], request: Request[Any]) -> T:
+    import asyncio
+
+    try:
+        return await result
+    except asyncio.CancelledError:
+        await _send_unawaited(ask, request)
+        raise
+
+
+async def _send_unawaited(ask: AsyncAsk, request: Request[Any]) -> None:
+    import asyncio
+
+    with suppress(ZkvError):
+        asyncio.ensure_future(ask(request)).add_done_callback(retrieve_exception)
 
 
 def _answer(ask: Ask, step: Request[Any], timeout_s: Duration | None) -> Any:
@@ -142,4 +162,8 @@ def _answer(ask: Ask, step: Request[Any], timeout_s: Duration | None) -> Any:
         return [future.error() or future.result() for future in futures]
     if isinstance(step, Pause):
         return time.sleep(step.pause_s)
+    if type(step) is Unawaited:
+        with suppress(ZkvError):
+            ask(step.request)
+        return None
     return ask(step, timeout_s=timeout_s).result()

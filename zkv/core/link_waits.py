@@ -9,6 +9,7 @@ from typing import Final
 ROUND_TRIP_MS_MAX: Final = 1_000  # assumed where the round trip cannot be measured
 BYTES_PER_MS_MIN: Final = 125  # 1 Mbit/s, assumed where the rate is not measured
 _LOCAL_MS: Final = 20  # a link with a shorter round trip is assumed to be fast
+_STRETCH_MAX: Final = 15
 _MARGIN: Final = 4  # early retries add load to a slow process
 _WEIGHT_SLOWER: Final = 0.5
 _WEIGHT_FASTER: Final = 0.1
@@ -25,6 +26,11 @@ def wait_ms(least_ms: int, round_trip_ms: float, size: int = 0, bytes_per_ms: fl
 def connect_ms(least_ms: int, round_trip_ms: float = ROUND_TRIP_MS_MAX) -> int:
     """Return the wait for a new connection: eight round trips or `least_ms`. With keys, its first reply takes six."""
     return wait_ms(least_ms, 2 * round_trip_ms)
+
+
+def stretched_ms(time_ms: int, round_trip_ms: int) -> int:
+    """Return a time that suffices for a fast link, prolonged in proportion to a longer round trip."""
+    return time_ms * min(max(round_trip_ms, _LOCAL_MS), _STRETCH_MAX * _LOCAL_MS) // _LOCAL_MS
 
 
 def transfer_ms(size: int, distance_ms: float) -> int:

@@ -74,7 +74,6 @@ def test_workers_retry_renew_and_wait_in_line(site: Site, table: str, fill) -> N
     workers = [site.start(fail_once(site.queue(backoff_ms=300, table=table), done)) for _ in range(3)]
     site.finish(*workers)
     assert ([worker.result for worker in workers], sorted(done)) == ([None] * 3, [*range(6)])
-    assert site.do(result_of(ops.get(f"{site.name}/waiters", table=table))) is not None
 
 
 def test_long_dead_letters_do_not_prevent_further_claims(site: Site, table: str, fill) -> None:
@@ -113,7 +112,7 @@ def test_a_job_can_be_replaced_by_one_in_another_queue(site: Site, table: str) -
     assert (site.do(first.counts()), site.do(second.counts())) == ((0, 0, 0, 0), (1, 0, 0, 0))
 
 
-def test_workers_go_on_without_room_for_a_clock_or_a_line(site: Site, table: str, monkeypatch) -> None:
+def test_workers_go_on_without_room_for_a_clock(site: Site, table: str, monkeypatch) -> None:
     queue = site.queue(lease_ms=300, backoff_ms=100, table=table)
     site.put(queue, range(1))
     job = site.do(queue.claim(0))
@@ -123,6 +122,5 @@ def test_workers_go_on_without_room_for_a_clock_or_a_line(site: Site, table: str
         assert (site.do(job.leave(ValueError("busy"))), type(job.failure)) == (None, QuotaExceeded)
         site.name += "-idle"
         idle = site.queue(table=table)
-        idle._claims._met_others()
         assert site.do(idle.claim(0.5)) is None
     assert site.do(queue.claim(1)).record.attempts == 2

@@ -6,7 +6,7 @@ from tests.core.client.lease_steps import GONE, Clock, by_lists, finish, operati
 from zkv.core.client.lock_rules import LockState
 from zkv.core.client.operations import VersionedValue
 from zkv.core.client.request import ReplyInfo
-from zkv.core.shard.atomic_batch import CheckVersion, ExtendTtl, PutWithTtl
+from zkv.core.shard.atomic_batch import ANY_VERSION, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.errors import ConditionFailed, Timeout, Unavailable
 
 TAKE = [PutWithTtl(b"job", b"me", 9_000, 0), ExtendTtl(b"job", 9_000)]
@@ -50,7 +50,7 @@ def test_acquire_with_a_lost_reply_leaves_the_entry_of_another_client() -> None:
 
 def test_error_after_a_lost_reply_has_an_unknown_effect() -> None:
     steps = by_lists(new_lock(Clock()).acquire(b"me", None))
-    next(steps), steps.send([lost_reply()])
+    next(steps), steps.send([True]), steps.send([lost_reply()])
     shared = Unavailable("no leader")
     with pytest.raises(Unavailable, match="expires after its TTL") as caught:
         steps.send([shared])
@@ -62,10 +62,10 @@ def test_late_reply_gives_no_lock_that_has_expired() -> None:
     clock = Clock()
     lock = new_lock(clock)
     steps = by_lists(lock.acquire(b"me", 60))
-    next(steps)
+    next(steps), steps.send([True])
     clock.ms += 10_000
     assert operations(steps.send([5])) == [ExtendTtl(b"job", 9_000, 5)]
-    assert operations(steps.send([taken(8)])) == [CheckVersion(b"job", 8)]
+    assert operations(steps.send([taken(8)])) == [CheckVersion(b"job", ANY_VERSION)]
     assert lock.token is None
 
 
@@ -109,9 +109,10 @@ def test_second_late_reply_gives_no_lock_that_has_expired() -> None:
     clock = Clock()
     lock = new_lock(clock)
     steps = by_lists(lock.acquire(b"me", 60))
-    next(steps)
+    next(steps), steps.send([True])
     clock.ms += 5_000
     steps.send([5])
     clock.ms += 9_000
     assert operations(steps.send([True])) == [ExtendTtl(b"job", 9_000, 5)]
-    assert (finish(steps, True), lock.left_ms) == (True, 9_000)
+    steps.send([True])
+    assert (finish(steps, None), lock.left_ms) == (True, 9_000)

@@ -96,8 +96,8 @@ def requests_of_single_jobs(site: Site, workers: int) -> float:
 @pytest.mark.slow
 def test_job_does_not_wake_all_idle_workers(site: Site) -> None:
     alone = requests_of_single_jobs(site, 1)
-    assert alone <= 6
-    assert requests_of_single_jobs(site, 16) <= 3 * alone, "chance gives 2 to 2.6 times as many"
+    assert alone <= 7
+    assert requests_of_single_jobs(site, 16) <= 1.7 * alone
 
 
 def test_worker_waits_for_a_delayed_job_and_an_expired_lease_without_polling(site: Site) -> None:

@@ -107,7 +107,7 @@ def test_commit_after_the_end_of_its_reservation_checks_its_reads(site: Site) ->
 
 
 def test_old_transaction_commits_although_a_reader_has_taken_its_key(site: Site) -> None:
-    buffer, _ = second_attempt(site, buying(b"d/stock"), age_s=2)
+    buffer, _ = second_attempt(site, buying(b"d/stock"), age_s=4)
     site.do(Reservation(3_600).keys(TABLE, [b"d/stock"]))
     assert site.do(outcome(buffer)) == "committed"
 

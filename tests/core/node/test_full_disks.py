@@ -156,7 +156,7 @@ def test_each_kind_of_write_leaves_room_for_the_more_important_ones() -> None:
     lease = PutWithTtl(b"lease", b"", HOUR_MS), ExtendTtl(b"lease", HOUR_MS)
     trio = Full("jobs", Put(READY, JOB.encode()), *lease, *[Put(b"%d" % number, b"") for number in range(40)])
     overwritten = use_up(trio, lambda number: Put(b"%d" % number, b""))
-    assert use_up(trio, lambda number: Put(MAIL.waiter_key(number), b""))
+    assert use_up(trio, lambda number: Put(b"mail/waiter/%d" % number, b""))
     assert use_up(trio, lambda number: ExtendTtl(b"%d" % number, HOUR_MS)) > overwritten > 0
     assert not trio.is_refused(Delete(READY), Put(HELD, JOB.encode()), PutWithTtl(HELD + LEASE, b"", HOUR_MS))
     assert not any(trio.is_refused(lease[1]) for _ in range(30))

@@ -117,7 +117,7 @@ def test_the_layout_of_queues_is_that_of_their_rows() -> None:
     assert layout.is_record(letter.key, letter.value)
     for key in (rows.ready.start + b"\n/", rows.timed_key(1, JOB.id), rows.held_key(JOB.id)):
         assert layout.is_record(key, JOB.encode())
-    for key in (rows.waiters, rows.waiter_key(7), rows._clock, rows.held_key(JOB.id) + LEASE):
+    for key in (rows.waiters, rows._prefix + b"waiter/7", rows._clock, rows.held_key(JOB.id) + LEASE):
         assert layout.is_bookkeeping(key, b"")
     assert not layout.is_record(rows.body_key(JOB.id), JOB.encode())
 

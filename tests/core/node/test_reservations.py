@@ -177,7 +177,7 @@ def test_silent_holders_delay_a_writer_for_a_second_and_half_of_the_time(leader:
 def test_readers_that_claim_to_be_older_do_not_keep_a_transaction_from_writing(leader: Leader) -> None:
     leader.send(reserve(1, writes=False))
     leader.send(reserve(900))
-    for holder in range(2, 16):
+    for holder in range(2, 24):
         leader.send(reserve(holder, writes=False), ms=100)
     assert 900 in leader.holders()
 
@@ -237,13 +237,21 @@ def renew(holder: int) -> RenewReservation:
 def test_renewed_reservation_refuses_writes_until_its_commit(leader: Leader) -> None:
     leader.send(reserve(5))
     leader.send(write(1, Put(b"k", b"waits")))
-    leader.send(renew(5), reserve(4), ms=2 * limits.RESERVATION_MS)
+    leader.send(renew(5), reserve(6), ms=2 * limits.RESERVATION_MS)
     leader.send(structs.replace(write(2, Put(b"k", b"repeated")), retry=True), write(3, Put(b"other", b"")))
     assert [getattr(leader.reply(number), "effect", None) for number in (1, 2)] == [EFFECT_NONE, EFFECT_UNKNOWN]
     assert isinstance(leader.reply(3), Written)
     assert leader.holders() == [5]
     leader.send(end(5, 7), commit(7))
     assert isinstance(leader.reply(7), Written)
+
+
+@pytest.mark.parametrize("other", [reserve(9), renew(5), write(1, Put(b"k", b""))])
+def test_oldest_holder_waits_for_no_younger_one(leader: Leader, other: Group) -> None:
+    leader.send(reserve(4), reserve(5), reserve(6), ms=limits.RESERVATION_MS + 100)
+    leader.send(other)
+    leader.send(reserve(1), ms=300)
+    assert leader.holders() == [4, 5, 1]
 
 
 def test_renewals_have_a_bound_and_leave_as_much_time_to_writes(

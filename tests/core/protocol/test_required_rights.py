@@ -32,7 +32,12 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
-from zkv.core.shard.grants.reservations import EndReservation, RenewReservation, Reserve
+from zkv.core.shard.grants.reservations import (
+    CompareAgeClock,
+    EndReservation,
+    RenewReservation,
+    Reserve,
+)
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
@@ -46,7 +51,7 @@ from zkv.core.shard.read_views.messages import (
     SnapshotPage,
 )
 from zkv.core.shard.request_groups import Group
-from zkv.core.shard.waiting.messages import WaitForChange
+from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import NodeId, ShardId, TableId
 from zkv.wire import codec
@@ -137,6 +142,7 @@ GROUP_REQUESTS: list[tuple[Group, set[str]]] = [
     (ReadGroup(*GROUP, False, (b"k",)), READERS),
     (GetWithTtl(*GROUP, False, (b"k",)), READERS),
     (ScanGroup(*GROUP, False, b"", b"", b"", 1, False), READERS),
+    (WaitInLine(*GROUP, (CheckVersion(b"k", 1),), b"k", b"me", 500), WRITERS),
     (WaitForChange(*GROUP, (CheckVersion(b"k", 1),)), READERS),
     (ReadChanges(*GROUP, b"", b"", b"", b"", 1), READERS),
     (PauseWrites(*GROUP, 1), READERS),
@@ -167,6 +173,7 @@ GROUP_REQUESTS += [
     (Reserve(*GROUP, 1, 0, (b"k",), (), ()), READERS),
     (Reserve(*GROUP, 1, 0, (b"k",), (b"k",), ()), WRITERS),
     (EndReservation(*GROUP, 1), READERS),
+    (CompareAgeClock(*GROUP, 1, 1), READERS),
     (RenewReservation(*GROUP, 1), WRITERS),
     (ReleaseGrants(*GROUP, ID, 1, ()), READERS),
     (atomic_group(*GROUP, bytes(16), 1, 1, -1, False, (PutPiece(b"k", 1, 0, b"v"),)), WRITERS),

@@ -1,19 +1,25 @@
 """The rules of locks, and when locks and leases are renewed.
 
-A lock is a row with a TTL. Its version is the fencing token.
+A lock is a row with a TTL. Its version is the fencing token. A caller that may wait first takes a place in the
+lock's line, so that it overtakes no earlier caller.
 """
 
 from collections.abc import Callable
+from contextlib import suppress
+from hashlib import blake2b
+from math import inf
 from typing import Final
 
 from zkv.core.client import operations as ops
 from zkv.core.client.durations import Duration
+from zkv.core.client.places import Place
 from zkv.core.client.quotas import never_evicted
-from zkv.core.client.steps import Steps, TimeLimited, result_of
-from zkv.core.client.transactions.change_waits import wait_for_row
-from zkv.errors import ConditionFailed, InvalidRequest, Timeout, ZkvError
+from zkv.core.client.steps import Steps, result_of
+from zkv.core.shard.atomic_batch import ANY_VERSION, CheckVersion
+from zkv.errors import ConditionFailed, InvalidRequest, Timeout, Unavailable, ZkvError
 
 _REQUEST_S_MAX: Final = 60.0  # the longest timeout of a request that waits for a lock or renews it; it is repeated
+_FIRST_WAIT_S: Final = 1.0  # so that a caller soon learns that the shard does not answer
 _RETRY_MS_MAX: Final = 500  # between a failed renewal and the next one
 
 
@@ -123,28 +129,26 @@ class LockState(Renewable):
         the same `owner` may have taken the lock already. If `call` is abandoned, the result is False in place of
         another wait. After an error with the effect "unknown", the lock may be taken until its TTL ends.
         """
-        deadline_ms = None if wait_s is None else self._clock() + wait_s * 1_000
+        end_ms = inf if wait_s is None else self._clock() + wait_s * 1_000
+        place = Place(self._table, self.name, blake2b(owner, digest_size=16).digest())
         unanswered: ZkvError | None = None
         call = call or Acquisition()
+        yield from self._wait(place, end_ms, call, owner if may_hold else None)
         while True:
             try:
-                other = yield from self._take(owner, may_hold=may_hold or unanswered is not None)
+                is_taken = yield from self._take(owner, may_hold=may_hold)
             except ZkvError as error:
                 if unanswered is not None:
                     raise _perhaps_taken(error) from unanswered
                 if error.effect != "unknown":
+                    yield from place.leave()
                     raise
-                unanswered = error  # the next attempt finds out whether this one has taken the lock
+                unanswered, may_hold = error, True  # the next attempt finds out whether this one has taken the lock
                 continue
-            if other is None:
-                return True
-            left_s = _REQUEST_S_MAX if deadline_ms is None else (deadline_ms - self._clock()) / 1_000
-            if left_s <= 0 or call.is_abandoned:
-                return False
-            if other:
-                call.is_waiting = True
-                yield from self._wait(other, min(left_s, _REQUEST_S_MAX))
-                call.is_waiting = False
+            if is_taken or self._clock() >= end_ms or call.is_abandoned:
+                yield from place.leave()
+                return is_taken
+            yield from self._wait(place, end_ms, call, owner if may_hold else None)
 
     def renew(self) -> Steps[None]:
         """Let the lock expire one whole TTL from now. Raises ConditionFailed if it was lost."""
@@ -182,40 +186,45 @@ class LockState(Renewable):
         entry = yield from result_of(ops.get_entry(self.name, table=self._table))
         return entry is not None and entry.version == self.token
 
-    def _take(self, owner: bytes, *, may_hold: bool) -> Steps[int | None]:
-        """Try once to take the lock. Returns None on success.
-
-        Otherwise returns the version of the other holder's row, or 0 if there may be no row.
-        """
+    def _take(self, owner: bytes, *, may_hold: bool) -> Steps[bool]:
+        """Try once to take the lock, and return whether that has succeeded."""
         began_ms, ttl_s = self._clock(), self.ttl_ms / 1_000
         try:
             put = ops.put(self.name, owner, table=self._table, if_absent=True, ttl_s=ttl_s)
             token = yield from result_of(never_evicted(put))
             is_recent = self._clock() - began_ms <= self.ttl_ms // 2
-        except ConditionFailed as taken:
-            if not may_hold:
-                return taken.version or 0
-            entry = yield from result_of(ops.get_entry(self.name, table=self._table))
-            if entry is None or entry.value != owner:
-                return 0 if entry is None else entry.version
-            token, is_recent = entry.version, False
+        except ConditionFailed:
+            token, is_recent = (yield from self._token_of(owner)) if may_hold else 0, False
+            if not token:
+                return False
         while not is_recent:  # the entry may have expired, and another client may hold the lock
             began_ms = self._clock()
             try:
                 yield from result_of(ops.expire(self.name, ttl_s, table=self._table, if_version=token))
-            except ConditionFailed as lost:
-                return lost.version or 0
+            except ConditionFailed:
+                return False
             except ZkvError as error:
                 raise _perhaps_taken(error) from None
             is_recent = self._clock() - began_ms < self.ttl_ms
         self.token, self._renewed_ms, self._expires_ms = token, began_ms, began_ms + self.ttl_ms
-        return None
+        return True
 
-    def _wait(self, version: int, timeout_s: float) -> Steps[None]:
-        try:
-            yield TimeLimited(wait_for_row(self._table, self.name, version), timeout_s)
-        except Timeout:
-            return  # the next attempt shows whether the shard answers
+    def _token_of(self, owner: bytes) -> Steps[int]:
+        """Return the token with which `owner` holds the lock, or 0."""
+        entry = yield from result_of(ops.get_entry(self.name, table=self._table))
+        return entry.version if entry is not None and entry.value == owner else 0
+
+    def _wait(self, place: Place, end_ms: float, call: Acquisition, owner: bytes | None) -> Steps[None]:
+        """Wait until the lock is free and the place is the first, until `owner` has the lock, or until `end_ms`."""
+        call.is_waiting = True
+        with suppress(Timeout, Unavailable):  # the next attempt shows whether the shard answers
+            while not call.is_abandoned and (left_ms := end_ms - self._clock()) > 0:
+                if owner is not None and (yield from self._token_of(owner)):
+                    break
+                timeout_s = min(left_ms / 1_000, _REQUEST_S_MAX if place.has_waited else _FIRST_WAIT_S)
+                if (yield from place.wait([CheckVersion(self.name, ANY_VERSION)], timeout_s)):
+                    break
+        call.is_waiting = False
 
     def _held(self) -> int:
         if self.token is None:

@@ -7,6 +7,7 @@ from zkv.core.client.cache.holder import rows_for
 from zkv.core.client.changefeeds.changefeed import ChangeWindow
 from zkv.core.client.changefeeds.polls import change_page
 from zkv.core.client.endpoints import FOREIGN
+from zkv.core.client.places import LineRequest
 from zkv.core.client.read_views.read_views import ReadViews
 from zkv.core.client.request import PIECE, READ, SCAN, WAIT, WATCH, WRITE, AtomicRequest, InnerToken, ReplyInfo
 from zkv.core.client.retry_policy import (
@@ -80,7 +81,7 @@ class ReplyHandler:
         for reply in message.replies:
             attempt = attempts.get(reply.id)
             if attempt is None and (
-                self._reservations.receive(reply) or self._holder.receive(address, message.node, reply, now_ms)
+                self._reservations.receive(reply, now_ms) or self._holder.receive(address, message.node, reply, now_ms)
             ):
                 of_holder += 1
                 continue
@@ -156,10 +157,10 @@ class ReplyHandler:
     def _wait_again(self, attempt: Attempt, now_ms: int) -> bool:
         """Queue a wait for a change again after its reply showed no change, unless a later attempt has replaced it.
 
-        If the wait has ended or its deadline is near, this does nothing and returns False.
+        If the wait has ended, is near its deadline or is in a line, this does nothing and returns False.
         """
         live = attempt.live_parts()
-        if not live or live[0].request.deadline_ms - now_ms < _LAST_WAIT_MS:
+        if not live or type(live[0].request) is LineRequest or live[0].request.deadline_ms - now_ms < _LAST_WAIT_MS:
             return False
         for part in live:
             part.in_flight -= 1

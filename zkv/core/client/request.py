@@ -289,6 +289,7 @@ class Holding:
         self.holder = self.began_ms = 0
         self.shards: dict[ShardId, None] = {}
         self.is_held = True
+        self.is_patient = True  # the transaction is younger than the longest wait for a reservation
 
 
 class CommitRequest(Request[T_co]):
@@ -300,7 +301,7 @@ class CommitRequest(Request[T_co]):
     - With `gives_way`, the commit fails with Conflict if another transaction has reserved a written key. The caller
       then repeats it with its own reservation. Without the flag, the commit waits.
 
-    A commit that holds a reservation gives way only in the first second of its transaction. Later it waits too, so that
+    A commit that holds a reservation gives way only while that `is_patient`. Later it waits too, so that
     a holder that claims to be older cannot refuse it for ever.
     """
 

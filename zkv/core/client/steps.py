@@ -23,14 +23,28 @@ class Together(Request[Any]):
 
 
 class TimeLimited(Request[Any]):
-    """A step with its own timeout, for a request that waits for a change and reports none when the time is over."""
+    """A step with its own timeout, for a request that waits for a change and reports none when the time is over.
 
-    __slots__ = ("request", "timeout_s")
+    If an asyncio caller is cancelled during the step, `if_cancelled` is sent as by `Unawaited`.
+    """
 
-    def __init__(self, request: Request[Any], timeout_s: float) -> None:
+    __slots__ = ("if_cancelled", "request", "timeout_s")
+
+    def __init__(self, request: Request[Any], timeout_s: float, if_cancelled: Request[Any] | None = None) -> None:
         super().__init__()
         self.request = request
         self.timeout_s = timeout_s
+        self.if_cancelled = if_cancelled
+
+
+class Unawaited(Request[None]):
+    """A step that sends a request and continues at once. The result or error of the request is ignored."""
+
+    __slots__ = ("request",)
+
+    def __init__(self, request: Request[Any]) -> None:
+        super().__init__()
+        self.request = request
 
 
 class Pause(Request[None]):

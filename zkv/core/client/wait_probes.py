@@ -16,10 +16,10 @@ from zkv.core.client.attempts import NEVER, Attempt, SubRequest
 from zkv.core.client.request import LINEARIZABLE, WAIT, AtomicRequest, InnerToken, KeyRequest, ReplyInfo
 from zkv.core.client.sending.in_flight import InFlight
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion
+from zkv.core.shard.waiting.messages import UNUSED_VERSION
 from zkv.ids import ShardId
 
 _PROBE_MS: Final = 2_000  # before the deadline; a shorter wait is probed after half of its time
-_UNUSED_VERSION: Final = 2**63 - 1  # no row has it, so the leader answers a probe at once
 _TIMERS_MIN: Final = 1_024  # fewer timers are not searched for waits that have ended
 
 
@@ -100,7 +100,7 @@ def _probe(waits: _Unchanged, now_ms: int) -> SubRequest:
     first = waits.attempts[0].spans[0][0].request
     condition = cast(CheckVersion | CheckRange, first.items[0])
     key = (condition.start or b"\0") if isinstance(condition, CheckRange) else condition.key
-    items = (CheckVersion(key, _UNUSED_VERSION),)
+    items = (CheckVersion(key, UNUSED_VERSION),)
     probe: AtomicRequest[object] = AtomicRequest(
         WAIT, first.table, LINEARIZABLE, items, waits.confirm, first.size, single=False
     )

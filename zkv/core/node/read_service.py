@@ -53,7 +53,7 @@ from zkv.core.shard.large_values.scans import scan_past_pieces
 from zkv.core.shard.queue_heads import QueueReader, is_in_queue
 from zkv.core.shard.request_groups import ReadingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shard.waiting.messages import Changed, WaitForChange
+from zkv.core.shard.waiting.messages import Changed, WaitForChange, WaitInLine
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.table_layouts import REDIS_HEADER_BYTES, is_of_gateways, is_redis_key, is_same_redis_slot
 from zkv.core.staged_names import final_name
@@ -83,7 +83,7 @@ class ReadService:
     ) -> None:
         self.served = 0
         self.downloads = Downloads()
-        self.waiters = ChangeWaiters(clocks)
+        self.waiters = ChangeWaiters(host, clocks)
         self.changefeeds = ChangeReads(host, pending.answer)
         self.locked = LockedReads(host, pending.answer, self.accept, partial(count_keys, host))
         self._host = host
@@ -301,7 +301,11 @@ class ReadService:
 
         If a row of the conditions has expired only by the leader's clock, the shard clock is advanced before the reply.
         """
-        if not self.waiters.add(hosted, machine, route, group, self._host.now_ms + group.budget_ms):
+        if type(group) is WaitInLine and not group.place_ms:
+            self.waiters.lines.leave(group)
+            self._reply(route, Changed(group.id, False))
+            self.advance_lines()
+        elif not self.waiters.add(hosted, machine, route, group, self._host.now_ms + group.budget_ms):
             if may_wait and machine.expirations.is_running:
                 expires_at = first_to_expire(machine, group, {}).next_ms
                 if self._clocks.delay(hosted, machine, group, route, expires_at):
@@ -440,6 +444,15 @@ class ReadService:
         """Reply to the requests that waited for a change of a row that this turn's `changes` have changed."""
         for route, reply in self.waiters.changed(changes):
             self._reply(route, reply)
+
+    def advance_lines(self) -> None:
+        """Serve the waits that have become the first of their lines, and answer those that must ask again."""
+        for waiter, is_first in self.waiters.take_due():
+            if is_first:
+                left_ms = max(waiter.deadline_ms - self._host.now_ms, 0)
+                self.accept(waiter.hosted, msgspec.structs.replace(waiter.group, budget_ms=left_ms), waiter.route)
+            else:
+                self._reply(waiter.route, Changed(waiter.group.id, False))
 
     def end_waits(self, why: str) -> None:
         """Reject all waits for a changed row, waiting changefeed reads and parked reads, with `why` as the detail.

@@ -33,7 +33,6 @@ from zkv.core.node.write_admission import (
     ttl_reject_reason,
     unsupported_reason,
 )
-from zkv.core.protocol import features
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
@@ -56,15 +55,22 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.grants.messages import HolderRequest, ReleaseGrants, RenewLease
-from zkv.core.shard.grants.reservations import EndReservation, RenewReservation, ReservationRequest, Reserve, Reserved
+from zkv.core.shard.grants.reservations import (
+    CompareAgeClock,
+    EndReservation,
+    RenewReservation,
+    ReservationRequest,
+    Reserve,
+    Reserved,
+)
 from zkv.core.shard.key_reads import WithoutValues
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, PinnedRequest
 from zkv.core.shard.read_views.spares import SpareGroup
-from zkv.core.shard.request_groups import Group, LeaderGroup, WritingGroup
+from zkv.core.shard.request_groups import Group, LeaderGroup, ReservationGroup, WritingGroup
 from zkv.core.shard.sessions import BIRTH_BYTES
 from zkv.core.shard.state_machine import ShardStateMachine, rejected_as_closed
-from zkv.core.shard.waiting.messages import WaitForChange
+from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import ClientId, NodeId, ShardId, TableId
 
@@ -315,12 +321,7 @@ class RequestService:
             self._reply(route, rejection or self.grants.renew(hosted, group, route))
 
     def _submit_reservation(
-        self,
-        group: Reserve | EndReservation | RenewReservation,
-        route: ReplyRoute,
-        info: ShardDescriptor | None,
-        *,
-        forward: bool,
+        self, group: ReservationGroup, route: ReplyRoute, info: ShardDescriptor | None, *, forward: bool
     ) -> None:
         """Make, renew or end a reservation at the leader, or forward the request there.
 
@@ -339,14 +340,15 @@ class RequestService:
                 self.grants.end_reservation(group)
             elif isinstance(group, RenewReservation):
                 self.grants.renew_reservation(group)
+            elif isinstance(group, CompareAgeClock):
+                self._reply(route, self.grants.compare_age_clock(group))
             elif (rejection := refusals.reject_reason(group, hosted, machine)) is not None:
                 self._reply(route, rejection)
             else:
                 self.grants.reserve(hosted, group, route)
             return
         is_forwarded = forward and bool(leader) and leader != self.me
-        feature = features.RENEWED_RESERVATIONS if isinstance(group, RenewReservation) else features.RESERVATIONS
-        if is_forwarded and self._protocol_of(leader) >= feature.since:
+        if is_forwarded and self._protocol_of(leader) >= protocol_needed(group):
             self.forwards.setdefault(leader, {}).setdefault(route.origin, []).append(group)
         elif isinstance(group, Reserve):
             denied = Reserved(group.id, False) if is_forwarded else refusals.not_leader(group, leader, self.me, info)
@@ -381,6 +383,8 @@ class RequestService:
                 group = group.without_clock()
             if isinstance(group, WithoutValues) and 0 < self._protocol_of(leader) < protocol_needed(group):
                 group = group.with_values()
+            if type(group) is WaitInLine and 0 < self._protocol_of(leader) < protocol_needed(group):
+                group = group.without_line()
             if not self._is_unknown_to(group, leader):
                 self.forwards.setdefault(leader, {}).setdefault(route.origin, []).append(group)
                 return
@@ -430,6 +434,7 @@ class RequestService:
             self._pending.sweep(self._host.hosted, now_ms)
             for route, reply in self.reads.waiters.expired(self._host.hosted, now_ms):
                 self._reply(route, reply)
+            self.reads.advance_lines()
         if now_ms >= self._evict_at_ms:
             self._evict_at_ms = now_ms - now_ms % _EVICT_MS + _EVICT_MS
             self.session_cleaner.run(conditions.client_id_birth_max)

@@ -20,11 +20,13 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import ALL, MAJORITY, WriteGroup, invalid_write_level
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.garbage_scan import ScanGarbage
+from zkv.core.shard.grants.reservations import CompareAgeClock, RenewReservation, ReservationRequest
 from zkv.core.shard.key_reads import WithoutValues
 from zkv.core.shard.read_views.messages import PinChangesAndClock
 from zkv.core.shard.read_views.spares import SpareGroup
 from zkv.core.shard.request_groups import Group, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shard.waiting.messages import WaitInLine
 from zkv.ids import NodeId, ShardId
 
 ProtocolOf = Callable[[NodeId], int]
@@ -110,6 +112,12 @@ def protocol_needed(group: Group) -> int:
         return features.SPARE_PINS.since
     if type(group) is PinChangesAndClock:
         return features.POINT_CLOCKS.since
+    if type(group) is CompareAgeClock:
+        return features.AGE_CLOCKS.since
+    if isinstance(group, ReservationRequest):
+        return (features.RENEWED_RESERVATIONS if type(group) is RenewReservation else features.RESERVATIONS).since
+    if type(group) is WaitInLine:
+        return features.LINES.since
     if type(group) is ScanGarbage:
         return features.GARBAGE_SCANS.since
     return features.KEYS_ONLY.since if isinstance(group, WithoutValues) else OLDEST_PROTOCOL

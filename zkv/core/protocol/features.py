@@ -32,6 +32,8 @@ KEYS_ONLY: Final = Feature(5, "a read of Redis keys without their values")
 RESERVATIONS: Final = Feature(5, "a reservation of keys for a repeated transaction")
 RENEWED_RESERVATIONS: Final = Feature(6, "the renewal of a reservation")
 FIRST_BYTE_CHECKS: Final = Feature(6, "a deletion of Redis strings that ignores their overwrites")
+AGE_CLOCKS: Final = Feature(6, "a common clock for the ages of reservations")
+LINES: Final = Feature(6, "a line of waiters for a lock or a job")
 GARBAGE_SCANS: Final = Feature(6, "a scan of a Redis database that returns only what can be garbage")
 
 # Clients state this one. A node keeps idle sessions while it may serve a client without it.

@@ -31,7 +31,12 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
-from zkv.core.shard.grants.reservations import EndReservation, RenewReservation, Reserve
+from zkv.core.shard.grants.reservations import (
+    CompareAgeClock,
+    EndReservation,
+    RenewReservation,
+    Reserve,
+)
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values import read_groups as large
@@ -45,7 +50,7 @@ from zkv.core.shard.read_views.messages import (
     SnapshotPage,
 )
 from zkv.core.shard.request_groups import Group
-from zkv.core.shard.waiting.messages import WaitForChange
+from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
 
 
 class Sender(Enum):
@@ -136,6 +141,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     ScanKeys: Right.READ,
     ReadKeys: Right.READ,
     WaitForChange: Right.READ,
+    WaitInLine: Right.WRITE,  # it delays those behind it
     ReadChanges: Right.READ,
     PauseWrites: Right.READ,
     PinChanges: Right.READ,
@@ -161,6 +167,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     RenewLease: Right.READ,
     ReleaseGrants: Right.READ,
     Reserve: Right.READ,  # WRITE if it has keys to write
+    CompareAgeClock: Right.READ,
     EndReservation: Right.READ,
     RenewReservation: Right.WRITE,
 }

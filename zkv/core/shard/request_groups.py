@@ -21,23 +21,31 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, Granted, Invalidate, ReleaseGrants, Renewed, RenewLease
-from zkv.core.shard.grants.reservations import EndReservation, RenewReservation, Reserve, Reserved
+from zkv.core.shard.grants.reservations import (
+    AgeClock,
+    CompareAgeClock,
+    EndReservation,
+    RenewReservation,
+    Reserve,
+    Reserved,
+)
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import HeaderReads, ReadPiece, SnapshotHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, SnapshotReply
 from zkv.core.shard.read_views.spares import Digest, SpareGroup, StatePinned
-from zkv.core.shard.waiting.messages import Changed, WaitForChange
+from zkv.core.shard.waiting.messages import Changed, WaitForChange, WaitInLine
 
 WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
 _Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage
 _Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead
-ReadingGroup = _Reads | _Scans | WaitForChange | ReadChanges | HeaderReads
+ReadingGroup = _Reads | _Scans | WaitForChange | WaitInLine | ReadChanges | HeaderReads
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites | PinChanges | PinChangesAndClock  # for the leader of the shard
 _OfPins = PinnedGroup | SnapshotHeaders | SpareGroup
-Group = LeaderGroup | _OfPins | RenewLease | ReleaseGrants | Reserve | EndReservation | RenewReservation
+ReservationGroup = Reserve | EndReservation | RenewReservation | CompareAgeClock
+Group = LeaderGroup | _OfPins | RenewLease | ReleaseGrants | ReservationGroup
 _Changes = Changes | CausedChanges
-_OfGrants = Granted | Renewed | Invalidate | Reserved
+_OfGrants = Granted | Renewed | Invalidate | Reserved | AgeClock
 PinReply = SnapshotReply | StatePinned | Digest
 GroupReply = Written | Values | Page | Changed | _Changes | PinReply | Rejected | _OfGrants
 

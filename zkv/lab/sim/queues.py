@@ -60,7 +60,7 @@ class QueueLoad:
         self._rng = rng = world.rng(f"queue {client.name}")
         self._operations: list[SimOperation] = []
         self._policy = Policy(rng.choice(_LEASES_MS), _ATTEMPTS_MAX, rng.choice([0, 50]))
-        sizes = (rng.choice([1, 3, 1_000]), rng.choice([1, 3]), rng.choice([100, 1_000]), rng.choice([300, 2_000]))
+        sizes = (rng.choice([1, 3, 1_000]), rng.choice([1, 3]), rng.choice([100, 1_000]))
         around = Surroundings(client.clock.now_ms, rng.random, rng.randbytes, *sizes)
         self._queues = [WorkQueue[str](name, _TABLE, "text", self._policy, around) for name in _QUEUES]
         self.schedule = Schedule(world, rng, _PAUSE_US, self._next)

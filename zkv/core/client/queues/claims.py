@@ -4,8 +4,7 @@ Workers avoid each other in two ways, so that a job costs about as many requests
 
 - A worker claims a random one of the first ready jobs. Their number is 1 at first. It doubles after each lost race,
   and shrinks after each claim.
-- Idle workers that have met others form a line. Only the first one watches the queue, and each other one waits until
-  the place before it is gone. Places expire, and then their workers watch the queue again.
+- Idle workers form a line at the leader, in order of arrival. Only the first one watches the queue.
 """
 
 from collections.abc import Sequence
@@ -13,15 +12,16 @@ from math import inf
 from typing import Final, NamedTuple, cast
 
 from zkv.core.client import operations as ops
+from zkv.core.client.places import Place
 from zkv.core.client.queues.held_job import HeldJob, dead_letter
 from zkv.core.client.queues.rows import LEASE, QueueRows, Record, Span
 from zkv.core.client.queues.settings import Policy, Surroundings
 from zkv.core.client.scan import ScanRow
-from zkv.core.client.steps import Pause, Steps, TimeLimited, Together, result_of
-from zkv.core.shard.atomic_batch import ANY_VERSION, Append, AtomicOperation, CheckRange, CheckVersion, PutWithTtl
+from zkv.core.client.steps import Pause, Steps, Together, result_of
+from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import Delete, Put
 from zkv.core.shard.waiting.messages import CONDITIONS_MAX
-from zkv.errors import Overloaded, QuotaExceeded, Timeout, Unavailable, ZkvError
+from zkv.errors import Timeout, Unavailable, ZkvError
 
 _CHOICES_MAX: Final = 512
 _CHOICES_KEPT: Final = 7 / 8  # after a claim; then about one of six claims is lost, with any number of workers
@@ -43,13 +43,6 @@ class Survey(NamedTuple):
     conditions: Sequence[CheckRange] = ()
 
 
-class Place(NamedTuple):
-    """A place in the line of idle workers, and when it expires by the client's clock."""
-
-    key: bytes
-    end_ms: int
-
-
 class Claims:
     """Claims jobs for one handle of a queue. Its state is only a hint, so threads share it without a lock."""
 
@@ -61,20 +54,24 @@ class Claims:
         self._choices = 1.0
         self._held_rows = 0  # at the last survey
         self._survey_ms = -inf  # until then, the worker reads only the ready jobs, if there are any
-        self._contended_ms = -inf  # until then, the worker waits in the line
         self._first_due = (b"", inf)  # the key of the first delayed job, and when to read the clock for it
 
     def claim(self, timeout_s: float | None) -> Steps[HeldJob | None]:
         """Claim a job, or return None if there is none within `timeout_s`. If that is None, wait without a limit."""
         end_ms = inf if timeout_s is None else self._now_ms() + timeout_s * 1_000
-        place: Place | None = None
-        was_woken = False
+        place = Place(self._rows.table, self._rows.waiters, self._around.token_bytes(8))
+        job = yield from self._claim(place, end_ms)
+        yield from place.leave()
+        return job
+
+    def _claim(self, place: Place, end_ms: float) -> Steps[HeldJob | None]:
+        is_first = False
         while True:
             choice = int(self._around.random() * self._choices)
             survey = yield from self._look(choice + 1)
             due_ms = yield from self._move_due_jobs(survey.timed)
             if found := survey.expired or survey.ready:
-                job = yield from self._take(found[choice % len(found)], place)
+                job = yield from self._take(found[choice % len(found)])
                 if job is not None:
                     return job
                 continue
@@ -82,16 +79,11 @@ class Claims:
             if due_ms <= now_ms:
                 continue
             if now_ms >= end_ms:
-                yield from self._leave(place)
                 return None
-            if was_woken:
-                self._met_others()
-            if place is not None and now_ms >= place.end_ms:
-                place = None
-            if place is None and now_ms < self._contended_ms:
-                place, was_woken = (yield from self._line_up(end_ms)), False
-            else:
-                was_woken = yield from self._wait(survey.conditions, min(end_ms, due_ms))
+            if is_first or due_ms == inf:
+                is_first |= yield from self._wait(place, survey.conditions, min(end_ms, due_ms))
+            else:  # only the first worker wakes for a delayed job
+                is_first = yield from self._wait(place, (), end_ms)
 
     def _look(self, wanted: int) -> Steps[Survey]:
         """Read at least the first `wanted` ready jobs. Also survey held and delayed ones, unless there is a backlog.
@@ -152,14 +144,12 @@ class Claims:
         moves: list[AtomicOperation] = []
         for key, version, record in page.rows:
             moves += [Delete(key, version), Append(rows.ready.start, record)]
-        if moves and (yield rows.batch(*moves)) is None:
-            self._met_others()
-        elif page.position is not None:
+        if (not moves or (yield rows.batch(*moves)) is not None) and page.position is not None:
             self._survey_ms = -inf
         return -inf
 
-    def _take(self, row: ScanRow, place: Place | None) -> Steps[HeldJob | None]:
-        """Claim the job of a ready or expired record, and give up the worker's `place` in the line with it.
+    def _take(self, row: ScanRow) -> Steps[HeldJob | None]:
+        """Claim the job of a ready or expired record.
 
         Returns None if another worker was faster. It also does so if the job's last attempt has expired, and then makes
         it a dead letter.
@@ -173,11 +163,10 @@ class Claims:
         claimed = Record(record.id, record.attempts + 1, interrupts=record.interrupts)
         job = HeldJob(rows, self._policy, self._around, claimed)
         hold = (Put(held_key, job.record.encode()), PutWithTtl(job.lease_key, b"", job.ttl_ms))
-        claim = rows.batch(*([] if place is None else [Delete(place.key)]), *unclaimed, *hold)
+        claim = rows.batch(*unclaimed, *hold)
         results, data = yield Together([claim, ops.get(rows.body_key(record.id), table=rows.table)])
         if results is None:
             self._choices = min(2 * self._choices, _CHOICES_MAX)
-            self._met_others()
             return None
         for error in (results, data):
             if isinstance(error, ZkvError):
@@ -186,39 +175,15 @@ class Claims:
         job.token, job.data = cast(int, results[-1]), data
         return None if data is None else job  # None: the lease has expired, and another worker has finished the job
 
-    def _met_others(self) -> None:
-        self._contended_ms = self._now_ms() + self._around.place_ms
-
-    def _line_up(self, end_ms: float) -> Steps[Place | None]:
-        """Take the last place in the line of idle workers, wait there, and return the place.
-
-        The wait ends when the place before it is gone, at `end_ms`, or when its own place expires. Returns None if the
-        table or a disk has no room for a place; the worker then watches the queue itself.
-        """
-        rows, place_ms = self._rows, self._around.place_ms
-        try:
-            number = yield from result_of(ops.increment(rows.waiters, table=rows.table))
-            place = Place(rows.waiter_key(number), self._now_ms() + place_ms)
-            yield rows.batch(PutWithTtl(place.key, b"", place_ms))
-        except (QuotaExceeded, Overloaded):
-            self._contended_ms = -inf
-            return None
-        yield from self._wait([CheckVersion(rows.waiter_key(number - 1), ANY_VERSION)], min(end_ms, place.end_ms))
-        return place
-
-    def _leave(self, place: Place | None) -> Steps[None]:
-        if place is not None and self._now_ms() < place.end_ms:
-            yield self._rows.batch(Delete(place.key))
-
-    def _wait(self, conditions: Sequence[CheckVersion | CheckRange], end_ms: float) -> Steps[bool]:
-        """Wait until a condition does not hold, and return whether there was such a change.
+    def _wait(self, place: Place, conditions: Sequence[CheckRange], end_ms: float) -> Steps[bool]:
+        """Wait until the worker is the first in the line and, if there are conditions, one of them does not hold.
 
         Returns False at `end_ms`, after a minute at the latest, and if the shard does not answer.
         """
         end_ms = min(end_ms, self._now_ms() + _WAIT_MS_MAX)
         while (left_ms := end_ms - self._now_ms()) >= _WAIT_MS_MIN:
             try:
-                if (yield TimeLimited(self._rows.change(conditions), left_ms / 1_000)):
+                if (yield from place.wait(conditions, left_ms / 1_000)):
                     return True
             except (Timeout, Unavailable):
                 return False  # the next read shows whether the shard answers within the client's timeout

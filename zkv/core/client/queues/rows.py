@@ -11,7 +11,7 @@ below `ready/`, `timed/`, `held/` or `dead/`. One atomic batch moves a record, a
     ready/VERSION    a job that can be claimed, in the order of the shard's versions
     timed/TIME ID    a delayed job, in the order of the times at which they are due
     version          is written to get a version for the key of a job in a transaction
-    waiter/NUMBER    the place of an idle worker in the line; `waiters` counts them
+    waiter/NUMBER    the place of an idle worker of release 0.4.0 or earlier; `waiters` counts them
 
 Only leases, places and the clock have a TTL.
 """
@@ -24,11 +24,11 @@ import msgspec
 
 from zkv import limits
 from zkv.core.client import operations as ops
-from zkv.core.client.request import LINEARIZABLE, WAIT, WRITE, AtomicRequest, KeyRequest, ReplyInfo
+from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, ReplyInfo
 from zkv.core.client.scan import Scan, ScanPage, ScanRow
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.size_limit import operation_bytes
-from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, CheckVersion
+from zkv.core.shard.atomic_batch import Append, AtomicOperation
 from zkv.core.shard.commands import MAJORITY, Failed, Put
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.core.shardmap.table_layouts import is_redis_database
@@ -105,10 +105,6 @@ class QueueRows:
         """Return the time of the queue at which a delayed job is due, which is a part of its record's `key`."""
         return int.from_bytes(key[len(self.timed.start) :][:_TIME_BYTES])
 
-    def waiter_key(self, number: int) -> bytes:
-        """The key of a place in the line of idle workers."""
-        return self._prefix + b"waiter/%d" % number
-
     def record(self, row: ScanRow) -> Record:
         """Decode the job record in a scanned row. Raises CodecError if another program has written the row."""
         key, _, value = row
@@ -165,11 +161,6 @@ class QueueRows:
         """The request for an atomic batch. Its result is that of each operation, or None if a condition fails."""
         size = sum(map(operation_bytes, operations))
         return AtomicRequest(WRITE, self.table, MAJORITY, operations, _results, size, single=False)
-
-    def change(self, conditions: Sequence[CheckVersion | CheckRange]) -> AtomicRequest[bool]:
-        """Return a request that waits until a condition does not hold. Its result is False if all still hold."""
-        size = sum(map(operation_bytes, conditions))
-        return AtomicRequest(WAIT, self.table, LINEARIZABLE, tuple(conditions), _has_changed, size, single=False)
 
     def _start_ms(self) -> Steps[int]:
         """Return a time of the queue from which a delay can safely count.
@@ -230,7 +221,3 @@ def _clock_time_ms(ttl_s: float) -> int:
 
 def _results(results: Sequence[object], reply: ReplyInfo) -> Sequence[object] | None:
     return None if Failed in map(type, results) else results
-
-
-def _has_changed(results: Sequence[bool], reply: ReplyInfo) -> bool:
-    return any(results)

@@ -37,7 +37,6 @@ class Surroundings(NamedTuple):
     page_rows: int = limits.SCAN_PAGE_ROWS_MAX
     moved_jobs: int = 200  # due jobs that one batch makes ready
     survey_ms: int = 1_000  # while jobs are ready, a worker looks this often for due jobs and expired leases
-    place_ms: int = 5_000  # how long an idle worker keeps its place in the line
 
 
 def policy_of(lease_s: Duration, max_attempts: int, backoff_s: Duration) -> Policy:

@@ -11,6 +11,7 @@ from zkv.core.client.attempts import Attempt, SubRequest
 from zkv.core.client.cache.holder import release_bytes
 from zkv.core.client.changefeeds.changefeed import ChangeWindow
 from zkv.core.client.endpoints import Endpoint, RequestTarget
+from zkv.core.client.places import LineRequest
 from zkv.core.client.request import (
     ANY_REPLICA,
     CACHED,
@@ -31,6 +32,7 @@ from zkv.core.client.scan import ScanWindow, bounds, rows_asked
 from zkv.core.client.sending.frame_gate import FrameGate
 from zkv.core.client.sending.shard_queue import LARGE_BYTES, ShardQueue, items_of, rows_of
 from zkv.core.client.state import ClientState
+from zkv.core.link_waits import wait_ms
 from zkv.core.protocol import features
 from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, AtomicOperation, CheckRange, CheckVersion, PartGroup
@@ -41,10 +43,11 @@ from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
 from zkv.core.shard.request_groups import Group
-from zkv.core.shard.waiting.messages import WaitForChange
+from zkv.core.shard.waiting.messages import PLACE_MS_MAX, WaitForChange, WaitInLine
 
 _REPLY_MS: Final = 100  # reserved for the reply of a node that did not reach the write level in time
 _CHANGES_REPLY_MS: Final = 500  # nodes look for late readers of changes a few times a second
+_PLACE_MS: Final = 500  # for the first waiter of a line to take its lock or job; or eight round trips
 _GREET_AGAIN_MS: Final = 300
 _HALVED_ROWS_MIN: Final = 64  # fewer rows are not worth two frames
 
@@ -190,9 +193,7 @@ class Batcher:
                 return AtomicGroup(*head, *terms, tuple(map(_atomic_batch, parts)))
             return WriteGroup(*head, first.first, *terms, cast(tuple[Operation, ...], items_of(parts)))
         if attempt.kind == WAIT:
-            conditions = cast(tuple[CheckVersion | CheckRange, ...], first.items)
-            budget_ms = min(max(budget_ms - _REPLY_MS - self._distance_ms(attempt), 0), WAIT_ATTEMPT_MS)
-            return WaitForChange(attempt.id, info.shard, info.range_version, budget_ms, conditions)
+            return self._wait_group(attempt, first, budget_ms)
         if attempt.kind == WATCH:
             window = first.items[0]
             assert isinstance(window, ChangeWindow)
@@ -216,6 +217,16 @@ class Batcher:
             return ReadKeys(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
         kind_of_read = GetWithTtl if level & WITH_TTL else ReadGroup
         return kind_of_read(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
+
+    def _wait_group(self, attempt: Attempt, part: SubRequest, budget_ms: int) -> WaitForChange:
+        request, endpoint = part.request, self._endpoints.by_address[attempt.address]
+        conditions = cast(tuple[CheckVersion | CheckRange, ...], part.items)
+        budget_ms = min(max(budget_ms - _REPLY_MS - endpoint.distance_ms, 0), WAIT_ATTEMPT_MS)
+        head = (attempt.id, attempt.info.shard, attempt.info.range_version, budget_ms, conditions)
+        if not isinstance(request, LineRequest) or endpoint.protocol < features.LINES.since:
+            return WaitForChange(*head)
+        place_ms = min(wait_ms(_PLACE_MS, 2 * max(endpoint.reply_ms, float(self._endpoints.distance_ms))), PLACE_MS_MAX)
+        return WaitInLine(*head, request.place.line, request.place.ticket, 0 if request.leaves else place_ms)
 
     def _distance_ms(self, attempt: Attempt) -> int:
         return self._endpoints.by_address[attempt.address].distance_ms

@@ -72,7 +72,7 @@ class Part(InnerToken):
         holding = self.commit.request.reservation
         if holding is None:
             return self.commit.request.gives_way
-        return holding.is_held and holding.age_ms < limits.RESERVATION_MS
+        return holding.is_held and holding.is_patient
 
     @property
     def key(self) -> bytes:

@@ -16,7 +16,7 @@ RowKey = tuple[str, bytes]  # table, key
 KeyRange = tuple[str, bytes, bytes]  # table, start, end
 Rows = dict[RowKey, tuple[bytes | None, int]]  # value and version; None and 0: there is no row
 
-_WAIT_S_MAX: Final = limits.RESERVATION_WAIT_MS / 1_000
+_WAIT_S_MAX: Final = limits.DEADLINE_MS_MAX / 1_000  # the router applies RESERVATION_WAIT_MS
 _ROWS_S: Final = 0.1  # the rows of a reply replace reads for this long; later, the reservation may have ended
 
 
@@ -111,6 +111,14 @@ class Reservation(Holding):
         """Reserve keys before a read. `to_write`: no other transaction may share them."""
         rows = [(table, key) for key in keys]
         yield from self._reserve(rows, rows if to_write else [], [])
+
+    def await_turn(self, table: str, keys: Iterable[bytes]) -> Steps[None]:
+        """Reserve the keys that will probably be written, before the first read.
+
+        An older holder can take some while this waits for the others. So each is requested again when it is read.
+        """
+        yield from self._reserve([], [(table, key) for key in keys], [])
+        self._keys.clear()
 
     def range(self, table: str, start: bytes, end: bytes) -> Steps[None]:
         """Reserve the keys [start, end) of a range table before a scan. `end` b"": no end."""

@@ -13,10 +13,18 @@ from zkv.core.client.retry_policy import ATTEMPT_MS
 from zkv.core.client.state import ClientState
 from zkv.core.client.timeouts import has_leader_moved
 from zkv.core.client.transactions.reservation import ReleaseCall, RenewCall, ReserveCall, RowKey, Rows
+from zkv.core.link_waits import stretched_ms
 from zkv.core.protocol import features
 from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.grants.reservations import EndReservation, RenewReservation, Reserve, Reserved
+from zkv.core.shard.grants.reservations import (
+    AgeClock,
+    CompareAgeClock,
+    EndReservation,
+    RenewReservation,
+    Reserve,
+    Reserved,
+)
 from zkv.core.shard.key_layout import unpack_row
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shardmap.messages import Partitioner
@@ -25,6 +33,7 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import ShardId
 
 _FIRST_ID: Final = 3 << 61  # above the ids of attempts and snapshots, with which these share the frames
+_COMPARE_MS: Final = 50  # between two comparisons of the age clock with one shard
 _KEYS_MAX: Final = (
     limits.BATCH_OPERATIONS_MAX // 4
 )  # read keys, and written keys, in one request; the longest fit a frame
@@ -65,11 +74,13 @@ class ReservationCalls:
         self._endpoints = state.endpoints
         self._outbox = state.outbox
         self._results = state.results
-        self._sessions = state.sessions
         self._rng = state.rng
         self.next_ms = NEVER
         self._sent: dict[int, _Sent] = {}
         self._last_id = _FIRST_ID
+        self._age_offset_ms = state.sessions.wall_ms(0)
+        self._compared: set[ShardId] = set()
+        self._compare_again_ms = 0
 
     def reserve(self, request: ReserveCall, now_ms: int) -> None:
         """Send a call's keys and ranges to the leaders of all their shards at once, to be reserved.
@@ -77,10 +88,12 @@ class ReservationCalls:
         The call ends when all have replied or its time is over. If one gives no reservation, `is_held` becomes False.
         """
         holding, shard_map = request.holding, self._map_cache.map
+        most_ms = stretched_ms(limits.RESERVATION_WAIT_MS, self._endpoints.distance_ms)
         if not holding.holder:
             holding.holder = self._rng.randrange(1, 2**62)
-            holding.began_ms = max(self._sessions.wall_ms(now_ms) - holding.age_ms, 0)
-        budget_ms = max(min(request.wait_ms, request.deadline_ms - now_ms), 0)
+            holding.began_ms = max(self._age_offset_ms + now_ms - holding.age_ms, 0)
+            holding.is_patient = holding.age_ms < most_ms
+        budget_ms = max(min(request.wait_ms, most_ms, request.deadline_ms - now_ms), 0)
         call = _Call(request, min(now_ms + budget_ms + ATTEMPT_MS, request.deadline_ms))
         if shard_map is None:
             holding.is_held = False
@@ -124,11 +137,13 @@ class ReservationCalls:
             end = EndReservation(0, shard, info.range_version, 0, holding.holder, client, first)
             self._outbox.add_group(target, end, GROUP_BYTES)
 
-    def receive(self, reply: GroupReply) -> bool:
+    def receive(self, reply: GroupReply, now_ms: int) -> bool:
         """Store the rows of a granted reservation, or give it up after a refusal.
 
         Returns whether the reply belongs to a reservation. A late one does too, and is ignored.
         """
+        if type(reply) is AgeClock:
+            self._age_offset_ms = max(self._age_offset_ms, reply.now_ms - now_ms)
         sent = self._sent.get(reply.id)
         if sent is None:
             return reply.id > _FIRST_ID
@@ -164,6 +179,7 @@ class ReservationCalls:
             holding.is_held = False
             return
         holding.shards[info.shard] = None
+        self._compare_clock(info, now_ms)
         ranges = _few(wanted.ranges)
         for first in range(0, max(len(wanted.read), len(wanted.written), 1), _KEYS_MAX):
             read, written = wanted.read[first : first + _KEYS_MAX], wanted.written[first : first + _KEYS_MAX]
@@ -175,6 +191,15 @@ class ReservationCalls:
             self._sent[self._last_id] = _Sent(call, wanted, target.address)
             call.unanswered += 1
             ranges = ()
+
+    def _compare_clock(self, info: ShardDescriptor, now_ms: int) -> None:
+        if now_ms >= self._compare_again_ms:
+            self._compared, self._compare_again_ms = set(), now_ms + _COMPARE_MS
+        if info.shard not in self._compared and (target := self._target(info, now_ms, features.AGE_CLOCKS)) is not None:
+            self._compared.add(info.shard)
+            self._last_id += 1
+            group = CompareAgeClock(self._last_id, info.shard, info.range_version, 0, 0, self._age_offset_ms + now_ms)
+            self._outbox.add_group(target, group, GROUP_BYTES)
 
     def _target(
         self, info: ShardDescriptor, now_ms: int, feature: features.Feature = features.RESERVATIONS

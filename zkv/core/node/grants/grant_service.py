@@ -19,7 +19,15 @@ from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.raft.election import FOREVER_MS
 from zkv.core.shard.commands import Values
 from zkv.core.shard.grants.messages import CachedRead, Granted, ReleaseGrants, Renewed, RenewLease
-from zkv.core.shard.grants.reservations import EndReservation, RenewReservation, Reserve, Reserved
+from zkv.core.shard.grants.reservations import (
+    AGE_CLOCK_MS_MAX,
+    AgeClock,
+    CompareAgeClock,
+    EndReservation,
+    RenewReservation,
+    Reserve,
+    Reserved,
+)
 from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, LARGE_HEADER, WriteBatch, expiry_of
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ReplicaId, ShardId
@@ -57,6 +65,7 @@ class GrantService:
         self._resume = resume
         self._counts = GrantCounts()
         self._reservation_counts = ReservationCounts()
+        self._age_offset_ms = 0
         host.on_pause = self._paused
 
     def renew(self, hosted: Hosted, group: RenewLease, route: ReplyRoute) -> Renewed:
@@ -133,6 +142,12 @@ class GrantService:
         if grants is not None:
             grants.reservations.renew(group.holder)
             self.serve(group.shard)
+
+    def compare_age_clock(self, group: CompareAgeClock) -> AgeClock:
+        """Advance the node's age clock to the client's, and return it."""
+        now_ms = self._host.now_ms
+        self._age_offset_ms = max(self._age_offset_ms, min(group.now_ms, AGE_CLOCK_MS_MAX) - now_ms)
+        return AgeClock(group.id, now_ms + self._age_offset_ms)
 
     def serve(self, shard: ShardId) -> None:
         """Resume the shard's writes that need not wait any more, and then give the next reservations.

@@ -1,14 +1,13 @@
 """The records of reservations at a leader: a request, the reservation that it gets, and the pause that follows."""
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from zkv import limits
+from zkv.core.link_waits import stretched_ms
 from zkv.core.node.grants.claims import Claims, claims_of, memory_of
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.raft.election import FOREVER_MS
 from zkv.core.shard.grants.reservations import Reserve
-
-_PROTECTED_MS: Final = 100  # for which no older holder takes the keys of a request that was overdue
 
 
 class ReservationCounts:
@@ -27,14 +26,14 @@ class ReservationCounts:
 class ReserveRequest:
     """A request without a reply. Once it has its keys, since `given_ms`, it waits for the log entries up to `index`."""
 
-    def __init__(self, group: Reserve, route: ReplyRoute, now_ms: int) -> None:
+    def __init__(self, group: Reserve, route: ReplyRoute, now_ms: int, commit_ms: int) -> None:
         self.group = group
         self.route = route
         self.claims = claims_of(group)
         self.size = memory_of(group)
         self.age = (group.began_ms, group.holder)  # the lower, the older
-        self.overdue_ms = now_ms + limits.RESERVATION_MS
-        self.deadline_ms = now_ms + min(group.budget_ms, limits.RESERVATION_WAIT_MS)
+        self.lasts_ms = stretched_ms(limits.RESERVATION_MS, commit_ms)
+        self.deadline_ms = now_ms + min(group.budget_ms, stretched_ms(limits.RESERVATION_WAIT_MS, commit_ms))
         self.given_ms = 0
         self.index = 0
 
@@ -45,7 +44,7 @@ class Reservation:
     - `delays_since_ms`: since when a write waits for it.
     - `excludes_since_ms`: since when a holder that wants to write waits for it.
     - `commit`: the session and first sequence number of the holder's commit, once it is announced.
-    - `is_renewed`: it can last until `last_ms`, and no other holder or write ends it.
+    - `is_renewed`: it can last until `last_ms`, and no write ends it.
     """
 
     def __init__(self, first: ReserveRequest, now_ms: int) -> None:
@@ -53,20 +52,12 @@ class Reservation:
         self.age = first.age
         self.claims = Claims()
         self.size = 0
-        self.end_ms = now_ms + limits.RESERVATION_MS
+        self.end_ms = now_ms + first.lasts_ms
         self.last_ms = now_ms + limits.RENEWED_RESERVATION_MS_MAX
         self.is_renewed = False
         self.delays_since_ms = FOREVER_MS
         self.excludes_since_ms = FOREVER_MS
         self.commit = (b"", 0)
-        self._protected_until_ms = now_ms + _PROTECTED_MS if now_ms >= first.overdue_ms else 0
-
-    def yields_to(self, age: tuple[int, int], now_ms: int) -> bool:
-        """Whether an older holder of this age may take the keys away.
-
-        This prevents holders from waiting in a circle.
-        """
-        return age < self.age and now_ms >= self._protected_until_ms and not self.is_renewed
 
 
 class Rest(NamedTuple):

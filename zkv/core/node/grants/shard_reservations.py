@@ -1,6 +1,9 @@
 """The reservations of one shard: which holder gets its keys next, and which writes must wait for them (rule 74).
 
-A reservation ends with its holder's commit, and after RESERVATION_MS at the latest. A write that has waited for a
+All shards order holders by their age. A holder waits only for older ones, and takes the keys of younger ones. So no
+circle of waits can form.
+
+A reservation ends with its holder's commit, or when its time is over. A write that has waited for a
 reservation goes before the next holder. The keys then rest: they are not reserved again for as long as the write has
 waited. So writes wait for at most half of the time. Only writes of clients wait. The leader's own entries and a
 transfer of the leadership ignore reservations.
@@ -13,6 +16,7 @@ from enum import Enum
 from typing import Final
 
 from zkv import limits
+from zkv.core.link_waits import wait_ms
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.grants.changed_keys import ChangedKeys
 from zkv.core.node.grants.claims import Claims
@@ -26,7 +30,7 @@ from zkv.core.shard.key_layout import WriteBatch
 from zkv.core.shard.request_groups import GroupReply, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 
-_LOCKS_MS: Final = 100  # for which a reply waits for locks; their transaction may itself wait for this holder
+_LOCKS_MS: Final = 100  # the least wait of a reply for locks; their transaction may itself wait for this holder
 _REFUSED_MAX: Final = 1_024
 
 
@@ -79,7 +83,8 @@ class ShardReservations:
 
         If the node's limit of bytes, or the shard's limit of reservations or ranges, leaves no room, it is denied.
         """
-        request = ReserveRequest(group, route, self._host.now_ms)
+        leader = self._hosted.replica.leader_state
+        request = ReserveRequest(group, route, self._host.now_ms, 0 if leader is None else leader.thrifty.commit_ms)
         self._counts.size += request.size
         if self._counts.size <= limits.RESERVATION_BYTES_PER_NODE_MAX and self._has_room(request):
             self.waiting.append(request)
@@ -123,14 +128,11 @@ class ShardReservations:
         self._end_rests(now_ms)
 
     def give(self, writes: list[ChangedKeys]) -> None:
-        """Give each request its keys unless a holder, an earlier request or one of the waiting `writes` needs them.
-
-        Requests that are overdue go first, in the order of their arrival, whatever age the others claim.
-        """
+        """Give each request its keys unless a holder, an older request or a waiting write needs them."""
         now_ms, ahead = self._host.now_ms, Claims()
         self._end_rests(now_ms)
         waiting, self.waiting = self.waiting, []
-        waiting.sort(key=lambda asked: (min(asked.overdue_ms, now_ms + 1), asked.age))
+        waiting.sort(key=lambda asked: asked.age)
         for request in waiting:
             claims = request.claims
             is_resting = bool(self._rests) and any(rest.holds_off(claims) for rest in self._rests)
@@ -147,11 +149,12 @@ class ShardReservations:
         leader = replica.leader_state
         if leader is None or machine is None:
             return
+        locks_ms = wait_ms(_LOCKS_MS, 2 * leader.thrifty.commit_ms)
         settling, self.settling = self.settling, []
         for request in settling:
             group = request.group
             is_locked = replica.applied >= request.index and meets_locks(machine, group)
-            if replica.applied < request.index or (is_locked and now_ms < request.given_ms + _LOCKS_MS):
+            if replica.applied < request.index or (is_locked and now_ms < request.given_ms + locks_ms):
                 self.settling.append(request)
                 continue
             may_read = not is_locked and machine.merging.state.frozen is None and leader.takes_lease_read(now_ms)
@@ -198,10 +201,16 @@ class ShardReservations:
         return RESERVED + shown_key(min(keys, default=b""))
 
     def delays(self, write: PendingWrite, changed: ChangedKeys) -> bool:
-        """Whether the write must wait. If it has waited long enough, the reservations in its way end."""
+        """Whether the write must wait. If it has waited long enough, the reservations in its way end.
+
+        They also end if an older request waits behind the write.
+        """
         others, arrived_ms = self._in_the_way(changed, None), write.arrived_ms
         for other in others:
             other.delays_since_ms = min(other.delays_since_ms, arrived_ms)
+        behind = [request.age for request in self.waiting if request.claims.is_changed_by(changed)]
+        if behind and self._displace(others, min(behind)):
+            return False
         if any(other.is_renewed for other in others):  # `judge` refuses it
             return False
         if self._host.now_ms < due_ms(write):
@@ -233,15 +242,10 @@ class ShardReservations:
     def _take(self, request: ReserveRequest) -> bool:
         """Try to add the keys to the reservation of the request's holder. Return whether they were added.
 
-        If all conflicting reservations are younger and no longer protected, they end. Otherwise the keys are not added.
-        Before that, an overdue request with written keys ends all conflicting reservations that only read, of any age.
+        If all conflicting reservations are younger, they end. Otherwise the keys are not added.
         """
         now_ms, own = self._host.now_ms, self.held.get(request.group.holder)
         others = [held for held in self.held.values() if held is not own and held.claims.excludes(request.claims)]
-        if request.claims.written and now_ms >= request.overdue_ms:  # it has waited for readers as long as any write
-            for other in [held for held in others if not (held.claims.written or held.is_renewed)]:
-                self._end(other)
-                others.remove(other)
         if not self._displace(others, request.age):
             for other in others if request.claims.written else ():
                 other.excludes_since_ms = min(other.excludes_since_ms, now_ms)
@@ -250,14 +254,14 @@ class ShardReservations:
             own = self.held[request.group.holder] = Reservation(request, now_ms)
         own.claims.add(request.claims)
         own.size += request.size
+        own.end_ms = max(own.end_ms, min(now_ms + request.lasts_ms, own.last_ms))
         request.given_ms, request.index = now_ms, self._hosted.replica.log.last_index
         self.settling.append(request)
         return True
 
     def _displace(self, others: list[Reservation], age: tuple[int, int]) -> bool:
-        """End these reservations if all of them yield to a holder of this age."""
-        now_ms = self._host.now_ms
-        if not all(other.yields_to(age, now_ms) for other in others):
+        """End these reservations if all of them are younger than this age."""
+        if not all(age < other.age for other in others):
             return False
         for other in others:
             self._end(other)

@@ -9,9 +9,10 @@ from itertools import islice
 from typing import TypeVar
 
 from zkv import limits
-from zkv.core.multiraft.multiraft import LocalReplica
+from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.shard_clocks import ShardClocks
+from zkv.core.node.waiting.lines import Lines
 from zkv.core.raft.replica import Role
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
@@ -20,7 +21,7 @@ from zkv.core.shard.key_layout import VERSION_BYTES, WriteBatch
 from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shard.waiting.messages import Changed, WaitForChange
+from zkv.core.shard.waiting.messages import Changed, WaitForChange, WaitInLine
 from zkv.ids import ShardId
 
 Hosted = LocalReplica[ShardStateMachine]
@@ -48,7 +49,11 @@ class Waiter:
         self.group = group
         self.keys: list[bytes] = []
         self.ranges: list[EngineRange] = []
-        for condition in group.conditions:
+
+    def watch(self) -> None:
+        """Fill `keys` and `ranges`. They stay empty for a request that waits behind others in a line."""
+        machine = self.machine
+        for condition in self.group.conditions:
             if isinstance(condition, CheckVersion):
                 self.keys.append(machine.spaces.row_key(machine.partition(condition.key)))
             else:
@@ -62,7 +67,9 @@ class ChangeWaiters:
     each length that is in use.
     """
 
-    def __init__(self, clocks: ShardClocks) -> None:
+    def __init__(self, host: MultiRaft[ShardStateMachine], clocks: ShardClocks) -> None:
+        self.lines = Lines()
+        self._host = host
         self._clocks = clocks
         self._count = 0
         self._waiting: dict[int, Waiter] = {}
@@ -78,11 +85,15 @@ class ChangeWaiters:
         self, hosted: Hosted, machine: ShardStateMachine, route: ReplyRoute, group: WaitForChange, deadline_ms: int
     ) -> bool:
         """Register a waiter and return True. If a condition is false already, return False: the reply is due now."""
-        if not machine.atomic.holds(group.conditions, {}):
-            return False
         self._count = number = self._count + 1
+        is_first = type(group) is not WaitInLine or self.lines.enter(group, number)
+        if is_first and not machine.atomic.holds(group.conditions, {}):
+            self._answered(group, number)
+            return False
         waiter = self._waiting[number] = Waiter(hosted, machine, route, group, deadline_ms)
-        self._await_expiry(waiter, {})
+        if is_first:
+            waiter.watch()
+            self._await_expiry(waiter, {})
         heappush(self._deadlines, (deadline_ms, number))
         self._by_shard.setdefault((group.shard, group.range_version), {})[number] = None
         for key in waiter.keys:
@@ -133,7 +144,7 @@ class ChangeWaiters:
 
     def next_ms(self) -> int:
         """The earliest deadline. It may be that of a waiter that has ended."""
-        return self._deadlines[0][0] if self._waiting else NEVER_MS
+        return min(self._deadlines[0][0], self.lines.next_ms()) if self._waiting else NEVER_MS
 
     def expired(
         self, hosted: Mapping[ShardId, LocalReplica[ShardStateMachine]], now_ms: int
@@ -153,6 +164,12 @@ class ChangeWaiters:
                 yield waiter.route, Changed(waiter.group.id, False)
         if len(self._deadlines) > 2 * len(self._waiting):
             self._deadlines = sorted([place for place in self._deadlines if place[1] in self._waiting])
+        self.lines.expire(now_ms)
+
+    def take_due(self) -> list[tuple[Waiter, bool]]:
+        """Remove the waiters in `lines.due`, and return each with whether it is the first of its line."""
+        due, self.lines.due = self.lines.due, {}
+        return [(self._remove(number), is_first) for number, is_first in due.items() if number in self._waiting]
 
     def take_all(self) -> list[tuple[ReplyRoute, WaitForChange]]:
         """Remove all waiters."""
@@ -162,8 +179,13 @@ class ChangeWaiters:
         is_row = len(key) <= USER_ENGINE_KEY_BYTES_MAX
         return is_row and any(start <= key < end for start, end in self._waiting[number].ranges)
 
+    def _answered(self, group: WaitForChange, number: int) -> None:
+        if type(group) is WaitInLine:
+            self.lines.answered(group, number, self._host.now_ms)
+
     def _remove(self, number: int) -> Waiter:
         waiter = self._waiting.pop(number)
+        self._answered(waiter.group, number)
         _discard(self._by_shard, (waiter.group.shard, waiter.group.range_version), number)
         for key in set(waiter.keys):
             _discard(self._by_key, key, number)

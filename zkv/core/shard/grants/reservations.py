@@ -16,6 +16,7 @@ from zkv.ids import ShardId
 
 # With the key, the detail of OVERLOADED for a commit that meets a reservation. If the client sends it again, it waits.
 RESERVED: Final = "another transaction has reserved key "
+AGE_CLOCK_MS_MAX: Final = 2**62
 _SHOWN_BYTES_MAX: Final = 100
 
 
@@ -38,7 +39,7 @@ class Reserve(ReservationRequest, tag=50, frozen=True, gc=False):
     """Begin or extend the holder's reservation. The reply comes within `budget_ms`.
 
     Other holders can share the `read` keys and the `ranges` [start, end) of user keys, but not the `written` keys.
-    `began_ms`: when the first attempt began, since 1970 by the client's clock. The older transaction goes first.
+    `began_ms`: when the first attempt began, by the client's age clock. The older transaction goes first.
     """
 
     began_ms: Count
@@ -71,6 +72,23 @@ class EndReservation(ReservationRequest, tag=51, frozen=True, gc=False):
 
 class RenewReservation(ReservationRequest, tag=52, frozen=True, gc=False):
     """Keep the holder's reservation, because its work takes long. It gets no reply. Protocol version 6."""
+
+
+class CompareAgeClock(ReservationRequest, tag=54, frozen=True, gc=False):
+    """State the client's age clock. Protocol version 6.
+
+    That clock begins as the time since 1970. Clients and leaders advance theirs to the latest that they learn of, so a
+    wrong time of day gives a client no lasting precedence.
+    """
+
+    now_ms: Count
+
+
+class AgeClock(Message, tag=54, frozen=True, gc=False):
+    """The reply to CompareAgeClock: the age clock of the leader's node."""
+
+    id: int
+    now_ms: int
 
 
 def shown_key(key: bytes) -> str:

@@ -12,10 +12,12 @@ from msgspec import Meta
 from zkv import limits
 from zkv.core.message import Message
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion
-from zkv.core.shard.commands import Count
+from zkv.core.shard.commands import Count, Key
 from zkv.ids import ShardId
 
 CONDITIONS_MAX = 100
+UNUSED_VERSION = 2**63 - 1  # no row has it, so a condition with it never holds
+PLACE_MS_MAX = 10_000
 
 
 class WaitForChange(Message, tag=5, frozen=True, gc=False):
@@ -31,6 +33,21 @@ class WaitForChange(Message, tag=5, frozen=True, gc=False):
     def count(self) -> int:
         """The number of operations."""
         return 1
+
+
+class WaitInLine(WaitForChange, tag=53, frozen=True, gc=False):
+    """A wait whose conditions count only while its `ticket` is the first in the `line`. Protocol version 6.
+
+    The ticket keeps its place for `place_ms` after the reply. With 0, it leaves the line now.
+    """
+
+    line: Key
+    ticket: Annotated[bytes, Meta(max_length=16)]
+    place_ms: Annotated[int, Meta(ge=0, le=PLACE_MS_MAX)]
+
+    def without_line(self) -> WaitForChange:
+        """The request for a leader that has no lines."""
+        return WaitForChange(self.id, self.shard, self.range_version, self.budget_ms, self.conditions)
 
 
 class Changed(Message, tag=5, frozen=True, gc=False):

@@ -23,7 +23,7 @@ from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.document_snapshot import DocumentSnapshot
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.keys import INDEXES, TABLE, is_in_bucket, kind_of
+from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, TABLE, is_in_bucket, kind_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.snapshot_rows import TooCostly
 from zkv.errors import Conflict, ZkvError
@@ -77,6 +77,8 @@ class RepeatedAttempt:
         self._state = state
         self._history = history = repetition.history
         self._written = set(history.written)
+        documents = [key for key in history.written if kind_of(key) == DOCUMENT]
+        self._first_keys = documents if len(documents) > 1 else []
         self._new_reservation = repetition.reservation
         self._reservation = repetition.reservation()
         self._has_read = False
@@ -179,6 +181,8 @@ class RepeatedAttempt:
                 yield from self._renew()
             if self._reservation is None or not self._reservation.is_held:
                 return
+            if self._first_keys and not self._has_read:
+                yield from self._reservation.await_turn(TABLE, self._first_keys)
             yield from self._reservation.take([(TABLE, one) for one in each(operations) if _is_claim(one)])
             self._reservation.rows.clear()  # `Reads` needs rows that the last request has read
             if self._reservation.is_held:

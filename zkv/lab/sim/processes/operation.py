@@ -5,7 +5,7 @@ from functools import partial
 from typing import Any
 
 from zkv.core.client.request import Request
-from zkv.core.client.steps import Pause, Steps, TimeLimited, Together
+from zkv.core.client.steps import Pause, Steps, TimeLimited, Together, Unawaited
 from zkv.errors import ZkvError
 from zkv.lab.sim.environment.world import MS, World
 from zkv.lab.sim.processes.client import SimClient
@@ -46,6 +46,9 @@ class SimOperation:
             self._world.after(int(step.pause_s * 1_000 * MS), partial(self._answered, None))
         elif isinstance(step, TimeLimited):
             self._send(step.request, max(int(step.timeout_s * 1_000), 1), self._answered)
+        elif isinstance(step, Unawaited):
+            self._send(step.request, self._deadline_ms(), lambda answer: None)
+            self._answered(None)
         elif isinstance(step, Together):
             self._send_together(step)
         else:

@@ -49,7 +49,7 @@ class Queues:
     def _queue(self, client: SimClient) -> WorkQueue[str]:
         if client.name not in self._queues:
             rng = self._scene.world.rng(f"queue {client.name}")
-            around = Surroundings(client.clock.now_ms, rng.random, rng.randbytes, survey_ms=200, place_ms=500)
+            around = Surroundings(client.clock.now_ms, rng.random, rng.randbytes, survey_ms=200)
             policy = Policy(lease_ms=self._scene.lengthened_ms(_LEASE_MS), max_attempts=1_000, backoff_ms=10)
             self._queues[client.name] = WorkQueue[str](QUEUE, QUEUE_TABLE, "text", policy, around)
         return self._queues[client.name]

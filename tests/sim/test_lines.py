@@ -1,0 +1,101 @@
+"""The waiters for a lock or a job are served in their order of arrival, also across processes."""
+
+import asyncio
+from contextlib import closing
+
+import pytest
+
+from tests.growth.cluster import CountedCluster, pass_time
+from zkv.core.client.lock_rules import LockState
+from zkv.core.client.queues.queue import WorkQueue
+from zkv.core.client.queues.settings import Policy, Surroundings
+from zkv.core.protocol import features
+from zkv.lab.links import HostLink
+from zkv.lab.sim.processes.operation import SimOperation
+
+pytestmark = pytest.mark.slow
+
+
+class Line:
+    """Waiters in three processes, for a lock that is held or a queue that is empty. `served` has their numbers."""
+
+    def __init__(self, cluster: CountedCluster, kind: str) -> None:
+        self.cluster, self.is_lock, self.served = cluster, kind == "lock", []
+        self.processes = [cluster.new_client(f"worker{number}") for number in range(3)]
+        self.rng = cluster.world.rng("test")
+        cluster.run(self._prepare())
+
+    async def _prepare(self) -> None:
+        self.lock, self.queue = (
+            self.cluster.client.lock("name", ttl_s=600),
+            self.cluster.client.queue("name", table="q"),
+        )
+        await (self.lock.acquire() if self.is_lock else self.queue.counts())
+        await pass_time(10)
+
+    def _work(self, number: int, now_ms, rounds: int):
+        lock = LockState(b"name", "default", 600, now_ms)
+        around = Surroundings(now_ms, self.rng.random, self.rng.randbytes)
+        queue = WorkQueue("name", "q", "json", Policy(600_000, 3, 0), around)
+        for _ in range(rounds):
+            held = yield from lock.acquire(self.rng.randbytes(8), None) if self.is_lock else queue.claim(None)
+            self.served.append(number)
+            yield from lock.release() if self.is_lock else held.ack(None)
+
+    def join(self, number: int, seconds: float, rounds: int = 1, stall_ms=lambda: 0) -> None:
+        client = self.processes[number % 3]
+        steps = self._work(number, client.clock.now_ms, rounds)
+        SimOperation(self.cluster.world, client, steps, lambda: 5_000, stall_ms)
+        self.cluster.run(pass_time(seconds))
+
+    def serve(self, count: int, seconds: float) -> list[int]:
+        async def give() -> None:
+            if self.is_lock:
+                await self.lock.release()
+            for _ in range(count):
+                if not self.is_lock:
+                    await self.queue.put("job")
+                await pass_time(seconds)
+
+        self.cluster.run(give())
+        return self.served
+
+
+@pytest.fixture(params=["lock", "queue"])
+def line(request: pytest.FixtureRequest):
+    with closing(CountedCluster(("redis",))) as cluster:
+        yield Line(cluster, request.param)
+
+
+@pytest.mark.parametrize("round_trip_ms", [2, 150])
+def test_waiter_that_comes_again_overtakes_nobody(line: Line, round_trip_ms: int) -> None:
+    line.cluster.network.shape(HostLink(round_trip_ms))
+    for number in range(7):
+        line.join(number, 2, rounds=2)
+    assert line.serve(14, 1.5) == 2 * [*range(7)]
+
+
+def test_many_dead_waiters_cost_about_a_second_together(line: Line) -> None:
+    stall_ms = [0]
+    for number in range(30):
+        line.join(number, 0.1, stall_ms=(lambda: 0) if number in (20, 29) else lambda: stall_ms[0])
+    stall_ms[0] = None
+    assert line.serve(2, 0.75) == [20, 29]
+
+
+def test_cancelled_waiter_delays_nobody(line: Line) -> None:
+    async def give_up() -> None:
+        waiting = line.cluster.client.lock("name").acquire(wait_s=60) if line.is_lock else line.queue.claim()
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(waiting, 2)
+
+    line.cluster.run(give_up())
+    line.join(0, 0.5)
+    assert line.serve(1, 0.2) == [0]
+
+
+def test_all_are_served_by_nodes_without_lines(line: Line, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(features, "LINES", features.Feature(99, ""))
+    for number in range(4):
+        line.join(number, 0.1)
+    assert sorted(line.serve(4, 0.3)) == [*range(4)]

@@ -58,7 +58,5 @@ def test_large_puts_and_a_rebuild_at_150_ms_and_20_mbit_cause_no_election_and_no
         copies = (sent() - before) / (3 * 2 * len(value))
         log.info(f"puts {stored_s - began_s:.0f} s, rebuild {time.monotonic() - stored_s:.0f} s, bytes {copies:.2f}")
         log.info(f"small writes: median {small.ms(0.5):.0f} ms, slowest {small.ms(1):.0f} ms")
-        for name in sorted(set(hosts.processes) - {"router"}):
-            log.debug(hosts.log(name))
         assert (elections(), small.errors) == (elected, [])
         assert copies < 1.3

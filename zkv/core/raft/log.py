@@ -91,7 +91,7 @@ class Log:
     @property
     def uncommitted_bytes(self) -> int:
         """Size of the entries after `committed`."""
-        return self.bytes_between(self.committed, self.last_index) if self.committed < self.last_index else 0
+        return self.bytes_after(self.committed) if self.committed < self.last_index else 0
 
     @property
     def has_work(self) -> bool:

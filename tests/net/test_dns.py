@@ -4,10 +4,13 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
 
 import pytest
 import zmq
 
+from zkv.client.socket_loop import SocketLoop
+from zkv.core.client.endpoints import Endpoint
 from zkv.net import dns, socket_io, sockets
 from zkv.net.dns import Resolver
 from zkv.net.poller import Poller
@@ -170,3 +173,26 @@ def test_each_round_of_addresses_gives_more_time_for_a_handshake(
             tried += sockets._routes[dealer].address[-1]
             sockets.update_address(dealer)
     assert tried == "12111222111112"
+
+
+@pytest.mark.interpreted
+def test_client_forgets_the_descriptor_of_an_abandoned_handshake(
+    server: NameServer, context: zmq.Context[zmq.Socket[bytes]], port: int
+) -> None:
+    server.known["db1"], address = ("127.0.0.1",), f"db1:{port}"
+    with (
+        socket.create_server(("127.0.0.1", port)),
+        sockets.router(context, f"127.0.0.2:{port}"),
+        closing(SocketLoop((address,), direct=True)) as loop,
+    ):
+
+        def after_turn() -> Endpoint:
+            loop.receive(loop.wait(most_ms=1))
+            return loop.router.endpoints.by_address[address]
+
+        wait_until(lambda: after_turn().is_port_open)
+        server.known["db1"] = ("127.0.0.2",)
+        wait_until(lambda: after_turn().connected)
+        (descriptor,) = loop._links[address].descriptors
+        with socket.fromfd(descriptor, socket.AF_INET, socket.SOCK_STREAM) as connection:
+            assert connection.getpeername()[0] == "127.0.0.2"

@@ -1,6 +1,7 @@
 """The open sockets of one client. They do not refer to the client, so they can be closed after it is collected."""
 
 import os
+from collections import deque
 from typing import Final
 
 import zmq
@@ -28,9 +29,11 @@ class Link:
     def __init__(self, context: zmq.Context[Socket], address: str, *, is_secured: bool = False) -> None:
         self.address = address
         self.is_secured = is_secured
-        self.handshakes = refused_handshakes.Handshakes(has_keys=sockets.keys_of(context) is not None)
+        keys = sockets.keys_of(context)
+        self.handshakes = refused_handshakes.Handshakes(has_keys=keys is not None)
         self.is_refused = False  # libzmq does not always connect again, so the link must be replaced
-        self.descriptors: list[int] = []  # of its TCP connections, the oldest first; two while it tries two keys
+        # One TCP connection for each key, the oldest first. libzmq reports no end of those to a host's former address.
+        self.descriptors: deque[int] = deque(maxlen=1 if keys is None else len(keys.servers))
         connected, events = address, _MONITORED_EVENTS
         if is_secured:
             connected, events = secured_address(address), events | zmq.EVENT_CLOSED

@@ -6,9 +6,11 @@ from pathlib import Path
 
 import pytest
 
+import zkv
 from tests.cluster.proxied import proxied_cluster
 from zkv.lab.chaos.network import CLIENTS
 from zkv.lab.links import HostLink
+from zkv.net.keys import ADMIN_FILE, make_key_files
 
 pytestmark = pytest.mark.cluster
 
@@ -23,3 +25,12 @@ def test_proxy_delays_throttles_and_counts(tmp_path: Path) -> None:
         assert time.monotonic() - began_s >= 0.1 + 0.2
         assert proxies.sent_bytes(CLIENTS) > 500_000 > proxies.sent_bytes(target=CLIENTS)
         assert proxies.sent_bytes("coordinator", "node1") > 0
+
+
+def test_error_of_distant_client_with_other_keys_names_them(tmp_path: Path) -> None:
+    make_key_files(tmp_path)
+    (data := tmp_path / "cluster").mkdir()
+    with proxied_cluster(data, 1, secure=True) as (cluster, proxies):
+        proxies.shape(HostLink(300, 20), CLIENTS)
+        with pytest.raises(zkv.ZkvError, match="key file"):
+            zkv.connect(cluster.addresses(), keys=tmp_path / ADMIN_FILE, timeout_s=2)

@@ -65,3 +65,16 @@ def test_distant_client_gets_status_of_all_processes() -> None:
     statuses = ask(group, admin.status())
     assert len([status for status in statuses.values() if status]) == 6
     assert 900 <= group.client.router.endpoints.distance_ms < 950
+
+
+def test_large_write_leaves_paused_leader_without_coordinators() -> None:
+    group = with_link(HostLink())
+    ask(group, ops.put("key", b""))
+    sent = group.cluster.network.sent_bytes
+    ask(group, ops.put("key", bytes(MIB)))
+    leader = max(group.cluster.nodes, key=lambda node: sent["client", node.name])
+    for process in (leader, *group.cluster.coordinators):
+        process.pause()
+    began_us = group.world.now_us
+    ask(group, ops.put("key", bytes(MIB)))
+    assert group.world.now_us - began_us < 2_500_000

@@ -116,3 +116,14 @@ def test_status_waits_for_node_that_is_farther_than_coordinator() -> None:
     cluster.restart("n3:1")
     cluster.run(call)
     assert cluster.count(StatsRequest) == 4
+
+
+def test_fast_replies_correct_the_distance_of_a_busy_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = FakeCluster(shards=1)
+    monkeypatch.setattr(cluster, "reply", partial(cluster.reply, after_ms=300))
+    cluster.run(for_ms=2_000)
+    monkeypatch.undo()
+    cluster.result(ops.get(b"k"))
+    cluster.silent.add("n1:1")
+    cluster.set_leader(1, "n2", publish=False)
+    assert cluster.result(ops.put(b"k", b""), timeout_ms=600) == 1

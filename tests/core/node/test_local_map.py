@@ -80,7 +80,7 @@ def test_local_map_contains_newer_ranges_of_replicas() -> None:
     held = shard_map(shard(1, b"", b"g"), shard(2, b"g", b"p"), shard(3, b"p", b""))
     before = held.snapshot()
     assert with_newer_ranges(held, [shard(1, b"", b"g", term=9), shard(8, b"a", b"b")]) == before, (
-        "leaders, and what is gone"
+        "a term without a leader, and what is gone"
     )
     told = with_newer_ranges(
         held, [shard(4, b"c", b"g", ranges=2), shard(1, b"", b"c", ranges=2), shard(2, b"g", b"", ranges=3)]

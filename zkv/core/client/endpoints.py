@@ -31,7 +31,7 @@ GREET_AGAIN_MS: Final = 100  # a process that has not stated a cluster is asked 
 _OTHER_PROTOCOL: Final = "accepts connections, but does not answer as a coordinator or node"
 _OTHER_PROTOCOL_ADVICE: Final = (
     "if it is the port of the console, Redis or MongoDB, give that of a coordinator or node (7400 with `zkv up`); "
-    "otherwise check that the process runs, or give a distant one a longer timeout"
+    "otherwise check that the process runs; for a distant one, check the key file and give a longer timeout"
 )
 
 
@@ -87,7 +87,7 @@ class Endpoint:
         self.confirmed_ms = 0  # when the last answered Hello of this connection was sent; 0: none is answered
         self.probed_ms: int | None = None
         self.progress_ms = 0  # when bytes were last seen to cross the connection
-        self.distance_ms = 0  # the shortest round trip of a Hello on this connection, or an estimate before the first
+        self.distance_ms = 0  # the shortest round trip on this connection, or an estimate before the first
         self.role = ""
         self.round_trip_ms = 0.0  # moving average
         self.fastest_ms: float = inf  # the shortest round trip since the address last began to reply
@@ -110,6 +110,8 @@ class Endpoint:
     def record_round_trip(self, round_trip_ms: int) -> None:
         """Add a measured round trip to the moving average, and keep it if it is the shortest so far."""
         self.fastest_ms = min(self.fastest_ms, round_trip_ms)
+        if 0 < round_trip_ms < self.distance_ms:  # 0 also stands for replies that were not measured
+            self.distance_ms = round_trip_ms
         self.round_trip_ms = averaged(self.round_trip_ms, round_trip_ms)
 
 

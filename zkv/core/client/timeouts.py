@@ -11,7 +11,7 @@ from zkv import limits
 from zkv.core.client.attempts import NEVER, Attempt, SubRequest
 from zkv.core.client.liveness import LOOK_AGAIN_MS
 from zkv.core.client.request import PIECE, WRITE
-from zkv.core.client.retry_policy import deadline_error
+from zkv.core.client.retry_policy import ATTEMPT_MS, deadline_error
 from zkv.core.client.state import ClientState
 from zkv.core.client.wait_probes import is_unchanged
 from zkv.core.link_waits import wait_ms, within_timeout
@@ -34,9 +34,12 @@ class TimeoutHandler:
         self._backoff = state.backoff
         self._results = state.results
         self._liveness = state.liveness
+        self._map_cache = state.map_cache
         self._probes = state.probes
         self._outstanding_bytes = 0
         self._counted_ms = 0
+        self._map_requests = 0
+        self._map_requested_ms = 0
 
     def tick(self, now_ms: int) -> None:
         """Retry attempts that have timed out, queue due probes and paused parts, and end late parts."""
@@ -148,7 +151,24 @@ class TimeoutHandler:
         more_ms = max(attempt.sent_ms + wanted_ms - now_ms, 0)
         if more_ms and endpoint.probed_ms is not None and endpoint.silent_since_ms is None:
             endpoint.probed_ms = now_ms  # the probe waits behind the same bytes
+        if more_ms and endpoint.confirmed_ms < late_ms and now_ms - late_ms >= ATTEMPT_MS:
+            self._ask_for_leader(attempt, now_ms)
         return more_ms
+
+    def _ask_for_leader(self, attempt: Attempt, now_ms: int) -> None:
+        """Request the map from the shard's other replicas in turn, and ever more rarely.
+
+        The receiver may be paused and not slow, and without a coordinator no broadcast names the next leader.
+        """
+        shard_map = self._map_cache.map
+        if shard_map is None or now_ms - self._map_requested_ms < (now_ms - attempt.sent_ms) // 3:
+            return
+        voters = attempt.info.membership.voters
+        replicas = [self._endpoints.use(shard_map.nodes.get(voter.node), now_ms) for voter in voters]
+        others = [one.address for one in replicas if one is not None and one.usable and one.address != attempt.address]
+        if others:
+            self._map_requests, self._map_requested_ms = self._map_requests + 1, now_ms
+            self._map_cache.request_refresh(now_ms, others[self._map_requests % len(others)])
 
     def _count_outstanding(self, now_ms: int) -> int:
         """Return a recent count of the bytes in flight to all nodes, whose connections share the client's link."""

@@ -1,4 +1,4 @@
-"""The shard map that a node returns to clients, with splits and merges that no coordinator has published."""
+"""The shard map that a node returns to clients, with splits, merges and leaders that no coordinator has published."""
 
 from collections.abc import Iterable
 
@@ -28,7 +28,7 @@ def map_answer(
 
 
 def local_map(held: ShardMap, hosted: Iterable[LocalReplica[ShardStateMachine]]) -> MapSnapshot:
-    """Return the shard map `held`, updated with the newer ranges that the local replicas have applied.
+    """Return the shard map `held`, updated with the newer ranges and leaders that the local replicas know.
 
     A frozen replica is skipped, because its merge may delete it.
     """
@@ -44,17 +44,21 @@ def contains_node(held: ShardMap | None, me: NodeIdentity) -> bool:
 
 
 def with_newer_ranges(held: ShardMap, own: Iterable[ShardDescriptor]) -> MapSnapshot:
-    """Return a snapshot of `held` with each descriptor of `own` whose shard is new or has a newer range.
+    """Return a snapshot of `held` with each descriptor of `own` whose shard is new or has a newer range or leader.
 
     `held` itself does not change.
     """
     shards = held.shards
-    newer = [one for one in own if one.shard not in shards or one.range_version > shards[one.shard].range_version]
+    newer = [one for one in own if one.shard not in shards or _has_news(one, shards[one.shard])]
     if not newer:
         return held.snapshot()
     updated = ShardMap(held.snapshot())
     updated.merge_reports(newer)
     return updated.snapshot()
+
+
+def _has_news(own: ShardDescriptor, held: ShardDescriptor) -> bool:
+    return own.range_version > held.range_version or (bool(own.leader) and own.term > held.term)
 
 
 class StoredMap:

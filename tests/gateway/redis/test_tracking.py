@@ -255,7 +255,10 @@ def test_a_connection_that_returns_to_protocol_2_is_closed(gateway):
     assert client.next() == "closed"
 
 
-@pytest.mark.parametrize("options", ["BCAST", "PREFIX a", "NOLOOP", "OPTIN OPTOUT", "REDIRECT 99", "REDIRECT", "x"])
+@pytest.mark.parametrize(
+    "options",
+    ["BCAST OPTIN", "BCAST PREFIX a PREFIX ab", "PREFIX a", "NOLOOP", "OPTIN OPTOUT", "REDIRECT 99", "REDIRECT", "x"],
+)
 def test_refused_options(redis, options):
     redis("HELLO", 3)
     assert redis("CLIENT", "TRACKING", "ON", *options.split()).startswith("ERR")
@@ -305,6 +308,53 @@ def test_a_user_that_only_reads_tracks_only_its_database(loop, rows):
         assert client.messages() == []
         writer("SELECT 1", "SET a 1")
         assert client.messages() == [invalidation("a")]
+
+
+def test_a_broadcast_has_each_change_under_its_prefixes(gateway):
+    client, everything = gateway.tracking("BCAST PREFIX d PREFIX b:"), gateway.tracking("BCAST")
+    assert client("CLIENT TRACKING ON").startswith("ERR You can't switch BCAST")
+    info = client("GET a", "CLIENT TRACKING ON BCAST PREFIX f", "CLIENT TRACKINGINFO")
+    assert (set(info[b"flags"]), info[b"prefixes"]) == ({b"on", b"bcast"}, [b"b:", b"d", b"f"])
+    keys = ["a", "b", "b:1", "b:1", "c", "d", "f1", "g"]
+    for key in keys:
+        gateway.report(key)
+    assert client.messages() == [*map(invalidation, ["b:1", "b:1", "d", "f1"])]
+    assert everything.messages() == [*map(invalidation, keys)]
+    assert (client("SET d 1"), client.messages()) == (b"OK", [invalidation("d")])
+    client("CLIENT TRACKING OFF"), everything.messages(), everything("RESET")
+    assert not gateway.server.tracked.feeds
+
+
+def test_a_broadcast_invalidates_all_at_both_ends_of_a_gap_and_goes_on(gateway):
+    client = gateway.tracking("BCAST")
+    gateway.report(HistoryGone("a gap"))
+    gateway.report("a")
+    assert client.messages() == [ALL, ALL, invalidation("a")]
+
+
+def test_a_broadcast_to_the_own_connection_waits_for_its_subscription(gateway):
+    client = gateway.connect()
+    client(f"CLIENT TRACKING ON REDIRECT {client('CLIENT ID')} BCAST")
+    gateway.report("a")
+    assert client("SUBSCRIBE __redis__:invalidate")[0] == b"subscribe"
+    gateway.report("b")
+    assert [client.next()[2], client.next()[2]] == [None, [b"b"]]
+
+
+def test_a_broadcast_names_only_keys_that_the_user_may_read(loop, rows):
+    policy = rules_of(app=(Right.READ, "redis-1"), other=(Right.READ, "redis-2"), admin=(Right.ADMIN, "*"))
+    with closing(Gateway(loop, rows, access=access_of(policy))) as gateway:
+        client, writer = gateway.connect(), gateway.connect()
+        client("PING"), writer("PING")
+        first, second = gateway.server._sessions.by_number.values()
+        first.rights.login, second.rights.login = login_of("app", policy), login_of("admin", policy)
+        client("HELLO 3", "CLIENT TRACKING ON BCAST", "SELECT 1")
+        assert client.next() == ALL  # the changefeed has begun
+        writer("SET secret 1", "SELECT 1", "SET a 1")
+        assert client.messages() == [invalidation("a")]
+        first.rights.login = login_of("other", policy)
+        writer("SET b 1")
+        assert client.next() == "closed"
 
 
 def seconds_until(condition):

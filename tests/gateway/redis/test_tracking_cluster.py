@@ -109,6 +109,17 @@ def test_an_import_and_a_restore(cluster, cache, writer, tmp_path, command, name
             cache.await_invalidation("a")
 
 
+def test_a_broadcast_has_the_writes_and_expiries_of_another_gateway(cache, writer):
+    cache("CLIENT", "TRACKING", "OFF"), cache("SELECT", 5), writer("SELECT", 5)
+    cache("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "p:")
+    writer("SET", "creates the table", 1)
+    assert [cache.next(), cache.next()] == [ALL, ALL]
+    writer("SET", "other", 1), writer("RPUSH", "p:list", *["x" * 1_000] * 50), writer("SET", "p:a", 1, "PX", 300)
+    assert [cache.next() for _ in range(3)] == [*map(invalidation, ["p:list", "p:a", "p:a"])]
+    writer("FLUSHDB")
+    cache.await_invalidation("p:list")
+
+
 def test_cluster_mode(ports, writer):
     with closing(Cache(ports[1])) as cache:
         writer("SET", "a", 1)

@@ -22,6 +22,7 @@ Changes = Callable[[int], AsyncIterator[list[tuple[bytes, int]]]]
 
 _RECENT_MAX: Final = 1_024  # a read during which more keys change is invalidated at once
 _BEGIN_S: Final = 1.0  # reads wait so long for a new changefeed; until it begins, later reads are invalidated at once
+_AGAIN_S: Final = 0.1  # until a lost changefeed with listeners begins again
 
 
 class Reader(Protocol):
@@ -29,6 +30,9 @@ class Reader(Protocol):
 
     def invalidate(self, address: RowAddress, version: float = inf) -> None:
         """Report that a tracked key has got this version. A changefeed can report a version that was read already."""
+
+    def announce(self, address: RowAddress) -> None:
+        """Report a changed row of a database to which the connection listens."""
 
     def invalidate_all(self) -> None:
         """Report that any tracked key can have changed."""
@@ -48,6 +52,7 @@ class _Feed:
     since: float = inf  # the serial from which on it has each change
     has_begun: asyncio.Event = field(default_factory=asyncio.Event)
     readers: dict[Reader, None] = field(default_factory=dict)
+    listeners: dict[Reader, None] = field(default_factory=dict)  # the readers that get all changes
 
 
 class TrackedKeys:
@@ -68,13 +73,17 @@ class TrackedKeys:
         self._recent = OrderedDict[RowAddress, _Change]()
         self._older = _Change(0, inf)  # stands for the changes of all other keys
 
-    def follow(self, database: int, reader: Reader) -> _Feed:
+    def follow(self, database: int, reader: Reader, delay_s: float = 0.0) -> _Feed:
         """Add a reader to the changefeed of a database, which is started if necessary, and return that feed."""
         if database not in self.feeds:
-            task = keep_running("redis", partial(self._receive, database))
+            task = keep_running("redis", partial(self._receive, database, delay_s))
             self.feeds[database] = _Feed(task, task.get_loop().time() + _BEGIN_S)
         self.feeds[database].readers[reader] = None
         return self.feeds[database]
+
+    def listen(self, database: int, reader: Reader, delay_s: float = 0.0) -> None:
+        """Announce all changes of a database to a reader. A changefeed that begins only later invalidates all keys."""
+        self.follow(database, reader, delay_s).listeners[reader] = None
 
     async def await_feed(self, database: int, reader: Reader) -> None:
         """Follow the changes of a database, and wait a short time if its changefeed has not begun yet."""
@@ -105,6 +114,7 @@ class TrackedKeys:
         """Remove a reader that has no tracked keys left, and end the changefeeds that have no other reader."""
         for feed in self.feeds.values():
             feed.readers.pop(reader, None)
+            feed.listeners.pop(reader, None)
         self.lose([database for database, feed in self.feeds.items() if not feed.readers])
 
     def changed(self, addresses: Iterable[RowAddress], version: float = inf) -> None:
@@ -117,26 +127,30 @@ class TrackedKeys:
                 self._older = _Change(self._recent.popitem(last=False)[1].serial, inf)
             for reader in [*self._readers.get(address, ())]:
                 reader.invalidate(address, version)
+            for reader in [*self.feeds[address.database].listeners] if address.database in self.feeds else ():
+                reader.announce(address)
 
     def lose(self, databases: Iterable[int]) -> None:
         """End the changefeeds of these databases, and invalidate all keys of their readers.
 
-        A read begins a new feed.
+        A feed with listeners begins again by itself, and any other with the next read.
         """
-        feeds = [self.feeds.pop(database) for database in databases if database in self.feeds]
-        for feed in feeds:
+        feeds = {database: self.feeds.pop(database) for database in databases if database in self.feeds}
+        for database, feed in feeds.items():
             feed.task.cancel()
             feed.has_begun.set()
-        for reader in dict.fromkeys([reader for feed in feeds for reader in feed.readers]):
+            for reader in feed.listeners:
+                self.listen(database, reader, _AGAIN_S)
+        for reader in dict.fromkeys([reader for feed in feeds.values() for reader in feed.readers]):
             reader.invalidate_all()
 
-    async def _receive(self, database: int) -> None:
+    async def _receive(self, database: int, delay_s: float) -> None:
         feed = self.feeds[database]
+        await asyncio.sleep(delay_s)
         try:
             async for changes in self.changes(database):
                 if feed.since == inf:
-                    feed.since = self.serial = self.serial + 1
-                    feed.has_begun.set()
+                    self._begin(feed)
                 async for key, version in in_time_slices(changes):
                     self.changed([RowAddress(database, key)], version)
         except ZkvError:
@@ -145,3 +159,9 @@ class TrackedKeys:
             self.lose([database])
             raise
         self.lose([database])
+
+    def _begin(self, feed: _Feed) -> None:
+        feed.since = self.serial = self.serial + 1
+        feed.has_begun.set()
+        for reader in [*feed.listeners]:
+            reader.invalidate_all()

@@ -4,6 +4,7 @@ A key is tracked from the reply of its read on. An invalidation that arises duri
 """
 
 import asyncio
+from bisect import bisect_right
 from math import inf
 from typing import TYPE_CHECKING, Final
 
@@ -12,9 +13,9 @@ from zkv.gateway.redis.engine.command_batch import CommandBatch
 from zkv.gateway.redis.model.key_entry import KeyRead
 from zkv.gateway.redis.model.keyspace_event_rows import key_of
 from zkv.gateway.redis.model.row_store import RowAddress
-from zkv.gateway.redis.model.rows import now_ms
+from zkv.gateway.redis.model.rows import is_metadata, now_ms
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.protocol.replies import Push, Reply
+from zkv.gateway.redis.protocol.replies import Push, RedisError, Reply
 
 if TYPE_CHECKING:
     from zkv.gateway.redis.server.sessions.session import Session
@@ -25,14 +26,18 @@ _KEY_BYTES: Final = 1_024  # the memory of a tracked key with its timer, besides
 class Tracking:
     """The state of CLIENT TRACKING in one connection.
 
-    `option` is "optin", "optout" or empty. `redirect` is the number of the connection that gets the messages, or 0 for
-    this one. `caching` is the number of commands for which CLIENT CACHING still holds, including the present one.
+    `option` is "optin", "optout", "bcast" or empty. `redirect` is the number of the connection that gets the messages,
+    or 0 for this one. `caching` is the number of commands for which CLIENT CACHING still holds, with the present one.
+
+    With "bcast", no reads are tracked. The connection gets all changes under its sorted `prefixes`, in each database
+    that it has selected since and may read.
     """
 
     def __init__(self, session: "Session", option: str) -> None:
         self.option = option
         self.redirect = 0
         self.caching = 0
+        self.prefixes: list[bytes] = []
         self._session = session
         self._all = session.executor.tracked
         self._keys: dict[RowAddress, tuple[KeyRead, asyncio.TimerHandle | None]] = {}
@@ -41,12 +46,27 @@ class Tracking:
         self._began: int | None = None  # the serial before the command in progress
         self._reads: dict[RowAddress, KeyRead] = {}  # of that command
 
+    def set_prefixes(self, prefixes: list[bytes]) -> None:
+        """Replace the prefixes, which must be sorted and must not overlap. Raises RedisError without room for them."""
+        size, before = [sum(map(len, some)) + _KEY_BYTES * len(some) for some in (prefixes, self.prefixes)]
+        if size > limits.TRACKED_BYTES_MAX or not self._session.wire.hold(size - before):
+            raise RedisError("ERR zkv: the prefixes need too much memory; track fewer or shorter ones")
+        self.prefixes = prefixes
+
+    def listen(self, database: int) -> None:
+        """With prefixes, get the changes of this database from now on, if the client may read it."""
+        if self.prefixes and self._session.rights.may_read(database):
+            self._all.listen(database, self)
+
     async def before(self, batch: CommandBatch) -> None:
         """Hold back invalidations until `take`, and let a batch record its reads if the option and CACHING say so.
 
         Call it before the batch is executed. It can wait a short time for the changefeeds of the batch's databases.
         """
-        if not self.option or (self.option == "optin") == bool(self.caching):
+        if self.prefixes:
+            for database in sorted({call.database for call in batch.calls}):
+                self.listen(database)
+        elif not self.option or (self.option == "optin") == bool(self.caching):
             batch.reads = self._reads
             for command, arguments, database in batch.calls:
                 may_read = command.flags & RUNS_SCRIPT or (not command.writes and command.keys(arguments))
@@ -60,6 +80,7 @@ class Tracking:
 
         It also tracks the keys that the command has read, and counts down CLIENT CACHING.
         """
+        self.listen(self._session.database)
         is_kept = self.caching == 1 and self.option == "optin" and self._session.command.startswith("client|")
         if self.caching and not self._session.transaction.is_open and not is_kept:
             self.caching -= 1
@@ -82,6 +103,21 @@ class Tracking:
         self._forget()
         self._due = None
         self._all.leave(self)
+        if self.prefixes:
+            self.set_prefixes([])
+
+    def announce(self, address: RowAddress) -> None:
+        """Send the invalidation of a key under a prefix. Close a connection that has lost its right to the database."""
+        name = key_of(address.key)
+        if not is_metadata(address.key) or not name.startswith(self.prefixes[bisect_right(self.prefixes, name) - 1]):
+            return
+        if not self._session.rights.may_read(address.database):
+            asyncio.get_running_loop().call_soon(self._session.wire.close)
+        elif self._due is not None and self._hold(len(address.key) + _KEY_BYTES):
+            self._due.append(address)
+            self._send()
+        else:
+            self.invalidate_all()
 
     def invalidate(self, address: RowAddress, version: float = inf) -> None:
         """Stop tracking a key and send its invalidation, unless the client has read this version or a later one.
@@ -146,6 +182,10 @@ class Tracking:
         target = session.sessions.by_number.get(self.redirect or session.number)
         if target is None and session.version == 3:
             return Push([b"tracking-redir-broken", self.redirect]).encoded(3)
+        if target is session and self.redirect and not self._reaches(session):  # its SUBSCRIBE has yet to arrive
+            self._forget()
+            self._due = None
+            return b""
         if target is None or not self._reaches(target):
             asyncio.get_running_loop().call_soon(session.wire.close)
             return b""
@@ -155,8 +195,8 @@ class Tracking:
         front = [b"invalidate"] if target.version == 3 else [b"message", b"__redis__:invalidate"]
         names: list[Reply] = [None] if due is None else [[key_of(address.key)] for address in due]
         pushes = [Push([*front, one]) for one in names]
-        if not self.redirect:
-            return b"".join([push.encoded(3) for push in pushes])
+        if target is session:
+            return b"".join([push.encoded(session.version) for push in pushes])
         for push in pushes:
             asyncio.get_running_loop().call_soon(target.receive, push)  # after the reply
         return b""
@@ -164,9 +204,9 @@ class Tracking:
     def _reaches(self, target: "Session") -> bool:
         """Whether the target can get invalidations. Without a redirection, that needs version 3 of the protocol.
 
-        The target of a redirection must be a subscriber of the same user. A subscriber streams no replies, which a
+        Another connection must be a subscriber of the same user. A subscriber streams no replies, which a
         message would interrupt.
         """
-        if not self.redirect:
-            return target.version == 3
+        if target is self._session:
+            return target.version == 3 or (self.redirect > 0 and target.subscriptions.total > 0)
         return target.subscriptions.total > 0 and target.rights.owner == self._session.rights.owner

@@ -229,6 +229,8 @@ class Session:
         logs in.
         """
         rights = self.rights
+        if self.tracking is not None:
+            self.tracking.listen(self.database)
         if not rights.is_limited:
             return
         is_ended = not rights.is_admitted and (rights.login is not None or not self._began_limited)

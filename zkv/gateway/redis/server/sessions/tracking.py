@@ -1,5 +1,7 @@
 """Commands for the cache of a client: CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO."""
 
+from itertools import pairwise
+
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.required_rights import ANY_USER
 from zkv.gateway.redis.protocol.numbers import integer
@@ -9,9 +11,11 @@ from zkv.gateway.redis.server.sessions.registry import Words, session_command
 from zkv.gateway.redis.server.sessions.session import Session
 
 
-@session_command("client|tracking", -3, "Get an invalidation when a key changes that was read", right=ANY_USER)
+@session_command(
+    "client|tracking", -3, "Get an invalidation when a key changes that was read or has a prefix", right=ANY_USER
+)
 async def _client_tracking(session: Session, words: Words) -> Reply:
-    options, chosen, redirect = Options(words), set[str](), 0
+    options, chosen, prefixes, redirect = Options(words), set[str](), list[bytes](), 0
     switch = options.word()
     while options:
         word = options.word()
@@ -20,14 +24,18 @@ async def _client_tracking(session: Session, words: Words) -> Reply:
             target = session.sessions.by_number.get(redirect)
             if target is None or target.rights.owner != session.rights.owner:
                 raise RedisError("ERR The client ID you want redirect to does not exist")
-        elif word in ("OPTIN", "OPTOUT"):
+        elif word in ("OPTIN", "OPTOUT", "BCAST"):
             chosen.add(word.lower())
-        elif word in ("BCAST", "PREFIX", "NOLOOP"):
-            raise RedisError(f"ERR zkv: CLIENT TRACKING has no option {word}; track the keys that are read, without it")
+        elif word == "PREFIX":
+            prefixes.append(options.value())
+        elif word == "NOLOOP":
+            raise RedisError("ERR zkv: CLIENT TRACKING has no option NOLOOP; leave it out")
         else:
             raise RedisError(SYNTAX_ERROR)
     if switch == "ON":
-        _track(session, chosen, redirect)
+        tracking = _track(session, chosen, _all_prefixes(session.tracking, chosen, prefixes), redirect)
+        if tracking.prefixes and session.rights.may_read(session.database):
+            await session.executor.tracked.await_feed(session.database, tracking)
     elif switch == "OFF":
         session.stop_tracking()
     else:
@@ -35,7 +43,31 @@ async def _client_tracking(session: Session, words: Words) -> Reply:
     return OK
 
 
-def _track(session: Session, chosen: set[str], redirect: int) -> None:
+def _all_prefixes(tracking: Tracking | None, chosen: set[str], added: list[bytes]) -> list[bytes]:
+    """Check the options of BCAST, and return the earlier and added prefixes in order. Without BCAST, return none."""
+    if added and "bcast" not in chosen:
+        raise RedisError("ERR PREFIX option requires BCAST mode to be enabled")
+    if tracking is not None and (tracking.option == "bcast") != ("bcast" in chosen):
+        raise RedisError(
+            "ERR You can't switch BCAST mode on/off before disabling tracking for this client, "
+            "and then re-enabling it with a different mode."
+        )
+    if "bcast" not in chosen:
+        return []
+    if len(chosen) > 1:
+        raise RedisError("ERR OPTIN and OPTOUT are not compatible with BCAST")
+    prefixes = sorted({*added, *(tracking.prefixes if tracking is not None else ())}) if added else [b""]
+    for shorter, longer in pairwise(prefixes):
+        if longer.startswith(shorter):
+            first, second = [one[:128].decode(errors="replace") for one in (longer, shorter)]
+            raise RedisError(
+                f"ERR Prefix '{first}' overlaps with the prefix '{second}'. "
+                "Prefixes for a single client must not overlap."
+            )
+    return prefixes
+
+
+def _track(session: Session, chosen: set[str], prefixes: list[bytes], redirect: int) -> Tracking:
     option = min(chosen, default="")
     if len(chosen) > 1:
         raise RedisError("ERR You can't specify both OPTIN mode and OPTOUT mode")
@@ -46,8 +78,10 @@ def _track(session: Session, chosen: set[str], redirect: int) -> None:
         )
     if session.version == 2 and not redirect:
         raise RedisError("ERR zkv: this connection cannot get invalidations; send HELLO 3 first, or use REDIRECT")
-    session.tracking = session.tracking or Tracking(session, option)
-    session.tracking.option, session.tracking.redirect = option, redirect
+    tracking = session.tracking or Tracking(session, option)
+    tracking.set_prefixes(prefixes)
+    session.tracking, tracking.option, tracking.redirect = tracking, option, redirect
+    return tracking
 
 
 @session_command("client|caching", 3, "Track the keys of the next command, or do not", right=ANY_USER)
@@ -81,4 +115,5 @@ async def _client_trackinginfo(session: Session, words: Words) -> Reply:
         is_broken = tracking.redirect and tracking.redirect not in session.sessions.by_number
         flags = ["on", tracking.option, caching if tracking.caching else "", "broken_redirect" if is_broken else ""]
     redirect = await _client_getredir(session, words)
-    return {b"flags": Members([flag.encode() for flag in flags if flag]), b"redirect": redirect, b"prefixes": []}
+    prefixes: list[Reply] = [] if tracking is None else [*tracking.prefixes]
+    return {b"flags": Members([flag.encode() for flag in flags if flag]), b"redirect": redirect, b"prefixes": prefixes}

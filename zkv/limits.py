@@ -44,6 +44,7 @@ TABLE_NAME_CHARACTERS_MAX = 64  # The name of a table has at most this many char
 SHARDS_PER_TABLE_MAX = 4_096  # A new table has at most this many shards. Splits add more until the shard map is full.
 QUOTAS_MAX = 1_000  # At most this many tables have a quota. A further quota raises TooLarge.
 EVICTION_SAMPLE_ROWS = 16_384  # Eviction looks at this many adjacent rows of a shard, and can evict a quarter.
+READ_TIME_SLOTS = 2_097_152  # For LRU eviction, a node keeps this many times of reads, with 8 bytes each.
 REPLICAS_MAX = 7  # A shard has at most this many replicas.
 DEFAULT_REPLICAS = 3  # A shard has this many replicas by default, if there are enough nodes.
 SPLIT_POINTS_BYTES_MAX = 1024 * 1024  # The split points of a new table have at most this size together.

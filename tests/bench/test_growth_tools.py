@@ -16,6 +16,7 @@ SMALL = {
     "backup": ("--rows 5000", ""),
     "collection": ("--megabytes 40 --kill-every-s 2", "by gateway"),
     "damage": ("--mb 10 --rounds 3", ""),
+    "hit_rate": ("redis-server --keys 10000", ""),
     "joins": ("--nodes 4 --rows 20000 --rate 500", ""),
     "large_collections": ("--elements 10000 --commands 20", "."),
     "large_transaction": ("--puts 5000", r"\d m?s\b"),

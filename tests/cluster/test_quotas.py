@@ -1,6 +1,7 @@
 """Quotas on real processes, through each interface."""
 
 import json
+import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -108,7 +109,7 @@ def test_a_large_value_counts_and_goes_with_its_row(client: zkv.Client) -> None:
     client.set_quota("large", 7_000_000, "evict")
     for key in "dcbae":
         client.put(key, key * 3_000_000, table="large")
-    wait_until(lambda: client.get("b", table="large") is None, "the oldest values are evicted")
+    wait_until(lambda: b"b" not in dict(client.scan(table="large")), "the oldest values are evicted")
     wait_until(lambda: 6_000_000 < client.quotas()["large"].used_bytes < 6_001_000, "two values count")
     assert dict(client.scan(table="large")) == {key: key * 3_000_000 for key in (b"a", b"e")}
     client.set_quota("large", 1_000, "refuse")
@@ -125,6 +126,7 @@ def test_redis_evicts_whole_keys_or_replies_oom(cluster: Cluster, client: zkv.Cl
             cache.rpush(f"list {number}", *[VALUE] * 20)
         wait_until(lambda: cache.dbsize() <= 10 and 0 < cache.info("memory")["used_memory"] <= 200_000, "evictions")
         assert cache.exists("list 29")
+        wait_until(lambda: cache.info("stats")["evicted_keys"] == 30 - cache.dbsize(), "INFO counts keys, not pages")
         assert [len(cache.lrange(key, 0, -1)) for key in cache.keys("*")] in ([20] * count for count in range(7, 11))
         cache.config_set("maxmemory", "1k", "maxmemory-policy", "noeviction")
         until_refused(lambda number: cache.set(number, 1), redis.exceptions.OutOfMemoryError)
@@ -186,3 +188,22 @@ def test_a_restore_keeps_the_quota_of_a_database_that_it_does_not_write(tmp_path
         live.put("0000/hkey", VALUE, table="redis-5")
         assert run(["restore", file, "--address", other.address]) == 0
         assert list(live.quotas()) == ["redis-6"]
+
+
+@pytest.mark.release
+def test_a_shard_whose_keys_hit_in_a_read_cache_evicts_nothing(cluster: Cluster, client: zkv.Client) -> None:
+    client.create_table("ages", "range", splits=["b", "c"])
+    client.set_quota("ages", 500_000, "evict")
+    used, unused = [[f"{shard}{number}" for number in range(200)] for shard in "ab"]
+    client.mput(dict.fromkeys(used + unused, VALUE), table="ages")
+    with zkv.connect(cluster.address, cache=10**7) as cached:
+
+        def read_and_count() -> int:
+            cached.mget(used, table="ages")
+            return len(list(client.scan(table="ages")))
+
+        for batch in range(10):
+            client.mput({f"c{batch}-{number}": VALUE for number in range(20)}, table="ages")
+            end_s = time.monotonic() + 0.4  # the rows need different ages
+            wait_until(lambda end_s=end_s: read_and_count() < 500 and time.monotonic() > end_s, "evictions")
+    assert len(list(client.scan(table="ages", prefix="a"))) == len(used)

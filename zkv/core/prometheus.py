@@ -40,6 +40,7 @@ FIELDS: Final = (
     ),
     _Field("reads", "zkv_reads_total", "counter", "Reads that this node has served."),
     _Field("writes", "zkv_writes_total", "counter", "Writes that this node has applied as leader."),
+    _Field("evicted_keys", "zkv_evicted_keys_total", "counter", "Keys that this node has evicted for quotas."),
     _Field("cache_leases", "zkv_cache_leases", "gauge", "Leases of read caches, one for each cache and shard."),
     _Field("cache_grants", "zkv_cache_grants", "gauge", "Keys that read caches may serve."),
     _Field("cache_grant_bytes", "zkv_cache_grant_bytes", "gauge", "Memory of the node's records of these keys."),

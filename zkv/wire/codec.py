@@ -25,7 +25,15 @@ from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import KeyStepAnswer, SetKeyStep
 from zkv.core.protocol.leaders import SpeedReport
-from zkv.core.protocol.quotas import CountingUseReport, KnownQuotas, QuotaAnswer, UpgradedUseReply, UseReply, UseReport
+from zkv.core.protocol.quotas import (
+    CountingUseReport,
+    KnownQuotas,
+    QuotaAnswer,
+    UpgradedUseReply,
+    UseReply,
+    UseReport,
+    WeightedUseReply,
+)
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.protocol.spreading import SpreadAnswer
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
@@ -36,6 +44,7 @@ ClientFrame = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRe
 ToNode: TypeAlias = ClientFrame | PeerFrame
 ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion | ClosedShards
 StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport | SpeedReport
+_QuotaReply = UseReply | UpgradedUseReply | WeightedUseReply
 _QuotaReport = UseReport | CountingUseReport | KnownQuotas
 NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | PolicyAnswer | _QuotaReport
 GroupFrame = PeerFrame | CoordinatorHello | BootstrapGroup | RemovedFromGroup
@@ -43,9 +52,7 @@ SessionFrame = m.Hello | m.ClockRequest | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame
 RegisterReply = m.Registered | m.RegisteredAgain | m.RegisterRefused
 NodeReply = RegisterReply | m.HeartbeatAck | m.MapAnswer | PolicyAnswer | NotLeader
-FromCoordinator = (
-    NodeReply | m.MapRequest | m.NodeCommand | UseReply | UpgradedUseReply | ScrubSettings | ElectionSetting
-)
+FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | _QuotaReply | ScrubSettings | ElectionSetting
 AdminReply = (
     m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | SpreadAnswer | PolicyAnswer | NotLeader
 )

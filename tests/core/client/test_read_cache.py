@@ -22,6 +22,7 @@ from zkv.core.shard.grants.messages import (
     ReleaseGrants,
     Renewed,
     RenewLease,
+    WantsHits,
 )
 from zkv.core.shard.key_layout import LARGE_HEADER, pack_row, with_expiry
 from zkv.core.shard.large_values.read_groups import ReadHeaders
@@ -312,3 +313,14 @@ def test_close_releases_all_keys() -> None:
     assert isinstance(frame, RequestFrame)
     scene.sent = list(frame.groups)
     assert (address, scene.one(ReleaseGrants).keys, scene.get()) == (scene.address, ALL_KEYS, MISS)
+
+
+@pytest.mark.parametrize(("reply", "named"), [(WantsHits, (b"k",)), (Renewed, ())])
+def test_a_renewal_names_each_hit_once_if_the_leader_wants_that(reply: type[Renewed], named: tuple[bytes, ...]) -> None:
+    scene = Scene()
+    scene.fill(), scene.fill(b"unused")
+    scene.turn(reply(scene.renewal().id, LEASE, LEASE_MS))
+    scene.get(), scene.get()
+    assert (scene.renewal().keys, scene.renewal().keys) == (named, ())
+    scene.router.endpoints.by_address[scene.address].protocol = 5
+    assert type(scene.renewal()) is RenewLease

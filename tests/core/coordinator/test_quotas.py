@@ -5,6 +5,7 @@ import pytest
 from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create, serving_cluster
 from tests.core.coordinator.lost_map import lose_map
 from zkv.core.access.rules import CLUSTER
+from zkv.core.coordinator.nodes.table_sizes import SLOWED_MS
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.quotas import (
     CountingUseReport,
@@ -179,3 +180,28 @@ def test_a_recovered_map_has_the_newest_quotas_of_the_nodes() -> None:
     cluster.run_until(lambda: cluster.map.version > 0 and cluster.serves("shop"))
     assert cluster.state.quotas.tables == stored["n2"].tables
     assert cluster.state.quotas.version > stored["n2"].version
+
+
+def test_shards_share_by_age_unless_one_has_none_or_writes_stay_slowed() -> None:
+    cluster = with_table()
+    set_quota(cluster, "shop", 5_000, WhenFull.EVICT)
+    cluster.ask(m.SplitTable(2, "shop", b"m:"))
+    cluster.run_until(lambda: len(cluster.shards_of("shop")) == 2)
+    left, right = cluster.shards_of("shop")
+
+    def with_age(info, size: int, age_ms: int):
+        uses = (ShardUse(info.shard, info.range_version, size, True),)
+        sent = CountingUseReport(1, cluster.state.quotas.version, uses, (), ((info.shard, age_ms),))
+        reply = cluster.coordinator.table_sizes.record(b"n1", sent)
+        return dict(reply.weights).get(info.table), reply.tables[0].largest
+
+    report(cluster, "n2", right, 1_000)
+    assert with_age(left, 5_000, 1) == (None, right.shard)
+    assert with_age(right, 1_000, 1) == (6_000, left.shard)
+    assert with_age(right, 1_000, 2) == (21_000, left.shard)
+    assert with_age(left, 5_000, 1) == (21_000, right.shard)
+    end_ms = cluster.now_ms + SLOWED_MS
+    cluster.run_until(lambda: cluster.now_ms > end_ms)
+    assert with_age(left, 5_000, 1)[0] is None
+    with_age(left, 4_000, 1)
+    assert with_age(left, 4_000, 1)[0] == 20_000

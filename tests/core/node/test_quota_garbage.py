@@ -139,7 +139,7 @@ def with_pages_in_another_shard(loop) -> tuple[Limited, Put]:
 
 def reported_bytes(trio: Limited) -> int:
     (table,) = trio.machines[trio.first].node.quotas.tables.values()
-    return sum([use.size for use in table.report()])
+    return sum([use.size for use in table.report(0)])
 
 
 def write_after_split(trio: Limited, *puts: Put) -> None:

@@ -80,14 +80,6 @@ def test_without_a_coordinator_a_refusal_stays_and_eviction_stops(when_full: Whe
     )
 
 
-def test_rows_are_evicted_by_their_expiry_times_and_then_by_age() -> None:
-    trio = Limited(1_000, WhenFull.EVICT)
-    trio.write(*puts(range(8, 0, -1)), PutWithTtl(b"far", VALUE, 2 * HOUR_MS), PutWithTtl(b"near", VALUE, HOUR_MS))
-    assert trio.settled_keys() == [*[one.key for one in puts(range(1, 9))], b"far"]
-    trio.write(*puts([20, 21, 22, 23]))
-    assert trio.settled_keys() == [one.key for one in puts([1, 2, 3, 4, 5, 6, 20, 21, 22, 23])]
-
-
 @pytest.mark.parametrize("when_full", [WhenFull.EVICT, WhenFull.EVICT_TTL])
 def test_the_lock_of_a_client_of_protocol_3_is_not_evicted(when_full: WhenFull) -> None:
     trio = Limited(1, when_full)

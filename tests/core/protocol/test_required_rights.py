@@ -31,7 +31,7 @@ from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutP
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.garbage_scan import ScanGarbage
-from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
+from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease, RenewWithHits
 from zkv.core.shard.grants.reservations import (
     CompareAgeClock,
     EndReservation,
@@ -170,6 +170,7 @@ GROUP_REQUESTS += [
     (ReadPiece(*GROUP, False, (b"k",), 1, 0), READERS),
     (CachedRead(*GROUP, False, (b"k",), ID, 1), READERS),
     (RenewLease(*GROUP, ID), READERS),
+    (RenewWithHits(*GROUP, ID, ()), READERS),
     (Reserve(*GROUP, 1, 0, (b"k",), (), ()), READERS),
     (Reserve(*GROUP, 1, 0, (b"k",), (b"k",), ()), WRITERS),
     (EndReservation(*GROUP, 1), READERS),

@@ -231,7 +231,7 @@ def test_locks_with_old_records_are_never_candidates_for_eviction() -> None:
     batch(shard, 1, *[PutWithTtl(key, value, 1_000, 0) for key, value in values.items()])
 
     def candidates() -> list[bytes]:
-        search = Candidates(shard.machine, Layout(), needs_ttl=False)
+        search = Candidates(shard.machine, Layout(), None, needs_ttl=False)
         assert search.read(WorkBudget(), 0)
         return [one.key for one in search.found]
 

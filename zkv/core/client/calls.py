@@ -162,8 +162,8 @@ def set_quota(
 ) -> Call[None]:
     """Limit the bytes of a table's keys and values; 0: no limit. None: keep the present setting.
 
-    `when_full`: "refuse" (the default) raises QuotaExceeded for writes that add bytes. "evict" deletes rows: those with
-    a TTL by their expiry time, then the oldest writes. "evict-ttl" deletes only rows with a TTL, and then refuses.
+    `when_full`: "refuse" (the default) raises QuotaExceeded for writes that add bytes. "evict" deletes the least
+    recently used rows. "evict-ttl" deletes only rows with a TTL, by their expiry time, and then refuses.
     """
     return quota_change([name], max_bytes, when_full), timeout_s
 

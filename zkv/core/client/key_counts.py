@@ -21,9 +21,9 @@ def count_keys(table: str) -> Steps[KeyCounts]:
         )
         if not page.rows:
             continue
-        start, _, counts = page.rows[0]
+        start, evicted, counts = page.rows[0]
         if start == position:
-            total, position = total.plus(decode_counts(counts)), page.position
+            total, position = total.plus(decode_counts(counts)._replace(evicted=evicted)), page.position
         else:  # the shard was merged with one that is counted already
             total, position = KeyCounts(), b""
     return total

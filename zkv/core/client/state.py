@@ -52,7 +52,7 @@ class ClientState:
         self.outbox = Outbox()
         self.liveness = Liveness(self.endpoints, self.outbox)
         self.cache = ReadCache(cache)
-        self.holder = Holder(self.cache, self.outbox, rng)
+        self.holder = Holder(self.cache, self.outbox, self.endpoints, rng)
         self.routing = ShardRouting(self.map_cache, self.results)
         self.in_flight = InFlight()
         self.probes = WaitProbes(self.in_flight)

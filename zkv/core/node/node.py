@@ -547,6 +547,7 @@ class Node:
             "transfers": self.snapshot_streams.progress(),
             "shards": shard_figures(self.host),
             "background_work": dict(self.host.budget.used),
+            "evicted_keys": self.quotas.evicted_keys,
             "failed_logins": self.access.clients.failed_logins,
             **self.service.grants.figures(),
             **self.repairs.figures(),

@@ -62,6 +62,8 @@ SPEED_REPORTS: Final = Feature(6, "a report of the speed of a node")
 
 LEADER_ZONES: Final = Feature(6, "a preferred zone for leaders")
 
+CACHE_HITS: Final = Feature(6, "a renewal of a lease that names the hits of the read cache")
+
 SIZE_BOUNDS: Final = Feature(6, "a lower bound of the size of a shard that is being counted")
 
 # All accepted peers have these features. The coordinator refuses them only while the version of a process is unknown.

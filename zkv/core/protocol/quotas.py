@@ -4,7 +4,7 @@ Protocol version 4.
 """
 
 from enum import IntEnum
-from typing import Annotated
+from typing import Annotated, Final
 
 from msgspec import Meta
 
@@ -15,14 +15,16 @@ from zkv.core.shardmap.messages import Name
 from zkv.ids import ShardId, TableId
 
 Label = Annotated[str, Meta(max_length=32)]
+VOLATILE_LRU: Final = "volatile-lru"  # with this label, EVICT_TTL deletes the least recently used rows first
+SLOWED_ABOVE: Final = 1.05  # of the quota: writes then wait for evictions
 
 
 class WhenFull(IntEnum):
     """What a table does above its quota. The number is the wire format."""
 
     REFUSE = 0  # writes that add bytes fail
-    EVICT = 1  # rows with a TTL are deleted in the order of their expiry times, then the others, oldest write first
-    EVICT_TTL = 2  # only rows with a TTL are deleted; without any, as REFUSE
+    EVICT = 1  # the rows that were least recently read or written are deleted
+    EVICT_TTL = 2  # only rows with a TTL are deleted, by their expiry times; without any, as REFUSE
 
     @property
     def text(self) -> str:
@@ -42,6 +44,11 @@ class Quota(Message, frozen=True, gc=False):
     def evicts(self) -> bool:
         """Whether the table has a limit, and evicts rows when it is full."""
         return self.max_bytes > 0 and self.when_full is not WhenFull.REFUSE
+
+    @property
+    def is_lru(self) -> bool:
+        """Whether the least recently used rows are evicted first."""
+        return self.when_full is WhenFull.EVICT or (self.when_full is WhenFull.EVICT_TTL and self.label == VOLATILE_LRU)
 
 
 class Quotas(Message, frozen=True, gc=False):
@@ -101,15 +108,19 @@ class UseReport(Message, tag=143, frozen=True, gc=False):
 
 
 class CountingUseReport(UseReport, tag=147, frozen=True, gc=False):
-    """A UseReport in which the sizes of the shards in `counting` are only lower bounds. Protocol version 6."""
+    """A UseReport in which the sizes of the shards in `counting` are only lower bounds. Protocol version 6.
+
+    `ages_ms` has the shards of LRU tables, each with the time for which its next row to evict has been unused.
+    """
 
     counting: tuple[ShardId, ...]
+    ages_ms: tuple[tuple[ShardId, Count], ...] = ()
 
 
 class TableUse(Message, frozen=True, gc=False):
     """The bytes of a table, summed by the coordinator.
 
-    `evictable` counts only the shards that can evict. `largest` is the largest of those shards, or 0 if there is none.
+    `evictable` counts only the shards that can evict. `largest` has the largest `eviction_weight`; 0: there is none.
     """
 
     table: TableId
@@ -136,7 +147,21 @@ class UpgradedUseReply(UseReply, tag=146, frozen=True, gc=False):
     """
 
 
+class WeightedUseReply(UpgradedUseReply, tag=148, frozen=True, gc=False):
+    """The reply to a report with ages. Protocol version 6.
+
+    `weights` has the sum of `eviction_weight` for each table whose shards share the excess by it, and not by size.
+    """
+
+    weights: tuple[tuple[TableId, float], ...] = ()
+
+
 class KnownQuotas(Message, tag=145, frozen=True, gc=False):
     """Node to a coordinator that has lost its map: the quotas that the node stores."""
 
     quotas: Quotas
+
+
+def eviction_weight(size: int, age_ms: int) -> int:
+    """Return a shard's weight in the sharing of the excess. The high power keeps the ages of the shards close."""
+    return size * max(age_ms, 1) ** 4

@@ -30,7 +30,7 @@ from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.garbage_scan import ScanGarbage
-from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
+from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease, RenewWithHits
 from zkv.core.shard.grants.reservations import (
     CompareAgeClock,
     EndReservation,
@@ -165,6 +165,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     large.ReadPiece: Right.READ,
     CachedRead: Right.READ,
     RenewLease: Right.READ,
+    RenewWithHits: Right.READ,
     ReleaseGrants: Right.READ,
     Reserve: Right.READ,  # WRITE if it has keys to write
     CompareAgeClock: Right.READ,

@@ -11,8 +11,8 @@ from zkv.core.shard.commands import ScanGroup
 class CountKeys(ScanGroup, tag=40, frozen=True, gc=False):
     """A request for the number of Redis keys in a whole shard.
 
-    The reply is a Page with one row: the start of the shard, and the encoded KeyCounts. While the leader still counts,
-    the page has no row and resumes at `start`. Each request advances the count.
+    The reply is a Page with one row: the start of the shard, `evicted` as its version, and the other KeyCounts encoded.
+    While the leader still counts, the page has no row and resumes at `start`. Each request advances the count.
     """
 
 
@@ -29,11 +29,16 @@ class KeyCounts(NamedTuple):
     rows: int = 0
     expired: int = 0
     size: int = 0  # the bytes of all rows
+    evicted: int = 0  # keys, by the present leader
 
     def plus(self, other: "KeyCounts") -> "KeyCounts":
         """Return the sum of both counts, field by field."""
         return KeyCounts(*map(add, self, other))
 
 
-encode_counts = msgspec.msgpack.Encoder().encode
+def encode_counts(counts: KeyCounts) -> bytes:
+    """Encode the counts without `evicted`, which clients of protocol 5 would reject."""
+    return msgspec.msgpack.encode(counts[:5])
+
+
 decode_counts = msgspec.msgpack.Decoder(KeyCounts).decode

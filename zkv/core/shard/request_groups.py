@@ -20,7 +20,16 @@ from zkv.core.shard.commands import (
     Written,
 )
 from zkv.core.shard.garbage_scan import ScanGarbage
-from zkv.core.shard.grants.messages import CachedRead, Granted, Invalidate, ReleaseGrants, Renewed, RenewLease
+from zkv.core.shard.grants.messages import (
+    CachedRead,
+    Granted,
+    Invalidate,
+    ReleaseGrants,
+    Renewed,
+    RenewLease,
+    RenewWithHits,
+    WantsHits,
+)
 from zkv.core.shard.grants.reservations import (
     AgeClock,
     CompareAgeClock,
@@ -43,9 +52,10 @@ ReadingGroup = _Reads | _Scans | WaitForChange | WaitInLine | ReadChanges | Head
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites | PinChanges | PinChangesAndClock  # for the leader of the shard
 _OfPins = PinnedGroup | SnapshotHeaders | SpareGroup
 ReservationGroup = Reserve | EndReservation | RenewReservation | CompareAgeClock
-Group = LeaderGroup | _OfPins | RenewLease | ReleaseGrants | ReservationGroup
+_OfCaches = RenewLease | RenewWithHits | ReleaseGrants
+Group = LeaderGroup | _OfPins | _OfCaches | ReservationGroup
 _Changes = Changes | CausedChanges
-_OfGrants = Granted | Renewed | Invalidate | Reserved | AgeClock
+_OfGrants = Granted | Renewed | WantsHits | Invalidate | Reserved | AgeClock
 PinReply = SnapshotReply | StatePinned | Digest
 GroupReply = Written | Values | Page | Changed | _Changes | PinReply | Rejected | _OfGrants
 

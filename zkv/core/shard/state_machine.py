@@ -132,6 +132,7 @@ class ShardStateMachine:
             rows, spaces, self.expirations, self.history, self.transactions.keeps_row, self.uploads, own=self.descriptor
         )
         self.local_counts: object = None  # the node's counts of these rows, which no entry depends on
+        self.on_read: Callable[[tuple[bytes, ...]], None] | None = None  # set by the leader of an LRU table
         self._deletions = ExpiryDeletions(
             self.rows, self.expirations, self._delete_expired, self.transactions.is_locked
         )
@@ -250,10 +251,12 @@ class ShardStateMachine:
 
         The list ends early once the rows are too large for a reply. The result is None if a key is outside the range.
         """
-        partition, end = self.partition, self.descriptor.end
+        if self.on_read is not None:
+            self.on_read(keys)
         if len(keys) == 1:
-            key = partition(keys[0])
+            key = self.partition(keys[0])
             return [self.rows.engine.get(self.rows.spaces.row_key(key))] if self.descriptor.owns(key) else None
+        partition, end = self.partition, self.descriptor.end
         partition_keys = [partition(key) for key in keys]
         if min(partition_keys) < self.descriptor.start or (end and max(partition_keys) >= end):
             return None

@@ -10,10 +10,11 @@ from typing import Final
 from zkv import limits
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.cache.read_cache import CachedRow, ReadCache, ShardLease
-from zkv.core.client.endpoints import RequestTarget
+from zkv.core.client.endpoints import Endpoints, RequestTarget
 from zkv.core.client.operations import key_of
 from zkv.core.client.request import WITH_TTL, ReplyInfo
 from zkv.core.client.sending.outbox import Outbox
+from zkv.core.protocol.features import CACHE_HITS
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion, ReleaseLocks
 from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Reason, Rejected, Values
@@ -26,6 +27,8 @@ from zkv.core.shard.grants.messages import (
     ReleaseGrants,
     Renewed,
     RenewLease,
+    RenewWithHits,
+    WantsHits,
     usable_ms,
     usable_ttl_ms,
 )
@@ -50,11 +53,12 @@ class Holder:
     `leases` has one lease for each shard that was read recently. `next_ms` is when `tick` is due.
     """
 
-    def __init__(self, cache: ReadCache, outbox: Outbox, rng: Rng) -> None:
+    def __init__(self, cache: ReadCache, outbox: Outbox, endpoints: Endpoints, rng: Rng) -> None:
         self.leases: dict[ShardId, ShardLease] = {}
         self.next_ms = NEVER
         self._cache = cache
         self._outbox = outbox
+        self._endpoints = endpoints
         self._holder = rng.randrange(0, 2**128).to_bytes(16, "big") if cache.capacity else b""
         self._serial = 1
         self._round_serial = 0  # at the last round of renewals
@@ -154,7 +158,7 @@ class Holder:
         if now_ms < self.next_ms:
             return
         for lease in list(self.leases.values()):
-            if lease.is_used:
+            if lease.is_used or lease.hits:
                 lease.is_used, lease.used_ms = False, now_ms
             if now_ms - lease.used_ms >= limits.CACHE_IDLE_MS:
                 self._end(lease)
@@ -184,13 +188,17 @@ class Holder:
     def _renew(self, lease: ShardLease, now_ms: int) -> None:
         self._last_id += 1
         self._renewals[self._last_id] = lease, now_ms
-        renewal = RenewLease(self._last_id, lease.shard, lease.range_version, _RENEWAL_MS, self._holder)
-        self._outbox.add_group(RequestTarget(lease.address, False), renewal, GROUP_BYTES)
+        fields = self._last_id, lease.shard, lease.range_version, _RENEWAL_MS, self._holder
+        node, keys = self._endpoints.by_address.get(lease.address), _take_hits(lease.hits or {})
+        knows_hits = node is not None and node.protocol >= CACHE_HITS.since
+        renewal = RenewWithHits(*fields, keys) if knows_hits else RenewLease(*fields)
+        self._outbox.add_group(RequestTarget(lease.address, False), renewal, _group_bytes(keys))
 
     def _renewed(self, lease: ShardLease, reply: Renewed, node: str, sent_ms: int) -> None:
         lease.is_refused = not reply.lease
         if lease.is_refused:
             return
+        lease.hits = (lease.hits or {}) if isinstance(reply, WantsHits) else None
         if reply.lease != lease.number:
             self._drop_rows(lease)
             lease.number, lease.until_ms, lease.reply = reply.lease, 0, ReplyInfo(lease.shard, node)
@@ -244,7 +252,19 @@ class Holder:
 
 def release_bytes(release: ReleaseGrants) -> int:
     """Return an upper bound on the size of a release in a frame."""
-    return GROUP_BYTES + sum(map(len, release.keys)) + OPERATION_BYTES * len(release.keys)
+    return _group_bytes(release.keys)
+
+
+def _group_bytes(keys: tuple[bytes, ...]) -> int:
+    return GROUP_BYTES + sum(map(len, keys)) + OPERATION_BYTES * len(keys)
+
+
+def _take_hits(hits: dict[bytes, None]) -> tuple[bytes, ...]:
+    """Remove and return the earliest keys, as many as one renewal can name. Other threads add keys meanwhile."""
+    keys = tuple(hits.copy())[: limits.BATCH_OPERATIONS_MAX]
+    for key in keys:
+        del hits[key]
+    return keys
 
 
 def rows_for(level: int, reply: Values) -> tuple[bytes | None, ...]:

@@ -1,6 +1,6 @@
 """The rows that a client may return without a request (rule 61). `holder` adds and drops them.
 
-Any thread may call `answer` and `statistics`. They change only counters, so they need no lock.
+Any thread may call `answer` and `statistics`. They change only counters and notes of use, so they need no lock.
 """
 
 from collections import OrderedDict
@@ -37,11 +37,13 @@ class ShardLease:
       with the lowest serial whose reply may still be stored.
     - `is_refused` means that the latest renewal got no lease. `is_used` means that a read has used the lease since the
       last round of renewals.
+    - `hits` has the cached keys that were read and are not yet reported. It is None if the leader wants no reports.
     """
 
     __slots__ = (
         "address",
         "asked",
+        "hits",
         "is_refused",
         "is_used",
         "number",
@@ -69,6 +71,7 @@ class ShardLease:
         self.used_ms = 0
         self.rows: dict[bytes, CachedRow] = {}
         self.asked: dict[bytes, int] = {}
+        self.hits: dict[bytes, None] | None = None
 
 
 class CachedRow:
@@ -183,6 +186,8 @@ class ReadCache:
         lease = row.lease
         rows = self._tables[lease.table]
         del rows[row.key], lease.rows[row.key], self._by_age[row]
+        if lease.hits:
+            lease.hits.pop(row.key, None)
         if not rows:
             del self._tables[lease.table]
         self._size -= row.size
@@ -201,8 +206,10 @@ class ReadCache:
         rows = self._tables.get(table)
         row = rows.get(key) if rows is not None else None
         # The row is checked last: another thread may drop it, and then extend the lease or replace its number.
-        if row is not None and now_ms < row.lease.until_ms and now_ms < row.until_ms:
-            row.lease.is_used = True
+        if row is not None and now_ms < (lease := row.lease).until_ms and now_ms < row.until_ms:
+            lease.is_used = True
+            if (hits := lease.hits) is not None:
+                hits[key] = None
             return row
         return None
 

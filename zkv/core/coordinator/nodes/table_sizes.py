@@ -11,17 +11,30 @@ from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.message import Message
 from zkv.core.protocol import features
-from zkv.core.protocol.quotas import CountingUseReport, Quota, ShardUse, TableUse, UpgradedUseReply, UseReply, UseReport
+from zkv.core.protocol.quotas import (
+    SLOWED_ABOVE,
+    CountingUseReport,
+    Quota,
+    ShardUse,
+    TableUse,
+    UpgradedUseReply,
+    UseReply,
+    UseReport,
+    WeightedUseReply,
+    eviction_weight,
+)
 from zkv.core.shardmap.messages import MapDelta
 from zkv.ids import ShardId, TableId
 
 RESEND_MS: Final = 500
+SLOWED_MS: Final = 2_000  # if writes are slowed for longer, the shards share the excess by size
 _NO_SHARD: Final = ShardId(0)
 
 
 class _Counted(NamedTuple):
     table: TableId
     use: ShardUse
+    age_ms: int  # 0: not reported
 
 
 class TableSizes:
@@ -33,10 +46,14 @@ class TableSizes:
         self._shards: dict[ShardId, _Counted] = {}
         self._sizes = Counter[TableId]()
         self._evictable = Counter[TableId]()
+        self._weights = Counter[TableId]()
+        self._without_age = Counter[TableId]()  # the number of such shards
+        self._slowed_since_ms: dict[TableId, int] = {}
         self._largest: dict[TableId, ShardId] = {}
+        self._next_largest: dict[TableId, ShardId] = {}
         self._recounts: dict[TableId, tuple[int, set[ShardId]]] = {}  # the sum before, and the shards not counted since
         self._confirmed: dict[bytes, int] = {}  # the version of the quotas at each connection
-        self._evicting = (0, set[str]())  # a version of the quotas, and the names of its tables that evict
+        self._evicting = (0, dict[str, int]())  # a version of the quotas, and the limits of its tables that evict
         self._limited: set[str] = set()
         self._sent_version = 0
         self._send_at_ms = 0
@@ -45,6 +62,8 @@ class TableSizes:
         """Forget all reports."""
         for known in (self._shards, self._sizes, self._evictable, self._largest, self._recounts, self._confirmed):
             known.clear()
+        for by_table in (self._weights, self._without_age, self._slowed_since_ms, self._next_largest):
+            by_table.clear()
 
     def record(self, source: bytes, report: UseReport) -> UseReply:
         """Store the shard sizes in a node's report, and return the reply with the sums of their tables.
@@ -56,19 +75,24 @@ class TableSizes:
         if report.version != quotas.version:
             return UseReply(report.number, quotas)
         counting = set(report.counting if isinstance(report, CountingUseReport) else ())
+        ages_ms = dict(report.ages_ms if isinstance(report, CountingUseReport) else ())
         for use in report.shards:
             info = self._state.map.shards.get(use.shard)
             if info is not None:
                 tables[info.table] = None
-                counted = _Counted(info.table, use) if use.range_version == info.range_version else None
+                age_ms = ages_ms.get(use.shard, 0)
+                counted = _Counted(info.table, use, age_ms) if use.range_version == info.range_version else None
                 self._count(use.shard, counted, is_exact=use.shard not in counting)
-        for table, use in [self._shards[one.shard] for one in report.shards if one.shard in self._shards]:
-            if self._evictable_in(use.shard) > self._evictable_in(self._largest.get(table, _NO_SHARD)):
-                self._largest[table] = use.shard
+        self._find_largest([self._shards[one.shard] for one in report.shards if one.shard in self._shards])
         if self._evicting[0] != quotas.version:
-            self._evicting = (quotas.version, {quota.name for quota in quotas.tables if quota.evicts})
-        reply_type = UseReply if self._has_legacy_nodes() else UpgradedUseReply
-        return reply_type(report.number, None, tuple(map(self._use, tables)))
+            self._evicting = (quotas.version, {quota.name: quota.max_bytes for quota in quotas.tables if quota.evicts})
+        uses = tuple(map(self._use, tables))
+        if self._has_legacy_nodes():
+            return UseReply(report.number, None, uses)
+        if not ages_ms:
+            return UpgradedUseReply(report.number, None, uses)
+        weights = [(table, float(self._weights[table])) for table in tables if self._shares_by_age(table)]
+        return WeightedUseReply(report.number, None, uses, tuple(weights))
 
     def map_changed(self, delta: MapDelta) -> None:
         """Forget the sizes of the shards that the delta drops, splits or merges.
@@ -90,8 +114,10 @@ class TableSizes:
         for _, missing in self._recounts.values():
             missing.difference_update(delta.dropped_shards)
         for table in delta.dropped_tables:
-            del self._sizes[table], self._evictable[table]
+            del self._sizes[table], self._evictable[table], self._weights[table], self._without_age[table]
+            self._slowed_since_ms.pop(table, None)
             self._largest.pop(table, None)
+            self._next_largest.pop(table, None)
         self._recounts = {table: one for table, one in self._recounts.items() if one[1]}
 
     def due(self) -> list[tuple[bytes, Message]]:
@@ -162,9 +188,29 @@ class TableSizes:
         size = self._sizes[table] if self._state.map.tables[table].name in self._evicting[1] else self._size(table)
         return TableUse(table, size, self._evictable[table], self._largest.get(table, _NO_SHARD))
 
-    def _evictable_in(self, shard: ShardId) -> int:
-        counted = self._shards.get(shard)
-        return counted.use.size if counted is not None and counted.use.can_evict else 0
+    def _find_largest(self, reported: list[_Counted]) -> None:
+        """Choose the shard that rounds its share up.
+
+        Ages change between reports. So a shard keeps this task until it has reported what it has evicted for it.
+        """
+        for table, use, _ in reported:
+            if self._weight_of(use.shard) > self._weight_of(self._next_largest.get(table, _NO_SHARD)):
+                self._next_largest[table] = use.shard
+        for table, use, age_ms in reported:
+            largest = self._largest.get(table, _NO_SHARD)
+            if not age_ms or largest == use.shard or not self._weight_of(largest):
+                self._largest[table] = self._next_largest.get(table, _NO_SHARD)
+
+    def _shares_by_age(self, table: TableId) -> bool:
+        """Whether all shards have ages, and eviction keeps up. It does not if the oldest shard has lost its leader."""
+        max_bytes, now_ms = self._evicting[1].get(self._state.map.tables[table].name, 0), self._liveness.now_ms
+        since_ms = self._slowed_since_ms.pop(table, now_ms)
+        if self._sizes[table] > max_bytes * SLOWED_ABOVE:
+            self._slowed_since_ms[table] = since_ms
+        return now_ms - since_ms < SLOWED_MS and not self._without_age[table]
+
+    def _weight_of(self, shard: ShardId) -> int:
+        return _weight(self._shards[shard]) if shard in self._shards else 0
 
     def _count(self, shard: ShardId, new: _Counted | None, *, is_exact: bool = True) -> None:
         if new is not None and not is_exact:
@@ -173,6 +219,8 @@ class TableSizes:
             if counted is not None:
                 self._sizes[counted.table] += sign * counted.use.size
                 self._evictable[counted.table] += sign * counted.use.size * counted.use.can_evict
+                self._weights[counted.table] += sign * _weight(counted)
+                self._without_age[counted.table] += sign * (not counted.age_ms)
         if new is not None:
             self._shards[shard] = new
         if new is not None and is_exact:
@@ -180,3 +228,7 @@ class TableSizes:
             missing.discard(shard)
             if not missing:
                 self._recounts.pop(new.table, None)
+
+
+def _weight(counted: _Counted) -> int:
+    return eviction_weight(counted.use.size, counted.age_ms) if counted.use.can_evict else 0

@@ -18,7 +18,15 @@ from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.raft.election import FOREVER_MS
 from zkv.core.shard.commands import Values
-from zkv.core.shard.grants.messages import CachedRead, Granted, ReleaseGrants, Renewed, RenewLease
+from zkv.core.shard.grants.messages import (
+    CachedRead,
+    Granted,
+    ReleaseGrants,
+    Renewed,
+    RenewLease,
+    RenewWithHits,
+    WantsHits,
+)
 from zkv.core.shard.grants.reservations import (
     AGE_CLOCK_MS_MAX,
     AgeClock,
@@ -84,6 +92,9 @@ class GrantService:
         if until_ms > now_ms:
             lease.end_ms = max(lease.end_ms, until_ms + limits.LEASE_DRIFT_MS)
         lease.route = route
+        if isinstance(group, RenewWithHits) and hosted.machine is not None and hosted.machine.on_read is not None:
+            hosted.machine.on_read(group.keys)
+            return WantsHits(group.id, lease.number, until_ms - now_ms)
         return Renewed(group.id, lease.number, until_ms - now_ms)
 
     def grant(self, group: CachedRead, route: ReplyRoute, reply: Values) -> Values:

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from zkv import limits
 from zkv.core.multiraft.work_budget import WorkBudget, units_of
+from zkv.core.node.quotas.recency import Recency
 from zkv.core.node.quotas.shard_size import SLICE_ROWS, row_bytes
 from zkv.core.shard.key_layout import (
     FLAGS_AT,
@@ -28,15 +29,14 @@ from zkv.core.shardmap.table_layouts import Layout
 
 _SAMPLE_BYTES: Final = 32 * 1024 * 1024
 _PART: Final = 4
-_AFTER_ALL_TTLS: Final = 2**63
 
 
 class Candidate(NamedTuple):
-    """A row as it was read. The lowest `rank` is evicted first. `key`: its partition key."""
+    """A row as it was read. `rank`: the time of its last use or of its expiry. `key`: its partition key."""
 
     rank: int
-    key: bytes
     version: int
+    key: bytes
     size: int
 
 
@@ -58,14 +58,17 @@ class Candidates:
 
     `found` has the candidates of the last sample, with the next one to evict at the end. With `needs_ttl`, only rows
     with a TTL are candidates. `barren_bytes` counts the bytes that were sampled since the last candidate was found.
+    With a `recency`, the least recently used rows are first, and otherwise those that expire next.
     """
 
-    def __init__(self, machine: ShardStateMachine, layout: Layout, *, needs_ttl: bool) -> None:
+    def __init__(self, machine: ShardStateMachine, layout: Layout, recency: Recency | None, *, needs_ttl: bool) -> None:
         self.found: list[Candidate] = []
         self.barren_bytes = 0
         self.needs_ttl = needs_ttl
         self._machine = machine
         self._layout = layout
+        self._recency = recency
+        self._usual_age_ms = 0  # of the candidates of the last samples
         self._start = machine.descriptor.start
         self._rows: Iterator[tuple[bytes, bytes]] | None = None
         self._sample: list[Candidate] = []
@@ -87,6 +90,8 @@ class Candidates:
         self._sample.sort()
         self.found = self._sample[: -(-len(self._sample) // _PART)][::-1]
         self.barren_bytes = 0 if self.found else self.barren_bytes + self._bytes
+        if has_more and self.found and self._recency is not None:
+            self._spare_recent_rows(now_ms)
         self.end_sample()
         return True
 
@@ -94,6 +99,14 @@ class Candidates:
         """Drop the sample in progress. Its scan keeps the engine from freeing old data."""
         self._rows, self._sample = None, []
         self._row_count = self._bytes = self._read_bytes = 0
+
+    def _spare_recent_rows(self, now_ms: int) -> None:
+        """Drop the candidates with less than half the usual age: adjacent keys are often in use together.
+
+        The usual age falls with each sample of recent rows, so only a few samples in a row are without candidates.
+        """
+        self._usual_age_ms = max(now_ms - self.found[0].rank, self._usual_age_ms * 3 // 4)
+        self.found = [one for one in self.found if now_ms - one.rank >= self._usual_age_ms // 2]
 
     def _add(self, rows: list[tuple[bytes, bytes]]) -> None:
         self._row_count += len(rows)
@@ -108,8 +121,7 @@ class Candidates:
             if not flags and self._layout.is_marker(key, stored[ROW_HEADER_BYTES:]):  # no key, so no event
                 continue
             version = int.from_bytes(stored[:VERSION_BYTES], "big")
-            if flags & HAS_EXPIRY:
-                add(Candidate(expiry_of(stored), key, version, size))
             # A row with a TTL in an old record can be a lock.
-            elif not self.needs_ttl and key not in self._machine.expirations.old.by_key:
-                add(Candidate(_AFTER_ALL_TTLS + version, key, version, size))
+            if flags & HAS_EXPIRY or not (self.needs_ttl or key in self._machine.expirations.old.by_key):
+                rank = expiry_of(stored) if self._recency is None else self._recency.used_ms(key, version)
+                add(Candidate(rank, version, key, size))

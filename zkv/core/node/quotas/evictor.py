@@ -11,6 +11,7 @@ from typing import Final
 from zkv import limits
 from zkv.core.multiraft.work_budget import WorkBudget
 from zkv.core.node.quotas.eviction_candidates import Candidates
+from zkv.core.node.quotas.recency import Recency
 from zkv.core.node.quotas.shard_size import ShardSize, value_of
 from zkv.core.shard.eviction import EvictRows
 from zkv.core.shard.key_layout import SPACE_BYTES, VERSION_BYTES
@@ -27,28 +28,39 @@ _CANDIDATES_MS: Final = 30_000  # older candidates would pass over rows that exp
 _SEARCH_AGAIN_MS: Final = 1_000  # at least, after a search of the whole shard has found nothing
 WAITS: Final = -1  # the entry must be proposed again: read caches have some of its rows (rule 58)
 
-Propose = Callable[[EvictRows], int]  # returns the index of the entry, or WAITS; 0: it cannot be proposed now
+# Takes an entry and the number of values that it evicts. Returns its index, or WAITS; 0: it cannot be proposed now.
+Propose = Callable[[EvictRows, int], int]
 
 
 class Evictor:
     """Proposes the entries that evict rows of one led shard.
 
     `debt` is the number of bytes still to evict, and `evicted` the bytes of all entries proposed so far. `can_evict` is
-    False after a search of the whole shard has found no row to evict.
+    False after a search of the whole shard has found no row to evict. Without a `recency`, expiry times give the order.
     """
 
     def __init__(
-        self, machine: ShardStateMachine, size: ShardSize, layout: Layout, propose: Propose, *, needs_ttl: bool
+        self,
+        machine: ShardStateMachine,
+        size: ShardSize,
+        layout: Layout,
+        propose: Propose,
+        recency: Recency | None,
+        *,
+        needs_ttl: bool,
     ) -> None:
         self.debt = 0
         self.evicted = 0
         self.can_evict = True
+        self.recency = recency
+        self._oldest_ms = 0 if recency is None else recency.began_ms  # the rank of the last candidate that was checked
+        self._age_ms_min = 0
         self._rounds_up = False
         self._machine = machine
         self._size = size
         self._layout = layout
         self._propose = propose
-        self._candidates = Candidates(machine, layout, needs_ttl=needs_ttl)
+        self._candidates = Candidates(machine, layout, recency, needs_ttl=needs_ttl)
         self._entries: list[tuple[int, int]] = []  # the index and the bytes of each one that is not applied
         self._waiting: tuple[EvictRows, int] | None = None  # an entry with its bytes; it counts as proposed
         self._owners: list[tuple[bytes, bytes]] = []  # evicted keys, with the prefixes of their dependents
@@ -68,9 +80,16 @@ class Evictor:
         """Whether `step` may have something to do before the next call of `owe`."""
         return self.debt > 0 or self._waiting is not None or bool(self._owners) or not self.can_evict
 
-    def owe(self, debt: int, *, rounds_up: bool = False) -> None:
-        """Replace the debt. `rounds_up`: also evict the value that exceeds it."""
-        self.debt, self._rounds_up = debt, rounds_up
+    def age_ms(self, now_ms: int) -> int:
+        """For how long the next row to evict has been unused, as far as is known; 0: the order is not by use."""
+        return 0 if self.recency is None else max(now_ms - self._oldest_ms, 1)
+
+    def owe(self, debt: int, *, rounds_up: bool = False, age_ms_min: int = 0) -> None:
+        """Replace the debt. `rounds_up`: also evict the value that exceeds it.
+
+        The debt ends at a row that was used within `age_ms_min`, because other shards may then have older ones.
+        """
+        self.debt, self._rounds_up, self._age_ms_min = debt, rounds_up, age_ms_min
         if debt <= 0 and self.can_evict:
             self._candidates.end_sample()
 
@@ -92,7 +111,7 @@ class Evictor:
             return False
         if not self._candidates.found or now_ms - self._found_ms > _CANDIDATES_MS:
             return self._search(now_ms, budget)
-        return len(self._entries) < _ENTRIES_MAX and self._evict()
+        return len(self._entries) < _ENTRIES_MAX and self._evict(now_ms)
 
     def _search(self, now_ms: int, budget: WorkBudget) -> bool:
         candidates = self._candidates
@@ -111,7 +130,7 @@ class Evictor:
             self.can_evict, self.debt, self._began_ms, candidates.barren_bytes = False, 0, 0, 0
         return True
 
-    def _evict(self) -> bool:
+    def _evict(self, now_ms: int) -> bool:
         found, is_locked = self._candidates.found, self._machine.transactions.is_locked
         rows: list[tuple[bytes, int]] = []
         size = key_bytes = 0
@@ -124,10 +143,13 @@ class Evictor:
                 or is_locked(candidate.key)
             ):
                 continue
-            if size + candidate.size > self.debt and not self._rounds_up:
+            self._oldest_ms = candidate.rank
+            if (size + candidate.size > self.debt and not self._rounds_up) or self.age_ms(now_ms) < self._age_ms_min:
                 found.append(candidate)
                 self.debt = size
                 break
+            if self.recency is not None and self.recency.read_ms(candidate.key) > candidate.rank:
+                continue
             rows.append((candidate.key, candidate.version))
             prefix = self._prefix(candidate.key, stored)
             self._owners += [(candidate.key, prefix)] if self._has_dependents(prefix) else []
@@ -181,7 +203,7 @@ class Evictor:
         return bool(rows) and self._offer(entry, size)
 
     def _offer(self, entry: EvictRows, size: int) -> bool:
-        index = self._propose(entry)
+        index = self._propose(entry, len(entry.rows) if size else 0)
         self._waiting = (entry, size) if index == WAITS else None
         if index > 0:
             self._entries.append((index, size))

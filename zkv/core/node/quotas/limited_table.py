@@ -1,5 +1,6 @@
 """A table with a quota, as one node sees it: its led shards, and what the coordinator has last reported of all."""
 
+from math import ceil
 from typing import Final, NamedTuple
 
 from zkv import limits
@@ -8,14 +9,14 @@ from zkv.core.node.quotas.full_rule import FullRule
 from zkv.core.node.quotas.growth import Growth
 from zkv.core.node.quotas.shard_size import ShardSize
 from zkv.core.node.refusals import Refusal
-from zkv.core.protocol.quotas import Quota, ShardUse, TableUse
+from zkv.core.protocol.quotas import SLOWED_ABOVE, Quota, ShardUse, TableUse, eviction_weight
 from zkv.core.shard.commands import ABOVE_QUOTA, Reason
 from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.table_layouts import layout_of
 from zkv.ids import ShardId
 
-_SLOWED_ABOVE: Final = 1.05  # of the quota: writes then wait for evictions
+_ROUND_PARTS: Final = 16  # ages change with evictions, so they share at most the quota divided by this at a time
 _SLOWED: Final = Refusal(Reason.OVERLOADED, "the table is written faster than its rows are evicted", 5)
 
 
@@ -32,7 +33,7 @@ class LedShard(NamedTuple):
 class LimitedTable:
     """Decides for one table with a quota how much each led shard evicts, and which writes are refused.
 
-    `shards` has the shards of the table that this node leads.
+    `shards` has the shards of the table that this node leads. `ages_ms` has their ages in the last report.
 
     `has_old_nodes`: other nodes count dependents in the shards that have them, so no row may count those again.
     """
@@ -43,6 +44,7 @@ class LimitedTable:
         self.layout = layout_of(quota.name, delimiter)
         self.has_old_nodes = False
         self.shards: dict[ShardId, LedShard] = {}
+        self.ages_ms: dict[ShardId, int] = {}
         self._use: TableUse | None = None
         self._rule = FullRule()
         self._bookkeeping = 0  # its bytes at this node, with the batches of the request group that is being checked
@@ -70,7 +72,7 @@ class LimitedTable:
         before = {shard: size for shard, (_, size, _) in self._reported.items()}
         return sum([abs(self._size(led) - before.get(shard, 0)) for shard, led in self.shards.items()])
 
-    def report(self, *, with_bounds: bool = False) -> list[ShardUse]:
+    def report(self, now_ms: int, *, with_bounds: bool = False) -> list[ShardUse]:
         """Return the sizes of the counted shards, and `with_bounds` also lower bounds for the others.
 
         Rows whose eviction is proposed are left out, or would be owed twice.
@@ -80,23 +82,34 @@ class LimitedTable:
             for shard, led in self.shards.items()
             if with_bounds or led.size.is_counted
         }
+        self.ages_ms = {
+            shard: led.evictor.age_ms(now_ms)
+            for shard, led in self.shards.items()
+            if led.evictor is not None and self.quota.is_lru
+        }
         return [
             ShardUse(shard, led.range_version, size, led.evictor is None or led.evictor.can_evict)
             for shard, (led, size, _) in self._reported.items()
         ]
 
-    def on_reply(self, use: TableUse) -> None:
-        """Take the table's sums from the coordinator, and let each shard evict a part of the excess, by its size.
+    def on_reply(self, use: TableUse, weights: float) -> None:
+        """Take the table's sums from the coordinator, and let each shard evict a part of the excess.
 
+        The part follows the shard's size, or its `eviction_weight` if the sum of those `weights` is not 0.
         Only the largest shard rounds its part up to whole values. Otherwise each would evict a value for one byte.
         """
         self._use, owes = use, False
         for shard, (led, size, evicted) in self._reported.items():
             if led.evictor is not None and led.evictor.can_evict:
                 share = -(-self.excess * size // use.evictable) if use.evictable else 0
-                led.evictor.owe(min(share, size) - (led.evictor.evicted - evicted), rounds_up=shard == use.largest)
+                age_ms = self.ages_ms.get(shard, 0) if weights else 0
+                if age_ms:
+                    part = min(eviction_weight(size, age_ms) / weights, 1.0)
+                    share = ceil(part * min(self.excess, self.quota.max_bytes // _ROUND_PARTS + 1))
+                debt = min(share, size) - (led.evictor.evicted - evicted)
+                led.evictor.owe(debt, rounds_up=shard == use.largest, age_ms_min=age_ms // 2)
                 owes = owes or share > 0
-        if not owes or use.size <= self.quota.max_bytes * _SLOWED_ABOVE:
+        if not owes or use.size <= self.quota.max_bytes * SLOWED_ABOVE:
             self._written = None
         elif self._written is None:
             self._written = self._evicted_bytes() // 2

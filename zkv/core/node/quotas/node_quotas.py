@@ -13,6 +13,7 @@ import msgspec
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.quotas.evictor import WAITS, Evictor
 from zkv.core.node.quotas.limited_table import LedShard, LimitedTable
+from zkv.core.node.quotas.recency import ReadTimes, Recency
 from zkv.core.node.quotas.shard_size import SLICE_ROWS
 from zkv.core.node.request_service import RequestService
 from zkv.core.node.stats.replica_counts import counts_of
@@ -25,6 +26,7 @@ from zkv.core.protocol.quotas import (
     UpgradedUseReply,
     UseReply,
     UseReport,
+    WeightedUseReply,
     WhenFull,
 )
 from zkv.core.raft.messages import EntryKind
@@ -52,7 +54,7 @@ class NodeQuotas:
     """Enforces the quotas of all tables at one node.
 
     `tables` has the tables with a quota of which this node leads a shard. While `is_active`, the node must call `run`
-    and `note_changes` in each turn.
+    and `note_changes` in each turn. `evicted_keys` counts the values whose eviction this node has proposed.
     """
 
     def __init__(
@@ -65,7 +67,10 @@ class NodeQuotas:
         self.is_active = False
         self.coordinator_protocol = 0  # the node sets it when it registers
         self.tables: dict[TableId, LimitedTable] = {}
+        self.evicted_keys = 0
         self._host = host
+        self._read_times: ReadTimes | None = None  # only while the node leads a shard of an LRU table
+        self._recencies: list[Recency] = []
         self._rows = rows
         self._service = service
         self._follower = follower
@@ -124,9 +129,10 @@ class NodeQuotas:
         for table in self.tables.values():
             table.has_old_nodes = self._has_old_nodes
         self.is_active = bool(self._limits)  # only now is it certain that these are the present quotas
+        weights = dict(reply.weights if isinstance(reply, WeightedUseReply) else ())
         for use in [use for use in reply.tables if use.table in self.tables]:
             table = self.tables[use.table]
-            table.on_reply(use)
+            table.on_reply(use, weights.get(use.table, 0.0))
             if not table.is_full and table.excess > table.quota.max_bytes // _PARTS:
                 self._fast_until_ms = self._host.now_ms + _FAST_MS
         self._find_busy_shards()
@@ -155,6 +161,8 @@ class NodeQuotas:
             if self._found_for != map_version:
                 self._found_for = map_version
                 self._find_led_shards()
+            for recency in self._recencies:
+                recency.note_writes()
             if self._wants_report() or now_ms >= self._report_at_ms:
                 reports.append(self._report(now_ms))
         self._work(now_ms)
@@ -188,10 +196,11 @@ class NodeQuotas:
                 led.size.settle()
         self._awaits_reply, self._reported_ms, self._report_at_ms = True, now_ms, now_ms + REPORT_MS
         counting = tuple([led.machine.descriptor.shard for led in self._led_shards() if not led.size.is_counted])
-        with_bounds = bool(counting) and self.coordinator_protocol >= SIZE_BOUNDS.since
-        shards = tuple([use for table in self.tables.values() for use in table.report(with_bounds=with_bounds)])
-        if with_bounds:
-            return CountingUseReport(self._number, self._quotas.version, shards, counting)
+        with_bounds = self.coordinator_protocol >= SIZE_BOUNDS.since
+        shards = tuple([use for table in self.tables.values() for use in table.report(now_ms, with_bounds=with_bounds)])
+        ages_ms = tuple([age for table in self.tables.values() for age in table.ages_ms.items()])
+        if with_bounds and (counting or ages_ms):
+            return CountingUseReport(self._number, self._quotas.version, shards, counting, ages_ms)
         return UseReport(self._number, self._quotas.version, shards)
 
     def _find_led_shards(self) -> None:
@@ -202,9 +211,21 @@ class NodeQuotas:
                 info = known.get(hosted.machine.descriptor.table)
                 if info is not None and info.name in self._limits:
                     by_table.setdefault(info.table, []).append(hosted)
+        for before in self._led_shards():
+            before.machine.on_read = None
         self.tables = {table: self._table(known[table], led) for table, led in by_table.items()}
+        self._follow_uses()
         self._find_busy_shards()
         self._update_guards()
+
+    def _follow_uses(self) -> None:
+        self._recencies = []
+        for led in self._led_shards():
+            if led.evictor is not None and led.evictor.recency is not None:
+                self._recencies.append(led.evictor.recency)
+                led.machine.on_read = led.evictor.recency.note_reads
+        if not self._recencies:
+            self._read_times = None
 
     def _led_shards(self) -> list[LedShard]:
         return [led for table in self.tables.values() for led in table.shards.values()]
@@ -217,8 +238,8 @@ class NodeQuotas:
     def _table(self, info: TableInfo, led: list[Hosted]) -> LimitedTable:
         quota = self._limits[info.name]
         table = self.tables.get(info.table) or LimitedTable(quota, info.delimiter)
-        same_order, table.quota = table.quota.when_full is quota.when_full, quota
-        table.has_old_nodes = self._has_old_nodes
+        same_order = table.quota.when_full is quota.when_full and table.quota.is_lru == quota.is_lru
+        table.quota, table.has_old_nodes = quota, self._has_old_nodes
         before = table.shards if same_order else {}
         table.shards = {one.shard: self._led_shard(table, one, before.get(one.shard)) for one in led}
         if table.shards != before:
@@ -233,10 +254,17 @@ class NodeQuotas:
         size = counts_of(machine).permanent((table.quota.name, table.delimiter)).quota
         assert size is not None
         size.settle_all()
-        needs_ttl = table.quota.when_full is WhenFull.EVICT_TTL
-        propose = partial(self._propose, hosted)
-        evictor = Evictor(machine, size, table.layout, propose, needs_ttl=needs_ttl) if table.quota.evicts else None
+        counts_of(machine).evicted_keys = 0  # gateways have added those of an earlier term already
+        evictor: Evictor | None = None
+        if table.quota.evicts:
+            needs_ttl = table.quota.when_full is WhenFull.EVICT_TTL
+            recency = self._new_recency(machine) if table.quota.is_lru else None
+            evictor = Evictor(machine, size, table.layout, partial(self._propose, hosted), recency, needs_ttl=needs_ttl)
         return LedShard(machine, machine.descriptor.range_version, hosted.replica.term, size, evictor)
+
+    def _new_recency(self, machine: ShardStateMachine) -> Recency:
+        self._read_times = self._read_times or ReadTimes()
+        return Recency(machine, self._read_times, lambda: self._host.now_ms)
 
     def _update_guards(self) -> None:
         self._service.guarded_tables = {number: table for number, table in self.tables.items() if table.is_guarded}
@@ -273,10 +301,13 @@ class NodeQuotas:
         is_frozen = machine is None or machine.merging.state.frozen is not None
         return hosted.replica.is_current and not is_frozen and not self._service.is_paused(hosted.shard)
 
-    def _propose(self, hosted: Hosted, entry: EvictRows) -> int:
+    def _propose(self, hosted: Hosted, entry: EvictRows, keys: int) -> int:
         proposed = self._host.activate(hosted).propose(EntryKind.EVICT_ROWS, encode(entry))
         if proposed is None:
             return WAITS if hosted.shard in self._service.grants.shards else 0
+        assert hosted.machine is not None
+        counts_of(hosted.machine).evicted_keys += keys
+        self.evicted_keys += keys
         return proposed.index
 
 

@@ -72,7 +72,7 @@ class ExactCount:
         count = ExactCount(machine, record.table, record.position)
         count.is_following = record.is_following
         count.is_permanent, count.sampled_size = record.is_permanent, record.sampled_size
-        count.keys, count.expiring, count.rows, count.expired, count.size = record.counts
+        count.keys, count.expiring, count.rows, count.expired, count.size = record.counts[:5]
         if count.quota is not None:
             count.quota.size, count.quota.elsewhere, count.quota.bookkeeping = record.quota
         marks = machine.rows.engine.get(count._spread_key)

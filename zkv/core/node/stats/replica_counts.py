@@ -46,6 +46,7 @@ class ReplicaCounts:
     def __init__(self, machine: ShardStateMachine) -> None:
         self.machine = machine
         self.has_sample = False
+        self.evicted_keys = 0  # as the leader, in its present term
         self.count = ExactCount.load(machine)
         self._earlier: ExactCount | None = None  # is reported while `count` is incomplete
         self._asked_until_ms = self._again_ms = 0
@@ -120,7 +121,8 @@ class ReplicaCounts:
         count.scan(limits.COUNTED_ROWS)
         if count.position is not None:
             return Page(group.id, (), True, group.start)
-        return Page(group.id, ((self.machine.descriptor.start, 0, encode_counts(count.counts())),), False, b"")
+        row = self.machine.descriptor.start, self.evicted_keys, encode_counts(count.counts())
+        return Page(group.id, (row,), False, b"")
 
     def _begin(self, table: QuotaTable | None) -> ExactCount:
         earlier = self._earlier = self._best_count()

@@ -60,6 +60,16 @@ class Renewed(Message, tag=31, frozen=True, gc=False):
     lease_ms: int
 
 
+class RenewWithHits(RenewLease, tag=34, frozen=True, gc=False):
+    """A renewal that names keys which the cache has served, so that they count as read. Protocol version 6."""
+
+    keys: Keys
+
+
+class WantsHits(Renewed, tag=34, frozen=True, gc=False):
+    """The reply to RenewWithHits in an LRU table. After a plain Renewed, the holder names no keys."""
+
+
 class ReleaseGrants(HolderRequest, tag=32, frozen=True, gc=False):
     """End the grants of these keys. ALL_KEYS also ends the lease. There is no reply.
 

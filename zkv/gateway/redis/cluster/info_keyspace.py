@@ -18,12 +18,13 @@ class Keyspace:
     """The last known key counts of the databases, and the counts in progress.
 
     At most one count of each database runs, and one more waits for it. `expired` has, for each database, the number of
-    keys that have expired between its counts.
+    keys that have expired between its counts. `evicted` also has the evictions before the first count.
     """
 
     def __init__(self, rows: Rows) -> None:
         self._rows = rows
         self.expired = Counter[int]()
+        self.evicted = Counter[int]()
         self._known: dict[int, KeyCounts] = {}
         self._running: dict[int, asyncio.Task[None]] = {}
         self._next: dict[int, asyncio.Task[None]] = {}
@@ -55,6 +56,7 @@ class Keyspace:
             with suppress(ZkvError):
                 counts = await self._rows.key_counts(database)
                 self.expired[database] += max(counts.expired - self._known.get(database, counts).expired, 0)
+                self.evicted[database] += max(counts.evicted - self._known.get(database, KeyCounts()).evicted, 0)
                 self._known[database] = counts
         finally:
             del self._running[database]

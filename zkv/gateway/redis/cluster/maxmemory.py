@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from zkv.core.protocol.quotas import Quota, WhenFull
+from zkv.core.protocol.quotas import VOLATILE_LRU, Quota, WhenFull
 from zkv.errors import ZkvError
 from zkv.gateway.redis.model.row_store import Rows
 from zkv.gateway.redis.model.tables import table_name
@@ -19,7 +19,7 @@ _POLICIES: Final = {  # a quota that `zkv table set` has made is shown with the 
     "allkeys-lru": WhenFull.EVICT,
     "allkeys-random": WhenFull.EVICT,
     "volatile-ttl": WhenFull.EVICT_TTL,
-    "volatile-lru": WhenFull.EVICT_TTL,
+    VOLATILE_LRU: WhenFull.EVICT_TTL,
     "volatile-random": WhenFull.EVICT_TTL,
 }
 _UNITS: Final = {"": 1, "b": 1, "k": 10**3, "kb": 2**10, "m": 10**6, "mb": 2**20, "g": 10**9, "gb": 2**30}

@@ -26,6 +26,7 @@ class Visible(NamedTuple):
 
     keys: Mapping[int, KeyCounts]
     expired: int
+    evicted: int
     memory: Memory
     mode: str
     channels: Channels
@@ -108,6 +109,7 @@ class ServerInfo:
             "total_connections_received": statistics.connections,
             "total_commands_processed": sum([one.calls for name, one in statistics.commands.items() if name]),
             "expired_keys": visible.expired,
+            "evicted_keys": visible.evicted,
             "keyspace_hits": statistics.hits,
             "keyspace_misses": statistics.misses,
             "pubsub_channels": len(names("subscribe", everywhere=False)),

@@ -29,13 +29,16 @@ async def _info(session: Session, words: Words) -> Reply:
         memory = memory._replace(used_bytes=sum([one.size for one in keys.values()]))
     peak = info.peaks[measured] = max(info.peaks.get(measured, 0), memory.used_bytes)
     expired = sum([info.keyspace.expired[database] for database in readable])
-    return info.text(names, Visible(keys, expired, memory, session.mode.name, session.subscriptions.channels), peak)
+    evicted = sum([info.keyspace.evicted[database] for database in readable])
+    visible = Visible(keys, expired, evicted, memory, session.mode.name, session.subscriptions.channels)
+    return info.text(names, visible, peak)
 
 
 @session_command("config|resetstat", 2, "Reset the statistics of this gateway", right=MANAGE)
 async def _config_resetstat(session: Session, words: Words) -> Reply:
     session.info.statistics.reset()
     session.info.keyspace.expired.clear()
+    session.info.keyspace.evicted.clear()
     session.info.peaks.clear()
     return OK
 

@@ -11,9 +11,19 @@ from contextlib import contextmanager, suppress
 import msgspec
 
 import zkv
+from zkv.backup.format import ArchivedRow, ArchivedTable
 from zkv.client.runners import run
+from zkv.documents.store.layout import keys
 from zkv.errors import ZkvError
 from zkv.monitoring import gateways
+
+_MEMBERS = {keys.TABLE: (keys.GATEWAYS,), gateways.TABLE: (b"cluster/", b"sentinel/")}
+
+
+def describes_gateway(table: ArchivedTable, row: ArchivedRow) -> bool:
+    """Whether a saved row is a report, or an address by which drivers would be sent to the saved cluster."""
+    prefixes = _MEMBERS.get(table.name, ()) if table.delimiter and row.ttl_ms else ()  # a program can use these names
+    return gateways.is_report(table.name, row.key) or row.key.startswith(prefixes)
 
 
 @contextmanager

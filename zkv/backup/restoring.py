@@ -10,7 +10,7 @@ from zkv.backup import obstacles
 from zkv.backup.archives import Archive
 from zkv.backup.collection_writer import CollectionWriter, namespace_of, require_writable
 from zkv.backup.format import ArchivedAccess, ArchivedRow, ArchivedTable, Content, Header, LargePart, Rows, rows_in
-from zkv.backup.gateway_reports import keeping_reports
+from zkv.backup.gateway_reports import describes_gateway, keeping_reports
 from zkv.backup.obstacles import TableSize
 from zkv.backup.page_order import PageOrder
 from zkv.backup.queues import RestoredQueues, saved_clocks
@@ -303,7 +303,7 @@ class Restore:
         """Write a piece, except for the rows that must come later.
 
         The rows of the catalogue of documents are added to `last`. The rows of large documents are added to `_large`,
-        because the pieces of their values must be stored first. The reports of gateways are not restored.
+        because the pieces of their values must be stored first. Rows that describe gateways are not restored.
         """
         if isinstance(piece, LargePart):
             writer.write_part(table.name, piece)
@@ -315,7 +315,7 @@ class Restore:
             large = {row.key: row for row in piece.rows if follows_pieces(table.name, row.key, row.value)}
             self._large += large.values()
             kept |= large
-            rows = [row for row in piece.rows if row.key not in kept and not gateways.is_report(table.name, row.key)]
+            rows = [row for row in piece.rows if row.key not in kept and not describes_gateway(table, row)]
             writer.write(table.name, self._queues.adjusted(table.name, rows))
 
     @contextmanager

@@ -20,7 +20,7 @@ from zkv.core.client.steps import Together
 from zkv.documents import limits
 from zkv.documents.errors import LIMITS_OF_PYTHON, refusal_for
 from zkv.documents.meter import CURRENT, Meter, NotBrief
-from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.requests import UNTIL_WOKEN, Steps
 from zkv.errors import ZkvError
 from zkv.net import machine
 
@@ -34,6 +34,8 @@ async def run_metered(
     ask: Callable[[Request[Any]], Awaitable[Any]],
     check: Callable[[], object] = bool,
     on_error: Callable[[ZkvError], object] = bool,
+    *,
+    has_time_limit: bool = False,
 ) -> T:
     """Run an operation in time slices, between which other tasks run, and return its result.
 
@@ -41,6 +43,7 @@ async def run_metered(
     `on_error` gets the error of each request, even if the operation then handles it.
     """
     meter = _LoopMeter(steps, check)
+    meter.has_time_limit = has_time_limit
     try:
         while True:
             if meter.slices or not meter.run_slice():
@@ -49,7 +52,7 @@ async def run_metered(
                 result: T = meter.value
                 return result
             try:
-                meter.value = await ask(meter.request)
+                meter.value = await (meter.until_woken() if meter.request is UNTIL_WOKEN else ask(meter.request))
             except ZkvError as error:
                 meter.error = error
                 on_error(error)
@@ -84,6 +87,7 @@ class _LoopMeter(Meter):
     slices = 0  # how many time slices have ended with a pause
     _worker: greenlet | None = None  # while it is paused
     _long: "asyncio.Future[Any] | None" = None  # the call in a thread for which it is paused
+    _woken: "asyncio.Future[None] | None" = None
 
     def __init__(self, steps: Steps[Any], check: Callable[[], object]) -> None:
         self._steps = steps
@@ -156,6 +160,22 @@ class _LoopMeter(Meter):
         getcurrent().parent.switch()
         if self.error is not None:
             raise self._take_error()
+
+    async def until_woken(self) -> None:
+        """Wait for `wake`, or for the time of UNTIL_WOKEN. Raises ZkvError if the operation must end."""
+        self._check()
+        loop = asyncio.get_running_loop()
+        self._woken = loop.create_future()
+        timer = loop.call_later(UNTIL_WOKEN.pause_s, self.wake)
+        try:
+            await self._woken
+        finally:
+            timer.cancel()
+
+    def wake(self) -> None:
+        """End `until_woken`, if the operation waits there."""
+        if self._woken is not None and not self._woken.done():
+            self._woken.set_result(None)
 
     def must_end(self) -> bool:
         """Whether the operation must end, because its `check` raises an error."""

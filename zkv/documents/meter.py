@@ -43,6 +43,7 @@ class Meter:
     end_s = inf  # of the slice
     steps: float = inf  # that are left of the slice
     is_brief = False  # other callers wait for the computation: `pause` raises NotBrief
+    has_time_limit = False  # the runner can end a request of the operation early
     is_evaluating = False
     used = 0  # bytes, by the evaluation in progress
     grown = 0  # bytes that the operation has added to the count of the process
@@ -55,6 +56,9 @@ class Meter:
 
         This base class does nothing.
         """
+
+    def wake(self) -> None:
+        """Let the operation continue if it waits in the step UNTIL_WOKEN. This base class does nothing."""
 
     def must_end(self) -> bool:
         """Whether the runner would refuse the next request of the operation, for example because of its time limit."""

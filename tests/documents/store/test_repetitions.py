@@ -12,7 +12,7 @@ from zkv.core.client.transactions.reservation import Reservation, ReserveCall
 from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
 from zkv.documents.errors import WriteConflict
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, kind_of
+from zkv.documents.store.layout.keys import DESCRIPTION, DOCUMENT, INDEXES, TURN, kind_of
 from zkv.documents.store.transactions.repetitions import History, Repetition
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.errors import Conflict, Unavailable
@@ -236,20 +236,28 @@ def before_each_write(shop: Shop, other: Callable[[], None]) -> list[Request[Any
 
 
 @pytest.mark.parametrize("query", [{"q": {"_id": 0}}, {"q": {"name": None}}, {"q": {}, "multi": True}])
-def test_write_reserves_its_document_after_two_conflicts(query: dict[str, Any]) -> None:
+def test_write_reserves_its_document_after_a_conflict(query: dict[str, Any]) -> None:
     shop = bank()
     writes = before_each_write(shop, lambda: interfere(shop, 0))
     shop.run(shop.client.update(USERS, [{**query, "u": {"$inc": {"money": 100}}}]))
-    assert [getattr(write, "reservation", None) is not None for write in writes] == [False, False, True]
+    lost = 2 if "_id" in query["q"] else 1  # the conflict of a cached document does not count
+    assert [getattr(write, "reservation", None) is not None for write in writes] == [False] * lost + [True]
     assert not shop.memory.reserved
-    assert shop.find({"_id": 0})[0]["money"] == 112
+    assert shop.find({"_id": 0})[0]["money"] == 110 + lost
 
 
-def test_write_that_loses_another_document_each_time_reserves_none() -> None:
-    shop, users = bank(), iter(range(3))
-    writes = before_each_write(shop, lambda: pay(shop, next(users, 0)))
-    shop.run(shop.client.update(USERS, [{"q": {"money": 10}, "u": {"$inc": {"money": 100}}}]))
-    assert (len(writes), count(writes, CommitRequest)) == (4, 0)
+def test_search_that_loses_another_document_each_time_takes_turns_for_a_while() -> None:
+    shop, users, kinds = bank(), iter(range(2)), []
+
+    def other() -> None:
+        kinds.append({kind_of(key) for own in shop.memory.reserved.values() for _, key in own[0].written})
+        pay(shop, next(users, 0))
+
+    before_each_write(shop, other)
+    for pause_ms in (0, 0, limits.TURNS_MS):
+        shop.now_ms += pause_ms
+        shop.run(shop.client.update(USERS, [{"q": {"money": 10}, "u": {"$inc": {"visits": 1}}}]))
+    assert kinds == [set(), {DOCUMENT, TURN}, {DOCUMENT, TURN, DESCRIPTION}, {TURN}, set()]
 
 
 def test_write_that_always_conflicts_names_its_document(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -87,7 +87,7 @@ def test_upsert_inserts_once() -> None:
     other = shop.new_client()
     interfere(shop, lambda: shop.run(other.update(USERS, [{"q": {"_id": 7}, "u": {"$inc": {"n": 1}}, "upsert": True}])))
     updated(shop, {"_id": 7}, {"$inc": {"n": 1}}, upsert=True)
-    assert shop.find({"_id": 7}) == [{"_id": 7, "n": 4}]
+    assert shop.find({"_id": 7}) == [{"_id": 7, "n": 3}]  # the third attempt has a reservation
 
 
 def test_replacement_takes_only_id_from_the_filter() -> None:

@@ -20,7 +20,7 @@ from zkv.documents.store.catalogue.access_rights import ALL, ALL_RIGHTS, Authori
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.index_usage import Reads
 from zkv.documents.store.catalogue.plan_cache import RecentPlans
-from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentDocuments, RecentEntries
+from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentConflicts, RecentDocuments, RecentEntries
 from zkv.documents.store.catalogue.sample_segments import RecentSegments
 from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
 from zkv.documents.store.catalogue.state import StoreState
@@ -91,6 +91,7 @@ class DocumentStore:
             RecentSegments(),
             LargeReads(),
             RecentPlans(),
+            RecentConflicts(),
             {},
             SnapshotPermits(),
         )

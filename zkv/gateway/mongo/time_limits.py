@@ -67,4 +67,4 @@ def run_steps(
             request.extension_ms = int(min(request.extension_ms, max(0, left_s - limits.REQUEST_S) * 1_000))
         return submit(client.ask, request, min(left_s, limits.REQUEST_S))
 
-    return run_metered(steps, ask, allowance.next_timeout_s, on_error)
+    return run_metered(steps, ask, allowance.next_timeout_s, on_error, has_time_limit=allowance.deadline < inf)

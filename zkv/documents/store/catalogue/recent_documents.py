@@ -1,4 +1,4 @@
-"""Caches that save round trips: recently used documents, results of index lookups, and which reads were large.
+"""Caches that save round trips: recently used documents, results of index lookups, conflicts, and large reads.
 
 A cached document can be old. So it only serves a write that requires its version, and is never returned to a reader.
 """
@@ -57,6 +57,23 @@ class RecentEntries:
             self._found[lookup] = tuple(ids)
             if len(self._found) > limits.CACHED_LOOKUPS:
                 del self._found[next(iter(self._found))]
+
+
+class RecentConflicts:
+    """The searches whose commits have had a conflict in the last TURNS_MS, by the keys that they reserve."""
+
+    def __init__(self) -> None:
+        self._times_ms: dict[bytes, int] = {}
+
+    def has(self, key: bytes, now_ms: int) -> bool:
+        """Whether the search has had a recent conflict."""
+        return 0 <= now_ms - self._times_ms.get(key, -limits.TURNS_MS) < limits.TURNS_MS
+
+    def add(self, key: bytes, now_ms: int) -> None:
+        """Remember a conflict. Above CACHED_LOOKUPS searches, all others are forgotten."""
+        if len(self._times_ms) >= limits.CACHED_LOOKUPS:
+            self._times_ms.clear()
+        self._times_ms[key] = now_ms
 
 
 class LargeReads:

@@ -10,12 +10,11 @@ from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.index_usage import Reads
 from zkv.documents.store.catalogue.plan_cache import RecentPlans
-from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentDocuments, RecentEntries
+from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentConflicts, RecentDocuments, RecentEntries
 from zkv.documents.store.catalogue.sample_segments import RecentSegments
 from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.retryable_writes import Sessions
 
@@ -25,7 +24,7 @@ class StoreState(NamedTuple):
 
     Invariant: all caches are hints. No result depends on their being current.
 
-    - `catalogue`, `sessions`, `recent`, `entries`, `segments`, `large_reads`, `plans`: the caches.
+    - `catalogue`, `sessions`, `recent`, `entries`, `segments`, `large_reads`, `plans`, `conflicts`: the caches.
     - `environment`: returns the time, the source of randomness and the disk.
     - `run_all`: runs several operations, at once if the caller can send requests together.
     - `validates`: the validator of a collection can refuse documents.
@@ -43,7 +42,8 @@ class StoreState(NamedTuple):
     segments: RecentSegments
     large_reads: LargeReads
     plans: RecentPlans
-    queues: dict[tuple[Namespace, bytes], list[Any]]  # the jobs of each document that is being changed
+    conflicts: RecentConflicts
+    queues: dict[tuple[object, ...], list[Any]]  # the writers of each document, query or capped collection
     snapshot_permits: SnapshotPermits
     validates: bool = True
     collation: Collation | None = None

@@ -16,6 +16,7 @@ on them costs one log entry. The letter after the `/` is the kind of the row:
     ID / m ENCODED_ID                      the number of a document in a capped collection
     ID [BUCKET] / n                        the number of documents
     ID [BUCKET] / o NAME PLACE             a piece of a large document
+    ID [BUCKET] / q SHAPE                  never stored; competing writes with the same query reserve it in turn
     ID [BUCKET] / r VERSION                the name of the collection from VERSION to that of this row; it expires
     ID [BUCKET] / s SESSION                the answers of a client session to its last retryable write
     ID [BUCKET] / s SESSION / PLACE        earlier answers to the same write, if it has many
@@ -97,6 +98,7 @@ ORDER: Final = b"l"
 NUMBER: Final = b"m"
 COUNT: Final = b"n"
 PIECE: Final = b"o"
+TURN: Final = b"q"
 RENAMED: Final = b"r"
 SESSION: Final = b"s"
 UNIQUE_ENTRY: Final = b"u"

@@ -22,6 +22,7 @@ from zkv.core.client.request import (
 )
 from zkv.core.client.scan import ScanPage, ScanWindow
 from zkv.core.client.several_shards import SeveralShards
+from zkv.core.client.steps import Pause
 from zkv.core.client.steps import Steps as Steps  # for the modules of the store
 from zkv.core.client.transactions.size_limit import operation_bytes, require_transaction_size
 from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl, pieces_bytes
@@ -37,6 +38,7 @@ from zkv.errors import NoSuchTable, TooLarge, ZkvError
 T = TypeVar("T")
 
 LOCKED: Final = -1
+UNTIL_WOKEN: Final = Pause(0.05)  # `Meter.wake` ends this pause early
 
 
 class Outcome(NamedTuple):

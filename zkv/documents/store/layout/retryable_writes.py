@@ -235,7 +235,7 @@ class RetryableWrite:
 
     @property
     def must_end(self) -> bool:
-        """Whether this write must stop, when another caller's operation is about to commit it (`update_delete_by_id`).
+        """Whether this write must stop, when another caller's operation is about to commit it (`job_queues`).
 
         The time limit of an attempt stops only the requests of its own operation. The other operation may have no
         limit, so it has to ask.

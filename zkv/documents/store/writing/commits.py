@@ -109,15 +109,16 @@ def until_done(
     creates: bool,
     retry: RetryableWrite | None = None,
     if_missing: Callable[[], Steps[T | None]] = _nothing,
+    contention: Contention | None = None,
 ) -> Steps[T | None]:
     """Look up the collection, and repeat `attempt` on it until nothing interferes. Returns the attempt's result.
 
     If the collection does not exist, `creates` creates it. Otherwise `if_missing` runs in place of the attempt.
+    A search passes its own `contention`, which can reserve before the first attempt.
 
     After ATTEMPTS_MAX attempts, this raises WriteConflict. For a retryable write it raises Unavailable instead, because
     no outcome was stored and another attempt can still take effect.
     """
-    contention: Contention | None = None
     try:
         for _ in attempts():
             if creates:
@@ -128,7 +129,7 @@ def until_done(
                 yield from read_former(state, collection, retry)
             try:
                 steps = attempt(collection) if collection is not None else if_missing()
-                return (yield from steps if contention is None else contention.within(steps))
+                return (yield from contention.within(collection, steps) if contention and collection else steps)
             except Contended as found:
                 contention = contention or Contention(state)
                 contention.add(found.documents)
@@ -143,9 +144,10 @@ def until_done(
             except (ChangedCollection, NoSuchTable):
                 state.catalogue.forget(namespace)
     except DocumentError as error:
-        if error.code != Code.WriteConflict or (retry is None and contention is None):
+        name = contention.name(namespace) if contention is not None else ""
+        if error.code != Code.WriteConflict or (retry is None and not name):
             raise
-        what = error.what if contention is None else f"other writes changed {contention.name(namespace)} too often"
+        what = f"other writes changed {name} too often" if name else error.what
         if retry is not None:  # not stored, so another attempt can take effect
             raise Unavailable(what, effect="unknown") from error
         raise WriteConflict(what) from error

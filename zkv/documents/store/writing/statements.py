@@ -19,6 +19,8 @@ from zkv.documents.store.layout.exact_bson import Inexact, decode_exactly, witho
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer, OutdatedNumber, RetryableWrite, RetryId
 from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.writing.job_queues import JobBatch
+from zkv.documents.store.writing.jobs import Job
 from zkv.documents.store.writing.retries_after_drop import require_first_attempt
 from zkv.documents.store.writing.update_and_upsert_effects import (
     ComparingUpdate,
@@ -27,7 +29,6 @@ from zkv.documents.store.writing.update_and_upsert_effects import (
     Modification,
     Updating,
 )
-from zkv.documents.store.writing.update_delete_by_id import Job, JobBatch
 from zkv.documents.store.writing.update_delete_many import modify_all
 from zkv.documents.store.writing.update_delete_one import modify
 from zkv.documents.text.search import with_search

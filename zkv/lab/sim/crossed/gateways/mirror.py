@@ -15,6 +15,7 @@ from zkv.lab.loads.driver import Document, MongoSession, Refused, Unanswered
 from zkv.lab.loads.load import WrongReply, expect, persist
 from zkv.lab.loads.mongo_load import MongoLoad
 from zkv.lab.loads.mongo_mirror import apply_event
+from zkv.lab.sim.crossed.gateways.claims import claim_together
 from zkv.lab.sim.crossed.scene import Scene
 
 _IMAGES: Final = {"fullDocument": "whenAvailable", "fullDocumentBeforeChange": "whenAvailable"}
@@ -60,7 +61,10 @@ class Mirror:
         chance = self._rng.random()
         if chance < 0.3:
             await self._follow(self._rng.randint(1, 12), _WAIT_MS)
-        elif chance < 0.6:
+        elif chance < 0.45:
+            with self._unless_lost():
+                await claim_together(self._load, self._name)
+        elif chance < 0.7:
             await self._load.write(self._updates())
         else:
             await self._transact()

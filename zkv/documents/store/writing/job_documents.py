@@ -1,0 +1,158 @@
+"""The documents on which the jobs of one commit run in memory, each job after the changes of those before it."""
+
+from bisect import insort_left
+from collections.abc import Sequence
+from typing import Any
+
+from zkv.core.shard.key_layout import Row
+from zkv.documents.collation.scopes import run_in
+from zkv.documents.errors import DocumentError
+from zkv.documents.meter import each
+from zkv.documents.query import EVERYTHING, Filter, is_plain
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.retryable_writes import Answer
+from zkv.documents.store.layout.stored_documents import Stored, document_key
+from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.sources.large_documents import read_documents
+from zkv.documents.store.writing.jobs import Job
+from zkv.documents.store.writing.query_shapes import widest
+from zkv.documents.store.writing.row_operations import Change, change_of
+from zkv.documents.store.writing.unique_keys import duplicate
+
+Result = tuple[Answer, Change | None]
+
+
+class DocumentsById:
+    """The documents of jobs that name an `_id`. All are in one bucket."""
+
+    __slots__ = ("_changes", "_collection", "_state", "_stored")
+
+    def __init__(self, state: StoreState, collection: Collection) -> None:
+        self._state = state
+        self._collection = collection
+        self._stored: dict[bytes, Stored] = {}
+        self._changes: dict[bytes, Change] = {}
+
+    def take_cached(self, jobs: Sequence[Job]) -> bool:
+        """Take the documents from the cache, which can be old. Returns whether it had all of them."""
+        bucket = self._collection.bucket(jobs[0].target)
+        for job in jobs:
+            if job.target not in self._stored:
+                row = self._state.recent.take(document_key(self._collection, bucket, job.target))
+                if row is None:
+                    return False
+                self._stored[job.target] = Stored(bucket, job.target, row)
+        return True
+
+    def read(self, jobs: Sequence[Job]) -> Steps[None]:
+        """Read the documents of the jobs."""
+        bucket = self._collection.bucket(jobs[0].target)
+        stored = yield from read_documents(
+            self._collection, list(dict.fromkeys([(bucket, job.target) for job in jobs]))
+        )
+        self._stored = {document.encoded_id: document for document in stored}
+
+    def run(self, job: Job) -> Result | None:
+        """Compute a job, or return None if it needs a later commit. Raises DocumentError or NewMultikey."""
+        collection, query, last = self._collection, job.modification.query, self._changes.get(job.target)
+        if last is not None and last.before is None:  # each document must have a row to write or delete
+            return None
+        stored = self._stored.get(job.target) if last is None else _after(last)
+        matches = EVERYTHING if len(query.filter) == 1 and is_plain(query.filter) else query.compile_filter()
+        found = stored if stored is not None and matches.matches(stored.seen_by(matches)) else None
+        effect = job.effect_on(self._state, found, matches)
+        if found is None and stored is not None and effect.after is not None:
+            raise duplicate(collection, document_key(collection, stored.bucket, job.target), effect.after.document)
+        change = change_of(collection, effect, validates=job.validates)
+        return job.modification.answer(effect), change
+
+    def apply(self, change: Change) -> None:
+        """Let the following jobs see a change."""
+        self._changes[change.encoded_id] = change
+
+
+class FirstMatches:
+    """The first matches of a search that covers the queries of all its jobs. Raises DocumentError.
+
+    Invariant: `_found` is sorted, and has every match that sorts before `_last`, or all matches if that is None.
+    """
+
+    def __init__(self, state: StoreState, namespace: Namespace, collection: Collection, jobs: Sequence[Job]) -> None:
+        query = jobs[0].modification.query
+        shapes = [job.shape for job in jobs if job.shape is not None and job.shape.times]
+        self._is_widened = len(shapes) > 1
+        query = widest(query, shapes) if self._is_widened else query
+        self._matches = Matches(state, namespace, query._replace(limit=len(jobs)))
+        self._state = state
+        self._collection = collection
+        self._found: list[Stored] = []
+        self._last: Stored | None = None
+        self._change: Change | None = None  # the last one; `_found` lacks it until the next job runs
+
+    def read(self, jobs: Sequence[Job]) -> Steps[None]:
+        """Read up to one match for each job, and at least one if there is any."""
+        while not self._found and not self._matches.is_finished:
+            self._found = list((yield from self._matches.next_page(len(jobs))))
+        if len(self._found) == len(jobs) or not self._matches.is_finished:
+            self._last = self._found[-1]
+
+    def run(self, job: Job) -> Result | None:
+        """Compute a job, or return None if it needs another search. Raises DocumentError or NewMultikey.
+
+        After a change, a result counts only if it changes a match, because the commit checks no other document.
+        """
+        if self._change is None:
+            return self._run(job)
+        if self._change.before is None:
+            return None
+        try:
+            self._found = self._found_after(self._change, self._query_of(job))
+            result = self._run(job)
+        except DocumentError:
+            return None
+        change = result[1] if result is not None else None
+        return result if change is not None and change.before is not None else None
+
+    def apply(self, change: Change) -> None:
+        """Let the following jobs see a change."""
+        self._change = change
+
+    def _query_of(self, job: Job) -> Query:
+        return job.modification.query._replace(collation=self._matches.collation)
+
+    def _run(self, job: Job) -> Result | None:
+        collation = self._matches.collation
+        matches = self._query_of(job).compile_filter() if self._is_widened else self._matches.filter
+        found = next((one for one in each(self._found) if not self._is_widened or _is_match(one, matches)), None)
+        if found is None and self._last is not None:
+            return None
+        effect = run_in(collation, job.effect_on, self._state, found, matches)
+        change = change_of(self._collection, effect, validates=job.validates)
+        return run_in(collation, job.modification.answer, effect), change
+
+    def _found_after(self, change: Change, query: Query) -> list[Stored]:
+        """Return the matches after a change. If its document still matches, it gets its new place in the order."""
+        found = [stored for stored in self._found if stored.encoded_id != change.encoded_id]
+        after = _after(change)
+        if after is None or not _is_match(after, self._matches.filter):
+            return found
+        if query.hint:  # only another search shows whether that index still has the document
+            return []
+        sort_key = query.compile_sort()
+
+        def key(stored: Stored) -> Any:
+            return sort_key(stored.document) if sort_key is not None else 0
+
+        if self._last is None or not key(self._last) < key(after):
+            insort_left(found, after, key=key)
+        return found
+
+
+def _is_match(stored: Stored, matches: Filter) -> bool:
+    return matches.matches(stored.seen_by(matches))
+
+
+def _after(change: Change) -> Stored | None:
+    return Stored(change.bucket, change.encoded_id, Row(0, change.after.content)) if change.after is not None else None

@@ -1,0 +1,98 @@
+"""An update or delete of one document, in a form that another caller can compute and commit: see `job_queues`."""
+
+from typing import Final
+
+from zkv.documents.meter import CURRENT
+from zkv.documents.query import Filter
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.retryable_writes import Answer, OutdatedNumber, RetryableWrite, StoredRefusal
+from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.writing.query_shapes import Shape
+from zkv.documents.store.writing.update_and_upsert_effects import Effect, Modification, effect_of
+from zkv.errors import ZkvError
+
+NEEDS_QUERY: Final[Answer] = {}  # the outcome of a job by `_id` if the collection has a default collation
+
+
+class Job:
+    """An update or delete of one document. `target` is its encoded `_id`, or the name of the `shape` of its search.
+
+    `outcome` is None until the job has ended, and then its answer or its error. `is_taken` is true while the attempt
+    of an earlier job can write it. `meter` is that of its own caller.
+    """
+
+    __slots__ = (
+        "has_left",
+        "is_taken",
+        "meter",
+        "modification",
+        "outcome",
+        "retry",
+        "shape",
+        "statement",
+        "target",
+        "validates",
+    )
+
+    def __init__(
+        self,
+        target: bytes,
+        modification: Modification,
+        retry: RetryableWrite | None,
+        statement: int,
+        *,
+        validates: bool,
+        shape: Shape | None = None,
+    ) -> None:
+        self.target = target
+        self.shape = shape
+        self.modification = modification
+        self.retry = retry
+        self.statement = statement
+        self.validates = validates
+        self.meter = CURRENT.get()
+        self.outcome: Answer | ZkvError | None = None
+        self.is_taken = self.has_left = False
+
+    def take(self) -> bool:
+        """Set `is_taken` and return it. It stays False if the caller has left the queue or passed its time limit."""
+        self.is_taken = True  # first, because a thread that leaves sets `has_left` and then reads this
+        if self.has_left or (self.meter is not CURRENT.get() and self.meter.must_end()):
+            self.is_taken = False
+        return self.is_taken
+
+    def answer(self) -> Answer | None:
+        """Return the answer of the ended job, or raise its error. None means that the caller must run it as a query."""
+        if self.outcome is NEEDS_QUERY:
+            return None
+        if isinstance(self.outcome, ZkvError):
+            raise self.outcome
+        assert self.outcome is not None
+        return self.outcome
+
+    def session_key(self, collection: Collection) -> bytes:
+        """The key of the session's row that stores the outcome. It is empty if the write is not retryable.
+
+        A repeated search must find that row even if another document matches by then, so its session picks the bucket.
+        """
+        if self.retry is None:
+            return b""
+        bucket = collection.bucket(self.target if self.shape is None else self.retry.id.session)
+        return self.retry.key(collection.roots[bucket])
+
+    def stored_outcome(self, collection: Collection) -> Answer | ZkvError | None:
+        """Return the outcome that an earlier attempt has stored, if it is known without a read.
+
+        The result is None otherwise, and for a write that is not retryable. Errors are returned, not raised.
+        """
+        try:
+            return self.retry.outcome(self.session_key(collection), self.statement) if self.retry is not None else None
+        except (OutdatedNumber, StoredRefusal) as error:
+            return error
+
+    def effect_on(self, state: StoreState, found: Stored | None, matches: Filter) -> Effect:
+        """Compute what the job does to the document that its filter `matches` has found. Raises DocumentError."""
+        environment = state.environment()
+        new_id = environment.new_object_id() if self.modification.is_upsert else None
+        return effect_of(self.modification, found, matches, environment, new_id)

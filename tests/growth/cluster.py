@@ -8,6 +8,7 @@ from typing import Any
 from tests.growth.meters import CountingEngine, count_frames, retained_bytes
 from zkv.core.raft.ready import Timing
 from zkv.lab.checkers.history import Recorder
+from zkv.lab.links import HostLink
 from zkv.lab.sim.environment.storage import DiskSpeed
 from zkv.lab.sim.environment.world import World
 from zkv.lab.sim.gateways.processes import GatewayProcesses
@@ -19,7 +20,7 @@ from zkv.lab.sim.report import Report
 class CountedCluster(Cluster):
     """Three nodes, a coordinator, two gateways, and a program with a `client` and a `driver` for the gateways."""
 
-    def __init__(self, protocols: tuple[str, ...] = ("redis", "mongo")) -> None:
+    def __init__(self, protocols: tuple[str, ...] = ("redis", "mongo"), link: HostLink | None = None) -> None:
         super().__init__(World(1), nodes=3, disk=DiskSpeed(), drift=0, timing=Timing())
         self.counts: Counter[str] = Counter()
         count_frames(self.network, self.counts)
@@ -29,6 +30,8 @@ class CountedCluster(Cluster):
             node.old_format_share = 0
         self.start()
         assert self.world.run(10**7, lambda: len(self.serving()) == len(self.nodes))
+        if link is not None:
+            self.network.shape(link)
         self._report = Report(1)
         self._programs = GatewayProcesses(self.world, self._report, self.new_client, 2, protocols)
         self._programs.wait_until_serving()

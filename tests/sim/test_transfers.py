@@ -56,12 +56,11 @@ def commits_of(cluster: CountedCluster, clients: int, seconds: float) -> list[in
     return commits
 
 
-@pytest.mark.parametrize(("round_trip_ms", "clients", "seconds"), [(2, 32, 5), (150, 8, 100)])
-def test_many_clients_make_half_the_commits_of_one(round_trip_ms, clients, seconds, monkeypatch) -> None:
+@pytest.mark.parametrize(("round_trip_ms", "clients", "seconds", "share"), [(2, 32, 5, 0.5), (150, 8, 100, 0.4)])
+def test_many_clients_keep_a_share_of_the_rate_of_one(round_trip_ms, clients, seconds, share, monkeypatch) -> None:
     monkeypatch.setattr("zkv.lab.sim.processes.node._COLD_ROWS", 0)  # a cold read can stall for over a second
-    with closing(CountedCluster(("mongo",))) as cluster:
+    with closing(CountedCluster(("mongo",), HostLink(round_trip_ms))) as cluster:
         cluster.run(create_accounts(cluster))
-        cluster.network.shape(HostLink(round_trip_ms))
         alone, together = commits_of(cluster, 1, seconds / 4), commits_of(cluster, clients, seconds)
-    assert len(together) >= 1.5 * len(alone)
+    assert len(together) >= share * 4 * len(alone)
     assert len(set(together)) == clients

@@ -83,6 +83,7 @@ class MultiRaft(Generic[M]):
         self.budget = WorkBudget()
         self.clock = MonotonicClock()
         self.now_ms = 0  # of the present turn
+        self.distance_ms = 0  # the round trip to the nearest node, which SpeedReporter sets
         self.pipeline = GroupCommit()
         self.loads = RowLoads()
         self._turn: TurnState[M] = TurnState()

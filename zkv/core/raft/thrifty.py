@@ -54,11 +54,6 @@ class ThriftyReplication:
         self._commit_time = 0  # smoothed time from there to the next commit, in eighths of a millisecond
         self.commit_overdue_ms = 0  # entries that are uncommitted at this time go to all voters
 
-    @property
-    def commit_ms(self) -> int:
-        """The usual time until an entry is committed."""
-        return self._commit_time // 8
-
     def choose(self, voting: Sequence[Progress], here: NodeId) -> None:
         """Choose the preferred peers among `voting`, the other voters: those on the next nodes after `here`.
 

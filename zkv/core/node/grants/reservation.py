@@ -26,14 +26,14 @@ class ReservationCounts:
 class ReserveRequest:
     """A request without a reply. Once it has its keys, since `given_ms`, it waits for the log entries up to `index`."""
 
-    def __init__(self, group: Reserve, route: ReplyRoute, now_ms: int, commit_ms: int) -> None:
+    def __init__(self, group: Reserve, route: ReplyRoute, now_ms: int, distance_ms: int) -> None:
         self.group = group
         self.route = route
         self.claims = claims_of(group)
         self.size = memory_of(group)
         self.age = (group.began_ms, group.holder)  # the lower, the older
-        self.lasts_ms = stretched_ms(limits.RESERVATION_MS, commit_ms)
-        self.deadline_ms = now_ms + min(group.budget_ms, stretched_ms(limits.RESERVATION_WAIT_MS, commit_ms))
+        self.lasts_ms = stretched_ms(limits.RESERVATION_MS, distance_ms)
+        self.deadline_ms = now_ms + min(group.budget_ms, stretched_ms(limits.RESERVATION_WAIT_MS, distance_ms))
         self.given_ms = 0
         self.index = 0
 

@@ -17,7 +17,7 @@ from zkv.core.node.grants.changed_keys import (
 )
 from zkv.core.node.grants.lease import GrantCounts, Lease
 from zkv.core.node.grants.reservation import ReservationCounts
-from zkv.core.node.grants.shard_reservations import ShardReservations, Verdict, due_ms
+from zkv.core.node.grants.shard_reservations import ShardReservations, Verdict
 from zkv.core.node.pending_requests import PendingWrite
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.raft.messages import EntryKind
@@ -210,14 +210,14 @@ class ShardGrants:
             self._counts.waited_writes += 1
         if held is None:
             held = self.waiting[line] = WaitingWrites([], changed, ChangedKeys(), write)
-        elif due_ms(write) < due_ms(held.urgent):
+        elif self.reservations.due_ms(write) < self.reservations.due_ms(held.urgent):
             self.waiting[line] = held._replace(urgent=write)
         held.writes.append(write)
         held.changed.add(changed)
 
     def _is_blocked(self, line: Line, held: WaitingWrites) -> bool:
         if line.is_for_reservations:
-            if held.urgent is not held.writes[0] and self._host.now_ms >= due_ms(held.urgent):
+            if held.urgent is not held.writes[0] and self._host.now_ms >= self.reservations.due_ms(held.urgent):
                 return self.reservations.delays(held.urgent, held.changed)  # those before it go on too
             return self.reservations.delays(held.writes[0], held.first)
         return any(lease.keys_in(held.first) for lease in self.leases.values())

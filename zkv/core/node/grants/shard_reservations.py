@@ -3,10 +3,10 @@
 All shards order holders by their age. A holder waits only for older ones, and takes the keys of younger ones. So no
 circle of waits can form.
 
-A reservation ends with its holder's commit, or when its time is over. A write that has waited for a
-reservation goes before the next holder. The keys then rest: they are not reserved again for as long as the write has
-waited. So writes wait for at most half of the time. Only writes of clients wait. The leader's own entries and a
-transfer of the leadership ignore reservations.
+A reservation ends with its holder's commit, or when its time is over. A write that has waited for a reservation goes
+before the next holder. The keys then rest: they are not reserved again for as long as the write has waited. So writes
+wait for at most half of the time. Only writes of clients wait. The leader's own entries and a transfer of the
+leadership ignore reservations. The times grow with the distance, because an attempt takes many round trips.
 
 A holder with long work can renew its reservation. Writes are then refused, because they cannot wait that long.
 """
@@ -16,7 +16,7 @@ from enum import Enum
 from typing import Final
 
 from zkv import limits
-from zkv.core.link_waits import wait_ms
+from zkv.core.link_waits import stretched_ms, wait_ms
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.grants.changed_keys import ChangedKeys
 from zkv.core.node.grants.claims import Claims
@@ -59,6 +59,7 @@ class ShardReservations:
         self.held: dict[int, Reservation] = {}
         self.waiting: list[ReserveRequest] = []
         self.settling: list[ReserveRequest] = []
+        self.write_wait_ms = limits.RESERVATION_MS
         self._rests: list[Rest] = []
         self._refused: dict[tuple[bytes, int, int], None] = {}  # the last commits that were refused
         self._renewable_ms = 0  # before this, no reservation gets its first renewal
@@ -83,8 +84,9 @@ class ShardReservations:
 
         If the node's limit of bytes, or the shard's limit of reservations or ranges, leaves no room, it is denied.
         """
-        leader = self._hosted.replica.leader_state
-        request = ReserveRequest(group, route, self._host.now_ms, 0 if leader is None else leader.thrifty.commit_ms)
+        distance_ms = self._host.distance_ms
+        self.write_wait_ms = stretched_ms(limits.RESERVATION_MS, distance_ms // 3)  # about 16 round trips
+        request = ReserveRequest(group, route, self._host.now_ms, distance_ms)
         self._counts.size += request.size
         if self._counts.size <= limits.RESERVATION_BYTES_PER_NODE_MAX and self._has_room(request):
             self.waiting.append(request)
@@ -149,7 +151,7 @@ class ShardReservations:
         leader = replica.leader_state
         if leader is None or machine is None:
             return
-        locks_ms = wait_ms(_LOCKS_MS, 2 * leader.thrifty.commit_ms)
+        locks_ms = wait_ms(_LOCKS_MS, 2 * self._host.distance_ms)
         settling, self.settling = self.settling, []
         for request in settling:
             group = request.group
@@ -213,11 +215,21 @@ class ShardReservations:
             return False
         if any(other.is_renewed for other in others):  # `judge` refuses it
             return False
-        if self._host.now_ms < due_ms(write):
+        if self._host.now_ms < self.due_ms(write):
             return bool(others)
         for other in others:
             self._end(other)
         return False
+
+    def due_ms(self, write: PendingWrite) -> int:
+        """Return until when a write waits for reservations at most.
+
+        A part of a transaction over several shards waits less, so that its locks in other shards do not time out.
+        """
+        group = write.group
+        is_part = isinstance(group, AtomicGroup) and group.is_part
+        most_ms = limits.RESERVATION_MS // 2 if is_part else self.write_wait_ms
+        return write.arrived_ms + min(most_ms, group.budget_ms // 2)
 
     def proposed(self, own: Reservation, group: WritingGroup) -> None:
         """End the reservation because its holder's commit is proposed, unless `group` is one part of a large commit.
@@ -301,7 +313,7 @@ class ShardReservations:
     def _rest(self, reservation: Reservation, since_ms: int, *, only_for_readers: bool) -> None:
         now_ms = self._host.now_ms
         if since_ms < now_ms:
-            end_ms = now_ms + min(now_ms - since_ms, limits.RESERVATION_MS)
+            end_ms = now_ms + min(now_ms - since_ms, self.write_wait_ms)
             self._rests.append(Rest(reservation.claims, end_ms, only_for_readers, reservation.size))
             self._counts.size += reservation.size
 
@@ -322,13 +334,3 @@ class ShardReservations:
         self._counts.size -= request.size
         self._counts.denied += 1
         self._reply(request.route, Reserved(request.group.id, False))
-
-
-def due_ms(write: PendingWrite) -> int:
-    """Return until when a write waits for reservations at most.
-
-    A part of a transaction over several shards waits half as long, so that its locks in other shards do not time out.
-    """
-    group = write.group
-    is_part = isinstance(group, AtomicGroup) and group.is_part
-    return write.arrived_ms + min(limits.RESERVATION_MS // (2 if is_part else 1), group.budget_ms // 2)

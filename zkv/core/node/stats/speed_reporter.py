@@ -17,6 +17,7 @@ class SpeedReporter:
     def __init__(self, node: Node, measure: Callable[[], NodeSpeed]) -> None:
         self._node = node
         self._measure = measure
+        self._trips_ms = [0]
         self._unsent = _UNKNOWN  # the latest times since the last report
         self._measure_at_ms = self._report_at_ms = self._frequent_until_ms = 0
 
@@ -31,6 +32,9 @@ class SpeedReporter:
         self._measure_at_ms = now_ms + SPEED_REPORT_MS
         pairs = zip(self._measure(), self._unsent, strict=True)
         speed = self._unsent = NodeSpeed(*[old if new is None else new for new, old in pairs])
+        if speed.round_trip_ms is not None:  # one late measurement, as after a pause, is no distance
+            self._trips_ms = [*self._trips_ms[-2:], int(speed.round_trip_ms)]
+            node.host.distance_ms = min(self._trips_ms)
         if max(speed.flush_ms or 0.0, speed.round_trip_ms or 0.0) >= SLOW_LEADER_MS / 2:
             self._frequent_until_ms = now_ms + FAST_REPORT_MS
         is_read = node.registration.registered and node.quotas.coordinator_protocol >= SPEED_REPORTS.since

@@ -1,9 +1,10 @@
 """Helps a transaction that is repeated after a conflict to avoid the next conflict.
 
 The attempt reserves each row and range just before it reads them, so it delays other writes no longer than it must.
-Rows that an earlier attempt has written are reserved exclusively, so their writers form a queue. If no attempt has
-written, the transaction reads a snapshot instead, where that costs little. Neither way changes what the commit checks:
-see rule 74 in docs/internals/rules/transactions.md.
+Rows that an earlier attempt has written are reserved exclusively, so their writers form a queue. Several such documents
+are reserved before the first read, so that the attempt does not begin and then lose one to an older transaction. If no
+attempt has written, the transaction reads a snapshot instead, where that costs little. Neither way changes what the
+commit checks: see rule 74 in docs/internals/rules/transactions.md.
 """
 
 from collections.abc import Callable, Iterable, Sequence

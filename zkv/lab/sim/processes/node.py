@@ -188,6 +188,8 @@ class SimNode(StatefulProcess):
         if self._twin is not None:
             self._twin.repeat_turn(stopping=stopping, took_shortcut=self.shortcuts.count > 0)
         self.send_to_coordinator(self._speed_reporter.due())
+        if self._twin is not None:
+            self._twin.node.host.distance_ms = self.node.host.distance_ms
         if self.store.has_flushed:  # the second flush of the turn has ended in it too
             self.wake()
         self.steady_turns += self.shortcuts.count

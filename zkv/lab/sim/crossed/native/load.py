@@ -21,7 +21,6 @@ from zkv.lab.sim.crossed.settings import USER, USERS
 from zkv.lab.sim.processes.client import SimClient
 
 Round = Callable[[Worker], Steps[None]]
-_RESERVING_ROUND_TRIP_MS_MAX: Final = 100  # farther apart, an attempt can outlast its reservation
 _SOMETIMES: Final = {
     "APPEND_BYTES_MAX": (150, 1_000),
     "LOG_CACHE_BYTES_PER_NODE_MAX": (2_000, 20_000),
@@ -115,7 +114,7 @@ class NativeLoad:
         """Wait for the workers, read all tables, and report what contradicts the models."""
         scene = self._scene
         scene.wait("a worker", lambda: not any(worker.is_running for worker, _ in self._workers))
-        if self._holder is not None and scene.testbed.link.round_trip_ms <= _RESERVING_ROUND_TRIP_MS_MAX:
+        if self._holder is not None:
             contenders = [worker for worker, one_round in self._workers if one_round is reservations.contend]
             reservations.check_progress(scene, contenders, self._holder)
         if self._has_queue:

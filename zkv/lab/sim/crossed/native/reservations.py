@@ -14,6 +14,7 @@ from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.reserved_attempt import repeat
 from zkv.core.client.transactions.retry_rules import Attempts
 from zkv.core.client.transactions.transaction import TransactionBuffer, commit_request, scan_range
+from zkv.core.link_waits import stretched_ms
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.commands import Put
 from zkv.errors import Conflict, Overloaded
@@ -75,17 +76,20 @@ def check_progress(scene: Scene, workers: Sequence[Worker], holder: Worker) -> N
     """Run a scenario in which reservations must starve neither transactions nor writes. Raises InvariantViolation.
 
     Slow transactions on one row must commit within a few attempts, beside the reservation of a killed client and a busy
-    writer. No write of that writer may wait too long, and all reservations must end.
+    writer. No write of that writer may wait too long, and all reservations must end. Transactions that reserve
+    read by read, in opposite orders, must commit within a few attempts too.
     """
     row, other = holder.shared_row(TABLES[0]), holder.shared_row(TABLES[1])
+    round_trip_ms = int(scene.testbed.link.round_trip_ms)
+    timeout_ms = stretched_ms(_CALM_TIMEOUT_MS, round_trip_ms)
 
     def start(worker: Worker, steps: Steps[object]) -> SimOperation:
-        return SimOperation(scene.world, worker.client, steps, lambda: _CALM_TIMEOUT_MS)
+        return SimOperation(scene.world, worker.client, steps, lambda: timeout_ms)
 
     def write() -> Steps[None]:
         while any(transaction.is_running for transaction in transactions):
             operation = yield from _put(holder, row)
-            if operation.ended_ns - operation.began_ns > _WRITE_MS_MAX * 1_000_000:
+            if operation.ended_ns - operation.began_ns > stretched_ms(_WRITE_MS_MAX, round_trip_ms) * 1_000_000:
                 raise InvariantViolation(f"{operation} has waited too long for reservations")
             yield Pause(0.04)
 
@@ -94,13 +98,16 @@ def check_progress(scene: Scene, workers: Sequence[Worker], holder: Worker) -> N
     reserving = start(holder, _reserve(holder, Reservation(60), [row], holder.begin("killed")))
     scene.wait("a reservation", lambda: not reserving.is_running)
     holder.client.crash()
-    timeout_s = _CALM_TIMEOUT_MS / 1_000
+    timeout_s = timeout_ms / 1_000
     transactions = [
         start(worker, _transact(worker, [row, other], written, 0.1, timeout_s))
         for worker, written in zip([*workers, holder], ([row], [row, other], []), strict=True)
     ]
     writer = start(holder, write())
     scene.wait("a repeated transaction", lambda: not writer.is_running)
+    for worker, rows in zip([*workers, holder], ([row, other], [other, row], [row, other]), strict=True):
+        transactions.append(start(worker, _transact(worker, rows, rows, 0.1, timeout_s, by_read=True)))
+    scene.wait("a repeated transaction", lambda: not any(transaction.is_running for transaction in transactions))
     if max([cast(int, transaction.result) for transaction in transactions]) > _ATTEMPTS_MAX:
         raise InvariantViolation(
             f"transactions have needed {[transaction.result for transaction in transactions]} attempts"
@@ -129,10 +136,13 @@ def _until_written(worker: Worker, rows: list[Key]) -> Steps[None]:
             yield Pause(0.1)
 
 
-def _transact(worker: Worker, rows: list[Key], written: list[Key], work_s: float, timeout_s: float) -> Steps[int]:
+def _transact(
+    worker: Worker, rows: list[Key], written: list[Key], work_s: float, timeout_s: float, *, by_read: bool = False
+) -> Steps[int]:
     """Read `rows`, pause for `work_s` and write `written` in a transaction. Return the number of attempts.
 
-    It is repeated after conflicts, as `client.transact` does, and raises Conflict if `timeout_s` runs out.
+    It is repeated after conflicts, as `client.transact` does, and raises Conflict if `timeout_s` runs out. With
+    `by_read`, a repetition reserves each row only when it reads it.
     """
     attempts = Attempts(timeout_s, lambda: worker.client.clock.now_ms() / 1_000, worker.rng.random)
     last, scans = TransactionBuffer(), worker.rng.random() < 0.2
@@ -141,8 +151,11 @@ def _transact(worker: Worker, rows: list[Key], written: list[Key], work_s: float
         buffer, reservation, operation = TransactionBuffer(), attempts.reservation(), worker.begin("repeated")
         buffer.gives_way = True
         if reservation is not None:
-            yield from repeat(buffer, last, reservation)
-        yield from _read(buffer, operation, rows, scans=scans)
+            yield from repeat(buffer, TransactionBuffer() if by_read else last, reservation)
+        for table, key in rows:
+            if by_read and reservation is not None:
+                yield from reservation.keys(table, [key], to_write=True)
+            yield from _read(buffer, operation, (table, key), scans=scans)
         yield Pause(work_s)
         operation.writes = dict.fromkeys(written, operation.value())
         for table, key in written:
@@ -157,14 +170,14 @@ def _transact(worker: Worker, rows: list[Key], written: list[Key], work_s: float
     raise Conflict(f"a transaction has starved: {attempts.conflict}")
 
 
-def _read(buffer: TransactionBuffer, operation: Operation, rows: list[Key], *, scans: bool) -> Steps[None]:
-    for table, key in rows:
-        if scans and table == TABLES[0]:
-            found = yield from buffer.scan(table, *scan_range(None, None, key))
-            value = dict(found).get(key)
-        else:
-            value = yield from buffer.get(table, key, check=True)
-        operation.reads[table, key] = None if value is None else Found(value, buffer.version(table, key))
+def _read(buffer: TransactionBuffer, operation: Operation, row: Key, *, scans: bool) -> Steps[None]:
+    table, key = row
+    if scans and table == TABLES[0]:
+        found = yield from buffer.scan(table, *scan_range(None, None, key))
+        value = dict(found).get(key)
+    else:
+        value = yield from buffer.get(table, key, check=True)
+    operation.reads[row] = None if value is None else Found(value, buffer.version(table, key))
 
 
 def _commit(worker: Worker, buffer: TransactionBuffer, operation: Operation) -> Steps[None]:
@@ -198,6 +211,6 @@ def _check_waits(node: SimNode, check_others: Callable[[], None]) -> None:
     for shard, grants in node.node.service.grants.shards.items():
         ends_ms = [held.end_ms for held in grants.reservations.held.values()]
         lines = [held for line, held in grants.waiting.items() if line.is_for_reservations]
-        ends_ms += [held.writes[0].arrived_ms + limits.RESERVATION_MS for held in lines]
+        ends_ms += [held.writes[0].arrived_ms + grants.reservations.write_wait_ms for held in lines]
         if min(ends_ms, default=latest_ms) < latest_ms:
             raise InvariantViolation(f"{node.name} delays a write to shard {shard} for too long")

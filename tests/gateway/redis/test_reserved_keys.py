@@ -134,3 +134,23 @@ def test_turns_end_without_another_writer(redis, rows, turn, clock):
     clock.now_s += limits.CONTENDED_S
     rows.reserve = None
     assert redis("INCR", "total") == 4
+
+
+def test_page_of_a_turn_is_not_taken_for_that_of_a_key_that_is_loaded_later(redis, remote, rows, contend, monkeypatch):
+    monkeypatch.setattr(limits, "PAGE_BYTES", 200)
+    remote("RPUSH", "list", *range(100))
+    script = "redis.call('INCR', KEYS[1]) return redis.pcall('LSET', 'list', 0, ARGV[1])"
+    commit, load = rows.commit, rows.load
+    contend("total")
+    redis("EVAL", script, 1, "total", "a")
+
+    async def load_before_a_write(addresses):
+        loaded = await load(addresses)
+        if TOTAL in addresses:
+            rows.load = load
+            await remote.ask("LSET", "list", 1, "c")
+        return loaded
+
+    rows.commit, rows.load = commit, load_before_a_write
+    redis("EVAL", script, 1, "total", "b")
+    assert remote("LRANGE", "list", 0, 1) == [b"b", b"c"]

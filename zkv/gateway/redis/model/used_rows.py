@@ -38,8 +38,10 @@ class UsedRows:
     - `command` names the command for NewKeys, and `charge` counts the memory in the budget of the process
     - `load_now` pauses the present run until rows are loaded; it is None if the run cannot pause
     - `key_pauses`: for how many more unknown keys a run that can pause does so; it takes further ones as absent
+    - `early` has rows that were loaded before a run asked for them; such a page can be older than its metadata row
     """
 
+    early: Collection[RowAddress] = ()
     load_now: Callable[[Sequence[RowAddress]], None] | None = None
     key_pauses = 0
 

@@ -508,10 +508,10 @@ class WorkingSet:
     def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
         """Decode a loaded or cached page and count its memory, or return None if it has no row.
 
-        The commit will require the version of a cached page.
+        The commit will require the version of a cached or early page. Others belong to that of their metadata row.
         """
         row = self._row(address)
-        if address in self._used.assumed:  # a loaded page belongs to the version of its metadata row
+        if address in self._used.assumed or address in self._used.early:
             self.required[address] = version_of(row)
         if row is None:
             return None

@@ -161,3 +161,20 @@ def test_a_move_that_fails_leaves_the_element_to_the_next_client(block, remote):
     (first, failing), (second, moving) = (block(f"BRPOPLPUSH jobs {target} 0") for target in ("string", "list"))
     remote("RPUSH", "jobs", "job")
     assert (str(first.finish(failing))[:9], second.finish(moving)) == ("WRONGTYPE", b"job")
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+@pytest.mark.parametrize("pop", ["BLPOP none jobs", "BZPOPMIN jobs", "BRPOPLPUSH jobs list"])
+def test_only_a_pop_that_arrives_after_a_set_gets_wrongtype(block, remote, rows, loop, monkeypatch, pop, is_late):
+    began_s = loop.time()
+    monkeypatch.setattr(loop, "time", lambda: began_s)
+    earlier = [block(f"{pop} {timeout_s}")[1] for timeout_s in (0, 1)]
+    rows.is_silent = True
+    remote("SET", "jobs", 1)
+    later = [block(f"{pop} 1")[1] for _ in range(2)]
+    rows.is_silent = is_late
+    monkeypatch.setattr(loop, "time", lambda: began_s + 2 * is_late)
+    for _ in range(30):
+        remote("PING")
+    assert [task.done() and task.result()[:10] for task in later] == [b"-WRONGTYPE"] * 2
+    assert [task.done() and task.result() for task in earlier] == [False, is_late and b"*-1\r\n"]

@@ -22,7 +22,7 @@ from zkv.gateway.redis.model.large_elements import loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import String
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol import numbers as n
-from zkv.gateway.redis.protocol.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply, above_limit
+from zkv.gateway.redis.protocol.replies import NULL_ARRAY, OK, SYNTAX_ERROR, WRONG_TYPE, RedisError, Reply, above_limit
 
 
 @command("lpush", -3, first_key, "Add elements at the head of a list", right=WRITE, elements=from_place(1))
@@ -361,4 +361,7 @@ def has_waited(c: Context) -> bool:
 
 def read_awaited(c: Context, key: bytes, kind: type[C]) -> C | None:
     """Read a key as `c.read` does. Once the command has waited, a key of another type counts as absent."""
-    return None if has_waited(c) and type(c.find(key)) is not kind else c.read(key, kind)
+    if has_waited(c) and type(c.find(key)) not in (kind, type(None)):
+        c.memory[WRONG_TYPE] = True  # for BlockedCommand.found_nothing
+        return None
+    return c.read(key, kind)

@@ -16,7 +16,7 @@ from zkv.gateway.redis.model.collections import ListValue, SortedSet
 from zkv.gateway.redis.model.row_store import RowAddress, Rows, StoredRow
 from zkv.gateway.redis.model.rows import metadata_key
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.protocol.replies import Reply
+from zkv.gateway.redis.protocol.replies import WRONG_TYPE, Reply
 from zkv.net import machine
 
 _WANTS_OF_POPS = (ListValue, SortedSet)
@@ -25,7 +25,7 @@ _WANTS_OF_POPS = (ListValue, SortedSet)
 class _EqualCommands:
     """The blocked commands that have the same database and words.
 
-    Their attempts are numbered as they begin. `empty_attempt` is the highest number of one that found nothing.
+    Their attempts are numbered as they begin. `empty_attempt` is the highest number of one that found no key.
     """
 
     def __init__(self, blocked: Blocked) -> None:
@@ -66,6 +66,11 @@ class BlockedCommand:
         self._attempt = 0
         self._needed_attempt = 0 if has_read else equal.attempts + 1
 
+    @property
+    def has_read(self) -> bool:
+        """Whether an attempt that began after the arrival of the command has shown that it must wait."""
+        return self._equal.empty_attempt >= self._needed_attempt
+
     def call(self) -> None:
         """Wake the command for an attempt. Later commands on the keys of a pop wait for that."""
         self._is_called = True
@@ -81,18 +86,27 @@ class BlockedCommand:
     def begin_attempt(self) -> bool:
         """Begin an attempt of the woken command and return True, unless it can time out without one.
 
-        It can if it was not called, and if an attempt that began after its arrival has found nothing.
+        It can if it `has_read` and was not called. Without a read, the attempt counts as its first.
         """
         self.woken.clear()
-        if not self._is_called and self._equal.empty_attempt >= self._needed_attempt:
-            return False
+        if self.has_read:
+            if not self._is_called:
+                return False
+            self.batch.memory[Blocked] = True
         self._equal.attempts += 1
         self._is_called, self._attempt = False, self._equal.attempts
         return True
 
     def found_nothing(self, blocked: Blocked) -> None:
-        """Report an attempt to the lines, unless the command was called again meanwhile."""
-        self._equal.empty_attempt = max(self._equal.empty_attempt, self._attempt)
+        """Report an attempt to the lines, unless the command was called again meanwhile.
+
+        A key of another type is an error for the commands that have not read, so those are called.
+        """
+        if self.batch.memory.pop(WRONG_TYPE, False):
+            for waiter in [one for line in self.lines for one in line.waiters if not one.has_read]:
+                waiter.call()
+        else:
+            self._equal.empty_attempt = max(self._equal.empty_attempt, self._attempt)
         if not self._is_called:
             self.let_others_run()
             for line in self.lines:
@@ -152,7 +166,7 @@ class BlockedClients:
         if not other.is_pop or any(line.version != 0 for line in other.lines):
             return None
         batch.list_keys()
-        batch.awaited, batch.memory = dict.fromkeys(other.batch.awaited, 0), {Blocked: True}
+        batch.awaited = dict.fromkeys(other.batch.awaited, 0)
         return equal.blocked
 
     @contextmanager

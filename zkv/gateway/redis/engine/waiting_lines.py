@@ -20,6 +20,10 @@ class Waiter(Protocol):
 
     batch: CommandBatch
 
+    @property
+    def has_read(self) -> bool:
+        """See BlockedCommand.has_read."""
+
     def call(self) -> None:
         """Let the command begin a new attempt. It then reports `found_nothing` to its lines, or leaves them."""
 

@@ -89,3 +89,13 @@ def test_gateways_serve_from_distant_nodes(tmp_path: Path, link: HostLink) -> No
         with urlopen(f"{cluster.http_url}/readyz") as response:
             assert response.status == 200
         assert "cannot renew" not in cluster.log("gateway1") + cluster.log("gateway2")
+
+
+def test_gateway_commits_many_megabytes_over_a_thin_link(tmp_path: Path) -> None:
+    values = {b"%d" % number: os.urandom(70_000) for number in range(100)}
+    with proxied_cluster(tmp_path) as (cluster, proxies):
+        proxies.shape(HostLink(30, 5), CLIENTS)
+        cluster.start("gateway1")
+        with redis.Redis(port=cluster.gateways[0].redis_port, socket_timeout=60) as client:
+            assert client.mset(values)
+            assert client.get("99") == values[b"99"]

@@ -20,6 +20,7 @@ from zkv.core.client.transactions.change_waits import wait_for_row
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.size_limit import operation_bytes, require_transaction_size
 from zkv.core.client.transactions.transaction import commit_request, parts_s
+from zkv.core.link_waits import wait_ms
 from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.atomic_batch import ANY_VERSION, AtomicOperation, CheckFirstByte, CheckVersion
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Put
@@ -65,7 +66,7 @@ from zkv.gateway.redis.model.tables import (
 from zkv.gateway.redis.model.working_set import too_much_data
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.time_slices import on_rows, slices_of
-from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX
+from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, PARTS_MS_MAX
 from zkv.monitoring.upgrade_release_checks import all_have_reached
 from zkv.net import machine
 
@@ -374,7 +375,8 @@ class ClusterRows:
                 return versions
         if request.items:
             left_s = max(limits.REQUEST_S - (machine.monotonic_s() - began_s), _LEFT_S_MIN)
-            await self._client.ask(request, timeout_s=left_s + parts_s(count, request.size))
+            link_s = min(wait_ms(0, 0, request.size), PARTS_MS_MAX) / 1_000
+            await self._client.ask(request, timeout_s=left_s + parts_s(count, request.size) + link_s)
         return versions
 
     async def _create(self, used: Iterable[tuple[int, object]]) -> None:

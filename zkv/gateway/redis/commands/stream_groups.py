@@ -235,7 +235,7 @@ def _claim_idle(
     if claimed or len(idle) == len(stored):
         return claimed, 0
     oldest_ms = min([one[4] for one in each(stored) if one[4] > idle_from_ms])
-    if len(stored) >= limits.INDEXED_PENDING_MIN and oldest_ms <= c.now_ms:
+    if len(stored) >= limits.INDEXED_PENDING_MIN and oldest_ms <= c.now_ms and c.has_protocol_6:
         group[3:] = [oldest_ms]
         _changed(stream)
     return [], oldest_ms - idle_from_ms
@@ -350,7 +350,6 @@ def xclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes, *w
     at = next((place for place, word in enumerate(words) if not word[:1].isdigit()), len(words))
     wanted, claim = [parse_id(one) for one in words[:at]], _parse_claim(Options(words[at:]), c.now_ms)
     group[0] = max(EntryId(*group[0]), claim.last)
-    group[3:] = [min(oldest_ms, claim.delivered_ms) for oldest_ms in group[3:]]
     claimed: list[Reply] = []
     pending = _pending(c, stream, name)
     together(lambda one: (pending.get(one), stream.lists[0].get(one)), wanted)

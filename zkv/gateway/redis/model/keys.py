@@ -45,6 +45,11 @@ class Keys:
         """Whether values may get stored forms that gateways of release 0.2.0 cannot read."""
         return self._working_set.is_upgraded
 
+    @property
+    def has_protocol_6(self) -> bool:
+        """See Rows.has_protocol_6."""
+        return self._working_set.has_protocol_6
+
     def require_field_ttls(self) -> None:
         """Raise RedisError if fields of hashes may not get TTLs, because the cluster's upgrade is not finished."""
         self._working_set.require_field_ttls()

@@ -13,7 +13,7 @@ from typing import Any
 from zkv.documents.meter import ordered
 from zkv.gateway.redis.model.collections import StreamValue
 from zkv.gateway.redis.model.missing_rows import together
-from zkv.gateway.redis.model.stream_consumers import Consumers
+from zkv.gateway.redis.model.stream_consumers import Consumers, groups_of
 from zkv.gateway.redis.model.tree_writes import PagedList
 from zkv.gateway.redis.protocol import limits
 
@@ -86,6 +86,8 @@ class PendingEntries:
     def put(self, entry: Id, consumer: bytes, delivered_ms: int, deliveries: int) -> None:
         """Add or replace a pending entry. With `may_index`, it builds the index by consumer once there are many."""
         old = self._by_id.put((self._group, *entry, consumer, delivered_ms, deliveries))
+        if len(group := groups_of(self._stream)[self._group]) > 3:
+            group[3] = min(group[3], delivered_ms)
         if self._by_consumer:
             self._by_consumer.put((self._group, consumer, *entry))
             if old is not None and old[3] != consumer:

@@ -18,7 +18,11 @@ def _by_tests(name: str, edit: Edit, why: str, tests: tuple[str, ...] = _TESTS) 
 
 
 FAULTS = (
-    _by_seeds("hit ignores the end of the lease", Edit(_CACHE, "now_ms < row.lease.until_ms and ", ""), "pause holder"),
+    _by_seeds(
+        "hit ignores the end of the lease",
+        Edit(_CACHE, "now_ms < (lease := row.lease).until_ms", "(lease := row.lease)"),
+        "pause holder",
+    ),
     _by_seeds("released row stays in the cache", Edit(_HOLDER, "self._cache.drop(lease.rows[key])", "pass")),
     _by_seeds("row without a grant is cached", Edit(_HOLDER, "if not is_granted:", "if False:")),
     _by_seeds(

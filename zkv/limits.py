@@ -250,7 +250,8 @@ GRANTS_PER_HOLDER_MAX = 100_000
 GRANT_BYTES_PER_NODE_MAX = 64 * 1024 * 1024
 
 # Reservations, by which a repeated transaction delays other writes. Above a limit, it runs without one.
-# A reservation lasts at most this long unless it is renewed, and a write waits at most this long for reservations.
+# A reservation lasts this long after its last request unless it is renewed, and a write waits at most this long for
+# reservations. If the nodes are over 20 ms apart, this and RESERVATION_WAIT_MS grow, up to 15-fold.
 RESERVATION_MS = 1_000
 RESERVATION_RENEWAL_MS = 3_000  # A renewed reservation ends this long after its last renewal.
 # A Redis gateway can renew the reservation of a long script or transaction for this long. Other writes of its keys are

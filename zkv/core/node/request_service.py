@@ -434,7 +434,8 @@ class RequestService:
             self._pending.sweep(self._host.hosted, now_ms)
             for route, reply in self.reads.waiters.expired(self._host.hosted, now_ms):
                 self._reply(route, reply)
-            self.reads.advance_lines()
+            if self.reads.waiters.lines.due:
+                self.reads.advance_lines()
         if now_ms >= self._evict_at_ms:
             self._evict_at_ms = now_ms - now_ms % _EVICT_MS + _EVICT_MS
             self.session_cleaner.run(conditions.client_id_birth_max)

@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from tests.growth.cluster import CountedCluster, pass_time
+from zkv.client.runners import run_async
 from zkv.core.client.lock_rules import LockState
 from zkv.core.client.queues.queue import WorkQueue
 from zkv.core.client.queues.settings import Policy, Surroundings
@@ -99,3 +100,28 @@ def test_all_are_served_by_nodes_without_lines(line: Line, monkeypatch: pytest.M
     for number in range(4):
         line.join(number, 0.1)
     assert sorted(line.serve(4, 0.3)) == [*range(4)]
+
+
+@pytest.mark.parametrize("line", ["lock"], indirect=True)
+@pytest.mark.parametrize("second_wait_s", [0.5, 60])
+def test_both_calls_of_one_owner_are_woken(line: Line, second_wait_s: float) -> None:
+    async def wait_twice() -> None:
+        calls = []
+        for wait_s in (60, second_wait_s):
+            lock = LockState(b"name", "default", 600, line.processes[0].clock.now_ms)
+            steps = lock.acquire(b"owner", wait_s, may_hold=True)
+            calls.append(asyncio.ensure_future(run_async(line.cluster.client.ask, steps)))
+            await pass_time(2)
+        await line.lock.release()
+        assert await asyncio.wait_for(asyncio.gather(*calls), 1) == [True, second_wait_s == 60]
+
+    line.join(0, 0.5)
+    line.cluster.run(wait_twice())
+
+
+@pytest.mark.parametrize("line", ["lock"], indirect=True)
+def test_free_lock_is_taken_however_short_the_wait(line: Line) -> None:
+    for wait_s in (0, 0.0001, 0.001, 0.05, 0.2):
+        lock = line.cluster.client.lock(f"free{wait_s}")
+        line.cluster.run(lock.acquire(wait_s=wait_s))
+        assert lock.token

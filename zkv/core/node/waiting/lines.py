@@ -24,25 +24,29 @@ class Lines:
     def __init__(self) -> None:
         self.due: dict[int, bool] = {}
         self._lines: dict[_Name, OrderedDict[bytes, int]] = {}
+        self._unanswered: dict[tuple[_Name, bytes], list[int]] = {}  # several calls of one owner share a ticket
         self._ends: list[tuple[int, int, _Name, bytes]] = []  # heap of (time, number, name, ticket)
 
     def enter(self, group: WaitInLine, number: int) -> bool:
         """Give the request the place of its ticket, or else the last one. Return whether that is the first."""
         line = self._lines.setdefault(_name(group), OrderedDict())
         line[group.ticket] = number
+        self._unanswered.setdefault((_name(group), group.ticket), []).append(number)
         return next(iter(line)) == group.ticket
 
     def answered(self, group: WaitInLine, number: int, now_ms: int) -> None:
         """Let the place of this request end unless another request follows in time."""
-        heappush(self._ends, (now_ms + group.place_ms, number, _name(group), group.ticket))
+        place = _name(group), group.ticket
+        heappush(self._ends, (now_ms + group.place_ms, number, *place))
+        self._unanswered[place].remove(number)
+        if not self._unanswered[place]:
+            del self._unanswered[place]
 
     def leave(self, group: WaitInLine) -> None:
-        """End the place of the ticket, and its request if that still waits."""
+        """End the place of the ticket, and its requests that still wait."""
         line = self._lines.get(_name(group))
-        if line is not None and group.ticket in line:
-            self.due[line[group.ticket]] = False
-            if self._remove(_name(group), group.ticket) and line:
-                self.due[next(iter(line.values()))] = True
+        if line is not None and group.ticket in line and self._remove(_name(group), group.ticket) and line:
+            self.due[next(iter(line.values()))] = True
 
     def expire(self, now_ms: int) -> None:
         """End the places of the waiters that have stayed away."""
@@ -64,6 +68,7 @@ class Lines:
         line = self._lines[name]
         was_first = next(iter(line)) == ticket
         del line[ticket]
+        self.due.update(dict.fromkeys(self._unanswered.get((name, ticket), ()), False))
         if not line:
             del self._lines[name]
         return was_first

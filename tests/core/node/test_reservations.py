@@ -266,3 +266,11 @@ def test_renewals_have_a_bound_and_leave_as_much_time_to_writes(
     leader.send(reserve(2), renew(2), write(2, Put(b"k", b"")), ms=limits.RESERVATION_MS + ROUND_MS)
     assert leader.holders() == [1, 2]
     assert isinstance(leader.reply(2), Written)
+
+
+def test_reader_that_goes_on_reserving_does_not_keep_a_transaction_from_writing(leader: Leader) -> None:
+    leader.send(reserve(1, writes=False))
+    leader.send(reserve(900))
+    for number in range(15):
+        leader.send(reserve(1, writes=False, keys=(b"%d" % number,)), ms=100)
+    assert 900 in leader.holders()

@@ -266,7 +266,8 @@ class ShardReservations:
             own = self.held[request.group.holder] = Reservation(request, now_ms)
         own.claims.add(request.claims)
         own.size += request.size
-        own.end_ms = max(own.end_ms, min(now_ms + request.lasts_ms, own.last_ms))
+        if own.claims.written or own.excludes_since_ms == FOREVER_MS:  # a reader must not prolong a writer's wait
+            own.end_ms = max(own.end_ms, min(now_ms + request.lasts_ms, own.last_ms))
         request.given_ms, request.index = now_ms, self._hosted.replica.log.last_index
         self.settling.append(request)
         return True

@@ -10,6 +10,7 @@ import asyncio
 import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
+from contextlib import suppress
 from typing import Any, Final, TypeVar
 from weakref import WeakKeyDictionary
 
@@ -21,12 +22,13 @@ from zkv.documents import limits
 from zkv.documents.errors import LIMITS_OF_PYTHON, refusal_for
 from zkv.documents.meter import CURRENT, Meter, NotBrief
 from zkv.documents.store.layout.requests import UNTIL_WOKEN, Steps
-from zkv.errors import ZkvError
+from zkv.errors import Unavailable, ZkvError
 from zkv.net import machine
 
 T = TypeVar("T")
 _LOOP_PASSES: Final = 4  # between two slices; a request of another client needs several
 _CHECK_S: Final = 0.05  # between two checks of an operation that waits for a thread
+_FINISH_S: Final = 1.0  # for which a cancelled operation waits for a reply that other callers need
 
 
 async def run_metered(
@@ -52,7 +54,8 @@ async def run_metered(
                 result: T = meter.value
                 return result
             try:
-                meter.value = await (meter.until_woken() if meter.request is UNTIL_WOKEN else ask(meter.request))
+                answer = meter.until_woken() if meter.request is UNTIL_WOKEN else ask(meter.request)
+                meter.value = await (meter.await_for_others(answer) if meter.writes_for_others else answer)
             except ZkvError as error:
                 meter.error = error
                 on_error(error)
@@ -160,6 +163,19 @@ class _LoopMeter(Meter):
         getcurrent().parent.switch()
         if self.error is not None:
             raise self._take_error()
+
+    async def await_for_others(self, answer: Awaitable[T]) -> T:
+        """Await an answer. A cancelled operation still gets it within _FINISH_S, but sends no further request."""
+        future = asyncio.ensure_future(answer)
+        try:
+            return await asyncio.shield(future)
+        except asyncio.CancelledError:
+            with suppress(ZkvError, TimeoutError):
+                self.value = await asyncio.wait_for(future, _FINISH_S)
+                while self.writes_for_others:
+                    await self.run_in_slices()
+                    self.error = Unavailable("the call was cancelled", effect="none")
+            raise
 
     async def until_woken(self) -> None:
         """Wait for `wake`, or for the time of UNTIL_WOKEN. Raises ZkvError if the operation must end."""

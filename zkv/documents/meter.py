@@ -44,6 +44,7 @@ class Meter:
     steps: float = inf  # that are left of the slice
     is_brief = False  # other callers wait for the computation: `pause` raises NotBrief
     has_time_limit = False  # the runner can end a request of the operation early
+    writes_for_others = False  # other callers need the outcome of the present request
     is_evaluating = False
     used = 0  # bytes, by the evaluation in progress
     grown = 0  # bytes that the operation has added to the count of the process

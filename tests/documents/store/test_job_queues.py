@@ -187,3 +187,26 @@ def test_document_that_leaves_the_hinted_index_is_not_found_again() -> None:
 def test_other_differences_prevent_a_shared_search(query: Any) -> None:
     first, second = (shape_of(Shop().client._state, Query(query(n))).name for n in range(2))
     assert not first or first != second
+
+
+@pytest.mark.parametrize("requests", range(1, 5))
+def test_cancelled_caller_fails_no_other_caller(requests: int) -> None:
+    shop, tasks, sent = with_jobs(4), [], []
+
+    async def ask(place, request):
+        answer = shop.memory.ask(request)
+        sent.append(place)
+        if place == 1 and sent.count(1) == requests:
+            tasks[1].cancel()
+        await asyncio.sleep(0)
+        return answer
+
+    async def run():
+        calls = [run_metered(shop.client.find_and_modify(USERS, TAKE), partial(ask, place)) for place in range(4)]
+        tasks.extend(map(asyncio.ensure_future, calls))
+        await asyncio.wait(tasks)
+
+    asyncio.run(run())
+    assert tasks.pop(1).cancelled() == (sent.count(1) >= requests)
+    assert [task.result()["value"]["_id"] for task in tasks] in ([0, 1, 2], [0, 2, 3])
+    assert not shop.client._state.queues

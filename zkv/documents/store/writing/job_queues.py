@@ -323,12 +323,17 @@ def _commit(
         if job.retry is not None:
             by_write.setdefault((job.retry, job.session_key(collection)), {})[job.statement] = outcome
     recorded = [Recorded(write, key, found) for (write, key), found in by_write.items()]
+    meter = jobs[0].meter
+    if len(outcomes) > 1:
+        meter.writes_for_others = any(job.retry is None and job.meter is not meter for job in jobs[: len(outcomes)])
     try:
         yield from commit_changes(state, collection, changes, recorded)
     except (ZkvError, GeneratorExit) as error:
         if not isinstance(error, ZkvError) or error.effect != "none":
             _interrupt(jobs[1 : len(outcomes)])
         raise
+    finally:
+        meter.writes_for_others = False
 
 
 def _interrupt(jobs: Sequence[Job]) -> None:

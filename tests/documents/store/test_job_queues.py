@@ -19,6 +19,7 @@ from zkv.documents.store.catalogue.access_rights import NO_RIGHTS
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.reading.intercepted_requests import with_answers
 from zkv.documents.store.reading.query_execution import Query
+from zkv.documents.store.writing.jobs import Job
 from zkv.documents.store.writing.query_shapes import shape_of
 from zkv.errors import AccessDeniedError, Timeout, ZkvError
 
@@ -164,6 +165,20 @@ def test_threads_of_one_client_apply_each_update_once(query: dict[str, Any]) -> 
             assert sorted(pool.map(increment, range(600))) == list(range(600))
     finally:
         sys.setswitchinterval(interval_s)
+
+
+def test_no_job_is_still_taken_when_another_thread_can_lead(monkeypatch: pytest.MonkeyPatch) -> None:
+    shop, jobs, taken = with_jobs(4), set(), []
+
+    def set_field(job, name, value):
+        if name == "outcome" and value is not None and not job.is_taken:
+            taken.extend(one for one in jobs if one.is_taken)
+        jobs.add(job)
+        object.__setattr__(job, name, value)
+
+    monkeypatch.setattr(Job, "__setattr__", set_field)
+    assert len(together(shop, [shop.client.find_and_modify(USERS, TAKE) for _ in range(4)])) == len(jobs) == 4
+    assert taken == []
 
 
 def test_document_that_leaves_the_hinted_index_is_not_found_again() -> None:

@@ -168,14 +168,14 @@ class _Runner:
         jobs = [first, *takewhile(partial(_fits, collection, first), others)] if others else [first]
         try:
             outcomes = yield from self._write(collection, jobs)
-            for place in range(len(outcomes) - 1, -1, -1):
+            for place in range(1, len(outcomes)):
                 jobs[place].outcome = outcomes[place]
         finally:
             for job in jobs[1:]:
                 job.is_taken = False
                 if job.outcome is not None:
                     job.meter.wake()
-        self._most = 2 * len(outcomes)
+        first.outcome, self._most = outcomes[0], 2 * len(outcomes)  # from now on, another thread can take the jobs
 
     def _write(self, collection: Collection, jobs: list[Job]) -> Steps[list[Outcome]]:
         """Commit as many of the jobs as fit, from the first one on, and return their outcomes. Raises Interfered."""

@@ -13,6 +13,7 @@ ROOT = Path(__file__).parents[2]
 # For each benchmark: its arguments, and the targets that mean nothing at this size or on a busy machine.
 SMALL = {
     "age": ("--minutes 0.3", "period"),
+    "atomic_work": ("--only saq", ""),
     "backup": ("--rows 5000", ""),
     "collection": ("--megabytes 40 --kill-every-s 2", "by gateway"),
     "damage": ("--mb 10 --rounds 3", ""),

@@ -8,6 +8,7 @@ tick 600 [1 2]           advance the clocks of all replicas, or only these, by s
 run 600 [1 2]            the same, with `settle` after each step
 pause 1 5000             pause a process for so many ms: its clock advances in one step
 deliver [1->2 ...]       deliver all waiting messages, or only those on these links; the replies wait in turn
+first 1->2               deliver the first message on this link, and lose the others
 drop [1->2 ...]          lose these messages
 cut 1->2 ...             lose all messages on these links until `heal`, without output; `cut 1`: to and from 1
 heal                     end all cuts
@@ -116,6 +117,11 @@ class Script:
     def _do_deliver(self, *links: str) -> None:
         for mail in self._take(links):
             self._deliver(mail)
+
+    def _do_first(self, link: str) -> None:
+        first, *others = self._take((link,))
+        self._deliver(first)
+        self._lines += [f"lost: {show(mail)}" for mail in others]
 
     def _do_drop(self, *links: str) -> None:
         for mail in self._take(links):

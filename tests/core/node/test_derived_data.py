@@ -132,7 +132,7 @@ def test_size_for_a_quota_is_exact_after_a_restart_and_for_a_new_leader(large: N
     transfer_to(large, leader)
     large.rest()
     (table,) = large.machines[leader].node.quotas.tables.values()
-    assert ([use.size for use in table.report()], large.used("counts")) == ([500 * ROW_BYTES], 0)
+    assert ([use.size for use in table.report(0)], large.used("counts")) == ([500 * ROW_BYTES], 0)
 
 
 def test_entries_of_renewed_replaced_and_deleted_rows_do_not_pile_up() -> None:

@@ -30,6 +30,9 @@ class _Pages:
         del address
         return True
 
+    def load(self, addresses: Sequence[RowAddress], ahead: Iterable[RowAddress] = ()) -> None:
+        """Do nothing, because every page is known."""
+
     def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
         """Return the decoded page at this address, or None if it does not exist. The first call loads all pages."""
         if self._rows is None:

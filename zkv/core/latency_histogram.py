@@ -7,7 +7,8 @@ count are those of a Prometheus histogram.
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterator
-from itertools import accumulate
+from itertools import accumulate, starmap
+from operator import sub
 from typing import Final
 
 BOUNDS_S: Final = tuple([step * (1 << octave) for octave in range(3, 26) for step in (1e-6, 1.5e-6)])  # inclusive
@@ -43,7 +44,7 @@ class LatencyHistogram:
 
     def since(self, earlier: "LatencyHistogram") -> "LatencyHistogram":
         """Return the latencies that were added after the copy `earlier`."""
-        counts = [now - then for now, then in zip(self.counts, earlier.counts, strict=True)]
+        counts = list(starmap(sub, zip(self.counts, earlier.counts, strict=True)))
         return LatencyHistogram(counts, self.sum_s - earlier.sum_s)
 
     def cumulative(self) -> Iterator[tuple[float, int]]:

@@ -60,7 +60,8 @@ def _wake_orphans(host: MultiRaft[ShardStateMachine], healthy: Container[PeerAdd
         if not replica.is_hibernating:
             continue
         if replica.role is Role.LEADER:
-            listeners.update(((voter.node, voter.incarnation), None) for voter in replica.membership.voters)
+            for voter in replica.membership.voters:
+                listeners[voter.node, voter.incarnation] = None
             continue
         leader = replica.leader_member
         if leader is None or (leader.node, leader.incarnation) not in healthy:

@@ -172,7 +172,7 @@ class MultiRaft(Generic[M]):
                 continue
             if due_ms <= now_ms:
                 self.activate(hosted)
-            else:
+            elif due_ms < self._scan_at_ms:
                 self._scan_by(due_ms)
         if self._log_cache_grew and now_ms - self._log_cache_checked_ms >= _LOG_CACHE_CHECK_MS:
             self._log_cache_checked_ms = now_ms

@@ -442,10 +442,9 @@ class Node:
 
         Full turns and shortcut turns both call this, so all work that follows changed rows belongs here.
         """
-        reads = self.service.reads
         if self.quotas.is_active:
             self.quotas.note_changes(changes)
-        if reads.waiters:
+        if changes and (reads := self.service.reads).waiters:
             reads.rows_changed(changes)
         if self.service.grants.settling:
             self.service.grants.applied(changes)

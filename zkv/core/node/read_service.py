@@ -102,7 +102,8 @@ class ReadService:
     def begin(self) -> None:
         """Begin a turn: reset the bytes that each client has got."""
         self._sent_bytes.clear()
-        self._extra_bytes.clear()
+        if self._extra_bytes:
+            self._extra_bytes.clear()
 
     def accept(
         self,
@@ -442,6 +443,8 @@ class ReadService:
 
     def rows_changed(self, changes: WriteBatch) -> None:
         """Reply to the requests that waited for a change of a row that this turn's `changes` have changed."""
+        if not self.waiters.may_wait_for(changes):
+            return
         for route, reply in self.waiters.changed(changes):
             self._reply(route, reply)
 

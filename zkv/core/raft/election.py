@@ -190,8 +190,10 @@ class ElectionTimer:
         The checks go on until the leader's lease has surely expired, and then end. Every second one shares the turn of
         the node's keepalives.
         """
+        if not self.has_leader_contact:
+            return FOREVER_MS
         interval_ms = self._timing.keepalive_ms // 2
-        return (self.now_ms // interval_ms + 1) * interval_ms if self.has_leader_contact else FOREVER_MS
+        return (self.now_ms // interval_ms + 1) * interval_ms
 
     def advance(self, now_ms: int) -> bool:
         """Set the clock to `now_ms`; it never goes back. Returns whether the process was paused in between.

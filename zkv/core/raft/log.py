@@ -222,7 +222,7 @@ class Log:
 
         Return False and change nothing if `last` was truncated or not handed out.
         """
-        if last.index >= self._next_unstable or not self.holds(last):
+        if last.index >= self._next_unstable or self.term_at(last.index) != last.term:
             return False
         self.persisted = max(self.persisted, last.index)
         return True

@@ -630,10 +630,10 @@ class Replica:
         if not request.entries:
             match = min(match, log.persisted)  # the reply to a heartbeat waits for no flush
         match = max(match, min(log.committed, log.persisted))  # committed entries are in every later leader's log
-        has_all = request.previous_index == log.last_index and log.is_idle
-        if request.hibernate and has_all:
+        may_hibernate = request.hibernate and request.previous_index == log.last_index and log.is_idle
+        if may_hibernate:
             self._held.group_is_idle(self._voters, log.last_index)
-        self._is_hibernating = request.hibernate and has_all and self._staleness.as_of_ms(log.applied) is not None
+        self._is_hibernating = may_hibernate and self._staleness.as_of_ms(log.applied) is not None
         hint = BEGINNING if request.entries or not self._timing.promise_ms else EntryId(self._timing.promise_ms, 0)
         self._reply_to_append(request, accepted=True, match=match, hint=hint, round_=request.round)
         return True

@@ -328,16 +328,16 @@ def has_only_puts(operations: tuple[AtomicOperation, ...]) -> bool:
     return {*map(type, operations)} == {Put}
 
 
+_WITH_TTL: frozenset[type] = frozenset({PutWithTtl, ExtendTtl, IncrementWithTtl})
+
+
 def sets_ttls(group: AtomicGroup) -> bool:
     """Whether the request group gives a row a TTL, or changes one."""
-    return any(
-        type(one) is PutWithTtl
-        or type(one) is ExtendTtl
-        or type(one) is IncrementWithTtl
-        or (type(one) is PutLarge and one.ttl_ms > 0)
-        for batch in group.batches
-        for one in batch.operations
-    )
+    for batch in group.batches:
+        for one in batch.operations:
+            if type(one) in _WITH_TTL or (type(one) is PutLarge and one.ttl_ms > 0):
+                return True
+    return False
 
 
 encode = msgspec.msgpack.Encoder().encode

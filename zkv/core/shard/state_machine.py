@@ -256,8 +256,8 @@ class ShardStateMachine:
         if len(keys) == 1:
             key = self.partition(keys[0])
             return [self.rows.engine.get(self.rows.spaces.row_key(key))] if self.descriptor.owns(key) else None
-        partition, end = self.partition, self.descriptor.end
-        partition_keys = [partition(key) for key in keys]
+        end = self.descriptor.end
+        partition_keys = list(map(self.partition, keys))
         if min(partition_keys) < self.descriptor.start or (end and max(partition_keys) >= end):
             return None
         return read_rows(self.rows.engine, self.rows.spaces.row_keys(partition_keys))

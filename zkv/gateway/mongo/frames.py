@@ -24,6 +24,7 @@ CHECKSUM_PRESENT: Final = 1
 MORE_TO_COME: Final = 2
 EXHAUST_ALLOWED: Final = 1 << 16
 _REQUIRED_FLAGS: Final = 0xFFFF  # a receiver refuses unknown flags among these
+_REFUSED_FLAGS: Final = _REQUIRED_FLAGS & ~(CHECKSUM_PRESENT | MORE_TO_COME)
 
 HEADER: Final = Struct("<iiii")  # length, request id, id of the request that is answered, operation
 _FLAGS: Final = Struct("<I")
@@ -125,10 +126,10 @@ def parse_request(frame: bytes) -> Request:
 
 def _parse_message(frame: bytes, request_id: int) -> Request:
     (flags,) = _FLAGS.unpack_from(frame, HEADER.size)
-    if flags & _REQUIRED_FLAGS & ~(CHECKSUM_PRESENT | MORE_TO_COME):
+    if flags & _REFUSED_FLAGS:
         raise BadFrame(f"unknown flags {flags:#x}")
     end = len(frame) - (4 if flags & CHECKSUM_PRESENT else 0)
-    at = HEADER.size + _FLAGS.size
+    at = ENVELOPE_BYTES
     body = b""
     sequences: dict[str, list[bytes]] = {}
     while at < end:

@@ -41,7 +41,7 @@ class BulkTransfers:
 
     def route(self, messages: _Batches, bulk: _Batches, now_ms: int) -> None:
         """Move the data that would delay heartbeats from a turn's batches to streams, and add the due pieces."""
-        if not (self._outgoing or bulk) and len(_encode(messages)) <= _UNCOUNTED_BYTES:
+        if not (self._outgoing or bulk) and (not messages or len(_encode(messages)) <= _UNCOUNTED_BYTES):
             return
         for peer, batch in messages.items():
             is_able = self._links.protocol_of(peer[0]) >= BULK_PIECES.since
@@ -61,6 +61,8 @@ class BulkTransfers:
 
     def tick(self, now_ms: int) -> None:
         """Pace the streams, and drop those that have lost a piece. Call it after the messages of a turn."""
+        if not self._outgoing:
+            return
         for peer, stream in list(self._outgoing.items()):
             stream.pace(now_ms)
             if stream.is_stalled(now_ms) or self._links.is_blocked(peer[0]):

@@ -263,5 +263,7 @@ class TransactionResolver:
 
 
 def _has_transactions(hosted: LocalReplica[ShardStateMachine]) -> bool:
-    table = hosted.machine.transactions if hosted.machine is not None else None
-    return table is not None and (not table.is_empty or bool(table.new_commits))
+    if hosted.machine is None:
+        return False
+    table = hosted.machine.transactions
+    return not table.is_empty or bool(table.new_commits)

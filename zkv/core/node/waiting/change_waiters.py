@@ -6,6 +6,7 @@ The cost of a write and of a periodic check does not grow with the number of wai
 from collections.abc import Iterator, Mapping
 from heapq import heappop, heappush
 from itertools import islice
+from operator import itemgetter
 from typing import TypeVar
 
 from zkv import limits
@@ -101,6 +102,13 @@ class ChangeWaiters:
         for prefix in map(_common_prefix, waiter.ranges):
             self._by_prefix.setdefault(len(prefix), {}).setdefault(prefix, {})[number] = None
         return True
+
+    def may_wait_for(self, changes: WriteBatch) -> bool:
+        """Whether a waiter has one of the changed keys, or a prefix of one. If not, `changed` yields nothing."""
+        for length, prefixes in self._by_prefix.items():
+            if not prefixes.keys().isdisjoint(map(itemgetter(slice(length)), changes)):
+                return True
+        return not self._by_key.keys().isdisjoint(changes)
 
     def changed(self, changes: WriteBatch) -> Iterator[tuple[ReplyRoute, GroupReply]]:
         """Remove the waiters whose wait the changes of a turn end, and yield their replies."""

@@ -356,10 +356,11 @@ def single_id(spec: Mapping[str, Any]) -> bytes | None:
     value = spec.get("_id")
     if len(spec) > 1 and search_of(spec) is not None:
         return None  # it needs the plan of its text index
-    if isinstance(value, Mapping) and len(value) == 1 and "$eq" in value:
-        value = value["$eq"]
-    elif isinstance(value, Mapping) and any(name.startswith("$") for name in value):
-        return None
+    if isinstance(value, Mapping):
+        if len(value) == 1 and "$eq" in value:
+            value = value["$eq"]
+        elif any(name.startswith("$") for name in value):
+            return None
     if "_id" not in spec or isinstance(value, list | tuple) or type(value).__name__ in ("Regex", "Pattern"):
         return None
     encoded = encode_key(value)

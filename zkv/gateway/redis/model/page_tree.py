@@ -72,9 +72,10 @@ class PageTree(Generic[T]):
         level = [(self.root, 0)] if start < stop else []  # branches, with the index of their first item
         while level:
             wanted = [one for branch, first in level for one in _overlapping(branch, first, start, stop)]
-            numbers = [branch.numbers[at] for branch, at, _ in wanted if branch.numbers[at] not in branch.children]
-            if len(numbers) > 1:
-                self._source().require(level[0][0].level - 1, numbers)
+            if len(wanted) > 1:
+                numbers = [branch.numbers[at] for branch, at, _ in wanted if branch.numbers[at] not in branch.children]
+                if len(numbers) > 1:
+                    self._source().require(level[0][0].level - 1, numbers)
             level = []
             for branch, at, first in wanted:
                 child = self._child(branch, at)

@@ -565,7 +565,8 @@ class WorkingSet:
             generation = r.generation_at(r.pages_prefix(origin.metadata.key, origin.generation), metadata)
         prefix = r.pages_prefix(metadata, generation)
         pages = PageWrites(value, prefix, self._generation)
-        self.large_writes += [LargeWrite(RowAddress(database, key), b"", content, 0) for key, content in pages.large]
+        for key, content in pages.large:
+            self.large_writes.append(LargeWrite(RowAddress(database, key), b"", content, 0))
         if pages.has_garbage:
             sweep_ms = self.now_ms
         elif expires_ms and not all(one.is_inline for one in value.lists):

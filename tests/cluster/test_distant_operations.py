@@ -91,11 +91,17 @@ def test_gateways_serve_from_distant_nodes(tmp_path: Path, link: HostLink) -> No
         assert "cannot renew" not in cluster.log("gateway1") + cluster.log("gateway2")
 
 
-def test_gateway_commits_many_megabytes_over_a_thin_link(tmp_path: Path) -> None:
+def test_gateway_commits_and_reads_many_megabytes_over_a_thin_link(tmp_path: Path) -> None:
     values = {b"%d" % number: os.urandom(70_000) for number in range(100)}
     with proxied_cluster(tmp_path) as (cluster, proxies):
         proxies.shape(HostLink(30, 5), CLIENTS)
         cluster.start("gateway1")
-        with redis.Redis(port=cluster.gateways[0].redis_port, socket_timeout=60) as client:
+        with redis.Redis(port=cluster.gateways[0].redis_port, socket_timeout=60, retry=None) as client:
             assert client.mset(values)
-            assert client.get("99") == values[b"99"]
+            assert client.mget(values) == [*values.values()]
+            assert client.hset("hash", mapping=values)
+            assert client.hgetall("hash") == values
+            for node in ("node1", "node2", "node3"):
+                cluster.pause(node)
+            with pytest.raises(redis.BusyLoadingError):
+                client.mget(values)

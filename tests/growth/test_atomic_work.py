@@ -11,6 +11,7 @@ from tests.growth.meters import BYTES_SENT, ROWS
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.commands.registry import Context
 from zkv.gateway.redis.protocol import limits
+from zkv.lab.links import HostLink
 
 pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
 
@@ -34,7 +35,8 @@ def cluster(monkeypatch):
 
 async def send(cluster, gateway, commands, expected=None):
     reply = (await (await cluster.driver.redis(gateway)).send(commands, 60))[-1]
-    assert expected in (None, reply)
+    is_expected = expected in (None, reply)
+    assert is_expected, str(reply)[:300]
 
 
 def strings(names):
@@ -129,7 +131,7 @@ def test_gateways_take_turns_with_their_waiting_commands(cluster, monkeypatch, c
     ("before", "meanwhile", "replies", "attempts"),
     [
         ([("MULTI",)], [("SET", "0", "new"), ("SET", "1", "new", "EX", "100")], [20], 1),
-        ([("MULTI",)], [("DEL", "0")], [19], 2),
+        ([("MULTI",)], [("DEL", "0")], [19], 1),
         ([("MULTI",)], [("DEL", "0"), ("WATCH", "0")], [19], 2),
         ([("MULTI",), ("STRLEN", "0")], [("SET", "0", "longer")], [6, 20], 2),
         ([("WATCH", "0"), ("MULTI",)], [("SET", "0", "new")], None, 1),
@@ -157,3 +159,47 @@ def test_deletion_ignores_only_the_overwrites_of_unread_strings(
     monkeypatch.setattr(ClusterRows, "commit", late)
     cluster.run(both())
     assert len(commits) == attempts
+
+
+@pytest.mark.parametrize("count", [200, 1_500])
+def test_deletion_counts_the_keys_that_its_commit_finds(cluster, monkeypatch, count):
+    commit, names, commits = ClusterRows.commit, [*map(str, range(count))], []
+
+    async def late(self, required, *rest, **options):
+        if len(required) >= count:
+            commits.append(await pass_time(3))
+        return await commit(self, required, *rest, **options)
+
+    async def both():
+        await pass_time(2 * limits.UPGRADE_POLL_S)
+        await send(cluster, 1, [strings(names[1:])])
+        await send(cluster, 1, [("EXPIRE", name, str(2 + 3 * (int(name) % 7))) for name in names[100:]])
+        commands = [("MULTI",), *[("DEL", name) for name in names], ("UNLINK", "0", "1", "none"), ("EXEC",)]
+        replies = [1, 0, *[int(number < 100 or number % 7 > 0) for number in range(2, count)], 0]
+        deleting = asyncio.create_task(send(cluster, 0, commands, replies))
+        await pass_time(1)
+        await send(cluster, 1, [("SET", "0", "new"), ("DEL", "1")], 1)
+        await deleting
+        await send(cluster, 1, [("EXISTS", *names)], 0)
+
+    monkeypatch.setattr(ClusterRows, "commit", late)
+    cluster.run(both())
+    assert len(commits) == 1
+
+
+@pytest.mark.parametrize(("count", "size"), [(100, 70_000), (3_000, 2_000)])
+def test_load_lasts_while_its_rows_arrive(cluster, count, size):
+    values = {str(number): "x" * size for number in range(count)}
+    words = [word for pair in values.items() for word in pair]
+    cluster.run(send(cluster, 1, [("MSET", *words), ("HSET", "hash", *words)], count))
+    cluster.network.shape(HostLink(30, 5), "gateway1")
+    for command in [("MGET", *values), ("HVALS", "hash")]:
+        cluster.run(send(cluster, 0, [command], [*values.values()]))
+
+    async def outage():
+        (reply,) = await (await cluster.driver.redis(0)).send([("MGET", *values)], limits.REQUEST_S + 0.5)
+        assert "LOADING" in str(reply)
+
+    for node in cluster.nodes:
+        node.kill()
+    cluster.run(outage())

@@ -23,6 +23,7 @@ from tools.growth.usage import usage_by_pid
 from zkv.testing import Cluster
 
 _RATIO_MAX = 1.5
+_EXPIRING = 3_000  # the keys of the cache whose TTLs end during the first 300 s
 _TIMEOUT = "?socket_timeout=300"
 
 
@@ -39,15 +40,20 @@ def _names(prefix: str, count: int) -> list[list[str]]:
 
 
 def delete_pattern(url: str, database: Any, count: int) -> Work:
-    """django-redis deletes the keys that match a pattern, while a site refreshes them."""
+    """django-redis deletes the keys that match a pattern, while a site refreshes them and ten expire each second."""
     settings = import_module("django.conf").settings
     if not settings.configured:
         settings.configure()
     cache = import_module("django_redis.cache").RedisCache(url, {})
     for names in _names(f":1:{count}:", count):
         database.mset(dict.fromkeys(names, "old"))
+    pipeline = database.pipeline(transaction=False)
+    for number in range(_EXPIRING):
+        pipeline.pexpire(f":1:{count}:{count - 1 - number:036}", 100 * (number + 1))
+    pipeline.execute()
+
     return Work(
-        lambda: cache.delete_pattern(f"{count}:*", itersize=1_000),
+        lambda: cache.delete_pattern(f"{count}:*", itersize=1_000) + _EXPIRING,
         lambda other, number: other.set(f":1:{count}:{number % count:036}", "new", ex=3_600),
     )
 

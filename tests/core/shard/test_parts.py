@@ -9,7 +9,15 @@ from tests.core.shard.merges import LEFT, Shard
 from tests.core.shard.transactions import ALICE, BOB, HOME, MINE, TABLE, batch, resolve, restart
 from zkv import limits
 from zkv.core.raft.messages import EntryKind
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, PartGroup, ReleaseLocks
+from zkv.core.shard.atomic_batch import (
+    ANY_VERSION,
+    NO_ROW,
+    AtomicOperation,
+    CheckFirstByte,
+    CheckRange,
+    PartGroup,
+    ReleaseLocks,
+)
 from zkv.core.shard.commands import MAJORITY, Delete, Put
 from zkv.core.shard.transactions.locks import LOCKED
 from zkv.core.shard.transactions.records import Participant, ResolveTransactions, remaining
@@ -44,6 +52,16 @@ def test_repeated_part_is_prepared_once_and_its_session_stays_small() -> None:
         assert prepare(shard, FAR, Put(b"b", b""), Delete(b"c"), Delete(b"d")) == [0, 0, 0]
     assert len(shard.machine.transactions.parts_of(MINE)) == 1
     assert shard.machine.sessions.get(ClientId(ALICE)).size == 1
+
+
+def test_repeated_part_reports_the_same_absent_rows() -> None:
+    shard, keys = Shard(LEFT), [b"b%03d" % number for number in range(130)]
+    batch(shard, 1, *[Put(key, b"s") for key in keys[1::7]], client=BOB)
+    checks = [CheckFirstByte(key, ANY_VERSION, b"s", or_absent=True) for key in keys]
+    for _ in range(2):
+        assert prepare(shard, FAR, *checks) == [0 if key in keys[1::7] else NO_ROW for key in keys]
+        restart(shard)
+    assert shard.machine.sessions.get(ClientId(ALICE)).size == 3
 
 
 def test_ranges_of_a_part_lock_exactly_their_keys() -> None:

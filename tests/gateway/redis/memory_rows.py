@@ -15,7 +15,7 @@ from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.key_listing import ALL_NAMES
 from zkv.gateway.redis.model.key_scan_cursors import Places
 from zkv.gateway.redis.model.keyspace_event_setting import EventSetting
-from zkv.gateway.redis.model.row_store import ANY_STRING, Loaded, RowAddress, stored_row, version_of
+from zkv.gateway.redis.model.row_store import STRING_OR_ABSENT, WAS_ABSENT, Loaded, RowAddress, stored_row, version_of
 from zkv.gateway.redis.protocol import limits
 from zkv.limits import BATCH_OPERATIONS_MAX
 
@@ -25,7 +25,9 @@ def _upload_of(write):
 
 
 def _fits(row, version):
-    return row and not row.large and r.is_string(row.value) if version == ANY_STRING else version_of(row) == version
+    if version >= 0:
+        return version_of(row) == version
+    return not row.large and r.is_string(row.value) if row else version == STRING_OR_ABSENT
 
 
 class MemoryLargeRows(LargeRows):
@@ -138,8 +140,10 @@ class MemoryRows:
         await self.flush(flushed)
         self.commits += 1
         versions = [self.version + place + 1 for place in range(len(writes))]
-        for database, write in writes:
+        for place, (database, write) in enumerate(writes):
             address = RowAddress(database, write.key)
+            if required.get(address) == STRING_OR_ABSENT and not self._get(address):
+                versions[place] = WAS_ABSENT
             self.version += 1
             self.expires_at.pop(address, None)
             if (old := self.rows.get(address)) and old.large and old.large.upload != _upload_of(write):

@@ -4,8 +4,9 @@ import asyncio
 
 import pytest
 
+from zkv.gateway.redis.commands.scripts.runner import Runner
 from zkv.gateway.redis.model.row_store import RowAddress
-from zkv.gateway.redis.model.rows import metadata_key
+from zkv.gateway.redis.model.rows import is_metadata, metadata_key
 from zkv.gateway.redis.protocol import limits
 
 COPY = "return redis.call('INCRBY', KEYS[1], redis.call('GET', 'price'))"
@@ -154,3 +155,48 @@ def test_page_of_a_turn_is_not_taken_for_that_of_a_key_that_is_loaded_later(redi
     rows.commit, rows.load = commit, load_before_a_write
     redis("EVAL", script, 1, "total", "b")
     assert remote("LRANGE", "list", 0, 1) == [b"b", b"c"]
+
+
+@pytest.mark.parametrize("is_cached", [False, True])
+def test_page_is_not_taken_for_that_of_a_later_name(redis, other, remote, rows, monkeypatch, is_cached):
+    monkeypatch.setattr(limits, "PAGE_BYTES", 200)
+    remote("RPUSH", "{a}old", *range(100)), remote("SET", "name", "{a}new")
+    script = "return redis.call('LSET', redis.call('GET', 'name') or KEYS[1], 0, 'b')"
+    load = rows.load
+
+    async def load_before_a_rename(addresses):
+        loaded = await load(addresses)
+        if not all(is_metadata(address.key) for address in addresses):
+            rows.load = load
+            await remote.ask("RENAME", "{a}old", "{a}new")
+            await (other if is_cached else remote).ask("LSET", "{a}new", 1, "c")
+        return loaded
+
+    rows.load = load_before_a_rename
+    redis("EVAL", script, 1, "{a}old")
+    assert remote("LRANGE", "{a}new", 0, 1) == [b"b", b"c"]
+
+
+def test_script_that_neither_ends_nor_loads_loses_its_renewals(redis, remote, rows, clock, monkeypatch):
+    monkeypatch.setattr(limits, "PAGE_BYTES", 200)
+    monkeypatch.setattr(limits, "RENEWAL_S", 0)
+    remote("RPUSH", "list", *range(100))
+    load, run, began_s, ages_s = rows.load, Runner.run, clock.now_s, set()
+
+    async def load_after_a_pop(addresses):
+        if not all(is_metadata(address.key) for address in addresses):
+            rows.load, clock.now_s = load, began_s + 10
+            await remote.ask("LPOP", "list")
+        return await load(addresses)
+
+    async def long_run(*arguments, **options):
+        reply = await run(*arguments, **options)
+        while clock.now_s < began_s + 50:
+            clock.now_s += 1
+            await asyncio.sleep(0)
+        return reply
+
+    monkeypatch.setattr(Runner, "run", long_run)
+    rows.load, rows.renew = load_after_a_pop, lambda _: ages_s.add(clock.now_s - began_s)
+    assert redis("EVAL", "return redis.call('LPOP', KEYS[1])", 1, "list") == b"1"
+    assert {age_s for age_s in ages_s if age_s >= 29} == {29, 50}  # the commit is renewed again

@@ -115,13 +115,26 @@ class KeyRequest(Request[T_co]):
       atomic batch of its own.
     - `protocol` is the lowest version that the node must have stated. Only requests with the same `protocol` share a
       request group.
+    - With `awaits_transfer`, the deadline moves on while a reply may be crossing a connection that makes progress.
     """
 
     is_atomic: ClassVar[bool] = False
     is_separate: ClassVar[bool] = False
     protocol: ClassVar[int] = 0
 
-    __slots__ = ("convert", "items", "kind", "level", "remaining", "results", "single", "size", "submitted_ms", "table")
+    __slots__ = (
+        "awaits_transfer",
+        "convert",
+        "items",
+        "kind",
+        "level",
+        "remaining",
+        "results",
+        "single",
+        "size",
+        "submitted_ms",
+        "table",
+    )
 
     def __init__(
         self,
@@ -146,6 +159,7 @@ class KeyRequest(Request[T_co]):
         self.convert = convert
         self.size = size
         self.single = single
+        self.awaits_transfer = False
         self.remaining = len(items)
         self.submitted_ms = 0
         self.results: dict[bytes, object] = {}

@@ -116,6 +116,7 @@ class TimeoutHandler:
             self._backoff.add(part, until_ms, wakeable=True)
 
     def _on_timer(self, attempt: Attempt, now_ms: int) -> None:
+        self._await_transfer(attempt, now_ms)
         live = [part for part in attempt.live_parts() if not self._end_if_late(part, now_ms)]
         if not live:
             del self._in_flight.attempts[attempt.id]
@@ -126,6 +127,14 @@ class TimeoutHandler:
             self._in_flight.set_timer(attempt, live)
         else:
             self._time_out(attempt, now_ms)
+
+    def _await_transfer(self, attempt: Attempt, now_ms: int) -> None:
+        """Postpone the deadlines that have come, for requests with `awaits_transfer` whose reply may be arriving."""
+        since_ms = attempt.late[0] - 1 if attempt.late else attempt.sent_ms
+        for part in attempt.live_parts():
+            is_due = part.request.awaits_transfer and part.request.deadline_ms <= now_ms < NEVER
+            if is_due and self._liveness.is_transferring(attempt.address, since_ms, now_ms):
+                part.request.deadline_ms = now_ms + LOOK_AGAIN_MS
 
     def _further_wait_ms(self, attempt: Attempt, live: list[SubRequest], now_ms: int) -> int:
         """Return how much longer a slow link can explain that an attempt is late; 0 if it counts as lost.

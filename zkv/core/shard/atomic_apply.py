@@ -6,6 +6,7 @@ from typing import cast
 from zkv import limits
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,
+    NO_ROW,
     Append,
     AppendLarge,
     AtomicBatch,
@@ -149,7 +150,10 @@ class AtomicApplier:
             return results, []
         if commit is not None:
             self._prepare(turn, record_key, self._prepared(batch, commit, overlay))
-            return [0 if part_count or type(result) is int else _without_version(result) for result in results], []
+            for place, result in enumerate(results):
+                if type(operations[place]) is not CheckFirstByte:
+                    results[place] = 0 if part_count or type(result) is int else _without_version(result)
+            return results, []
         if type(operations[0]) is ReleaseLocks:
             transactions.abort(TransactionId(client, operations[0].sequence))
         if batch.participants:
@@ -304,9 +308,11 @@ class AtomicApplier:
     def _check_version(self, check: CheckVersion, overlay: Overlay) -> Result:
         stored = overlay.get(self._partition(check.key))
         found = _version(stored)
-        if type(check) is CheckFirstByte and _first_byte(stored) != check.first:
-            return Failed(ConditionError.VERSION, found)
         holds = found > 0 if check.version == ANY_VERSION else found == check.version
+        if type(check) is CheckFirstByte:
+            if stored is None and check.or_absent:
+                return NO_ROW
+            return 0 if holds and _first_byte(stored) == check.first else Failed(ConditionError.VERSION, found)
         return found if holds else Failed(ConditionError.VERSION, found)
 
     def _check_range(self, check: CheckRange, overlay: Overlay) -> Result:

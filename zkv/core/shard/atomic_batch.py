@@ -19,6 +19,7 @@ from zkv.core.shard.transactions.records import CommitShard, Participant, Transa
 from zkv.ids import ShardId
 
 ANY_VERSION = -1  # CheckVersion: there is a row, whatever its version
+NO_ROW: Final = 1  # a result of CheckFirstByte
 BATCH_BYTES: Final = 24  # size of an atomic batch that is no part, beside its operations
 _RANGE_BYTES: Final = 48  # size of a CommitShard or Participant, beside its keys
 
@@ -31,9 +32,13 @@ class CheckVersion(Message, tag=5, frozen=True, gc=False):
 
 
 class CheckFirstByte(CheckVersion, tag=14, frozen=True, gc=False):
-    """As CheckVersion, and there must be a row whose value is not large and begins with `first`. Protocol version 6."""
+    """As CheckVersion, and there must be a row whose value is not large and begins with `first`. Protocol version 6.
+
+    With `or_absent`, it also holds without a row. Result, also if it is prepared: NO_ROW then, else 0 or Failed.
+    """
 
     first: Annotated[bytes, Meta(min_length=1, max_length=1)]
+    or_absent: bool = False
 
 
 class CheckRange(Message, tag=6, frozen=True, gc=False):

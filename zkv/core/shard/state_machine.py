@@ -60,6 +60,7 @@ from zkv.core.shard.sessions import Session, Sessions, packed_sessions, stored_m
 from zkv.core.shard.shard_rows import KEEP_TTL, ShardRows
 from zkv.core.shard.space_map import SpaceMap, read_rows
 from zkv.core.shard.transactions.locks import LOCKED, TransactionTable
+from zkv.core.shard.transactions.part_results import packed_results, unpacked_results
 from zkv.core.shard.transactions.records import PreparedWrites, decode_resolve
 from zkv.core.shard.transactions.resolution import abort_undecided, must_wait
 from zkv.ids import ClientId, ReplicaId
@@ -501,17 +502,20 @@ class ShardStateMachine:
     def _apply_atomic(self, group: AtomicGroup, session: Session, changes: WriteBatch) -> list[Result]:
         """Apply or prepare each atomic batch, and return all results. A repeated batch only gets its stored results.
 
-        The session stores the results of a batch together. For a prepared part of a large transaction, it stores only
-        the first one.
+        The session stores the results of a batch together. For a prepared part of a large transaction, it stores them
+        as bits.
         """
         results: list[Result] = []
         part_count = group.part_count if type(group) is PartGroup else 0
         for batch in group.batches:
             first, operations = batch.first, batch.operations
             known = session.results(first, len(operations))
-            if known:  # of an aborted transaction too, only the first result is stored
-                other = 0 if part_count and known.get(first) == 0 else NOT_APPLIED
-                results += [known.get(first + place, other) for place in range(len(operations))]
+            is_prepare = part_count > 0 and batch.commit_shard is not None
+            if is_prepare and type(known.get(first)) is int:
+                results += unpacked_results(known, first, len(operations))
+                continue
+            if known:  # of an aborted transaction, only the first result is stored
+                results += [known.get(first + place, NOT_APPLIED) for place in range(len(operations))]
                 continue
             if not self.is_guarded and not batch.is_part and has_only_puts(operations):
                 found = self._apply_all(cast(tuple[Put, ...], operations), changes)
@@ -524,8 +528,7 @@ class ShardStateMachine:
                 if self.rows.new_ttls:
                     self.counter = self.rows.keep_new_ttls(changes, self.counter)
                 self._update_guard()
-            is_prepared_part = part_count and batch.commit_shard is not None and found[0] == 0
-            session.store(first, (0,) if is_prepared_part else tuple(found))
+            session.store(first, packed_results(found) if is_prepare and type(found[0]) is int else tuple(found))
             results += found
         return results
 

@@ -33,8 +33,11 @@ class _Pages:
     def load(self, addresses: Sequence[RowAddress], ahead: Iterable[RowAddress] = ()) -> None:
         """Do nothing, because every page is known."""
 
-    def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
+    def page(
+        self, address: RowAddress, metadata: RowAddress, decode: Callable[[bytes], Sequence[Any]]
+    ) -> Sequence[Any] | None:
         """Return the decoded page at this address, or None if it does not exist. The first call loads all pages."""
+        del metadata
         if self._rows is None:
             self._rows = self._load(r.prefix_of_page(address.key))
         return decode(self._rows[address.key]) if address.key in self._rows else None

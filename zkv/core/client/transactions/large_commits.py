@@ -214,7 +214,7 @@ class LargeCommits:
         attempt.has_failed, attempt.commit.reply = attempt.has_failed or has_failed, reply
         if has_failed:
             self.note_failure(attempt.commit, results[0])
-        if has_failed or is_home:
+        if any(results):  # those of a prepared part are mostly all 0
             for (place, _), result in zip(part.planned.operations, results, strict=True):
                 attempt.results[place] = result
 

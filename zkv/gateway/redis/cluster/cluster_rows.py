@@ -22,7 +22,7 @@ from zkv.core.client.transactions.size_limit import operation_bytes, require_tra
 from zkv.core.client.transactions.transaction import commit_request, parts_s
 from zkv.core.link_waits import wait_ms
 from zkv.core.protocol.quotas import Quota, WhenFull
-from zkv.core.shard.atomic_batch import ANY_VERSION, AtomicOperation, CheckFirstByte, CheckVersion
+from zkv.core.shard.atomic_batch import ANY_VERSION, NO_ROW, AtomicOperation, CheckFirstByte, CheckVersion
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Put
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.key_layout import unpack_row
@@ -42,7 +42,8 @@ from zkv.gateway.redis.model.key_listing import Names
 from zkv.gateway.redis.model.key_scan_cursors import Places
 from zkv.gateway.redis.model.keyspace_event_setting import EventSetting
 from zkv.gateway.redis.model.row_store import (
-    ANY_STRING,
+    STRING_OR_ABSENT,
+    WAS_ABSENT,
     Loaded,
     PagesOfKey,
     Placed,
@@ -358,6 +359,8 @@ class ClusterRows:
 
         def with_versions(results: Sequence[object], reply: ReplyInfo) -> object:
             versions[:] = [one if isinstance(one, int) else 0 for one in results[first:]]
+            if NO_ROW in results:
+                _mark_absent(zip(before, results[len(checks) : first], strict=True), writes, versions)
             return convert(results, reply)
 
         request.convert = with_versions
@@ -446,6 +449,16 @@ async def _large_request(
     return commit_request(named[0], named[1], size=size)
 
 
+def _mark_absent(checked: Iterable[tuple[Placed, object]], writes: Sequence[Placed], versions: list[int]) -> None:
+    """Put WAS_ABSENT into `versions` for each deletion whose check has found no row."""
+    absent = {
+        (database, one.key) for (database, one), found in checked if found == NO_ROW and type(one) is CheckFirstByte
+    }
+    for place, (database, write) in enumerate(writes):
+        if isinstance(write, Delete) and (database, write.key) in absent:
+            versions[place] = WAS_ABSENT
+
+
 def _have_versions(versions: Versions, rows: RowsByAddress) -> bool:
     return all(version_of(row) == versions[address] for address, row in each(rows.items()))
 
@@ -454,7 +467,9 @@ def _checks(versions: Versions) -> list[Placed]:
     return [
         (
             database,
-            CheckFirstByte(key, ANY_VERSION, _STRING_TYPE) if version == ANY_STRING else CheckVersion(key, version),
+            CheckVersion(key, version)
+            if version >= 0
+            else CheckFirstByte(key, ANY_VERSION, _STRING_TYPE, version == STRING_OR_ABSENT),
         )
         for (database, key), version in each(versions.items())
     ]

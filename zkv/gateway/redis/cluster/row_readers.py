@@ -10,6 +10,7 @@ from zkv.gateway.redis.model.tables import table_name
 from zkv.gateway.redis.model.used_rows import ROW_BYTES
 from zkv.gateway.redis.protocol import limits
 from zkv.limits import SMALL_WORK_BYTES
+from zkv.net import machine
 
 
 class RowReader:
@@ -32,7 +33,8 @@ class RowReader:
 class LimitedReader(RowReader):
     """A reader that ends its requests when their rows exceed the limit of an execution or the memory budget.
 
-    Then `is_full` is set.
+    Then `is_full` is set. The requests of a large load time out only after REQUEST_S without a reply to any of them,
+    and not while a reply is arriving.
     """
 
     def __init__(self, level: int) -> None:
@@ -40,11 +42,13 @@ class LimitedReader(RowReader):
         self.size = 0
         self.is_full = False
         self._charge = Charge()
+        self._began_s = machine.monotonic_s()
         self._requests: list[KeyRequest[dict[bytes, bytes | None]]] = []
 
     def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
         """Build a request for these rows, and remember it, so that it can be ended when the rows exceed the limit."""
         self._requests.append(super().request(database, keys))
+        self._requests[-1].awaits_transfer = True
         return self._requests[-1]
 
     def close(self) -> None:
@@ -56,6 +60,7 @@ class LimitedReader(RowReader):
         self.is_full = True
         while self._requests:
             request = self._requests.pop()
+            request.awaits_transfer = False
             request.deadline_ms = request.submitted_ms  # its other parts are not sent again
 
     def _count(self, rows: Any, reply: ReplyInfo) -> Any:
@@ -66,4 +71,8 @@ class LimitedReader(RowReader):
                 self._end_requests()
                 return [None] * len(rows)
             self._charge.set(self.size)
+            total_ms = int((machine.monotonic_s() - self._began_s + limits.REQUEST_S) * 1_000)
+            for request in self._requests:
+                if request.remaining and request.deadline_ms:  # it is in progress
+                    request.deadline_ms = self._requests[0].submitted_ms + total_ms
         return rows

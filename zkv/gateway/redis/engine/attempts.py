@@ -22,6 +22,7 @@ from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue
 from zkv.documents.meter import NotBrief
 from zkv.errors import NotPossible, TooLarge, ValueReplaced, ZkvError
 from zkv.gateway import client_log
+from zkv.gateway.redis.engine.deletion_counts import DeletionCounts, is_counted_by_commit
 from zkv.gateway.redis.engine.error_replies import is_full_disk
 from zkv.gateway.redis.engine.reply_copies import ReplyCopies
 from zkv.gateway.redis.engine.reserved_keys import ReservedKeys
@@ -84,9 +85,12 @@ class Attempts(Generic[T]):
     - `is_shared`: the commands are of several clients
     - `has_watch`: the commands are a transaction with watched keys; see ReservedKeys
     - `written` has the rows of the commit after `result` has returned
+    - `deletions`, if it is set then, must correct the replies
 
     The caller calls `release` at the end, also after an error.
     """
+
+    deletions: DeletionCounts | None = None
 
     def __init__(
         self,
@@ -373,7 +377,11 @@ class Attempts(Generic[T]):
             await self._load()
             if working_set.expired or not await on_rows(len(seen), used.has_loaded, seen):
                 return False
-        if working_set.expired and not self._snapshot_ms:
+        self.deletions = None
+        if used.only_deletes and writes and is_counted_by_commit(working_set):
+            if await self._write_deletions(working_set, writes):
+                return True
+        elif working_set.expired and not self._snapshot_ms:
             await self._delete_expired(working_set)
         elif (working_set.copied or self._reply_copies) and not await self._copy_replies(working_set):
             pass
@@ -445,8 +453,17 @@ class Attempts(Generic[T]):
             self._conflicts, self._may_only_read = max(self._conflicts, limits.READ_CONFLICTS_MAX), True
             return False
 
+    async def _write_deletions(self, working_set: WorkingSet, writes: Sequence[Placed]) -> bool:
+        if working_set.expired:
+            await self._delete_expired(working_set)
+        counts = await on_rows(len(working_set.required), partial(DeletionCounts, self._used, working_set), writes)
+        self.deletions = counts
+        return await self._write(working_set, counts.writes)
+
     async def _write(self, working_set: WorkingSet, writes: Sequence[Placed]) -> bool:
         """Upload large values, commit the writes and update the cache of rows. Returns False after a conflict."""
+        if self.reserved is not None:
+            self.reserved.note_commit()
         if working_set.large_writes or self._copies:
             self._used.fields_ms = working_set.fields_ms
             try:
@@ -454,12 +471,13 @@ class Attempts(Generic[T]):
             except ValueReplaced:
                 return False
         reservation = None if self.reserved is None else self.reserved.reservation
-        versions = await self._rows.commit(
-            working_set.conditions(), writes, working_set.flushed, self._may_have_parts, reservation
-        )
+        required = working_set.conditions() if self.deletions is None else self.deletions.conditions
+        versions = await self._rows.commit(required, writes, working_set.flushed, self._may_have_parts, reservation)
         if versions is None:
             await self._note_failure(working_set, writes)
             return False
+        if self.deletions is not None:
+            await on_rows(len(writes), self.deletions.committed, versions)
         if working_set.left_pages:
             self._rows.sweep_at(working_set.left_pages)
         if working_set.flushed:

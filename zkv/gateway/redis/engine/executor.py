@@ -32,6 +32,7 @@ from zkv.gateway.redis.commands.scripts.runner import Lua, Runner, ScriptEnded
 from zkv.gateway.redis.engine.attempts import Attempts
 from zkv.gateway.redis.engine.blocked_clients import BlockedClients
 from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
+from zkv.gateway.redis.engine.deletion_counts import only_deletes
 from zkv.gateway.redis.engine.error_replies import error_reply, is_outage, lacks_room
 from zkv.gateway.redis.engine.key_queues import KeyQueues, ScriptLocks
 from zkv.gateway.redis.engine.statistics import Statistics
@@ -255,6 +256,9 @@ class Executor:
         if attempts.reserved is not None:
             self._turns.committed(attempts.reserved.changed, attempts.written)
         self._pass_on(attempts, batches, outcomes)
+        if attempts.deletions is not None:
+            for batch, outcome in zip(batches, outcomes, strict=True):
+                await on_rows(len(batch.keys), partial(attempts.deletions.correct, batch), outcome.replies)
         if any(outcome.messages for outcome in outcomes):
             await self._publish(batches, outcomes)
         return [outcome.replies for outcome in outcomes]
@@ -346,6 +350,7 @@ class Executor:
             used.has_reads = any(not call.command.writes or call.command.flags & RUNS_SCRIPT for call in calls)
         if batches[0].flags & ONLY_KEYS:
             used.only_keys = all(call.command.flags & ONLY_KEYS for call in calls)
+            used.only_deletes = not used.has_reads and all(map(only_deletes, batches))
         if not _is_blind(calls) or batches[0].watched:
             wanted: dict[RowAddress, object] = {}
             for batch in batches:

@@ -5,6 +5,7 @@ Each change of a page also changes its metadata row, so a page is reserved only 
 
 import asyncio
 from collections.abc import Iterable, Sequence
+from math import inf
 from typing import Final, cast
 
 from zkv.core.client.transactions.reservation import Reservation
@@ -18,6 +19,7 @@ from zkv.limits import ROUND_ROWS_MAX, TRANSACTION_OPERATIONS_MAX
 from zkv.net import machine
 
 _WAIT_SHARE: Final = 0.25  # of its time so far, for which even a late execution waits for other holders
+_RENEWED_SHARE: Final = 2  # of its time so far, for which an execution renews after a load
 _NAME_BYTES: Final = 200  # of a key in a message
 
 
@@ -25,8 +27,8 @@ class ReservedKeys:
     """The reservations of one execution that has had a conflict, or that expects one.
 
     With `has_watch`, the first failure reserves nothing: the next attempt mostly finds a watched key changed, and ends
-    without a commit. Only the reservations that follow a failure are renewed, so a script that has never ended does not
-    keep its turn.
+    without a commit. Only the reservations that follow a failure are renewed. Until a run has reached its commit, the
+    renewals stop when the execution is three times as old as at its last load. So an endless loop loses its turn.
 
     `reservation` is that of the present attempt. `lost` counts the attempts that have failed in spite of a reservation.
     `changed` has the keys that other writers have changed.
@@ -40,6 +42,7 @@ class ReservedKeys:
         self._began_s = began_s
         self._has_watch = has_watch
         self._failures = 0
+        self._renews_until_s = 0.0
         self._required: Versions = {}
         self._written: set[RowAddress] = set()
         self._renewal: asyncio.TimerHandle | None = None
@@ -61,9 +64,15 @@ class ReservedKeys:
         """Note the keys that the first attempt will probably write, with their last known versions."""
         self._required, self._written = versions, set(written)
 
+    def note_commit(self) -> None:
+        """Note that a run has reached its commit, so that renewals need no further loads."""
+        self._renews_until_s = inf
+
     def note_failure(self, required: Versions, writes: Sequence[Placed]) -> None:
         """Count an attempt that has failed because of another writer."""
         self._failures += 1
+        if writes:
+            self.note_commit()
         self.lost += self.is_held
         self._required = {one: version for one, version in each(required.items()) if is_metadata(one.key)}
         self._written |= {RowAddress(database, cast(Put, one).key) for database, one in each(writes)}
@@ -76,11 +85,12 @@ class ReservedKeys:
 
     async def reserve(self, addresses: Sequence[RowAddress]) -> Loaded | None:
         """Reserve the keys among the rows that are needed next. Returns the rows if they need no load any more."""
+        age_s = machine.monotonic_s() - self._began_s
+        self._renews_until_s = max(self._renews_until_s, self._began_s + age_s + age_s * _RENEWED_SHARE)
         keys = sorted([address for address in addresses if is_metadata(address.key)])
         if not keys or (self._has_watch and self._failures == 1):
             return None
         if self.reservation is None:
-            age_s = machine.monotonic_s() - self._began_s
             self.reservation = Reservation(age_s, max(limits.REQUEST_S - age_s, age_s * _WAIT_SHARE))
             self.reservation.keys_max = TRANSACTION_OPERATIONS_MAX
         if len(addresses) <= limits.RESERVED_READ_ROWS_MAX:
@@ -97,7 +107,8 @@ class ReservedKeys:
 
     def _renew(self, reservation: Reservation) -> None:
         if reservation.is_held:
-            self._rows.renew(reservation)
+            if machine.monotonic_s() < self._renews_until_s:
+                self._rows.renew(reservation)
             self._renewal = asyncio.get_running_loop().call_later(limits.RENEWAL_S, self._renew, reservation)
 
     def release(self) -> None:

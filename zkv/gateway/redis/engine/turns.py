@@ -44,7 +44,7 @@ class Turn:
 
     def fill(self, used: UsedRows, keys: Iterable[RowAddress]) -> None:
         """Let an execution on these keys use the rows that came with the turn, in place of the gateway's cache."""
-        used.recent, used.is_reserved, used.early = None, self.reserved.is_held, set(self._addresses)
+        used.recent, used.is_reserved = None, self.reserved.is_held
         if self._load is not None:
             self.reserved.note_load(self._load.rows)
             used.add(self._load._replace(size=0))

@@ -39,6 +39,8 @@ class StoredRow(NamedTuple):
 RowsByAddress = Mapping[RowAddress, StoredRow | None]  # None: there is no such row
 Versions = Mapping[RowAddress, int]  # 0: there is no such row
 ANY_STRING: Final = -1  # in place of a version that a commit requires: the row is that of a string, and is not large
+STRING_OR_ABSENT: Final = -2  # as ANY_STRING, or there is no row; the commit must delete the row
+WAS_ABSENT: Final = -1  # in place of the new version of such a deletion: there was no row
 
 
 class Loaded(NamedTuple):

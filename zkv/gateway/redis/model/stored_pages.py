@@ -32,8 +32,10 @@ class PageRows(Protocol):
     def load(self, addresses: Sequence[RowAddress], ahead: Iterable[RowAddress] = ()) -> None:
         """Pause until these rows and those `ahead` are loaded, or raise Missing."""
 
-    def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
-        """Decode a row that is loaded or cached. Returns None if the row does not exist."""
+    def page(
+        self, address: RowAddress, metadata: RowAddress, decode: Callable[[bytes], Sequence[Any]]
+    ) -> Sequence[Any] | None:
+        """Decode a loaded or cached page of the key at `metadata`. Returns None if the row does not exist."""
 
 
 class StoredPages:
@@ -63,7 +65,7 @@ class StoredPages:
         address = self._address(level, number)
         if not self._rows.is_known(address):
             self._rows.load([address])
-        return self._rows.page(address, r.decode_branch if level else r.decode_page)
+        return self._rows.page(address, self._metadata, r.decode_branch if level else r.decode_page)
 
     def absent(self) -> Exception:
         """Return the MissingPage error of this key, for a page that a branch names and that has no row."""

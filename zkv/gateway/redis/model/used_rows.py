@@ -38,10 +38,11 @@ class UsedRows:
     - `command` names the command for NewKeys, and `charge` counts the memory in the budget of the process
     - `load_now` pauses the present run until rows are loaded; it is None if the run cannot pause
     - `key_pauses`: for how many more unknown keys a run that can pause does so; it takes further ones as absent
-    - `early` has rows that were loaded before a run asked for them; such a page can be older than its metadata row
+    - `only_deletes`: the commands are DEL or UNLINK, without watched keys
     """
 
-    early: Collection[RowAddress] = ()
+    only_deletes = False
+    _loads = 0
     load_now: Callable[[Sequence[RowAddress]], None] | None = None
     key_pauses = 0
 
@@ -65,6 +66,8 @@ class UsedRows:
         self.has_full_disk = False  # no expiry of fields can be recorded
         self.knows_is_upgraded = False  # see MissingIsUpgraded
         self.is_one_moment = True
+        # For a page, the number of its load. For a metadata row, that of the first load that was not read before it.
+        self._load_numbers: dict[RowAddress, int] = {}
         self.charge = Charge()
         self._row_bytes = 0
         self._unmeasured = 0  # bytes that were loaded since `_row_bytes` was measured
@@ -188,7 +191,7 @@ class UsedRows:
         if not load.is_one_moment and not self.loaded and not self.assumed:  # a page can be older than its metadata row
             self.wanted = [address for address in each(rows) if not is_metadata(address.key)]
             rows = {address: rows[address] for address in each(_metadata_among(rows))}
-        self.loaded.update(rows)
+        self._keep(rows, is_one_moment=load.is_one_moment)
         self._unmeasured += load.size
         if self._unmeasured > SMALL_WORK_BYTES:
             self._measure()
@@ -200,10 +203,36 @@ class UsedRows:
 
     def extend(self, load: Loaded) -> None:
         """Add the rows for which a run has paused. They were not known before. Raises Overloaded."""
-        self.loaded.update(load.rows)
+        self._keep(load.rows, is_one_moment=load.is_one_moment)
         self.is_one_moment = False
         self._row_bytes += load.size
         self.charge.require(self.charge.size + load.size)
+
+    def _keep(self, rows: RowsByAddress, *, is_one_moment: bool) -> None:
+        for address in each(rows):
+            if not is_metadata(address.key):
+                self._load_numbers[address] = self._loads
+            elif address not in self.loaded and address not in self.assumed:
+                self._load_numbers[address] = self._loads + (not is_one_moment)
+        self._loads += 1
+        self.loaded.update(rows)
+
+    def is_known(self, address: RowAddress) -> bool:
+        """Whether the row is loaded or cached. A row from the gateway's cache is added to the assumed rows."""
+        if address in self.loaded or address in self.assumed:
+            return True
+        if self.recent is None or address not in self.recent:
+            return False
+        self.assumed[address], self._load_numbers[address] = self.recent[address], self._loads
+        return True
+
+    def needs_check(self, page: RowAddress, metadata: RowAddress) -> bool:
+        """Whether a page can be older than this metadata row. If a loaded one can, the rows are not of one moment."""
+        if page in self.assumed:
+            return True
+        is_older = self._load_numbers.get(page, 0) < self._load_numbers.get(metadata, 0)
+        self.is_one_moment &= not is_older
+        return is_older
 
     def has_loaded(self, rows: RowsByAddress) -> bool:
         """Whether all these rows were loaded, with the same versions."""
@@ -215,7 +244,7 @@ class UsedRows:
     def replace(self, snapshot: RowsByAddress) -> None:
         """Replace all loaded and assumed rows by those of a snapshot, and stop using the gateway's cache."""
         self.loaded, self.assumed, self.wanted = dict(snapshot), {}, ()
-        self.is_one_moment, self.recent = True, None
+        self.is_one_moment, self.recent, self._load_numbers = True, None, {}
         self._measure()
 
     def conflict(self) -> None:

@@ -276,11 +276,14 @@ class WorkingSet:
         self.delete(entry)
         return True
 
+    @property
+    def deletes_many(self) -> bool:
+        """Whether the run has deleted so many unread strings that the commit does not require their versions."""
+        return len(self._deleted_strings) >= limits.DELETED_STRINGS_MIN and self.has_protocol_6
+
     def conditions(self) -> Versions:
         """Return what the commit requires. If it deletes many strings, other clients may have overwritten them."""
-        if len(self._deleted_strings) < limits.DELETED_STRINGS_MIN or not self.has_protocol_6:
-            return self.required
-        return self.required | self._deleted_strings
+        return self.required | self._deleted_strings if self.deletes_many else self.required
 
     def _will_write(self, entry: Entry) -> None:
         """Count a change of a key. Raises RedisError if the commit would certainly have too many keys."""
@@ -456,13 +459,7 @@ class WorkingSet:
 
     def is_known(self, address: RowAddress) -> bool:
         """Whether the row is loaded or cached. A row from the gateway's cache is added to the assumed rows."""
-        used = self._used
-        if address in used.loaded or address in used.assumed:
-            return True
-        if used.recent is None or address not in used.recent:
-            return False
-        used.assumed[address] = used.recent[address]
-        return True
+        return self._used.is_known(address)
 
     def load(self, addresses: Sequence[RowAddress], ahead: Iterable[RowAddress] = ()) -> None:
         """Pause until these rows and those `ahead` are loaded. Raises Missing if the run cannot pause."""
@@ -472,7 +469,7 @@ class WorkingSet:
 
     def _row(self, address: RowAddress) -> StoredRow | None:
         used = self._used
-        if not self.is_known(address):
+        if not used.is_known(address):
             if not used.key_pauses or used.load_now is None:
                 self.guessed[address] = None
                 return None
@@ -505,13 +502,15 @@ class WorkingSet:
             if self._used.has_full_disk:
                 metadata.value.count_expired()
 
-    def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
+    def page(
+        self, address: RowAddress, metadata: RowAddress, decode: Callable[[bytes], Sequence[Any]]
+    ) -> Sequence[Any] | None:
         """Decode a loaded or cached page and count its memory, or return None if it has no row.
 
-        The commit will require the version of a cached or early page. Others belong to that of their metadata row.
+        The commit will require the version of a page that can be older than the row at `metadata`.
         """
         row = self._row(address)
-        if address in self._used.assumed or address in self._used.early:
+        if self._used.needs_check(address, metadata):
             self.required[address] = version_of(row)
         if row is None:
             return None

@@ -194,17 +194,23 @@ def redis_restore_of_shared_fields(m: Misuser) -> None:
 def redis_endless_scripts(m: Misuser) -> None:
     m.ask(m.gateway.redis_port, command("EVAL", "while 1 do pcall(function() while 1 do end end) end", 0))
     m.ask(m.gateway.redis_port, command("EVAL", "return string.find(('a'):rep(99), ('a*'):rep(30) .. 'b')", 0))
+
+
+@misuse
+def redis_scripts_with_endless_commands(m: Misuser) -> None:
+    m.redis.set("large", b"x" * MB)
     m.ask(m.gateway.redis_port, command("EVAL", "while 1 do redis.call('get', KEYS[1]) end", 1, "k"))
+    m.ask(
+        m.gateway.redis_port, command("EVAL", "local t = {} for i = 1, 1e9 do t[i] = redis.call('get', 'large') end", 0)
+    )
 
 
 @misuse
 def redis_scripts_that_fill_memory(m: Misuser) -> None:
-    m.redis.set("large", b"x" * MB)
     for script in (
         "local t = {} for i = 1, 1e9 do t[i] = ('x'):rep(1e6) .. i end",
         "local t = {} for i = 1, 40 do t = {t, t} end return t",
         "local s = ('x'):rep(5e5) for i = 1, 1e9 do redis.call('set', 'k' .. i, s .. i) end",
-        "local t = {} for i = 1, 1e9 do t[i] = redis.call('get', 'large') end",
     ):
         m.ask(m.gateway.redis_port, command("EVAL", script, 0))
 

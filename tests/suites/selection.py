@@ -40,6 +40,8 @@ ONLY_IN_FULL_SUITE = frozenset(
             f"tests/gateway/test_misuses.py::test_second_client_is_answered[mongodb_{name}]"
             for name in ("text_with_many_numbers", "costly_texts_for_icu", "large_statement")
         ),
+        # Each of these scripts runs until it has used the 30 s of SCRIPT_COMMANDS_S_MAX.
+        "tests/gateway/test_misuses.py::test_second_client_is_answered[redis_scripts_with_endless_commands]",
         # These guard no promise, and a busy machine can hide a slow node.
         "tests/cluster/test_health.py::test_node_with_a_fifth_of_the_cpu_is_named",
         *(

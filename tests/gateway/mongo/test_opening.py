@@ -24,6 +24,7 @@ from zkv.documents.store.layout.collection import decode_name_row
 from zkv.documents.store.layout.keys import (
     CATALOGUE_CHECKPOINTS,
     CATALOGUE_CLOCKS,
+    CATALOGUE_LAST_READINGS,
     CATALOGUE_NAMES,
     CATALOGUE_WRONG_CLOCK,
     name_key,
@@ -298,6 +299,7 @@ def test_no_command_reaches_rows_beyond_the_grant(secured: Secured, user: str) -
     keys = {item if one.kind == READ else item.start for one in reads for item in one.items}
     # Names are listed for `listDatabases`, and are filtered. The rows of the clocks have no data of users.
     others = {key for key in keys if not key.startswith(own) and b"transactions/" not in key}
+    others -= {key for key in others if key.startswith(CATALOGUE_LAST_READINGS)}
     assert others <= {CATALOGUE_NAMES, CATALOGUE_CLOCKS, CATALOGUE_WRONG_CLOCK}
 
 

@@ -203,3 +203,19 @@ def test_load_lasts_while_its_rows_arrive(cluster, count, size):
     for node in cluster.nodes:
         node.kill()
     cluster.run(outage())
+
+
+@pytest.mark.parametrize(("other", "reply"), [(("DEL", "1"), 0), (("SET", "1", "new"), "OK")])
+def test_cached_string_that_has_expired_during_an_outage_does_not_count(cluster, other, reply):
+    names = [*map(str, range(20))]
+    cluster.run(pass_time(2 * limits.UPGRADE_POLL_S))
+    for name in names:
+        cluster.run(send(cluster, 0, [("APPEND", name, "old")]))
+    cluster.run(send(cluster, 1, [("EXPIRE", "0", "20")], 1))
+    for node in cluster.nodes:
+        node.kill()
+    cluster.run(pass_time(25))
+    for node in cluster.nodes:
+        node.start()
+    cluster.run(pass_time(5))
+    cluster.run(send(cluster, 0, [("MULTI",), ("DEL", *names), other, ("EXEC",)], [19, reply]))

@@ -271,7 +271,8 @@ class WorkingSet:
         entry = self.entry(database, key)
         if entry.value is None:
             return False
-        if type(entry.value) is bytes and len(self.required) > known:  # no command or WATCH has used it before
+        # No command or WATCH may have used it before. A cached string can have expired while its row is still stored.
+        if type(entry.value) is bytes and len(self.required) > known and entry.address not in self._used.assumed:
             self._deleted_strings[entry.address] = ANY_STRING
         self.delete(entry)
         return True

@@ -43,6 +43,7 @@ def gateway_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
     """Draw tiny limits for the gateways. Half of the seeds keep the sweeper's long intervals, so garbage stays."""
     del uses
     limits = draw_limits(rng, _TINY_SHARE) | {_REDIS + "FLUSH_ROWS_MAX": rng.choice((2, 900))}
+    limits[_REDIS + "DELETED_STRINGS_MIN"] = 1  # the load deletes few strings, and only one at a time
     if rng.random() < 0.5:
         del limits[_REDIS + "SWEEP_INTERVAL_S"], limits[_REDIS + "RENAMED_PAGES_S"]
     return limits

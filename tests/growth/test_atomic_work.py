@@ -10,6 +10,7 @@ from tests.growth.cluster import CountedCluster, pass_time
 from tests.growth.meters import BYTES_SENT, ROWS
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.commands.registry import Context
+from zkv.gateway.redis.engine.attempts import Attempts
 from zkv.gateway.redis.protocol import limits
 from zkv.lab.links import HostLink
 
@@ -69,6 +70,30 @@ def test_cost_is_linear_in_the_keys(cluster, case):
         costs.append(cluster.run(send(cluster, 0, work, expected)) + cluster.run(pass_time(1)))
     for name in (COMMANDS, ROWS, BYTES_SENT):
         assert costs[1][name] <= 4 * costs[0][name], costs
+
+
+@pytest.mark.parametrize(("added", "runs"), [(5, 2), (2_000, 3)])
+def test_script_that_empties_a_growing_queue_pauses_only_for_few_new_jobs(cluster, monkeypatch, added, runs):
+    run, are_reserved = Attempts._run_pausing, []
+    names = [f"{number:036}" for number in range(1_500 + added)]
+
+    async def counted(self, working_set):
+        are_reserved.append(self.reserved is not None)
+        await pass_time(0.5)
+        return await run(self, working_set)
+
+    async def both():
+        emptying = asyncio.create_task(send(cluster, 0, [("EVAL", EMPTY, "1", "jobs")], len(names)))
+        while not (are_reserved or emptying.done()):
+            await pass_time(0.01)
+        await send(cluster, 1, [("RPUSH", "jobs", *names[-added:])])
+        await emptying
+        await send(cluster, 1, [("EXISTS", "jobs", *names)], 0)
+
+    cluster.run(send(cluster, 1, [strings(names), ("RPUSH", "jobs", *names[:-added])]))
+    monkeypatch.setattr(Attempts, "_run_pausing", counted)
+    cluster.run(both())
+    assert are_reserved == [False] + [True] * (runs - 1)
 
 
 @pytest.mark.parametrize("keys", [1, 100])

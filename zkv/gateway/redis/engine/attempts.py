@@ -274,6 +274,10 @@ class Attempts(Generic[T]):
         try:
             if isinstance(failure, OutdatedPage | MissingPage) and not self._used.only_reads:
                 await self._note_failure(working_set, ())
+                if working_set.guessed:  # with only these rows added, the next run would end at the same page
+                    self._used.wanted = [*working_set.guessed]
+                    await self._discard_rows(self._used)
+                    return None
             if isinstance(failure, Missing | MissingNames):
                 await self._want(working_set, failure)
             elif await self._confirm_refusal(working_set):
@@ -366,9 +370,8 @@ class Attempts(Generic[T]):
         had to be deleted first.
         """
         used, self._has_writes = self._used, writes is not None
-        if not await on_rows(
-            len(working_set.guessed), partial(used.accept, has_writes=self._has_writes), working_set.guessed
-        ):
+        accept = partial(used.accept, has_writes=self._has_writes)
+        if not await on_rows(len(working_set.guessed), accept, working_set.guessed):
             self._restarts += 1
             return False
         if used.assumed and (writes is None or working_set.expired):
@@ -387,13 +390,17 @@ class Attempts(Generic[T]):
             pass
         elif await (self._holds(working_set) if writes is None else self._write(working_set, writes)):
             return True
+        await self._discard_rows(used)
+        return False
+
+    async def _discard_rows(self, used: UsedRows) -> None:
+        used.key_pauses_s = (machine.monotonic_s() - self._began_s) / 2  # less than a further run for new keys takes
         if used.assumed:
             await on_rows(len(used.assumed), UsedRows.conflict, used)
         else:
             self._release_keys()
             self._count_conflict()
         await on_rows(len(used.loaded) + len(used.assumed), partial(UsedRows.restart, keeps_content=True), used)
-        return False
 
     async def _confirm_refusal(self, working_set: WorkingSet) -> bool:
         """Whether a run that has ended with an error saw current rows. If not, the commands must run again."""

@@ -17,6 +17,7 @@ from zkv.gateway.redis.model.row_store import Loaded, RowAddress, RowsByAddress,
 from zkv.gateway.redis.model.rows import field_times, is_metadata
 from zkv.gateway.redis.protocol import limits
 from zkv.limits import SMALL_WORK_BYTES
+from zkv.net import machine
 
 ROW_BYTES: Final = 320  # the memory of a loaded row, besides its value
 _FEW_GUESSES: Final = 0.25  # of the known rows; a run that finds more new keys has paid for its repetition
@@ -38,6 +39,7 @@ class UsedRows:
     - `command` names the command for NewKeys, and `charge` counts the memory in the budget of the process
     - `load_now` pauses the present run until rows are loaded; it is None if the run cannot pause
     - `key_pauses`: for how many more unknown keys a run that can pause does so; it takes further ones as absent
+    - `key_pauses_s`: for how much longer it does so in any case, because other writers can have added a few keys
     - `only_deletes`: the commands are DEL or UNLINK, without watched keys
     """
 
@@ -45,6 +47,7 @@ class UsedRows:
     _loads = 0
     load_now: Callable[[Sequence[RowAddress]], None] | None = None
     key_pauses = 0
+    key_pauses_s = 0.0
 
     def __init__(self, recent: RecentRows | None, new_keys: NewKeys, command: CommandKind) -> None:
         self.recent = recent
@@ -200,6 +203,16 @@ class UsedRows:
             self.recent.loaded({} if self.only_keys else rows)
             self._new_keys.found(self._command, is_new=not any(rows.values()))
         return not has_changed
+
+    def pause_for_key(self, address: RowAddress) -> bool:
+        """Pause the run until an unknown key is loaded. Returns False if the run must take it as absent instead."""
+        if self.load_now is None or (self.key_pauses <= 0 and self.key_pauses_s <= 0):
+            return False
+        began_s = machine.monotonic_s()
+        self.load_now([address])
+        self.key_pauses -= 1
+        self.key_pauses_s -= machine.monotonic_s() - began_s
+        return True
 
     def extend(self, load: Loaded) -> None:
         """Add the rows for which a run has paused. They were not known before. Raises Overloaded."""

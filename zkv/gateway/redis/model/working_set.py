@@ -470,12 +470,9 @@ class WorkingSet:
 
     def _row(self, address: RowAddress) -> StoredRow | None:
         used = self._used
-        if not used.is_known(address):
-            if not used.key_pauses or used.load_now is None:
-                self.guessed[address] = None
-                return None
-            used.key_pauses -= 1
-            self.load([address])
+        if not used.is_known(address) and not (used.load_now and used.pause_for_key(address)):
+            self.guessed[address] = None
+            return None
         return used.assumed[address] if address in used.assumed else used.loaded[address]
 
     def _metadata(self, address: RowAddress) -> StoredRow | None:

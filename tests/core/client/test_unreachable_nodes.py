@@ -100,6 +100,21 @@ def test_unreachable_leader_is_reached_by_forwarding(cluster: FakeCluster) -> No
     assert {address for address, _ in cluster.groups()} <= {"n2:1", "n3:1"}
 
 
+def test_attempt_is_repeated_when_the_node_that_has_forwarded_it_is_elected(cluster: FakeCluster) -> None:
+    key = cluster.key_in(1)
+    cluster.result(ops.get(key))
+    cluster.kill("n1:1")
+    cluster.run(for_ms=1_100)
+    cluster.silent.update(("n2:1", "n3:1"))  # as if they forwarded to the dead leader
+    call = cluster.ask(ops.increment(key))
+    cluster.run(for_ms=50)
+    cluster.silent.clear()
+    ((forwarder, _),) = cluster.groups()
+    cluster.set_leader(1, forwarder.removesuffix(":1"))
+    cluster.run(call, for_ms=10)
+    assert call.outcome == 1
+
+
 def test_resumed_leader_gets_requests_directly(cluster: FakeCluster) -> None:
     key = cluster.key_in(1)
     cluster.result(ops.get(key))

@@ -9,6 +9,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.client.attempts import NEVER, Attempt, SubRequest
+from zkv.core.client.endpoints import RequestTarget
 from zkv.core.client.liveness import LOOK_AGAIN_MS
 from zkv.core.client.request import PIECE, WRITE
 from zkv.core.client.retry_policy import ATTEMPT_MS, deadline_error
@@ -75,9 +76,10 @@ class TimeoutHandler:
         self._retry_all(addresses, "the map marks the node as down", now_ms)
 
     def leaders_moved(self, shard_map: ShardMap, now_ms: int) -> None:
-        """Retry each attempt whose shard is gone from the map, or has a later term that its receiver does not lead."""
+        """Retry each attempt whose shard is gone from the map, or has a new leader that may lack the attempt."""
         for attempt in list(self._in_flight.attempts.values()):
-            if not attempt.superseded and has_leader_moved(attempt.info, attempt.address, shard_map):
+            target = RequestTarget(attempt.address, attempt.forwarding)
+            if not attempt.superseded and has_leader_moved(attempt.info, target, shard_map):
                 self._retry(attempt, "the shard's leader has changed", now_ms)
 
     def send_failed(self, address: str, message: RequestFrame, now_ms: int) -> None:
@@ -228,11 +230,14 @@ class TimeoutHandler:
         return True
 
 
-def has_leader_moved(sent: ShardDescriptor, address: str, shard_map: ShardMap) -> bool:
-    """Whether the shard `sent` is gone from the map, or has a later term with no leader at this address."""
+def has_leader_moved(sent: ShardDescriptor, target: RequestTarget, shard_map: ShardMap) -> bool:
+    """Whether the shard `sent` is gone from the map, or has a later term with no leader at this target.
+
+    A target that may have forwarded the request to the former leader does not have it, even if it leads now.
+    """
     info = shard_map.shards.get(sent.shard)
     if info is None:
         return True
     leader = info.leader_member()
     node = shard_map.nodes.get(leader.node) if leader is not None else None
-    return info.term > sent.term and (node is None or node.address != address)
+    return info.term > sent.term and (target.forwarding or node is None or node.address != target.address)

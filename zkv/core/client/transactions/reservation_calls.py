@@ -63,7 +63,7 @@ class _Call:
 class _Sent(NamedTuple):
     call: _Call
     wanted: _Wanted
-    address: str
+    target: RequestTarget
 
 
 class ReservationCalls:
@@ -165,12 +165,12 @@ class ReservationCalls:
 
     def connection_lost(self, address: str) -> None:
         """Give up the reservations whose requests await a reply from this address."""
-        self._give_up([number for number, sent in self._sent.items() if sent.address == address])
+        self._give_up([number for number, sent in self._sent.items() if sent.target.address == address])
 
     def follow_map(self, shard_map: ShardMap) -> None:
         """Give up the reservations whose requests await a reply from a leader that the map shows as replaced."""
         sent = self._sent.items()
-        self._give_up([number for number, one in sent if has_leader_moved(one.wanted.info, one.address, shard_map)])
+        self._give_up([number for number, one in sent if has_leader_moved(one.wanted.info, one.target, shard_map)])
 
     def _send(self, call: _Call, wanted: _Wanted, budget_ms: int, now_ms: int) -> None:
         holding, info = call.request.holding, wanted.info
@@ -188,7 +188,7 @@ class ReservationCalls:
             keys = [*read, *written, *[start + end for start, end in ranges]]
             size = GROUP_BYTES + sum([len(key) + OPERATION_BYTES for key in keys])
             self._outbox.add_group(target, Reserve(*head, tuple(read), tuple(written), ranges), size)
-            self._sent[self._last_id] = _Sent(call, wanted, target.address)
+            self._sent[self._last_id] = _Sent(call, wanted, target)
             call.unanswered += 1
             ranges = ()
 

@@ -10,6 +10,7 @@ rest on rows that were read for it: see `confirm`.
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from enum import Enum, auto
 from typing import Final, NamedTuple, TypeVar, cast
 
 from zkv.core.client.several_shards import SeveralShards
@@ -48,8 +49,23 @@ from zkv.errors import NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Una
 T = TypeVar("T")
 _WITH_VALUE: Final = (PutIf, PutWithTtl)
 _LOCKED_READ: Final = 20  # rows
-AGAIN: Final = b""  # a result of `commit`: something has changed, so read and compute again
-CONTENDED: Final = SLASH  # a result of `commit`: another write has changed a document or locked a row
+
+
+class CommitStatus(Enum):
+    """How a commit has ended, unless it has met a duplicate key. Only COMMITTED has written anything."""
+
+    COMMITTED = auto()
+    CONTENDED = auto()  # another write has changed a document or locked a row
+    OUTDATED = auto()  # something else has changed, so the caller reads and computes again
+
+
+class DuplicateRow(NamedTuple):
+    """A commit has written nothing, because the row with this `key` had to be new but exists."""
+
+    key: bytes
+
+
+CommitResult = CommitStatus | DuplicateRow
 
 
 class Interfered(Exception):
@@ -248,7 +264,7 @@ def _commit_all(
     fields = commit_fields(state.catalogue.stamp()) if is_stamped else b""
     try:
         operations = [*conditions, *operations_of(collection, changes, owners, fields if journal is None else None)]
-        failed = yield from commit(state, collection, buckets, operations, recorded, in_parts=in_parts)
+        result = yield from commit(state, collection, buckets, operations, recorded, in_parts=in_parts)
     except (OutOfDiskSpace, QuotaExceeded) as error:
         if recorded and error.effect == "none":
             raise NoRoom(error, recorded) from error
@@ -257,15 +273,16 @@ def _commit_all(
         if isinstance(error, DocumentError) and error.code == Code.TransactionTooLarge:
             raise  # smaller batches do not help
         raise Refused(DocumentTooLarge(error.what, Code.BSONObjectTooLarge)) from error
-    if failed is None:
+    if result is CommitStatus.COMMITTED:
         if journal is not None:
             record(journal, collection, changes)
         return
-    for change in changes:
-        if change.after is not None and failed in change.new_keys:
-            raise Refused(duplicate(collection, failed, change.after.document), failed)
+    if isinstance(result, DuplicateRow):
+        for change in changes:
+            if change.after is not None and result.key in change.new_keys:
+                raise Refused(duplicate(collection, result.key, change.after.document), result.key)
     read = {change.key: change.before for change in changes if change.before is not None}
-    raise Contended(read) if failed == CONTENDED and read and not state.is_in_transaction else Interfered
+    raise Contended(read) if result is CommitStatus.CONTENDED and read and not state.is_in_transaction else Interfered
 
 
 def refuse(
@@ -317,11 +334,8 @@ def commit(
     *,
     in_parts: bool = False,
     is_cut: bool = False,
-) -> Steps[bytes | None]:
+) -> Steps[CommitResult]:
     """Send the operations as one atomic write, with the conditions on the index rows and the session rows.
-
-    Returns None on success. Otherwise nothing was written, and the result says why: a key that had to be new but
-    exists, CONTENDED if another write has changed a document or locked a row, or AGAIN for any other change.
 
     `in_parts` lets the write exceed one log entry, which needs locks. Callers allow that only for a single change,
     since several changes can be divided into smaller commits. `is_cut` says that a bucket has turned out to span
@@ -329,7 +343,7 @@ def commit(
     """
     without_row = [(item.write, item.key) for item in recorded if not item.write.has_row(item.key)]
     if without_row and not (yield from store_placeholders(without_row, only_deletes=_only_deletes(operations))):
-        return AGAIN
+        return CommitStatus.OUTDATED
     conditions = [check(collection, bucket) for bucket in buckets]
     rows = [write.row_with(key, outcomes) for write, key, outcomes in recorded]
     puts = [row.put(item.key) for item, row in zip(recorded, rows, strict=True)]
@@ -341,7 +355,7 @@ def commit(
             batch, marks = yield from _in_pieces(state, batch, is_cut=is_cut)
         if any(item.write.must_end or not item.write.is_newest for item in recorded):
             yield from discard_pieces(state, marks)
-            return AGAIN
+            return CommitStatus.OUTDATED
         copies = copy_rows(batch) if collection.has_roots and not state.is_in_transaction else ()
         outcome = yield from requests.written([*batch, *copies] if copies else batch, in_parts=in_parts)
     except SeveralShards as error:
@@ -350,7 +364,7 @@ def commit(
         return (yield from commit(state, collection, buckets, operations, recorded, in_parts=in_parts, is_cut=True))
     except NoSuchTable:  # it was dropped with all documents: begin again in a new one
         state.catalogue.forget(collection.namespace)
-        return AGAIN
+        return CommitStatus.OUTDATED
     if outcome.failed is None:
         versions = outcome.results[len(conditions) :]
         if len(operations) <= limits.CACHED_WRITE_OPERATIONS:
@@ -358,24 +372,37 @@ def commit(
         for item, row, put, version in zip(recorded, rows, puts, versions, strict=False):
             if isinstance(version, int) and version:  # a transaction over several shards returns none
                 item.write.learn(item.key, row._replace(version=version), len(put.value))
-        return None
+        return CommitStatus.COMMITTED
     yield from discard_pieces(state, marks)
-    if outcome.failed == LOCKED:
+    return (yield from _failure(state, collection, batch, outcome.failed, recorded))
+
+
+def _failure(
+    state: StoreState,
+    collection: Collection,
+    batch: Sequence[AtomicOperation],
+    place: int,
+    recorded: Sequence[Recorded],
+) -> Steps[CommitResult]:
+    """Say why the operation at `place` has failed, and refresh the cache that it has shown to be outdated."""
+    if place == LOCKED:
         # A read waits until the outcome of the other transaction is known.
         yield requests.read_rows([cast(PutIf, operation).key for operation in batch[:_LOCKED_READ]])
-        return CONTENDED
-    failed = cast(PutIf, batch[outcome.failed])
+        return CommitStatus.CONTENDED
+    failed = cast(PutIf, batch[place])
     kind = kind_of(failed.key)
     if kind == INDEXES:
         state.catalogue.forget(collection.namespace)
     elif kind == SESSION:
         yield from read_sessions([(item.write, item.key) for item in recorded])
     elif isinstance(failed, PutIf) and not failed.version and kind != PIECE:
-        earlier = (yield from _first_failed(batch[: outcome.failed])) if collection.has_roots else None
-        if earlier is not None and kind_of(earlier.key) == INDEXES:
+        earlier = (yield from _first_failed(batch[:place])) if collection.has_roots else None
+        if earlier is None:
+            return DuplicateRow(failed.key)
+        if kind_of(earlier.key) == INDEXES:
             state.catalogue.forget(collection.namespace)
-        return failed.key if earlier is None else AGAIN if earlier.version else earlier.key
-    return CONTENDED if kind == DOCUMENT else AGAIN
+        return CommitStatus.OUTDATED if earlier.version else DuplicateRow(earlier.key)
+    return CommitStatus.CONTENDED if kind == DOCUMENT else CommitStatus.OUTDATED
 
 
 def _only_deletes(operations: Sequence[AtomicOperation]) -> bool:

@@ -184,8 +184,12 @@ def test_reverse_scan_does_not_read_the_tombstones_below_its_range(tmp_path: Pat
 def test_blocks_of_replaced_files_leave_the_cache(tmp_path: Path) -> None:
     rows = {b"r%04d" % number: VALUE for number in range(1_000)}
     with closing(RocksEngine(tmp_path)) as engine:
-        for _ in range(FLUSHES_PER_COMPACTION):
+        for _ in range(FLUSHES_PER_COMPACTION - 1):
             engine.apply(dict(rows))
             engine.flush()
             assert all(map(engine.get, rows))
+        assert engine.cached_bytes() > 6_000_000
+        # No get runs beside the compaction that this starts: it could keep the old files until the next flush.
+        engine.apply(dict(rows))
+        engine.flush()
         wait_until(lambda: engine.cached_bytes() < 3_000_000, "the cache has dropped the old blocks")

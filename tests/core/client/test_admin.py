@@ -12,6 +12,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.admin import remove_coordinator
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
+from zkv.core.shard.commands import EFFECT_DONE, EFFECT_UNKNOWN
 from zkv.core.shardmap.messages import MapSnapshot, Partitioner
 from zkv.ids import NodeId
 
@@ -261,3 +262,33 @@ def test_change_contains_only_given_arguments() -> None:
 def test_unsuitable_delimiter_is_refused(partitioner: str, delimiter: str, reason: str) -> None:
     with pytest.raises(errors.InvalidRequest, match=reason):
         admin.create_table("shop", 5, partitioner=partitioner, delimiter=delimiter)
+
+
+def test_creation_outlasts_the_wait_of_the_coordinator(cluster: FakeCluster) -> None:
+    original, ready_ms = cluster.reply_to, cluster.now_ms + 25_000
+
+    def slow(address: str, frame: Message) -> Message | None:
+        if isinstance(frame, m.CreateTable) and cluster.now_ms < ready_ms:
+            return m.AdminError(frame.id, "Timeout", "some shards have no leader yet", EFFECT_UNKNOWN)
+        return original(address, frame)
+
+    cluster.reply_to = slow  # type: ignore[method-assign]
+    error = cluster.result(admin.create_table("new", 5 << 20), timeout_ms=12_000)
+    assert (type(error), error.effect) == (errors.Timeout, "unknown")
+    assert "within 12 s: some shards have no leader yet" in error.what
+    assert cluster.result(admin.create_table("new", 5 << 20), timeout_ms=60_000) is None
+    assert cluster.count(m.CreateTable) < 30
+
+
+def test_drop_outlasts_the_wait_of_the_coordinator(cluster: FakeCluster) -> None:
+    cluster.result(admin.create_table("new", 5 << 20))
+    original = cluster.reply_to
+
+    def slow(address: str, frame: Message) -> Message | None:
+        reply = original(address, frame)
+        if isinstance(frame, m.DropTableById) and frame.table_id:
+            return m.AdminError(frame.id, "Timeout", "some replicas are not deleted yet", EFFECT_DONE)
+        return reply
+
+    cluster.reply_to = slow  # type: ignore[method-assign]
+    assert cluster.result(admin.drop_table("new")) is None

@@ -190,7 +190,7 @@ class AdminCalls:
         """End a rejected command with the coordinator's error, or retry it after an Unavailable that is not "done".
 
         NoSuchTable does not end a drop whose earlier attempt may have dropped the table, or which must look up the
-        table's id again.
+        table's id again. A Timeout does not end a change that may have begun, because the caller may wait longer.
         """
         call = self._in_flight.pop(answer.id, None)
         if call is None:
@@ -203,6 +203,10 @@ class AdminCalls:
             self._await_removal(call, now_ms)  # an earlier attempt has dropped the table
         elif kind is NoSuchTable and call.table and not isinstance(call.request.command, m.DropTableById):
             self._continue_drop(call, TableId(0), now_ms)  # another client was faster, and may have created a table
+        elif kind is Timeout and effect == "done" and call.table:
+            self._await_removal(call, now_ms)
+        elif kind is Timeout and effect == "unknown":
+            call.maybe_applied, call.detail = True, answer.what
         elif kind is Unavailable and effect != "done":
             call.maybe_applied = call.maybe_applied or effect == "unknown"
             call.detail = answer.what

@@ -276,8 +276,10 @@ REPAIRS_PER_NODE_MAX = 8  # One node rebuilds this many lost replicas at a time,
 
 # Splits of shards of range tables. The cluster settings can change these defaults.
 SPLIT_BYTES = 1024 * 1024 * 1024  # Larger shards are split. This size doubles as the cluster gets more shards.
-# With the default split size, a range table with few shards, a collection and a Redis key already split at this size.
+# With the default split size, a range table with few shards and a Redis key already split at this size.
 EARLY_SPLIT_BYTES = 64 * 1024 * 1024
+# With the default split size, a bucket of documents stays in one shard up to this size, with its indexes.
+BUCKET_CUT_BYTES = 4 * 1024 * 1024 * 1024
 # The split size doubles each time the cluster gains this many shards for each node.
 SPLIT_DOUBLING_SHARDS_PER_NODE = 256
 # The size at which shards split doubles each time the cluster gains 256 shards for each node, or this many shards if

@@ -44,6 +44,7 @@ CONCURRENT_SPLITS_MAX: Final = 4  # size and load splits that run at a time in t
 OVERGROWN: Final = 2
 HOT_SHARE: Final = 0.6  # of the average request rate of a node; two evenly loaded shards for each node stay below it
 HOT_SHARDS_MAX: Final = 2_048  # a table with this number of shards is split by size only
+_DOCUMENTS: Final = "documents"  # the table of the collections
 
 
 class SplitScheduler:
@@ -176,10 +177,16 @@ class SplitScheduler:
         table = state.map.table(name)
         shards = state.map.shards_of(table.table) if table is not None else ()
         sizes = [size for info in shards if (size := self.latest.get(info.shard)) is not None]
-        return tuple(
-            ShardSize(size.shard, size.bytes, 0 < self._early_size < size.bytes and _is_one_group(size, state.map))
-            for size in sizes
-        )
+        return tuple(ShardSize(size.shard, size.bytes, self._needs_cut(name, size, state)) for size in sizes)
+
+    def _needs_cut(self, table: str, size: ShardStats, state: CoordinatorState) -> bool:
+        """Whether the shard has one key group, which has outgrown it.
+
+        A cut makes each write of documents a two-phase commit. So a bucket stays whole while its shard can be copied.
+        """
+        is_late = table == _DOCUMENTS and not state.is_split_size_set and size.shard not in self._too_fast
+        above = max(limits.BUCKET_CUT_BYTES, self._split_size) if is_late else self._early_size
+        return 0 < above < size.bytes and _is_one_group(size, state.map)
 
     def kept_and_recomputed(self, state: CoordinatorState) -> tuple[dict[str, object], dict[str, object]]:
         """Return the values that each report updates, and the same values computed afresh.

@@ -1,7 +1,7 @@
 """Asks the coordinator to cut collections into shards: when they have outgrown one, and after `shardCollection`.
 
 The size at which a collection is too large is not decided here. The coordinator reports a bucket as oversized when it
-fills a shard above `early_size`: see `sizes_of` in `zkv.core.coordinator.schedulers.splits`. This module decides
+has outgrown its shard: see `sizes_of` in `zkv.core.coordinator.schedulers.splits`. This module decides
 whether the collection may be cut, and gives it its bucket roots first.
 """
 

@@ -1,4 +1,4 @@
-"""Starts a real Redis or MongoDB server on loopback, with its data in a temporary directory."""
+"""Starts a real Redis or MongoDB server on loopback, by default with its data in a temporary directory."""
 
 import os
 import shutil
@@ -8,8 +8,10 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import pymongo
+from pymongo.errors import OperationFailure
 
 from zkv.testing.ports import ClaimedPorts
 
@@ -35,27 +37,39 @@ def redis_server() -> Iterator[int]:
 
 
 @contextmanager
-def mongod() -> Iterator[int]:
-    """Yield the port of an empty replica set with one member."""
-    options = ["--bind_ip", "127.0.0.1", "--nounixsocket", "--replSet", "rs0", "--wiredTigerCacheSizeGB", "0.25"]
-    with _running("mongod", *options, "--setParameter", "enableTestCommands=1", "--dbpath") as port:
+def mongod(data: Path | None = None, cache_gb: float = 0.25) -> Iterator[int]:
+    """Yield the port of a replica set with one member. It is empty, unless `data` is from an earlier run."""
+    options = ["--bind_ip", "127.0.0.1", "--nounixsocket", "--replSet", "rs0", "--wiredTigerCacheSizeGB", str(cache_gb)]
+    with _running("mongod", *options, "--setParameter", "enableTestCommands=1", "--dbpath", data=data) as port:
         client: pymongo.MongoClient[dict[str, object]]
         with pymongo.MongoClient("127.0.0.1", port, directConnection=True) as client:
             members = [{"_id": 0, "host": f"127.0.0.1:{port}"}]
-            client.admin.command("replSetInitiate", {"_id": "rs0", "members": members})
+            if client.local.list_collection_names(filter={"name": "oplog.rs"}):  # the member had another port
+                wait_until(lambda: _is_reconfigured(client, members), "mongod has read its configuration")
+            else:
+                client.admin.command("replSetInitiate", {"_id": "rs0", "members": members})
             wait_until(lambda: client.admin.command("hello")["isWritablePrimary"], "mongod is the primary")
         yield port
 
 
+def _is_reconfigured(client: pymongo.MongoClient[dict[str, object]], members: object) -> bool:
+    try:
+        client.admin.command("replSetReconfig", {"_id": "rs0", "version": 1, "members": members}, force=True)
+    except OperationFailure:
+        return False
+    return True
+
+
 @contextmanager
-def _running(name: str, *options: str) -> Iterator[int]:
+def _running(name: str, *options: str, data: Path | None = None) -> Iterator[int]:
     """Run a server. Its last option takes the data directory."""
     program = find(name)
     if program is None:
         raise FileNotFoundError(missing(name))
     with tempfile.TemporaryDirectory(prefix=f"zkv-{name}-") as directory, ClaimedPorts(1) as reserved:
         (port,) = reserved.ports
-        with subprocess.Popen([program, "--port", str(port), *options, directory], stdout=subprocess.DEVNULL) as server:
+        command = [program, "--port", str(port), *options, str(data or directory)]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as server:
             try:
                 wait_until(lambda: server.poll() is not None or _listens(port), f"{name} listens")
                 assert server.poll() is None, f"{name} has ended with status {server.returncode}"

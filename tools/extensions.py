@@ -84,7 +84,7 @@ _CALLED: Final = (
     "core/client/operations.py",
     "core/client/admin.py",
     "core/client/durations.py",
-    "core/client/codec_diagnosis.py",
+    *("core/client/codec_diagnosis.py", "core/client/codec_types.py"),
     "core/client/changefeeds/cursor.py",
     *("core/client/paging.py", "core/client/read_views/reading.py"),  # their heirs are iterators
     "core/client/scan.py",

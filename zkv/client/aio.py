@@ -4,7 +4,7 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from functools import cached_property, partial
-from types import TracebackType
+from types import TracebackType, UnionType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
 from zkv.client import guards
@@ -250,6 +250,8 @@ class AsyncClient:
     def table(self, name: str, *, codec: type[T]) -> AsyncTable[T]: ...
     @overload
     def table(self, name: str, *, codec: Codec[T]) -> AsyncTable[T]: ...
+    @overload
+    def table(self, name: str, *, codec: UnionType | type[Any]) -> AsyncTable[Any]: ...
     def table(self, name: str, *, codec: AnyCodec = "bytes") -> AsyncTable[Any]:
         return AsyncTable(self, name, codec)
 
@@ -265,6 +267,8 @@ class AsyncClient:
     def queue(self, name: str, *, codec: type[T], **options: Unpack[QueueOptions]) -> AsyncQueue[T]: ...
     @overload
     def queue(self, name: str, *, codec: Codec[T], **options: Unpack[QueueOptions]) -> AsyncQueue[T]: ...
+    @overload
+    def queue(self, name: str, *, codec: UnionType | type[Any], **options: Unpack[QueueOptions]) -> AsyncQueue[Any]: ...
     def queue(
         self,
         name: str,

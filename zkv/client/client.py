@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import cached_property, partial
-from types import TracebackType
+from types import TracebackType, UnionType
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
 from zkv.client import guards
@@ -264,11 +264,14 @@ class Client:
     def table(self, name: str, *, codec: type[T]) -> Table[T]: ...
     @overload
     def table(self, name: str, *, codec: Codec[T]) -> Table[T]: ...
+    @overload
+    def table(self, name: str, *, codec: UnionType | type[Any]) -> Table[Any]: ...
     def table(self, name: str, *, codec: AnyCodec = "bytes") -> Table[Any]:
         """Return a handle with the name of a table and a codec: `users = client.table("users", codec="json")`.
 
-        `codec`: "bytes", "text", "json", "msgpack", a type such as a dataclass (stored as JSON), or an object with
-        `encode` and `decode`. This sends no request, and does not create the table. See docs/guides/tables.md.
+        `codec`: "bytes", "text", "json", "msgpack", a type such as a dataclass or pydantic model (stored as JSON), or
+        an object with `encode` and `decode`. This sends no request, and does not create the table.
+        See docs/guides/tables.md.
         """
         return Table(self, name, codec)
 
@@ -284,6 +287,8 @@ class Client:
     def queue(self, name: str, *, codec: type[T], **options: Unpack[QueueOptions]) -> Queue[T]: ...
     @overload
     def queue(self, name: str, *, codec: Codec[T], **options: Unpack[QueueOptions]) -> Queue[T]: ...
+    @overload
+    def queue(self, name: str, *, codec: UnionType | type[Any], **options: Unpack[QueueOptions]) -> Queue[Any]: ...
     def queue(
         self,
         name: str,

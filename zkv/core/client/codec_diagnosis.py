@@ -69,10 +69,18 @@ def _parts(value: Any) -> dict[tuple[bool, Any], Any] | None:
         return {(False, key): item for key, item in value.items()}
     if isinstance(value, list | tuple):
         return {(False, index): item for index, item in enumerate(value)}
+    fields = fields_of(value)
+    return None if fields is None else {(True, name): field for name, field in fields.items()}
+
+
+def fields_of(value: Any) -> dict[str, Any] | None:
+    """Return the fields of a Struct, dataclass or pydantic model by name, or None for any other value."""
     if isinstance(value, msgspec.Struct):
-        return {(True, name): getattr(value, name) for name in value.__struct_fields__}
+        return msgspec.structs.asdict(value)
     if dataclasses.is_dataclass(type(value)):
-        return {(True, field.name): getattr(value, field.name) for field in dataclasses.fields(value)}
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if hasattr(type(value), "model_fields_set"):
+        return {**{name: getattr(value, name) for name in type(value).model_fields}, **(value.model_extra or {})}
     return None
 
 

@@ -4,11 +4,14 @@ The built-in codecs refuse a value that they would not return as it was given.
 """
 
 from collections.abc import Callable
-from typing import Any, Final, Generic, Literal, Protocol, TypeAlias, TypeVar, get_origin, runtime_checkable
+from functools import lru_cache
+from types import UnionType
+from typing import Any, Final, Generic, Literal, Protocol, TypeAlias, TypeVar, runtime_checkable
 
 import msgspec
 
 from zkv.core.client.codec_diagnosis import ENCODING_ERRORS, changed_part, kind_of, refused_part
+from zkv.core.client.codec_types import Functions, is_type, json_functions
 from zkv.errors import CodecError, InvalidRequest
 
 T = TypeVar("T")
@@ -25,7 +28,7 @@ class Codec(Protocol[T]):
         """Return the value of stored bytes."""
 
 
-AnyCodec: TypeAlias = Literal["bytes", "text", "json", "msgpack"] | type[Any] | Codec[Any]
+AnyCodec: TypeAlias = Literal["bytes", "text", "json", "msgpack"] | type[Any] | UnionType | Codec[Any]
 
 
 class _Refused(ValueError):
@@ -72,25 +75,30 @@ class ValueCodec(Generic[T]):
         return CodecError(what, table=self._table, key=key, advice=advice)
 
 
-_Functions: TypeAlias = tuple[Callable[[Any], bytes], Callable[[bytes], Any]]
-
-
-def _functions(codec: AnyCodec) -> _Functions:
+def _functions(codec: AnyCodec) -> Functions:
     if isinstance(codec, str):
         if codec in _NAMED:
             return _NAMED[codec]
-    elif isinstance(codec, type) or get_origin(codec) is not None:
+    elif is_type(codec):
         try:
-            return _checked("JSON", msgspec.json.encode, msgspec.json.Decoder(codec).decode)
+            return _of_class(codec) if isinstance(codec, type) else _of_type(codec)
         except (TypeError, NameError) as error:
-            raise InvalidRequest(f"{codec!r} cannot be a codec: {error}") from error
-    elif isinstance(codec, Codec):
+            advice = "use a dataclass, a pydantic model, or an object (not a class) with `encode` and `decode`"
+            raise InvalidRequest(f"{codec!r} cannot be a codec: {error}", advice=advice) from error
+    elif isinstance(codec, Codec) and all(map(callable, (codec.encode, codec.decode))):
         return codec.encode, codec.decode
     kinds = '"bytes", "text", "json", "msgpack", a type, or an object with `encode` and `decode`'
     raise InvalidRequest(f"a codec is {kinds}, not {codec!r}")
 
 
-def _checked(name: str, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any]) -> _Functions:
+def _of_type(kind: object) -> Functions:
+    return _checked("JSON", *json_functions(kind))
+
+
+_of_class: Final[Callable[[Any], Functions]] = lru_cache(256)(_of_type)  # some programs make a handle for each call
+
+
+def _checked(name: str, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any]) -> Functions:
     def encode_exactly(value: object) -> bytes:
         try:
             data = encode(value)
@@ -123,7 +131,7 @@ def _text(value: object) -> bytes:
     return value.encode()
 
 
-_NAMED: Final[dict[str, _Functions]] = {
+_NAMED: Final[dict[str, Functions]] = {
     "bytes": (_bytes, bytes),
     "text": (_text, bytes.decode),
     "json": _checked("JSON", msgspec.json.encode, msgspec.json.decode),

@@ -3,10 +3,10 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Sequence
 from functools import partial
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
 from zkv.client.async_metering import run_metered
-from zkv.client.async_transaction import awaitable
+from zkv.client.async_transaction import AsyncTransaction, transact
 from zkv.client.documents import (
     Collection,
     CollectionAttributes,
@@ -15,38 +15,54 @@ from zkv.client.documents import (
     DocumentCursor,
     Scope,
     like,
+    require_kind,
     strict,
-    timed_out,
 )
-from zkv.client.runners import AsyncAsk, submit
+from zkv.client.runners import AsyncAsk, run_async, submit
 from zkv.client.shared_methods import twin_of
-from zkv.client.transaction import attempts_of
+from zkv.client.transaction import require_no_generator
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
-from zkv.core.client.transactions.transaction import require_awaited
 from zkv.documents.methods import CollectionMethods, CursorReader, Projection, QueryBuilder, SortSpec, Spec
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.transactions.transaction import DocumentTransaction
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
-async def run(ask: AsyncAsk, steps: Steps[T]) -> T:
+async def run(ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = None) -> T:
     """Run the steps of an operation on documents in time slices, so that other tasks run, and return its result."""
-    return await run_metered(steps, partial(submit, ask))
+    return await run_metered(steps, partial(submit, ask, timeout_s=timeout_s))
 
 
 async def _run(scope: Scope[AsyncAsk], steps: Steps[T]) -> T:
-    async with scope.running:
-        return await run(scope.ask, scope.within(steps))
+    if scope.run_joined is None:
+        return await run(scope.ask, steps)
+    return cast(T, await scope.run_joined(scope.ask, steps))
 
 
-async def _commit(scope: Scope[AsyncAsk], transaction: DocumentTransaction) -> None:
-    async with scope.running:
-        require_awaited(scope.unawaited)
-        await run(scope.ask, transaction.commit())
+class _InOrder:
+    """Runs the operations on the documents of a transaction, and its commit, one after the other."""
+
+    def __init__(self) -> None:
+        self._running = asyncio.Lock()
+
+    async def run(self, ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = None) -> T:
+        async with self._running:
+            return await run(ask, steps, timeout_s)
+
+
+def _within(scope: Scope[AsyncAsk], txn: AsyncTransaction) -> Scope[AsyncAsk]:
+    require_kind(txn, AsyncTransaction)
+    if txn._run is run_async:
+        txn._run = _InOrder().run
+    return scope.within(txn)
+
+
+def _unawaited(owner: "AsyncDatabase | AsyncCollection", *_: object) -> list[str] | None:
+    buffer = owner._scope.buffer
+    return None if buffer is None else buffer.unawaited
 
 
 @twin_of(Database)
@@ -69,31 +85,29 @@ class AsyncDatabase:
     async def list_collection_names(self) -> list[str]:
         return [one["name"] for one in await _run(self._scope, self._scope.store().list_collections(self.name))]
 
+    @awaited_before_commit("database", _unawaited)
     @strict
     async def create_collection(self, name: str, *, sharded: bool = False) -> "AsyncCollection":
         await _run(self._scope, self._scope.store().create_collection(Namespace(self.name, name), is_sharded=sharded))
         return self[name]
 
+    @awaited_before_commit("database", _unawaited)
     @strict
     async def drop_collection(self, name: str) -> None:
         await self[name].drop()
 
+    def within(self, txn: AsyncTransaction) -> "AsyncDatabase":
+        return AsyncDatabase(_within(self._scope, txn), self.name)
+
     async def transact(self, change: "Callable[[AsyncDatabase], Awaitable[T]]", *, timeout_s: Duration = 5.0) -> T:
-        attempts = attempts_of(change, timeout_s)
-        transaction = None
-        for pause_s in attempts.pauses():
-            await asyncio.sleep(pause_s)
-            scope, transaction = self._scope.begin(attempts, transaction)
-            scope = scope._replace(running=asyncio.Lock(), unawaited=[])
-            try:
-                with attempts.repeating(transaction.is_conflict):
-                    result = await awaitable(change(AsyncDatabase(scope, self.name)))
-                    await _commit(scope, transaction)
-                    return result
-            finally:
-                if transaction.repeated is not None:
-                    await run(scope.ask, transaction.repeated.release())
-        raise timed_out(transaction)
+        self._scope.require_no_transaction()
+        require_no_generator(change)
+
+        def attempt(txn: AsyncTransaction) -> Awaitable[T]:
+            txn._timeout_s = None  # each request has the client's timeout
+            return change(self.within(txn))
+
+        return await transact(self._scope.ask, attempt, timeout_s)
 
 
 def _awaited(
@@ -108,7 +122,7 @@ def _awaited(
 def _write(
     source: Callable[Concatenate[CollectionMethods, P], Steps[T]],
 ) -> Callable[Concatenate["AsyncCollection", P], Coroutine[Any, Any, T]]:
-    return awaited_before_commit("collection", lambda collection, *_: collection._scope.unawaited)(_awaited(source))
+    return awaited_before_commit("collection", _unawaited)(_awaited(source))
 
 
 @twin_of(Collection)
@@ -127,10 +141,13 @@ class AsyncCollection(CollectionAttributes[AsyncAsk]):
     find_one_and_delete = _write(CollectionMethods.find_one_and_delete)
     count_documents = _awaited(CollectionMethods.count_documents)
     distinct = _awaited(CollectionMethods.distinct)
-    create_index = _awaited(CollectionMethods.create_index)
-    drop_index = _awaited(CollectionMethods.drop_index)
+    create_index = _write(CollectionMethods.create_index)
+    drop_index = _write(CollectionMethods.drop_index)
     index_information = _awaited(CollectionMethods.index_information)
-    drop = _awaited(CollectionMethods.drop)
+    drop = _write(CollectionMethods.drop)
+
+    def within(self, txn: AsyncTransaction) -> "AsyncCollection":
+        return AsyncCollection(_within(self._scope, txn), self._namespace)
 
     @strict
     def find(

@@ -13,9 +13,10 @@ from zkv.client.shared_methods import twin_of
 from zkv.client.transaction import Transaction, attempts_of
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes
+from zkv.core.client.transactions import reserved_attempt
 from zkv.core.client.transactions.hot_rows import HotRows
 from zkv.core.client.transactions.reservation import Reservation
-from zkv.core.client.transactions.reserved_attempt import repeat
+from zkv.core.client.transactions.retry_rules import Attempts
 from zkv.core.client.transactions.transaction import TransactionBuffer, scan_range
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest
@@ -32,6 +33,7 @@ class AsyncTransaction(TransactionWrites):
         super().__init__()
         self._ask = guards.in_this_process(ask)
         self._timeout_s = timeout_s
+        self._run = run_async  # for steps that can include documents, which replace it when they join
         self._blocks: list[TransactionBlock] = []
 
     async def get(self, key: Bytes, *, table: str = "default", check: bool = True) -> bytes | None:
@@ -53,10 +55,10 @@ class AsyncTransaction(TransactionWrites):
         return await run_async(self._ask, self._buffer.scan(table, *scan_range(start, end, prefix)), self._timeout_s)
 
     async def commit(self) -> None:
-        await run_async(self._ask, self._buffer.run_commit(), self._timeout_s)
+        await self._run(self._ask, self._buffer.run_commit(), self._timeout_s)
 
     async def has_conflict(self) -> bool:
-        return await run_async(self._ask, self._buffer.has_conflict(), self._timeout_s)
+        return await self._run(self._ask, self._buffer.has_conflict(), self._timeout_s)
 
     async def __aenter__(self) -> Self:
         self._blocks.append(TransactionBlock(asyncio.current_task()))
@@ -67,7 +69,7 @@ class AsyncTransaction(TransactionWrites):
     ) -> None:
         if self._blocks:
             self._blocks.pop().close()
-        await run_async(self._ask, self._buffer.leave(error), self._timeout_s)
+        await self._run(self._ask, self._buffer.leave(error), self._timeout_s)
 
 
 async def transact(
@@ -85,7 +87,7 @@ async def transact(
             reservation = hot.begin(getattr(function, "__code__", None), buffer, attempts, machine.monotonic_s())
         with attempts.repeating(buffer.is_conflict):
             if reservation is not None:
-                return await _reserving(transaction, function, last, reservation)
+                return await _reserving(transaction, function, last, reservation, attempts)
             async with transaction:
                 return await awaitable(function(transaction))
         last = buffer
@@ -99,15 +101,16 @@ async def _reserving(
     function: Callable[[AsyncTransaction], Awaitable[T]],
     last: TransactionBuffer | None,
     reservation: Reservation,
+    attempts: Attempts,
 ) -> T:
     try:
         async with transaction:
             if last is not None:
-                steps = repeat(transaction._buffer, last, reservation)
+                steps = reserved_attempt.begin(transaction._buffer, last, reservation, attempts)
                 await run_async(transaction._ask, steps, transaction._timeout_s)
             return await awaitable(function(transaction))
     finally:
-        await run_async(transaction._ask, reservation.release())
+        await transaction._run(transaction._ask, reserved_attempt.end(transaction._buffer, reservation))
 
 
 def awaitable(result: Awaitable[T]) -> Awaitable[T]:

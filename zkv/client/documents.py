@@ -4,23 +4,21 @@ The methods are defined in `zkv.documents.methods`.
 """
 
 import inspect
-import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import wraps
-from typing import Any, Concatenate, Generic, NamedTuple, ParamSpec, TypeVar, cast, get_args
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, NamedTuple, ParamSpec, TypeVar, cast, get_args
 
 from bson import ObjectId
 
 from zkv.client import guards, runners
 from zkv.client.runners import Ask
 from zkv.client.shared_methods import defined_by
-from zkv.client.transaction import attempts_of, finished
+from zkv.client.transaction import Transaction, require_no_generator, transact
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
-from zkv.core.client.transactions.retry_rules import Attempts
+from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.documents.environment import Environment
-from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, WriteConflict, refusal_for
+from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, refusal_for
 from zkv.documents.meter import CURRENT, Meter
 from zkv.documents.methods import (
     CollectionMethods,
@@ -34,9 +32,12 @@ from zkv.documents.methods import (
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.bson_codec import Document as Document
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.transactions.repetitions import Repetition
-from zkv.documents.store.transactions.transaction import DocumentTransaction
+from zkv.documents.store.transactions.joined import join
+from zkv.errors import InvalidRequest
 from zkv.net import machine
+
+if TYPE_CHECKING:
+    from zkv.client.async_transaction import AsyncTransaction
 
 A = TypeVar("A", bound=Callable[..., Any])  # the `ask` of a client
 F = TypeVar("F", bound=Callable[..., Any])
@@ -57,50 +58,52 @@ def new_store() -> DocumentStore:
 class Scope(NamedTuple, Generic[A]):
     """The context in which document operations run: a client, or one attempt of a transaction.
 
-    `ask` submits requests, and `store` returns the document store. In a transaction of an asyncio client, `running` is
-    a lock that lets one operation run at a time.
+    `ask` submits requests, and `client_store` returns the client's document store. In a transaction, `buffer` is that
+    of the attempt, and `run_joined` runs an operation in it.
     """
 
     ask: A
-    store: Callable[[], DocumentStore]
-    transaction: DocumentTransaction | None = None
-    running: AbstractAsyncContextManager[None] = nullcontext()
-    unawaited: list[str] | None = None  # in a transaction of an asyncio client: the writes that have not ended yet
+    client_store: Callable[[], DocumentStore]
+    buffer: TransactionBuffer | None = None
+    run_joined: Callable[[A, Steps[Any]], Any] | None = None
 
-    def within(self, steps: Steps[T]) -> Steps[T]:
-        """Make the operation a part of the scope's transaction, if there is one."""
-        return steps if self.transaction is None else self.transaction.within(steps)
+    def store(self) -> DocumentStore:
+        """Return the store for an operation that begins now. Raises InvalidRequest if the transaction has ended."""
+        return self.client_store() if self.buffer is None else join(self.buffer, self.client_store()).store
 
     def in_this_process(self) -> "Scope[A]":
         """Return a copy of the scope that raises Forked in a forked child. Cursors use it."""
         return self._replace(ask=guards.in_this_process(self.ask))
 
-    def begin(self, attempts: Attempts, last: DocumentTransaction | None) -> tuple["Scope[A]", DocumentTransaction]:
-        """Begin the next attempt of a transaction, and return its scope and the attempt. `last` is the one before.
+    def within(self, txn: "Transaction | AsyncTransaction") -> "Scope[A]":
+        """Return the scope of a transaction, which has that transaction's client and timeout."""
+        joined = join(txn._buffer, self.client_store())
 
-        Raises DocumentError if this scope is already that of a transaction.
-        """
-        if self.transaction is not None:
+        def run_joined(ask: A, steps: Steps[Any]) -> Any:
+            return txn._run(ask, joined.within(txn._buffer, steps), txn._timeout_s)
+
+        return self._replace(ask=cast(A, txn._ask), buffer=txn._buffer, run_joined=run_joined)
+
+    def require_no_transaction(self) -> None:
+        """Raise DocumentError if this is the scope of a transaction."""
+        if self.buffer is not None:
             raise DocumentError("a transaction cannot have another one within it", Code.IllegalOperation)
-        repeats = None if last is None else Repetition(last.history(), attempts.reservation)
-        transaction = self.store().begin_transaction(None, repeats)
-        return Scope(guards.in_this_process(self.ask), lambda: transaction.store, transaction), transaction
 
 
-def timed_out(last: DocumentTransaction | None) -> WriteConflict:
-    """Return the WriteConflict that `transact` raises at its timeout, with the cause of the last conflict."""
-    reason = f" ({last.conflict})" if last is not None and last.conflict else ""
-    return WriteConflict(f"other writes interfered until the timeout{reason}")
+def require_kind(txn: object, kind: type) -> None:
+    """Raise InvalidRequest unless the argument of `within` is a transaction of this class."""
+    if not isinstance(txn, kind):
+        raise InvalidRequest(f"within needs a transaction of the same kind of client, not {type(txn).__name__}")
 
 
-def run(ask: Ask, steps: Steps[T]) -> T:
+def run(ask: Ask, steps: Steps[T], timeout_s: Duration | None = None) -> T:
     """Run the steps of an operation on documents in this thread, and return its result.
 
     If the operation exceeds a limit of Python, such as the depth of recursion, this raises DocumentError.
     """
     token = CURRENT.set(Meter())
     try:
-        return runners.run(ask, steps)
+        return runners.run(ask, steps, timeout_s)
     except LIMITS_OF_PYTHON as exceeded:
         raise refusal_for(exceeded) from None
     finally:
@@ -176,6 +179,13 @@ class Database:
         """Drop a collection with its documents and indexes, if it exists."""
         self[name].drop()
 
+    def within(self, txn: Transaction) -> "Database":
+        """Return this database in a transaction: `shop.within(txn).orders.insert_one(order)`.
+
+        Its operations commit together with the transaction's rows, jobs and other databases.
+        """
+        return Database(_within(self._scope, txn), self.name)
+
     def transact(self, change: "Callable[[Database], T]", *, timeout_s: Duration = 5.0) -> T:
         """Call `change(database)` in a transaction and commit; repeat both if another write interferes.
 
@@ -184,24 +194,24 @@ class Database:
         (WriteConflict) that is also a Conflict. It raises InvalidRequest if the synchronous client gets an async
         function, or the asyncio client one that is not async.
         """
-        attempts = attempts_of(change, timeout_s)
-        transaction = None
-        for pause_s in attempts.pauses():
-            time.sleep(pause_s)
-            scope, transaction = self._scope.begin(attempts, transaction)
-            try:
-                with attempts.repeating(transaction.is_conflict):
-                    result = finished(change(Database(scope, self.name)))
-                    run(scope.ask, transaction.commit())
-                    return result
-            finally:
-                if transaction.repeated is not None:
-                    run(scope.ask, transaction.repeated.release())
-        raise timed_out(transaction)
+        self._scope.require_no_transaction()
+        require_no_generator(change)
+
+        def attempt(txn: Transaction) -> T:
+            txn._timeout_s = None  # each request has the client's timeout
+            return change(self.within(txn))
+
+        return transact(self._scope.ask, attempt, timeout_s)
+
+
+def _within(scope: Scope[Ask], txn: Transaction) -> Scope[Ask]:
+    require_kind(txn, Transaction)
+    txn._run = run
+    return scope.within(txn)
 
 
 def _run(scope: Scope[Ask], steps: Steps[T]) -> T:
-    return run(scope.ask, scope.within(steps))
+    return run(scope.ask, steps) if scope.run_joined is None else cast(T, scope.run_joined(scope.ask, steps))
 
 
 def _blocking(
@@ -235,6 +245,10 @@ class Collection(CollectionAttributes[Ask]):
     drop_index = _blocking(CollectionMethods.drop_index)
     index_information = _blocking(CollectionMethods.index_information)
     drop = _blocking(CollectionMethods.drop)
+
+    def within(self, txn: Transaction) -> "Collection":
+        """Return this collection in a transaction: `orders.within(txn).insert_one(order)`."""
+        return Collection(_within(self._scope, txn), self._namespace)
 
     @strict
     def find(

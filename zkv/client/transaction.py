@@ -5,16 +5,17 @@ import time
 from collections.abc import Callable, Iterable
 from threading import get_ident
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Protocol, Self, TypeVar
 
 from zkv.client import guards
 from zkv.client.open_blocks import TransactionBlock
 from zkv.client.runners import Ask, run
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes
+from zkv.core.client.steps import Steps
+from zkv.core.client.transactions import reserved_attempt
 from zkv.core.client.transactions.hot_rows import HotRows
 from zkv.core.client.transactions.reservation import Reservation
-from zkv.core.client.transactions.reserved_attempt import repeat
 from zkv.core.client.transactions.retry_rules import Attempts
 from zkv.core.client.transactions.transaction import TransactionBuffer, scan_range
 from zkv.core.client.transactions.writes import TransactionWrites
@@ -22,6 +23,10 @@ from zkv.errors import InvalidRequest
 from zkv.net import machine
 
 T = TypeVar("T")
+
+
+class _Run(Protocol):
+    def __call__(self, ask: Ask, steps: Steps[T], timeout_s: Duration | None = None) -> T: ...
 
 
 class Transaction(TransactionWrites):
@@ -36,6 +41,7 @@ class Transaction(TransactionWrites):
         super().__init__()
         self._ask = guards.in_this_process(ask)
         self._timeout_s = timeout_s
+        self._run: _Run = run  # for steps that can include documents, which replace it when they join
         self._blocks: list[TransactionBlock] = []
 
     def get(self, key: Bytes, *, table: str = "default", check: bool = True) -> bytes | None:
@@ -69,11 +75,11 @@ class Transaction(TransactionWrites):
         Conflict means that a row that was read has changed, or that another transaction uses the same rows.
         ConditionFailed means that a condition does not hold. After either error, nothing was written.
         """
-        run(self._ask, self._buffer.run_commit(), self._timeout_s)
+        self._run(self._ask, self._buffer.run_commit(), self._timeout_s)
 
     def has_conflict(self) -> bool:
         """Ask the cluster whether something that was read has changed since."""
-        return run(self._ask, self._buffer.has_conflict(), self._timeout_s)
+        return self._run(self._ask, self._buffer.has_conflict(), self._timeout_s)
 
     def __enter__(self) -> Self:
         self._blocks.append(TransactionBlock(get_ident()))
@@ -84,7 +90,7 @@ class Transaction(TransactionWrites):
     ) -> None:
         if self._blocks:
             self._blocks.pop().close()
-        run(self._ask, self._buffer.leave(error), self._timeout_s)
+        self._run(self._ask, self._buffer.leave(error), self._timeout_s)
 
 
 def transact(ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration, hot: HotRows | None = None) -> T:
@@ -100,7 +106,7 @@ def transact(ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration
             reservation = hot.begin(getattr(function, "__code__", None), buffer, attempts, machine.monotonic_s())
         with attempts.repeating(buffer.is_conflict):
             if reservation is not None:
-                return _reserving(transaction, function, last, reservation)
+                return _reserving(transaction, function, last, reservation, attempts)
             with transaction:
                 return finished(function(transaction))
         last = buffer
@@ -114,22 +120,28 @@ def _reserving(
     function: Callable[[Transaction], T],
     last: TransactionBuffer | None,
     reservation: Reservation,
+    attempts: Attempts,
 ) -> T:
     try:
         with transaction:
             if last is not None:
-                steps = repeat(transaction._buffer, last, reservation)
+                steps = reserved_attempt.begin(transaction._buffer, last, reservation, attempts)
                 run(transaction._ask, steps, transaction._timeout_s)
             return finished(function(transaction))
     finally:
-        run(transaction._ask, reservation.release())
+        transaction._run(transaction._ask, reserved_attempt.end(transaction._buffer, reservation))
 
 
 def attempts_of(function: Callable[..., Any], timeout_s: Duration) -> Attempts:
-    """Return the retry schedule for a transaction. Raises InvalidRequest for a generator, whose body would not run."""
+    """Check the function of a transaction, and return its retry schedule."""
+    require_no_generator(function)
+    return Attempts(seconds(timeout_s, "timeout_s"), machine.monotonic_s, machine.random)
+
+
+def require_no_generator(function: Callable[..., Any]) -> None:
+    """Raise InvalidRequest if the function of a transaction is a generator, whose body would not run."""
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise InvalidRequest("the function of a transaction cannot be a generator", advice="return a list")
-    return Attempts(seconds(timeout_s, "timeout_s"), machine.monotonic_s, machine.random)
 
 
 def finished(result: T) -> T:

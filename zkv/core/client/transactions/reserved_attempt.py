@@ -7,21 +7,39 @@ reservation. Its function then gets these consistent rows. So a long read-only t
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.reads import ReservedReads
 from zkv.core.client.transactions.reservation import Reservation
+from zkv.core.client.transactions.retry_rules import Attempts
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.errors import ZkvError
 
 
+def begin(
+    buffer: TransactionBuffer, last: TransactionBuffer, reservation: Reservation, attempts: Attempts
+) -> Steps[None]:
+    """Begin the attempt `buffer` with the rows of the `last` one, and with what has joined it."""
+    yield from repeat(buffer, last, reservation)
+    if last.joined is not None:
+        assert buffer.reserved is not None
+        buffer.joined = last.joined.repeat(last, buffer.reserved, attempts.reservation)
+
+
+def end(buffer: TransactionBuffer, reservation: Reservation) -> Steps[None]:
+    """Release all that the attempt holds."""
+    if buffer.joined is not None:
+        yield from buffer.joined.release()
+    yield from reservation.release()
+
+
 def repeat(buffer: TransactionBuffer, last: TransactionBuffer, reservation: Reservation) -> Steps[None]:
     """Reserve the rows of the `last` attempt for the new attempt `buffer`, waiting for other transactions if needed.
 
-    Normally the caller releases the reservation at the end of the attempt. If `last` has only read, this reads and
+    Normally the caller releases the reservation at the end of the attempt. If `last` has only read rows, this reads and
     validates the same rows in advance, and releases the reservation at once. It does not if that has already failed to
     help `last`, because the function may read other rows each time.
     """
     reads = buffer.reserved = ReservedReads(reservation)
     yield from reservation.take([*last.checks, *last.own_writes()])
-    if not reservation.is_held or not last.checks or last.has_writes or last.validated:
+    if not reservation.is_held or not last.checks or last.has_writes or last.validated or last.joined is not None:
         return
     ahead = TransactionBuffer()
     ahead.reserved = reads

@@ -9,7 +9,7 @@ its reads before the caller gets a result or an exception that rests on them.
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Final, cast
+from typing import Final, Protocol, cast
 
 from zkv import limits
 from zkv.core.client import operations as ops
@@ -19,7 +19,7 @@ from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.scan import ScanPage
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.reads import ReadValue, ReservedReads, read_pages, read_rows, read_value
-from zkv.core.client.transactions.reservation import KeyRange, RowKey
+from zkv.core.client.transactions.reservation import KeyRange, Reservation, RowKey
 from zkv.core.client.transactions.size_limit import operation_bytes, require_transaction_size
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,
@@ -55,6 +55,24 @@ class Appended:
         return self._key
 
 
+class Joined(Protocol):
+    """Further reads and writes of a transaction, which a higher layer buffers: those of documents."""
+
+    def commit(self, request: CommitRequest[None], checks: int) -> Steps[None]:
+        """Send the commit, whose first `checks` items are reads, with the further operations in the same request."""
+
+    def validate(self, request: CommitRequest[None]) -> Steps[None]:
+        """Send the checks, with the further conditions in the same request."""
+
+    def repeat(
+        self, last: "TransactionBuffer", reads: ReservedReads, renew: Callable[[], Reservation | None]
+    ) -> "Joined":
+        """Return what joins the attempt after `last`. It shares the reservation of `reads`; `renew` gives another."""
+
+    def release(self) -> Steps[None]:
+        """Release what a repeated attempt holds."""
+
+
 class TransactionBuffer:
     """The reads and writes of one transaction, in memory until the commit.
 
@@ -63,6 +81,7 @@ class TransactionBuffer:
     - A key that was read is not read again. Later reads return its row with the transaction's own writes applied.
     - Each checked read is a condition in `checks`, which the commit sends before the writes.
     - After `is_finished`, no write is accepted. After `may_have_effect`, the transaction must not be repeated.
+    - The first `consistent` reads are known to be of one moment. Each check is one read, and so is all of `joined`.
 
     For `gives_way`, see CommitRequest. An attempt after a conflict reads through `reserved`. Its `validated` has the
     checks that were confirmed together before it began; see `reserved_attempt`.
@@ -76,7 +95,8 @@ class TransactionBuffer:
         self._reads: dict[RowKey, ReadValue] = {}
         self._unchecked: dict[RowKey, None] = {}  # reads that are no conditions
         self.checks: list[tuple[str, AtomicOperation]] = []
-        self._consistent = 1  # this many of the first checks are known to be consistent with each other
+        self.consistent = 1
+        self.joined: Joined | None = None
         self._writes: list[tuple[str, AtomicOperation]] = []
         self._by_key: dict[RowKey, list[Operation | PutWithTtl | PutLarge]] = {}
         self._failures: dict[int, Callable[[], ZkvError]] = {}  # by the place in `_writes`
@@ -130,15 +150,20 @@ class TransactionBuffer:
 
         Raises Conflict if a row that was read has changed, and ConditionFailed if a condition of the caller fails.
         """
-        self._require_open()
+        self.require_open()
         if self.unawaited:
             self.is_finished = True
-            require_awaited(self.unawaited)
+            call = self.unawaited[0]
+            what = f"`{call}` was not awaited before the commit, so the transaction would lack its writes"
+            raise InvalidRequest(what, advice=f"write `await {call}(...)`")
         if self.validated is not None and self._was_validated():
             self.is_finished = self.may_have_effect = True
             return
         try:
-            yield self.commit()
+            if self.joined is None:
+                yield self.commit()
+            else:
+                yield from self.joined.commit(self.commit(), len(self.checks))
         except ZkvError as error:
             self.commit_failed(error)
             if self.needs_validation(error):
@@ -251,7 +276,7 @@ class TransactionBuffer:
 
     def write(self, table: str, operation: Operation | PutWithTtl) -> None:
         """Buffer a write until the commit. Raises InvalidRequest if the transaction has ended."""
-        self._require_open()
+        self.require_open()
         self._add(self._writes, table, operation)
 
     def write_or_raise(self, table: str, operation: Operation, failure: Callable[[], ZkvError]) -> None:
@@ -261,21 +286,21 @@ class TransactionBuffer:
 
     def append(self, table: str, operation: Append) -> Appended:
         """Add an append. Reads do not return its row, which has no key yet."""
-        self._require_open()
+        self.require_open()
         appended = self._appended[len(self._writes)] = Appended()
         self._add(self._writes, table, operation)
         return appended
 
     def check(self, table: str, key: bytes, version: int | None) -> None:
         """Make the commit fail with ConditionFailed unless the row has `version`. 0: no row; None: any row."""
-        self._require_open()
+        self.require_open()
         if version is not None and (type(version) is not int or not 0 <= version < 2**63):
             raise InvalidRequest(f"version must be an integer of at least 0, not {version!r}")
         self._add(self._writes, table, CheckVersion(key, ANY_VERSION if version is None else version))
 
     def commit(self) -> CommitRequest[None]:
         """Mark the transaction as finished and perhaps committed, and return the request for the caller to send."""
-        self._require_open()
+        self.require_open()
         self.is_finished = True
         request = commit_request(self.checks, self._writes, self._failures, size=self._size)
         if self._appended:
@@ -293,7 +318,7 @@ class TransactionBuffer:
         """
         self.may_have_effect = error.effect != "none"
         if isinstance(error, ConditionFailed):
-            self._consistent = 0
+            self.consistent = 0
 
     def needs_validation(self, error: BaseException | None) -> bool:
         """Whether the reads must be validated before the caller gets this exception, or a result if it is None.
@@ -301,7 +326,11 @@ class TransactionBuffer:
         They need not if they are known to be consistent or a commit may have succeeded, nor before a Conflict, a
         temporary error or an interrupt.
         """
-        if self.may_have_effect or len(self.checks) <= self._consistent or self._was_validated():
+        if (
+            self.may_have_effect
+            or len(self.checks) + (self.joined is not None) <= self.consistent
+            or self._was_validated()
+        ):
             return False
         return error is None or (
             isinstance(error, Exception) and not (isinstance(error, Conflict) or is_temporary(error))
@@ -314,6 +343,10 @@ class TransactionBuffer:
         gets the same version twice.
         """
         checks, most = [*self.checks], limits.TRANSACTION_OPERATIONS_MAX
+        if self.joined is not None:
+            yield from self.joined.validate(commit_request(checks, []))
+            self.consistent = len(checks) + 1
+            return
         batches = [checks]
         if len(checks) > limits.BATCH_OPERATIONS_MAX:
             rows = [check for check in checks if _is_of_row(check[1])]
@@ -321,11 +354,12 @@ class TransactionBuffer:
             batches += [rows[first : first + most] for first in range(0, len(rows), most)]
         for batch in batches:
             yield from result_of(commit_request(batch, []))
-        self._consistent = len(checks)
+        self.consistent = len(checks)
 
     def _was_validated(self) -> bool:
         """Whether the transaction has no writes, and all its checked reads were validated as being of one moment."""
-        return self.validated is not None and not self._writes and self.validated.issuperset(self.checks)
+        reads_only_rows = not self._writes and self.joined is None
+        return self.validated is not None and reads_only_rows and self.validated.issuperset(self.checks)
 
     def _add(self, items: list[tuple[str, AtomicOperation]], table: str, operation: AtomicOperation) -> None:
         self._size += operation_bytes(operation)
@@ -348,7 +382,8 @@ class TransactionBuffer:
         self._indexed = len(self._writes)
         return self._by_key
 
-    def _require_open(self) -> None:
+    def require_open(self) -> None:
+        """Raise InvalidRequest if the transaction has ended."""
         if self.is_finished:
             raise InvalidRequest("the transaction has ended: begin a new one")
 
@@ -389,13 +424,6 @@ def commit_request(
         return ops.failed(cause)
 
     return CommitRequest(items, convert, size)
-
-
-def require_awaited(calls: list[str] | None) -> None:
-    """Raise InvalidRequest if a commit would lack the writes of these asyncio calls, which have not ended."""
-    if calls:
-        what = f"`{calls[0]}` was not awaited before the commit, so the transaction would lack its writes"
-        raise InvalidRequest(what, advice=f"write `await {calls[0]}(...)`")
 
 
 def parts_s(count: int, size: int) -> float:

@@ -171,6 +171,10 @@ class Overlay:
                 self._notes[record.key] = PutWithTtl(record.key, earlier + record.value, record.ttl_ms)
         return results
 
+    def conditions(self) -> list[AtomicOperation]:
+        """Build the conditions that all rows which were read by their keys are unchanged."""
+        return [CheckVersion(key, 0 if row is None else row.version) for key, row in each(self._read.items())]
+
     def commit_operations(self, ranges: Iterable[CheckRange], shared: bytes) -> list[AtomicOperation]:
         """Build the commit: the conditions on all that was read, and the writes. `shared` is from `commit_fields`.
 

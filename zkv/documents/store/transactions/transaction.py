@@ -6,15 +6,17 @@ a result or an error. So a transaction never sees a part of another transaction,
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from zkv.core.client.changefeeds.changefeed import ChangesRequest
 from zkv.core.client.request import PIECE, READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
-from zkv.core.client.scan import ScanPage, ScanWindow
+from zkv.core.client.scan import ScanPage, ScanWindow, bounds
 from zkv.core.client.steps import Together, result_of
-from zkv.core.shard.atomic_batch import AtomicOperation
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange
 from zkv.core.shard.commands import Failed, Increment, Put
 from zkv.core.shard.key_layout import Row
+from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.errors import Changed, Code, DocumentError, DocumentTooLarge, WriteConflict
 from zkv.documents.meter import each
 from zkv.documents.query import Filter
@@ -31,7 +33,16 @@ from zkv.documents.store.transactions.commit_outcomes import ABORTED, COMMITTED,
 from zkv.documents.store.transactions.conflict_checks import Reads
 from zkv.documents.store.transactions.overlay import Overlay
 from zkv.documents.store.transactions.repetitions import History, RepeatedAttempt
-from zkv.errors import Conflict, NoSuchTable, OutOfDiskSpace, QuotaExceeded, Unavailable, ValueReplaced, ZkvError
+from zkv.errors import (
+    Conflict,
+    NoSuchTable,
+    OutOfDiskSpace,
+    QuotaExceeded,
+    TableExists,
+    Unavailable,
+    ValueReplaced,
+    ZkvError,
+)
 from zkv.limits import BATCH_OPERATIONS_MAX
 
 if TYPE_CHECKING:
@@ -70,6 +81,8 @@ class DocumentTransaction:
         self._journal = state.journal
         self._overlay = Overlay(state.journal)
         self._reads = Reads(lambda: state.environment().random())
+        self._lacks_table = False  # a read has found no table of documents
+        self._empty_ranges: list[CheckRange] = []  # of the scans among these reads
 
     def within(self, steps: Steps[T]) -> Steps[T]:
         """Run an operation in the transaction, and return its result. It sees the buffered writes, and adds its own.
@@ -95,13 +108,6 @@ class DocumentTransaction:
         """Whether the commit changes rows."""
         return self._overlay.has_writes
 
-    def is_conflict(self, error: Exception) -> bool:
-        """Whether to repeat the transaction after this error.
-
-        After a conflict, any error counts, because the application may have caught WriteConflict and raised its own.
-        """
-        return bool(self.conflict) or (isinstance(error, DocumentError) and error.code == Code.WriteConflict)
-
     def history(self) -> History:
         """Return the `History` for the next attempt after this one has failed, with the keys that it has written."""
         earlier = History() if self.repeated is None else self.repeated.history()
@@ -120,22 +126,52 @@ class DocumentTransaction:
         If `retry` already has a stored outcome, nothing is written: a stored commit counts as success, and a stored
         abort raises DocumentError. A transaction that is too large raises DocumentError, too.
         """
-        if self.conflict:
-            raise WriteConflict(self.conflict)
-        if self._too_large:
-            raise DocumentTooLarge(self._too_large, Code.TransactionTooLarge)
+        self.require_committable()
         try:
             if retry is not None:
                 yield from self._commit_once(retry)
             elif self.has_writes:
                 yield from self._commit_with(())
         except Conflict as error:
-            raise self._fail(error) from error
+            raise self.fail(error) from error
         except NoSuchTable as error:
             if self.has_writes:
-                raise self._fail(error) from error
+                raise self.fail(error) from error
 
-    def _fail(self, cause: ZkvError) -> WriteConflict:
+    def require_committable(self) -> None:
+        """Raise DocumentError if an operation has had a conflict, or has made the transaction too large."""
+        if self.conflict:
+            raise WriteConflict(self.conflict)
+        if self._too_large:
+            raise DocumentTooLarge(self._too_large, Code.TransactionTooLarge)
+
+    def commit_joined(self, add_rows: Callable[[CommitRequest[Any]], None], *, writes: bool) -> Steps[None]:
+        """Commit the conditions on all reads, and with `writes` the writes. `add_rows` extends each request.
+
+        Only a table that exists can check that rows are absent, so a missing table of documents is created.
+        """
+
+        def batches() -> list[list[AtomicOperation]]:
+            if writes:
+                return [[*self._empty_ranges, *self._operations(None)]]
+            return [[*self._empty_ranges, *self._reads.ranges, *self._overlay.conditions()]]
+
+        def before(request: CommitRequest[Any]) -> Steps[None]:
+            if writes:
+                yield from self._before_commit(request)
+            add_rows(request)
+
+        if self.conflict:
+            raise WriteConflict(self.conflict)
+        if self._lacks_table and not self.has_writes:
+            try:
+                with suppress(TableExists):
+                    yield requests.create_table(self._state.environment().random)
+            except ZkvError as error:
+                raise error.with_effect("none") from None  # the commit was not sent
+        yield from self._reads.commit(batches, before)
+
+    def fail(self, cause: ZkvError) -> WriteConflict:
         """Mark the transaction as failed, and return a WriteConflict that names the likely document.
 
         If `cause` names no changed row, another transaction has usually reserved a document that this one writes.
@@ -168,12 +204,12 @@ class DocumentTransaction:
             yield from self.repeated.before_commit(request)
 
     def _commit_with(self, further: Sequence[AtomicOperation], retry: RetryId | None = None) -> Steps[None]:
-        def batches() -> list[list[AtomicOperation]]:
-            catalogue = self._state.catalogue
-            shared = commit_fields(catalogue.stamp() if catalogue.clock.is_wanted else 0, retry)
-            return [[*self._overlay.commit_operations(self._reads.ranges, shared), *further]]
+        return self._reads.commit(lambda: [[*self._operations(retry), *further]], self._before_commit)
 
-        return self._reads.commit(batches, self._before_commit)
+    def _operations(self, retry: RetryId | None) -> list[AtomicOperation]:
+        catalogue = self._state.catalogue
+        shared = commit_fields(catalogue.stamp() if catalogue.clock.is_wanted else 0, retry)
+        return self._overlay.commit_operations(self._reads.ranges, shared)
 
     def _commit_once(self, retry: RetryId) -> Steps[None]:
         for _ in attempts():
@@ -211,7 +247,7 @@ class DocumentTransaction:
             if self.repeated is None or not self.repeated.is_on_snapshot:
                 yield from self._reads.check()
         except (Conflict, NoSuchTable) as error:
-            raise self._fail(error) from None
+            raise self.fail(error) from None
 
     def _answer_or_error(self, request: Request[Any], filter: Filter | None = None) -> Steps[Any]:
         try:
@@ -241,33 +277,41 @@ class DocumentTransaction:
         if request.kind == PIECE:
             return (yield from self._piece(request))
         if request.kind == SCAN:
-            window = cast(ScanWindow, request.items[0])
-            page: ScanPage | None = None if self.repeated is None else (yield from self._repeat(self.repeated, request))
-            if page is None:
-                yield from self._reads.before_scan(window.start)
-                page = yield from result_of(cast(Request[ScanPage], request))
-            check = range_check(window, page)
-            self._reads.add_range(check, search_of(filter, page.rows) if filter is not None else None)
-            return self._overlay.merge(page, check, reverse=window.reverse)
+            return (yield from self._scan(request, filter))
         if request.kind == READ:  # as `requests.read_rows`, the only one that reads
             return (yield from self._read(cast(tuple[bytes, ...], request.items)))
         if request.is_atomic and not request.single:
             return (yield from self._write(request.items, request.convert))
         raise DocumentError("the operation is not supported in a transaction", Code.OperationNotSupportedInTransaction)
 
+    def _scan(self, request: KeyRequest[ScanPage], filter: Filter | None) -> Steps[ScanPage]:
+        window = cast(ScanWindow, request.items[0])
+        try:
+            page: ScanPage | None = None if self.repeated is None else (yield from self._repeat(self.repeated, request))
+            if page is None:
+                yield from self._reads.before_scan(window.start)
+                page = yield from result_of(request)
+        except NoSuchTable:
+            self._lacks_table = True
+            self._empty_ranges.append(CheckRange(*bounds(window, Partitioner.RANGE), 0, 0))
+            raise
+        check = range_check(window, page)
+        self._reads.add_range(check, search_of(filter, page.rows) if filter is not None else None)
+        return self._overlay.merge(page, check, reverse=window.reverse)
+
     def _piece(self, request: Request[T]) -> Steps[T]:
         """Read a piece of a large document. If it is gone, fail the transaction and raise WriteConflict."""
         try:
             return (yield from result_of(request))
         except ValueReplaced as error:
-            raise self._fail(error) from error
+            raise self.fail(error) from error
 
     def _repeat(self, repeated: RepeatedAttempt, request: KeyRequest[Any], *, is_shown: bool = True) -> Steps[Any]:
         """Pass a read to `RepeatedAttempt.read`, and fail the transaction if that raises Conflict."""
         try:
             return (yield from repeated.read(request, is_shown=is_shown))
         except Conflict as error:
-            raise self._fail(error) from error
+            raise self.fail(error) from error
 
     def _load(self, keys: Sequence[bytes], *, is_shown: bool) -> Steps[dict[bytes, Row | None]]:
         request = requests.read_rows(keys)
@@ -280,6 +324,7 @@ class DocumentTransaction:
             try:
                 rows = yield from self._load(unknown, is_shown=True)
             except NoSuchTable:
+                self._lacks_table = True
                 self._overlay.add_rows(dict.fromkeys(unknown))
                 self._reads.add_rows(dict.fromkeys(unknown), is_fresh=True)
                 raise

@@ -1,0 +1,263 @@
+"""Documents in the transactions of rows and jobs, on a simulated cluster."""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from itertools import count
+from types import SimpleNamespace
+from typing import Any
+
+import bson
+import pytest
+
+import zkv
+from tests.core.client.queue_site import Site
+from zkv.client import async_transaction, documents
+from zkv.client.queues import Queue
+from zkv.client.transaction import transact
+from zkv.core.client import admin
+from zkv.core.client import operations as ops
+from zkv.core.client.request import CommitRequest, Request
+from zkv.core.client.steps import Steps
+
+_NUMBERS = count()
+ROWS = "joined"
+
+
+class Application:
+    """A blocking client with a database, a row and a queue of its own. `after` can replace a commit's outcome."""
+
+    def __init__(self, site: Site) -> None:
+        self.site = site
+        self.name = site.name = f"shop{next(_NUMBERS)}"
+        self.store = documents.new_store()
+        self.shop = self.database(self.name)
+        self.mail = Queue(self.ask, site.queue())
+        self.after: Callable[[Any], Any] = lambda outcome: outcome
+        self.commits = 0
+        self.transaction = partial(zkv.Transaction, self.ask)
+        self.transact = partial(transact, self.ask, timeout_s=60)
+
+    def database(self, name: str) -> zkv.Database:
+        return zkv.Database(documents.Scope(self.ask, lambda: self.store), name)
+
+    def ask(self, request: Request[Any], *, timeout_s: object = None) -> Any:
+        def steps() -> Steps[Any]:
+            try:
+                return (yield request)
+            except zkv.ZkvError as error:
+                return error
+
+        def result() -> Any:
+            if isinstance(outcome, zkv.ZkvError):
+                raise outcome
+            return outcome
+
+        outcome = self.site.do(steps())
+        if isinstance(request, CommitRequest):
+            outcome, self.commits = self.after(outcome), self.commits + 1
+        return SimpleNamespace(result=result, error=lambda: outcome if isinstance(outcome, zkv.ZkvError) else None)
+
+    def order(self, txn: zkv.Transaction, **fields: Any) -> None:
+        self.shop.orders.within(txn).insert_one(fields)
+        txn.increment(self.name, table=ROWS)
+        self.mail.put("ordered", txn=txn)
+
+    def counts(self) -> tuple[int, int, int]:
+        row = self.ask(ops.get(self.name, table=ROWS)).result()
+        return self.shop.orders.count_documents({}), int(row or 0), self.mail.counts().ready
+
+
+@pytest.fixture(scope="module")
+def site() -> Site:
+    site = Site()
+    Application(site).ask(admin.create_table(ROWS, 1, partitioner="range")).result()
+    return site
+
+
+@pytest.fixture
+def app(site: Site) -> Application:
+    app = Application(site)
+    app.shop.orders.create_index("code", unique=True, sparse=True)
+    return app
+
+
+def test_databases_rows_and_jobs_commit_together_or_not_at_all(app: Application) -> None:
+    log = app.database(app.name + "log")
+
+    def order(txn: zkv.Transaction) -> None:
+        app.order(txn)
+        log.within(txn).lines.insert_one({"orders": app.shop.within(txn).orders.count_documents({})})
+        assert app.counts() == (0, 0, 0)
+
+    with suppress(LookupError), app.transaction() as txn:
+        order(txn)
+        raise LookupError
+    with app.transaction() as txn:
+        order(txn)
+        txn.cancel()
+    app.transact(order)
+    assert (app.counts(), log.lines.distinct("orders"), log.lines.count_documents({})) == ((1, 1, 1), [1], 1)
+
+
+def test_errors_of_rows_and_jobs_keep_their_types(app: Application) -> None:
+    jobs = app.site.queue(table="leases")
+    job = app.site.held(jobs)
+    app.site.do(job.ack())
+    refusals = {
+        zkv.ConditionFailed: lambda txn: txn.check("absent", table=ROWS),
+        zkv.NoSuchTable: lambda txn: txn.put("key", "value", table="absent"),
+        zkv.LeaseLost: lambda txn: app.site.do(job.ack(txn._buffer)),
+    }
+    for kind, refuse in refusals.items():
+        with pytest.raises(kind):
+            app.transact(lambda txn, refuse=refuse: (txn.get("read", table=ROWS), app.order(txn), refuse(txn)))
+    assert app.counts() == (0, 0, 0)
+
+
+@pytest.mark.parametrize("where", [{"_id": 1}, {"code": 1}, {"plain": 1}, {}])
+def test_row_is_not_written_after_a_phantom(app: Application, where: dict[str, int]) -> None:
+    txn = app.transaction()
+    assert app.shop.within(txn).orders.count_documents(where) == 0
+    txn.increment(app.name, table=ROWS)
+    app.shop.orders.insert_one({"_id": 1, "code": 1, "plain": 1})
+    with pytest.raises(zkv.Conflict):
+        txn.commit()
+    assert not txn.may_have_effect
+    assert app.counts() == (1, 0, 0)
+
+
+def test_document_that_does_not_match_is_no_conflict(app: Application) -> None:
+    with app.transaction() as txn:
+        assert app.shop.within(txn).orders.find_one({"plain": 1}) is None
+        app.order(txn)
+        app.shop.orders.insert_one({"plain": 2})
+    assert app.counts() == (2, 1, 1)
+
+
+def test_concurrent_duplicate_is_reported_by_the_second_attempt(app: Application) -> None:
+    others = [{"code": 1}]
+
+    def order(txn: zkv.Transaction) -> None:
+        app.order(txn, code=1)
+        app.shop.orders.insert_one(others.pop())
+
+    with pytest.raises(zkv.DocumentError, match="E11000"):
+        app.transact(order)
+    assert app.counts() == (1, 0, 0)
+
+
+@pytest.mark.parametrize("ending", ["return", "cancel", "raise", "write"])
+@pytest.mark.parametrize("step", [1, -1])
+def test_no_outcome_rests_on_a_part_of_another_transaction(app: Application, ending: str, step: int) -> None:
+    seen: list[tuple[int, int]] = []
+
+    def audit(txn: zkv.Transaction) -> None:
+        first, second = [
+            lambda: int(txn.get(app.name, table=ROWS) or 0),
+            lambda: app.shop.within(txn).orders.count_documents({}),
+        ][::step]
+        earlier = first()
+        if not seen:
+            app.transact(app.order)
+        seen.append((earlier, second()))
+        if ending == "raise":
+            raise LookupError
+        if ending == "cancel":
+            txn.cancel()
+        if ending == "write":
+            app.order(txn)
+
+    with suppress(LookupError):
+        app.transact(audit)
+    assert seen == [(0, 1), (1, 1)]
+
+
+def test_rows_that_were_read_ahead_are_checked_if_documents_join(app: Application) -> None:
+    attempts = count()
+
+    def audit(txn: zkv.Transaction) -> tuple[int, int]:
+        row, attempt = int(txn.get(app.name, table=ROWS) or 0), next(attempts)
+        if attempt < 2:
+            app.transact(app.order)
+        return row, attempt and app.shop.within(txn).orders.count_documents({})
+
+    assert app.transact(audit) == (2, 2)
+
+
+def test_reads_of_documents_alone_need_no_commit(app: Application) -> None:
+    app.shop.orders.insert_one({"_id": 1})
+    with app.transaction() as txn:
+        assert app.shop.within(txn).orders.find_one({"_id": 1})
+        assert not txn.has_conflict()
+        app.shop.orders.delete_one({"_id": 1})
+        commits = app.commits
+    assert app.commits == commits
+    assert txn.has_conflict()
+
+
+def test_unknown_outcome_is_not_repeated(app: Application) -> None:
+    def order(txn: zkv.Transaction) -> None:
+        app.order(txn)
+        attempts.append(txn)
+        app.after = lambda outcome: zkv.Timeout("the reply is lost", effect="unknown")
+
+    attempts: list[zkv.Transaction] = []
+    with pytest.raises(zkv.Timeout) as raised:
+        app.transact(order)
+    assert (raised.value.effect, [txn.may_have_effect for txn in attempts]) == ("unknown", [True])
+    assert app.counts() == (1, 1, 1)
+
+
+def test_ended_or_foreign_transaction_is_refused(app: Application) -> None:
+    orders = app.transact(app.shop.orders.within)
+    with pytest.raises(zkv.InvalidRequest, match="has ended"):
+        orders.insert_one({})
+    with pytest.raises(zkv.InvalidRequest, match="same kind of client"):
+        app.shop.within(zkv.AsyncTransaction(app.ask))
+
+
+@pytest.mark.parametrize("size", [3, pytest.param(1_100, marks=pytest.mark.slow)])
+def test_stream_has_the_operations_in_their_order(app: Application, size: int) -> None:
+    stream = documents.run(app.ask, app.store.watch(app.name, "", [{"$changeStream": {}}]))
+    with app.transaction() as txn:
+        shop = app.shop.within(txn)
+        assert txn.scan(prefix="none", table=ROWS) == shop.orders.find().to_list() == []
+        app.order(txn, _id=-1)
+        shop.items.insert_many({"_id": number} for number in range(size))
+        shop.orders.delete_one({"_id": -1})
+    expected = [*[("insert", number) for number in range(-1, size)], ("delete", -1)]
+    events: list[Any] = []
+    while len(events) < len(expected):
+        events += map(bson.decode, documents.run(app.ask, stream.next_batch(2_000, wait_ms=100)))
+    assert [(one["operationType"], one["documentKey"]["_id"]) for one in events] == expected
+    assert app.counts() == (0, 1, 1)
+
+
+def test_tasks_share_a_transaction_through_separate_handles(app: Application) -> None:
+    async def ask(request: Request[Any], *, timeout_s: object = None) -> Any:
+        await asyncio.sleep(0)
+        return app.ask(request).result()
+
+    async def visit(txn: zkv.AsyncTransaction) -> None:
+        change = {"$inc": {"visits": 1}}
+        await asyncio.gather(*[shop.orders.within(txn).update_one({}, change, upsert=True) for _ in range(3)])
+        txn.increment(app.name, table=ROWS)
+
+    shop = zkv.AsyncDatabase(documents.Scope(ask, lambda: app.store), app.name)
+    asyncio.run(async_transaction.transact(ask, visit, 60))
+    assert (app.counts(), app.shop.orders.distinct("visits")) == ((1, 1, 0), [3])
+
+
+@pytest.mark.parametrize("read", [lambda shop: shop.orders.find_one(), zkv.Database.list_collection_names])
+def test_absence_is_checked_before_the_first_document_of_a_cluster(read: Callable[[zkv.Database], object]) -> None:
+    app = Application(Site())
+    early, late = app.transaction(), app.transaction()
+    for txn in (early, late):
+        assert not read(app.shop.within(txn))
+        app.mail.put("there are no orders", txn=txn)
+    early.commit()
+    app.shop.orders.insert_one({})
+    with pytest.raises(zkv.Conflict):
+        late.commit()

@@ -1,0 +1,109 @@
+"""Lets documents join a transaction of rows and jobs.
+
+The conditions and writes of both go into one CommitRequest. So they take effect at one moment, and have one outcome.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, TypeVar, cast
+
+from zkv.core.client.request import CommitRequest, ReplyInfo
+from zkv.core.client.transactions.reads import ReservedReads
+from zkv.core.client.transactions.reservation import Reservation
+from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.documents.errors import Changed
+from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.layout.requests import Outcome, Steps
+from zkv.documents.store.transactions.overlay import require_size
+from zkv.documents.store.transactions.repetitions import Repetition
+from zkv.errors import Conflict, NoSuchTable
+
+T = TypeVar("T")
+
+
+class JoinedDocuments:
+    """The documents of all databases in one attempt of a transaction. It implements `Joined`.
+
+    The caller gets operations from `store`, and runs each through `within`.
+    """
+
+    def __init__(self, client_store: DocumentStore, repeats: Repetition | None = None) -> None:
+        self._client_store = client_store
+        self._documents = client_store.begin_transaction(None, repeats)
+        self.store = self._documents.store
+
+    def within(self, rows: TransactionBuffer, steps: Steps[T]) -> Steps[T]:
+        """Run an operation. Its reads are consistent with those of other documents, but not yet with those of rows."""
+        try:
+            return (yield from self._documents.within(steps))
+        finally:
+            rows.consistent = min(rows.consistent, 0 if self._documents.conflict else 1)
+
+    def commit(self, request: CommitRequest[None], checks: int) -> Steps[None]:
+        """Send the commit of the rows together with the conditions and writes of the documents."""
+        self._documents.require_committable()
+        if request.items or self._documents.has_writes:
+            yield from self._send(request, checks, writes=self._documents.has_writes)
+
+    def validate(self, request: CommitRequest[None]) -> Steps[None]:
+        """Send the checks of the rows together with the conditions of the documents."""
+        return self._send(request, len(request.items), writes=False)
+
+    def repeat(
+        self, last: TransactionBuffer, reads: ReservedReads, renew: Callable[[], Reservation | None]
+    ) -> "JoinedDocuments":
+        """Return the documents of the next attempt. They share the reservation of its `reads`, also a renewed one."""
+        history, unused = self._documents.history(), [reads.reservation]
+
+        def reservation() -> Reservation:
+            current = unused.pop() if unused else renew()
+            assert current is not None, "each repeated attempt gets a reservation"
+            reads.reservation = current
+            return current
+
+        if last.checks or last.has_writes:  # the commit checks the documents, so a snapshot would not help
+            history = history.with_writes(())
+        return JoinedDocuments(self._client_store, Repetition(history, reservation))
+
+    def release(self) -> Steps[None]:
+        """Release the reservation or snapshot of a repeated attempt."""
+        if self._documents.repeated is not None:
+            yield from self._documents.repeated.release()
+
+    def _send(self, request: CommitRequest[None], checks: int, *, writes: bool) -> Steps[None]:
+        try:
+            yield from self._documents.commit_joined(partial(_add_rows, request, checks), writes=writes)
+        except (Conflict, NoSuchTable) as error:
+            is_of_documents = isinstance(error, Changed) or not request.items
+            if is_of_documents and error.effect == "none":
+                raise self._documents.fail(error) from error
+            raise
+
+
+def join(rows: TransactionBuffer, store: DocumentStore) -> JoinedDocuments:
+    """Return the documents of a transaction. The first call adds them. Raises InvalidRequest if it has ended."""
+    rows.require_open()
+    if rows.joined is None:
+        rows.joined = JoinedDocuments(store)
+    assert isinstance(rows.joined, JoinedDocuments)
+    return rows.joined
+
+
+def _add_rows(rows: CommitRequest[None], checks: int, request: CommitRequest[Any]) -> None:
+    """Add the operations of `rows`, of which the first `checks` are reads, to a request of the documents.
+
+    The documents stand between the reads and the writes, because a large commit cannot check a range after a write.
+    """
+    end, outcome_of = checks + len(request.items), request.convert
+
+    def convert(results: Sequence[object], reply: ReplyInfo) -> object:
+        outcome = cast(Outcome, outcome_of(results[checks:end], reply))
+        if outcome.failed is not None:
+            return outcome
+        return rows.convert([*results[:checks], *results[end:]], reply) or outcome
+
+    request.items = rows.items[:checks] + request.items + rows.items[checks:]
+    request.convert, request.size = convert, request.size + rows.size
+    require_size(len(request.items), request.size)
+    if request.reservation is None:
+        request.reservation, request.gives_way = rows.reservation, rows.gives_way

@@ -404,3 +404,34 @@ def test_second_engine_on_same_directory_is_rejected(tmp_path: Path) -> None:
 
 if __name__ == "__main__":
     write_until_killed(sys.argv[1], sys.argv[2], int(sys.argv[3]))
+
+
+@ALL
+@pytest.mark.parametrize("seed", range(3))
+def test_pinned_range_serves_interleaved_scans_of_its_moment(engine: Engine, seed: int) -> None:
+    rng = random.Random(seed)
+    rows: dict[bytes, bytes] = {}
+    for number in range(20):
+        engine.apply(changes := some_changes(rng))
+        set_rows(rows, changes)
+        if number == 12:
+            engine.flush()
+    bounds = sorted([*rng.sample(sorted(rows), 5), *[some_key(rng) for _ in range(5)]])
+    pinned = engine.pin(bounds[0], bounds[-1])
+    engine.delete_range(b"", LAST)
+    engine.apply(dict.fromkeys(bounds, b"later"))
+    engine.flush()
+    scans = [
+        (pinned.scan(start, end, reverse=reverse), iter(between(rows, start, end, reverse=reverse)))
+        for start in bounds
+        for end in bounds
+        for reverse in (False, True)
+        if start < end
+    ]
+    del pinned
+    while len(scans) > 1:  # the last one is open when the engine is closed
+        scan, expected = rng.choice(scans)
+        row = next(expected, None)
+        assert next(scan, None) == row
+        if row is None:
+            scans.remove((scan, expected))

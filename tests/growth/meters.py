@@ -37,6 +37,12 @@ class CountingEngine(MemoryEngine):
         rows = super().scan(start, end, reverse=reverse)
         return self._counted(rows, end, start) if reverse else self._counted(rows, start, end)
 
+    def pin(self, start: bytes, end: bytes) -> "CountingEngine":
+        copy = CountingEngine(self._counts)
+        copy._set(dict(super().scan(start, end)))
+        copy._tombstones = self._tombstones.copy()
+        return copy
+
     def apply(self, changes: WriteBatch) -> None:
         super().apply(changes)
         for key, value in changes.items():

@@ -7,7 +7,7 @@ The node replays later entries from its own log. Each batch contains the applied
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple, Protocol
 
-from zkv.core.shard.key_layout import WriteBatch
+from zkv.core.shard.key_layout import PinnedRange, WriteBatch
 from zkv.storage.disk_reserve import Pressure
 
 PRIVATE_PREFIX: Final = b"\xff" * 16  # begins this package's own keys, which sort after all keys of the core
@@ -24,7 +24,7 @@ class CompactionBacklog(NamedTuple):
 
 
 class Engine(Protocol):
-    """The rows of one data directory. Used by one thread. Implements `core.shard.key_layout.KvReader`."""
+    """The rows of one data directory. Used by one thread. Implements `core.shard.key_layout.PinningReader`."""
 
     def get(self, key: bytes) -> bytes | None:
         """Returns the value of `key`, or None."""
@@ -35,6 +35,10 @@ class Engine(Protocol):
 
         Raises StorageError if a block is damaged.
         """
+        ...
+
+    def pin(self, start: bytes, end: bytes) -> PinnedRange:
+        """Pin the rows with start <= key < end, for any number of later scans."""
         ...
 
     def apply(self, changes: WriteBatch) -> None:

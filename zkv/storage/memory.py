@@ -3,7 +3,7 @@
 from bisect import bisect_left, insort
 from collections.abc import Iterator
 
-from zkv.core.shard.key_layout import WriteBatch
+from zkv.core.shard.key_layout import PinnedRange, WriteBatch
 
 _INSORT_MAX = 16  # above this, the keys are sorted at once, which is linear for nearly sorted keys
 
@@ -29,6 +29,12 @@ class MemoryEngine:
         if reverse:
             keys.reverse()
         return _iterate([(key, rows[key]) for key in keys])
+
+    def pin(self, start: bytes, end: bytes) -> PinnedRange:
+        copy = MemoryEngine()
+        copy._keys = self._keys[bisect_left(self._keys, start) : bisect_left(self._keys, end)]
+        copy._rows = {key: self._rows[key] for key in copy._keys}
+        return copy
 
     def apply(self, changes: WriteBatch) -> None:
         self._calls += 1

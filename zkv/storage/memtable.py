@@ -24,7 +24,7 @@ from itertools import filterfalse, islice
 from operator import countOf
 from typing import Final, TypeVar
 
-from zkv.core.shard.key_layout import WriteBatch
+from zkv.core.shard.key_layout import PinnedRange, WriteBatch
 from zkv.core.shard.space_map import read_slice
 from zkv.storage.disk_reserve import MEMTABLE_BYTES, UNFLUSHED_BYTES
 from zkv.storage.engine import PRIVATE_PREFIX, Engine
@@ -141,6 +141,11 @@ class Memtable:
         newer.update(self._active.between(start, end))
         stored = self._engine.scan(start, end, reverse=reverse)
         return _merged(stored, newer, reverse=reverse) if newer else stored
+
+    def pin(self, start: bytes, end: bytes) -> PinnedRange:
+        newer = self._immutable.between(start, end)
+        newer.update(self._active.between(start, end))
+        return _PinnedMemtable(self._engine.pin(start, end), newer)
 
     def apply(self, changes: WriteBatch) -> None:
         active = self._active
@@ -424,6 +429,22 @@ class _MemtableRows:
         """Return the changes with start <= key < end, in key order. A value of None is a deletion."""
         rows, keys = self.rows, self.in_order()
         return {key: rows[key] for key in keys[bisect_left(keys, start) : bisect_left(keys, end)]}
+
+
+class _PinnedMemtable:
+    """A pinned range of the engine, with the changes that the engine lacked then. Implements `PinnedRange`."""
+
+    def __init__(self, stored: PinnedRange, newer: WriteBatch) -> None:
+        self._stored = stored
+        self._newer = newer
+        self._keys = sorted(newer)
+
+    def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
+        stored = self._stored.scan(start, end, reverse=reverse)
+        keys = self._keys[bisect_left(self._keys, start) : bisect_left(self._keys, end)]
+        if reverse:
+            keys.reverse()
+        return _interleaved(stored, self._newer, keys, reverse=reverse) if keys else stored
 
 
 def _merged(stored: Iterator[tuple[bytes, bytes]], newer: WriteBatch, *, reverse: bool) -> Scan:

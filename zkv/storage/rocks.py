@@ -31,7 +31,7 @@ from pathlib import Path
 
 import rocksdict
 
-from zkv.core.shard.key_layout import WriteBatch
+from zkv.core.shard.key_layout import PinnedRange, WriteBatch
 from zkv.errors import StorageError
 from zkv.storage import disk
 from zkv.storage.disk_reserve import LEVEL_BYTES_MAX
@@ -91,7 +91,7 @@ class RocksEngine:
         self._db = db
         files = RocksFiles(db, options, self.space, storage_error)
         self.files = files if level_bytes == LEVEL_BYTES_MAX else None  # a small disk has no reserve for them
-        self._scans: weakref.WeakSet[Scan] = weakref.WeakSet()
+        self._scans: weakref.WeakSet[Scan | _PinnedIterator] = weakref.WeakSet()
 
     def get(self, key: bytes) -> bytes | None:
         try:
@@ -129,6 +129,15 @@ class RocksEngine:
         next(scan)  # enter its `try`: some Pythons do not free the iterator when they close a scan that has not begun
         self._scans.add(scan)
         return scan
+
+    def pin(self, start: bytes, end: bytes) -> PinnedRange:
+        del start  # a lower bound has no effect
+        try:
+            pinned = _PinnedIterator(self._db, end)
+        except Exception as error:
+            raise storage_error(error) from error
+        self._scans.add(pinned)
+        return pinned
 
     def apply(self, changes: WriteBatch) -> None:
         batch = rocksdict.WriteBatch(raw_mode=True)
@@ -179,6 +188,50 @@ class RocksEngine:
             if self.space.is_stopped:  # that has flushed, and makes RocksDB refuse another flush
                 return
             raise storage_error(error) from error
+
+
+class _PinnedIterator:
+    """Implements `PinnedRange` by one iterator. A scan seeks its last key again if another scan has moved it.
+
+    The bounds of an iterator are fixed, so a scan also passes the tombstones between its end and the next row.
+    """
+
+    def __init__(self, db: rocksdict.Rdict, end: bytes) -> None:
+        self._bounds = rocksdict.ReadOptions()
+        self._bounds.set_iterate_upper_bound(end)
+        self._rows = db.iter(self._bounds)  # the only reference, so that `close` frees it
+        self._moved_by = object()
+
+    def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
+        this_scan = self._moved_by = object()
+        try:
+            self._seek_first(start, end, reverse=reverse)
+            while (key := self._rows.key()) is not None and start <= key < end:
+                yield key, self._rows.value()
+                if self._moved_by is not this_scan:
+                    self._moved_by = this_scan
+                    self._rows.seek(key)
+                    self._rows.status()
+                if reverse:
+                    self._rows.prev()
+                else:
+                    self._rows.next()
+            self._rows.status()
+        except Exception as error:
+            raise storage_error(error) from error
+
+    def _seek_first(self, start: bytes, end: bytes, *, reverse: bool) -> None:
+        if not reverse:
+            self._rows.seek(start)
+            return
+        self._rows.seek_for_prev(end)
+        if self._rows.key() == end:
+            self._rows.prev()
+
+    def close(self) -> None:
+        """Free the iterator. A scan raises StorageError afterwards."""
+        with suppress(AttributeError):
+            del self._rows
 
 
 def _scan_forward(rows: rocksdict.RdictIter, bounds: rocksdict.ReadOptions, start: bytes) -> Scan:

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any
 from zlib import crc32
 
-from zkv.core.shard.key_layout import WriteBatch
+from zkv.core.shard.key_layout import PinnedRange, WriteBatch
 from zkv.errors import StorageError
 from zkv.storage.disk import Disk
 from zkv.storage.disk_reserve import Pressure
@@ -105,6 +105,16 @@ class SqliteEngine:
         next(scan)  # pin the rows and enter its `try`, so that closing an unread scan releases the connection
         self._scans.add(scan)
         return scan
+
+    def pin(self, start: bytes, end: bytes) -> PinnedRange:
+        try:
+            reader = self._reader()
+        except sqlite3.Error as error:
+            raise storage_error(error) from error
+        unread = self._walk(reader, start, end, reverse=False)
+        next(unread)
+        self._scans.add(unread)
+        return _PinnedConnection(reader, unread, self._scans)
 
     def apply(self, changes: WriteBatch) -> None:
         with self._transaction():
@@ -222,6 +232,28 @@ class SqliteEngine:
             self._idle.append(reader)
         else:
             reader.close()
+
+
+class _PinnedConnection:
+    """Implements `PinnedRange` within the read transaction of an `unread` scan, which ends with this object."""
+
+    def __init__(self, reader: sqlite3.Connection, unread: Scan, scans: weakref.WeakSet[Scan]) -> None:
+        self._reader = reader
+        self._unread = unread
+        self._scans = scans
+
+    def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
+        scan = self._walk(start, end, reverse=reverse)
+        self._scans.add(scan)
+        return scan
+
+    def _walk(self, start: bytes, end: bytes, *, reverse: bool) -> Scan:
+        try:
+            if not self._reader.in_transaction:  # SQLite rolls back after some errors
+                raise StorageError("the state engine failed: it has lost the pinned rows")
+            yield from _compared(self._reader, start, end, reverse=reverse)
+        except sqlite3.Error as error:
+            raise storage_error(error) from error
 
 
 class SqliteSpace:

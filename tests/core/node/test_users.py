@@ -13,8 +13,10 @@ from zkv.core.protocol.messages import StatsRequest, StatusAnswer
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import ReadGroup, Reason, Values
+from zkv.core.shard.read_views.messages import PauseWrites, PinnedPage, ReadPinned, ResumeWrites
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.waiting.messages import WaitForChange
+from zkv.ids import NodeId, ShardId
 from zkv.wire import codec
 
 READ = ReadGroup(1, SHARD, 1, 5_000, False, (b"k",))
@@ -95,3 +97,15 @@ def test_a_waiting_request_ends_when_rights_change(trio: Trio, waiting: Group) -
     trio.run(lambda: bool(trio.answers[leader]), ms_max=100)
     assert reason_of(trio.answers[leader][0]) is Reason.UNAVAILABLE
     assert reason_of(answer(trio, leader, waiting)) is Reason.ACCESS_DENIED
+
+
+def test_a_pin_needs_the_right_on_its_table_after_its_shard_is_merged(trio: Trio) -> None:
+    leader, merged = NodeId(trio.leader()), ShardId(99)
+    answer(trio, leader, PauseWrites(1, SHARD, 1, 400, 7))
+    answer(trio, leader, ResumeWrites(2, SHARD, 1, 400, 7, leader, ()))
+    pins = trio.machines[leader].node.service.read_views._pins
+    pins[7, merged] = pins.pop((7, SHARD))
+    read = ReadPinned(3, merged, 1, 400, 7, leader, (b"k",))
+    assert isinstance(answer(trio, leader, read), PinnedPage)
+    adopt(trio, leader, REVOKED)
+    assert reason_of(answer(trio, leader, read)) is Reason.ACCESS_DENIED

@@ -46,8 +46,10 @@ from zkv.core.shard.read_views.messages import (
     PauseWrites,
     PinChanges,
     PinChangesAndClock,
+    ReadPinned,
     RenewSnapshot,
     ResumeWrites,
+    ScanPinned,
     SnapshotPage,
 )
 from zkv.core.shard.request_groups import Group
@@ -153,6 +155,8 @@ GROUP_REQUESTS: list[tuple[Group, set[str]]] = [
     (RenewSnapshot(*GROUP, 1, NODE, True), READERS),
     (spares.SharePin(*GROUP, 1, NODE), READERS),
     (spares.PinDigest(*GROUP, 1, NODE, spares.PinnedState(1, 1, 1), ()), READERS),
+    (ReadPinned(*GROUP, 1, NODE, (b"k",)), READERS),
+    (ScanPinned(*GROUP, 1, NODE, b"", b"", 1, False), READERS),
     (spares.ReadDigest(*GROUP, 1, NODE), READERS),
     (spares.PinSpare(*GROUP, 1, NODE, spares.PinnedState(1, 1, 1), ()), READERS),
     (spares.PageAfter(*GROUP, 1, NODE, spares.PinnedState(1, 1, 1), b""), READERS),

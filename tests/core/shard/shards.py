@@ -29,6 +29,9 @@ class DictRows(dict[bytes, bytes]):
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         return iter(sorted(((k, v) for k, v in self.items() if start <= k < end), reverse=reverse))
 
+    def pin(self, start: bytes, end: bytes) -> "DictRows":
+        return DictRows(self.scan(start, end))
+
     def apply(self, changes: WriteBatch) -> None:
         for key, value in changes.items():
             if value is None:

@@ -52,7 +52,7 @@ from zkv.core.raft.ready import Rng, Timing
 from zkv.core.raft.replica import Role
 from zkv.core.shard import records
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.key_layout import KvReader, WriteBatch
+from zkv.core.shard.key_layout import PinningReader, WriteBatch
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.core.snapshot.messages import (
     ResumeCredit,
@@ -106,7 +106,7 @@ class Coordinator:
         self,
         me: NodeId,
         incarnation: int,
-        rows: KvReader,
+        rows: PinningReader,
         rng: Rng,
         timing: Timing,
         *,

@@ -36,7 +36,7 @@ from zkv.core.raft.messages import (
 from zkv.core.raft.ready import EntryId, Ready, Rng, Timing
 from zkv.core.raft.replica import Replica
 from zkv.core.shard import records
-from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key, session_key
+from zkv.core.shard.key_layout import PinningReader, WriteBatch, prefixed_key, session_key
 from zkv.ids import NodeId, ReplicaId
 
 __all__ = ["FIRST", "Effects", "LocalReplica", "LostStateError", "MultiRaft", "PeerAddress"]
@@ -69,7 +69,7 @@ class MultiRaft(Generic[M]):
     def __init__(
         self,
         *,
-        rows: KvReader,
+        rows: PinningReader,
         rng: Rng,
         timing: Timing,
         make_machine: Callable[[ReplicaId, records.ReplicaRecord], M],

@@ -61,7 +61,7 @@ from zkv.core.raft.ready import Rng, Timing
 from zkv.core.raft.replica import Role
 from zkv.core.shard.commands import ReadGroup
 from zkv.core.shard.derived.layout import with_derived
-from zkv.core.shard.key_layout import KvReader, WriteBatch
+from zkv.core.shard.key_layout import PinningReader, WriteBatch
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
@@ -100,7 +100,7 @@ class Node:
         self,
         identity: NodeIdentity,
         cluster: int,
-        rows: KvReader,
+        rows: PinningReader,
         rng: Rng,
         timing: Timing,
         *,

@@ -65,7 +65,15 @@ from zkv.core.shard.grants.reservations import (
 )
 from zkv.core.shard.key_reads import WithoutValues
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
-from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, PinnedRequest
+from zkv.core.shard.read_views.messages import (
+    ONLY_PAGES,
+    DirectRead,
+    PauseWrites,
+    PinChanges,
+    PinChangesAndClock,
+    PinnedGroup,
+    PinnedRequest,
+)
 from zkv.core.shard.read_views.spares import SpareGroup
 from zkv.core.shard.request_groups import Group, LeaderGroup, ReservationGroup, WritingGroup
 from zkv.core.shard.sessions import BIRTH_BYTES
@@ -363,6 +371,8 @@ class RequestService:
             self.read_views.take(group, route)
         elif not route.node and self._protocol_of(group.node) >= protocol_needed(group):
             self.forwards.setdefault(group.node, {}).setdefault(route.origin, []).append(group)
+        elif isinstance(group, DirectRead) and 0 < self._protocol_of(group.node) < protocol_needed(group):
+            self.refuse(group, route, Reason.UNAVAILABLE, ONLY_PAGES)
         else:
             self.refuse(
                 group, route, Reason.UNAVAILABLE, f"{group.node} cannot be asked", retry_ms=_UNSUPPORTED_RETRY_MS

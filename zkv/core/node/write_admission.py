@@ -22,7 +22,7 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.reservations import CompareAgeClock, RenewReservation, ReservationRequest
 from zkv.core.shard.key_reads import WithoutValues
-from zkv.core.shard.read_views.messages import PinChangesAndClock
+from zkv.core.shard.read_views.messages import PinChangesAndClock, ReadPinned, ScanPinned
 from zkv.core.shard.read_views.spares import SpareGroup
 from zkv.core.shard.request_groups import Group, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -110,6 +110,8 @@ def protocol_needed(group: Group) -> int:
     """Return the protocol that a node must have stated before it gets this request group from another node."""
     if isinstance(group, SpareGroup):
         return features.SPARE_PINS.since
+    if isinstance(group, ReadPinned | ScanPinned):
+        return features.DIRECT_READS.since
     if type(group) is PinChangesAndClock:
         return features.POINT_CLOCKS.since
     if type(group) is CompareAgeClock:

@@ -52,6 +52,8 @@ STAGED_TABLES: Final = Feature(6, "a restore beside the old tables")
 
 SPARE_PINS: Final = Feature(6, "a backup that outlasts the restart of a node")
 
+DIRECT_READS: Final = Feature(6, "a read of any key or range of a snapshot")
+
 CLOCK_READINGS: Final = Feature(6, "a request for the time of day of a process")
 
 SCRUB_SETTINGS: Final = Feature(6, "a setting of the scrub")

@@ -45,8 +45,10 @@ from zkv.core.shard.read_views.messages import (
     PauseWrites,
     PinChanges,
     PinChangesAndClock,
+    ReadPinned,
     RenewSnapshot,
     ResumeWrites,
+    ScanPinned,
     SnapshotPage,
 )
 from zkv.core.shard.request_groups import Group
@@ -148,6 +150,8 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     PinChangesAndClock: Right.READ,
     ResumeWrites: Right.READ,
     SnapshotPage: Right.READ,
+    ReadPinned: Right.READ,
+    ScanPinned: Right.READ,
     RenewSnapshot: Right.READ,
     spares.SharePin: Right.READ,
     spares.PinSpare: Right.READ,

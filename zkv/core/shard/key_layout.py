@@ -101,6 +101,22 @@ class KvReader(Protocol):
         ...
 
 
+class PinnedRange(Protocol):
+    """The rows of a range as of one moment. The engine keeps them while this object or one of its scans exists."""
+
+    def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
+        """As `KvReader.scan`, for bounds within the pinned range. Several scans can be in progress."""
+        ...
+
+
+class PinningReader(KvReader, Protocol):
+    """A KvReader that can keep its present state readable."""
+
+    def pin(self, start: bytes, end: bytes) -> PinnedRange:
+        """Pin the rows with start <= key < end, without reading them."""
+        ...
+
+
 def row_key(space: int, partition_key: bytes) -> bytes:
     """The engine key of a user's row."""
     return b"r" + space.to_bytes(8, "big") + partition_key

@@ -13,6 +13,7 @@ from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin, S
 from zkv.core.client.transactions.shard_calls import CallResult, DigestCall, ShardCall, ShardCalls
 from zkv.core.client.transactions.snapshot_requests import (
     CloseRequest,
+    DirectRequest,
     EntryPage,
     PageRequest,
     PointRequest,
@@ -21,6 +22,7 @@ from zkv.core.client.transactions.snapshot_requests import (
     committed_in,
     covers_table,
     entry_of,
+    has_unknown_outcome,
     position_of_pin,
 )
 from zkv.core.link_waits import wait_ms
@@ -29,12 +31,14 @@ from zkv.core.shard.large_values.read_groups import IN_PIECES, asking_for_header
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
     NOT_PAUSED,
+    ONLY_PAGES,
     PAUSE_MS,
     PAUSE_MS_MAX,
     REPLY_MS,
     ChangesPinned,
     PauseWrites,
     PinChangesAndClock,
+    PinnedPage,
     RenewSnapshot,
     ResumeWrites,
     SnapshotPage,
@@ -51,6 +55,7 @@ from zkv.errors import AccessDeniedError, NoSuchTable, NotPossible, SnapshotGone
 from zkv.ids import NodeId, ShardId, TableId
 
 RENEW_MS: Final = KEPT_MS // 6
+_CHANGING: Final = "the shards of a table are changing"
 _DISTANT_MS: Final = 100  # from this round trip on, the writes do not stay paused for the replies about spare pins
 _SPARES_AHEAD_MS: Final = 40  # the requests for spare pins then precede the end of the pause by this time
 _RETRY_MS: Final = 20  # the least time between two attempts, so that writes are not paused most of the time
@@ -125,6 +130,11 @@ class _Opening:
         self.tries = 0
         self.tries_with_spares = 0
 
+    @property
+    def prefix(self) -> bytes:
+        """The shards with keys of this prefix are paused. A commit record can be in any shard of its table."""
+        return b"" if self.commit_tables else self.request.prefix
+
 
 class _Kept:
     """An open snapshot that needs renewals. `nodes` has one of its shards for each node, to address the renewal."""
@@ -172,6 +182,11 @@ class ReadViews:
             self._openings.append(_Opening(request, now_ms))
         elif isinstance(request, PageRequest):
             self._read(request, now_ms)
+        elif isinstance(request, DirectRequest):
+            done = partial(self._end_direct_read, request)
+            self._calls.start(
+                ShardCall(request.pin.info, request.pin.node, request.make, done, request.deadline_ms), now_ms
+            )
         elif isinstance(request, DigestCall):
             self._send_for_digest(request)
         else:
@@ -244,9 +259,11 @@ class ReadViews:
         tables = self._tables(opening, now_ms)
         if tables is None:
             return
-        shards = self._shards([*[info.table for info in tables], *self._existing(opening.commit_tables)])
+        shards = self._shards(
+            [*[info.table for info in tables], *self._existing(opening.commit_tables)], opening.prefix
+        )
         if shards is None:
-            opening.detail = "the shards of a table are changing"
+            opening.detail = _CHANGING
             return
         opening.next_ms = opening.request.deadline_ms
         attempt = opening.attempt = _Attempt(self._rng.randrange(1, 2**62), shards, tables)
@@ -298,16 +315,17 @@ class ReadViews:
         shard_map = self._map_cache.map
         return [table for table in tables if shard_map is not None and table in shard_map.tables]
 
-    def _shards(self, tables: list[TableId]) -> dict[ShardId, ShardDescriptor] | None:
-        """Return all shards of these tables, or None if the map has a gap in a table or a shard that is not active."""
+    def _shards(self, tables: list[TableId], prefix: bytes) -> dict[ShardId, ShardDescriptor] | None:
+        """Return the shards of these tables for the prefix, or None if one is not active or the map has a gap."""
         shard_map = self._map_cache.map
         assert shard_map is not None
         found: dict[ShardId, ShardDescriptor] = {}
         for table in tables:
             shards = shard_map.shards_of(table)
-            if not covers_table(shards) or any(info.state is not ShardState.ACTIVE for info in shards):
+            needed = [info for info in shards if info.owns(prefix) or info.start.startswith(prefix)]
+            if not covers_table(shards) or any(info.state is not ShardState.ACTIVE for info in needed):
                 return None
-            found.update((info.shard, info) for info in shards)
+            found.update((info.shard, info) for info in needed)
         return found
 
     def _paused(self, opening: _Opening, attempt: _Attempt, shard: ShardId, reply: CallResult) -> None:
@@ -330,6 +348,25 @@ class ReadViews:
             opening.commit_tables |= dict.fromkeys(others)
             self._retry(opening, "a transaction on other tables has not ended")
             return
+        if opening.prefix and has_unknown_outcome(attempt.paused):
+            self._pause_other_shards(opening, attempt)
+        else:
+            self._all_paused(opening, attempt)
+
+    def _pause_other_shards(self, opening: _Opening, attempt: _Attempt) -> None:
+        """Extend an attempt from the shards of its prefix to their whole tables, while those shards stay paused."""
+        opening.commit_tables = {info.table: None for info in attempt.infos}
+        shards = self._shards(self._existing(opening.commit_tables), b"") or {}
+        versions = {shard: info.range_version for shard, info in shards.items()}
+        if any(versions.get(shard) != info.range_version for shard, info in attempt.shards.items()):
+            self._retry(opening, _CHANGING)
+        elif others := [shard for shard in shards if shard not in attempt.shards]:
+            attempt.shards, attempt.unfinished = shards, len(others)
+            self._pause(opening, attempt, others)
+        else:
+            self._all_paused(opening, attempt)
+
+    def _all_paused(self, opening: _Opening, attempt: _Attempt) -> None:
         attempt.unfinished = len(attempt.shards)
         if opening.request.wants_spares and self._may_pin_spares(opening):
             self._pin_spares(opening, attempt)
@@ -479,6 +516,12 @@ class ReadViews:
     def _end_read(self, request: PageRequest, reply: CallResult, node: NodeId) -> None:
         self._results.complete(request.token, _page_of(reply, node))
 
+    def _end_direct_read(self, request: DirectRequest, reply: CallResult) -> None:
+        if isinstance(reply, PinnedPage):
+            self._results.complete(request.token, reply)
+        else:
+            self._results.complete(request.token, None if reply == ONLY_PAGES else _error_of(reply, request.pin.node))
+
 
 def _opened(attempt: _Attempt) -> OpenSnapshot:
     pins: dict[TableId, list[ShardPin]] = {}
@@ -498,14 +541,18 @@ def _opened(attempt: _Attempt) -> OpenSnapshot:
 
 
 def _page_of(reply: CallResult, node: NodeId) -> EntryPage | ZkvError:
+    if not isinstance(reply, SnapshotRows) or reply.is_gone:
+        return _error_of(reply, node)
+    return EntryPage(tuple([entry_of(key, stored) for key, stored in reply.rows]), reply.more)
+
+
+def _error_of(reply: CallResult, node: NodeId) -> ZkvError:
     if isinstance(reply, AccessDeniedError):
         return reply
     if isinstance(reply, str):
         return Unavailable(f"{node}, which has the rows of the snapshot, sent none in time: {reply}")
-    if not isinstance(reply, SnapshotRows) or reply.is_gone:
-        why = "it was restarted, its disk has filled, or the client was silent for a minute"
-        return SnapshotGone(f"{node} has no rows of this snapshot any more: {why}")
-    return EntryPage(tuple([entry_of(key, stored) for key, stored in reply.rows]), reply.more)
+    why = "it was restarted, its disk has filled, or the client was silent for a minute"
+    return SnapshotGone(f"{node} has no rows of this snapshot any more: {why}")
 
 
 def _pause(

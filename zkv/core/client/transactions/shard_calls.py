@@ -13,10 +13,19 @@ from zkv.core.client.state import ClientState
 from zkv.core.link_waits import transfer_ms, within_timeout
 from zkv.core.protocol import features
 from zkv.core.protocol.features import OLDEST_PROTOCOL
-from zkv.core.shard.commands import GROUP_BYTES, Reason, Rejected
+from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.large_values.read_groups import IN_PIECES
-from zkv.core.shard.read_views.messages import PauseWrites, PinChangesAndClock, PinnedGroup, SnapshotPage
+from zkv.core.shard.read_views.messages import (
+    ONLY_PAGES,
+    DirectRead,
+    PauseWrites,
+    PinChangesAndClock,
+    PinnedGroup,
+    ReadPinned,
+    ScanPinned,
+    SnapshotPage,
+)
 from zkv.core.shard.read_views.spares import PageAfter, SpareGroup
 from zkv.core.shard.request_groups import GroupReply, PinReply
 from zkv.errors import AccessDeniedError
@@ -153,7 +162,7 @@ class ShardCalls:
             self._map_cache.request_refresh(now_ms)
         if reply.reason is Reason.ACCESS_DENIED:
             self._end(call, AccessDeniedError(reply.detail))
-        elif not call.ends_if_rejected and reply.detail != IN_PIECES:
+        elif not call.ends_if_rejected and reply.detail not in (IN_PIECES, ONLY_PAGES):
             call.detail, call.next_ms = reply.detail, now_ms + max(reply.retry_ms, 1)
         else:
             self._end(call, reply.detail)
@@ -174,15 +183,19 @@ class ShardCalls:
             call.detail, call.next_ms = f"{target.address} runs an older release", now_ms + _UNREACHABLE_MS
             return
         protocol = self._endpoints.by_address[target.address].protocol
+        if isinstance(group, DirectRead) and protocol < features.DIRECT_READS.since:
+            self._end(call, ONLY_PAGES)
+            return
         if isinstance(group, PinChangesAndClock) and protocol < features.POINT_CLOCKS.since:
             group = group.without_clock()
         if call.lost:
             call.detail = f"no reply from {target.address}"
         self._sent[number] = call
-        self._outbox.add_group(target, group, GROUP_BYTES)
+        key_bytes = sum([len(key) + OPERATION_BYTES for key in group.keys]) if isinstance(group, ReadPinned) else 0
+        self._outbox.add_group(target, group, GROUP_BYTES + key_bytes)
         endpoint = self._endpoints.by_address[target.address]
         reply_ms = attempt_ms(endpoint.reply_ms, call.lost)
-        if isinstance(group, SnapshotPage | PageAfter):
+        if isinstance(group, SnapshotPage | PageAfter | ReadPinned | ScanPinned):
             call.sent = (target.address, now_ms)
             reply_ms = within_timeout(reply_ms + self.pages_ms(), reply_ms, call.deadline_ms - now_ms)
         call.next_ms = now_ms + reply_ms

@@ -10,7 +10,15 @@ from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin, S
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import FLAGS_AT, ROW_HEADER_BYTES, VERSION_BYTES, unpack_row_with_ttl
 from zkv.core.shard.large_values.rows import value_of
-from zkv.core.shard.read_views.messages import ChangesAndClockPinned, ChangesPinned, WritesPaused
+from zkv.core.shard.read_views.messages import (
+    ChangesAndClockPinned,
+    ChangesPinned,
+    DirectRead,
+    PinnedPage,
+    ReadPinned,
+    ScanPinned,
+    WritesPaused,
+)
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.errors import InvalidRequest
 from zkv.ids import ShardId, TableId
@@ -28,13 +36,15 @@ class SnapshotEntry(NamedTuple):
 class SnapshotRequest(Request[OpenSnapshot]):
     """Take a snapshot of these tables; () means all. The client renews it until it is closed.
 
-    With `wants_spares`, followers pin the rows too, so that a reader of headers outlasts the restart of a node.
+    With `wants_spares`, followers pin the rows too, so that a reader of headers outlasts the restart of a node. With a
+    `prefix` of partition keys, the snapshot may lack the shards that own no such key.
     """
 
-    __slots__ = ("tables", "wants_spares")
+    __slots__ = ("prefix", "tables", "wants_spares")
 
-    def __init__(self, tables: Iterable[str] = (), *, wants_spares: bool = False) -> None:
+    def __init__(self, tables: Iterable[str] = (), *, wants_spares: bool = False, prefix: bytes = b"") -> None:
         super().__init__()
+        self.prefix = prefix
         self.wants_spares = wants_spares
         self.tables = tuple(dict.fromkeys(tables))
         if not all(isinstance(table, str) for table in self.tables):
@@ -105,6 +115,37 @@ class PageRequest(Request[EntryPage]):
         self.after: bytes | None = None
 
 
+class PinnedWindow(NamedTuple):
+    """The arguments of ScanPinned."""
+
+    start: bytes
+    end: bytes
+    limit: int
+    reverse: bool
+
+
+class DirectRequest(Request[PinnedPage | None]):
+    """Read some keys or one page of a range from a shard of a snapshot. A large value comes as its header.
+
+    The result is None if a node of protocol 5 has the pin or would forward the request. Then only PageRequest works.
+    """
+
+    __slots__ = ("pin", "snapshot", "wanted")
+
+    def __init__(self, snapshot: int, pin: ShardPin, wanted: list[bytes] | PinnedWindow) -> None:
+        super().__init__()
+        self.snapshot = snapshot
+        self.pin = pin
+        self.wanted = wanted
+
+    def make(self, number: int, budget_ms: int) -> DirectRead:
+        """Build the message for one attempt."""
+        common = (number, self.pin.info.shard, self.pin.info.range_version, budget_ms, self.snapshot, self.pin.node)
+        if isinstance(self.wanted, list):
+            return ReadPinned(*common, tuple(self.wanted))
+        return ScanPinned(*common, *self.wanted)
+
+
 class CloseRequest(Request[None]):
     """Drop the rows of a snapshot on all nodes."""
 
@@ -167,6 +208,11 @@ def committed_in(paused: Mapping[ShardId, WritesPaused]) -> dict[ShardId, tuple[
     """
     commits = {one for reply in paused.values() for one in reply.commits}
     return {shard: tuple([one for one, _ in reply.prepared if one in commits]) for shard, reply in paused.items()}
+
+
+def has_unknown_outcome(paused: Mapping[ShardId, WritesPaused]) -> bool:
+    """Whether one of these shards has a prepared transaction of which none has a commit record."""
+    return any(len(committed) < len(paused[shard].prepared) for shard, committed in committed_in(paused).items())
 
 
 def position_of_pin(info: ShardDescriptor, paused: ChangesPinned) -> ShardPosition:

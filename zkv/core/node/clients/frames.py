@@ -10,6 +10,7 @@ from zkv.core.node.request_service import RequestService
 from zkv.core.protocol.access_messages import ClientRequest, Login, UserRequest
 from zkv.core.protocol.frames import Forward, RequestFrame, UserForward
 from zkv.core.shard.commands import ReadGroup, Values
+from zkv.core.shard.read_views.messages import PinnedRequest
 from zkv.core.shard.request_groups import Group
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import NodeId
@@ -83,7 +84,8 @@ class ClientFrames:
 
     def _submit_permitted(self, groups: Iterable[Group], route: ReplyRoute, user: str, *, forward: bool) -> None:
         for group in groups:
-            refusal = self._access.refusal(user, group, route.origin)
+            pinned = self._service.read_views.table_of(group) if isinstance(group, PinnedRequest) else None
+            refusal = self._access.refusal(user, group, route.origin, pinned)
             if refusal is None:
                 self._submit(group, route, forward=forward)
             else:

@@ -18,6 +18,7 @@ from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.map_follower import MapFollower
+from zkv.ids import TableId
 
 _POLICY_ROW: Final = b"u"
 _RETRY_MS: Final = 50
@@ -88,17 +89,19 @@ class UserAccess:
         rules = self.clients.rules
         return partial(rules.permits, rules.user_of(token), Right.READ)
 
-    def refusal(self, user: str, group: Group, origin: bytes) -> Refusal | None:
-        """Why the user may not make this request. None: it may, or the node does not know the shard."""
+    def refusal(self, user: str, group: Group, origin: bytes, pinned: TableId | None = None) -> Refusal | None:
+        """Why the user may not make this request. None: it may, or the node does not know the shard.
+
+        `pinned` is the table of the request's pin, which outlasts a merge of its shard.
+        """
         shard_map, hosted = self._follower.map, self._host.hosted.get(group.shard)
         info = shard_map.shards.get(group.shard) if shard_map is not None else None
         if info is None and hosted is not None and hosted.machine is not None:
             info = hosted.machine.descriptor
-        if info is None:
-            return None
-        table = shard_map.tables.get(info.table) if shard_map is not None else None
+        table_id = pinned if info is None else info.table
+        table = shard_map.tables.get(table_id) if shard_map is not None and table_id is not None else None
         if table is None:
-            return _UNKNOWN_TABLE
+            return None if info is None else _UNKNOWN_TABLE
         right = right_for(group)
         if self.clients.rules.permits(user, right, table.name):
             return None

@@ -8,7 +8,7 @@ from zkv import limits
 from zkv.core.node.read_views.pinned_shard import PinnedShard, StoredRows
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard.changefeed.records import has_all, position_of, unpack_change
-from zkv.core.shard.key_layout import SPACE_BYTES, KvReader, pack_row, unpack_row_with_ttl, with_expiry
+from zkv.core.shard.key_layout import SPACE_BYTES, PinningReader, pack_row, unpack_row_with_ttl, with_expiry
 from zkv.core.shard.large_values.messages import StoredValue
 from zkv.core.shard.large_values.rows import with_flags
 from zkv.core.shard.read_views.messages import PinChanges, PinChangesAndClock
@@ -48,7 +48,7 @@ class PinnedChanges(PinnedShard):
     Its work therefore does not grow with the unchanged rows.
     """
 
-    def __init__(self, machine: ShardStateMachine, rows: KvReader, last: EntryId, since: Since) -> None:
+    def __init__(self, machine: ShardStateMachine, rows: PinningReader, last: EntryId, since: Since) -> None:
         self._since = since
         self._own = machine.descriptor
         super().__init__(machine, rows, last)
@@ -59,7 +59,7 @@ class PinnedChanges(PinnedShard):
                 stored = machine.rows.stored({}, key)
                 self._kept_expiry[key] = None if stored is None else unpack_row_with_ttl(stored)[1]
 
-    def _open_scans(self, machine: ShardStateMachine, rows: KvReader) -> list[StoredRows]:
+    def _open_scans(self, machine: ShardStateMachine, rows: PinningReader) -> list[StoredRows]:
         first = min([counter for _, counter in self._since]) + 1
         return [machine.kept_changes(position_of(first))] if first <= machine.counter else []
 

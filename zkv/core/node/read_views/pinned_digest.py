@@ -7,7 +7,7 @@ import msgspec
 from zkv import limits
 from zkv.core.node.read_views.pinned_shard import PinnedShard, StoredRows
 from zkv.core.raft.ready import EntryId
-from zkv.core.shard.key_layout import KvReader
+from zkv.core.shard.key_layout import PinningReader
 from zkv.core.shard.read_views.spares import Digest
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.snapshot.row_stream import DATA, PAUSE, PinnedRows
@@ -21,14 +21,14 @@ class PinnedDigest(PinnedShard):
     The digest depends neither on the steps nor on the spaces of the engine, which differ between replicas.
     """
 
-    def __init__(self, machine: ShardStateMachine, rows: KvReader, last: EntryId) -> None:
+    def __init__(self, machine: ShardStateMachine, rows: PinningReader, last: EntryId) -> None:
         super().__init__(machine, rows, last)
         self._page = None
         self._stream: PinnedRows | None = PinnedRows(rows, sessions=machine.session_space, ranges=machine.row_slices())
         self._hash = sha256()
         self._count = 0
 
-    def _open_scans(self, machine: ShardStateMachine, rows: KvReader) -> list[StoredRows]:
+    def _open_scans(self, machine: ShardStateMachine, rows: PinningReader) -> list[StoredRows]:
         return []
 
     def release(self) -> None:

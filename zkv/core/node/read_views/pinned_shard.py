@@ -1,7 +1,9 @@
 """The rows of one shard as of one moment, for a read view."""
 
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
+from operator import gt, lt
 from typing import Final
 
 from zkv import limits
@@ -10,15 +12,19 @@ from zkv.core.shard.expiry.visibility import ExpiryFilter
 from zkv.core.shard.key_layout import (
     FLAGS_AT,
     HAS_EXPIRY,
+    ROW_HEADER_BYTES,
     SPACE_BYTES,
-    KvReader,
+    VERSION_BYTES,
+    PinnedRange,
+    PinningReader,
     expiry_of,
     pack_row,
     unpack_row_with_ttl,
     with_expiry,
 )
 from zkv.core.shard.large_values.messages import StoredValue, size_of
-from zkv.core.shard.large_values.rows import PADDED_BYTES, has_header, is_piece, value_of, with_flags
+from zkv.core.shard.large_values.rows import PADDED_BYTES, has_header, is_piece, pieces_around, value_of, with_flags
+from zkv.core.shard.read_views.messages import DirectRead, PinnedPage, ReadPinned, ScanPinned
 from zkv.core.shard.read_views.spares import PinnedState
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import TransactionId
@@ -32,11 +38,11 @@ StoredRows = Iterator[tuple[bytes, bytes]]  # (partition key, stored row)
 class PinnedShard:
     """The rows, prepared writes and TTLs of a shard when this object was created.
 
-    `last` is the last applied entry, and the engine must have its changes. The rows can be read once: either by the
-    numbers of pages, or by keys.
+    `last` is the last applied entry, and the engine must have its changes. The pages can be read once: either by
+    their numbers, or by keys. Direct reads are independent of them and of each other.
     """
 
-    def __init__(self, machine: ShardStateMachine, rows: KvReader, last: EntryId) -> None:
+    def __init__(self, machine: ShardStateMachine, rows: PinningReader, last: EntryId) -> None:
         self.last = last
         self.counter = machine.counter
         self.state = PinnedState(last.index, last.term, machine.counter)
@@ -56,6 +62,9 @@ class PinnedShard:
             old = dict(machine.expirations.old.by_key)
             self._expiry_filter = ExpiryFilter(self.clock_ms, old, machine.transactions.kept_rows())
         self._ttls: dict[bytes, int] = {}  # as committed transactions change them
+        self._writes: dict[bytes, StoredValue | None] = {}  # of these transactions
+        self._written_keys: list[bytes] = []  # sorted
+        self._ranges: list[tuple[bytes, bytes, PinnedRange]] = []  # by engine keys; a split or merge changes none
         # Open all iterators now, so that they show the same state.
         self._scans = self._open_scans(machine, rows)
         self._rows: StoredRows = iter(())
@@ -73,21 +82,81 @@ class PinnedShard:
         held = [
             part.held for one in dict.fromkeys([*committed, *self._applying]) for part in self.prepared.get(one, ())
         ]
-        writes = {key: value for one in held for key, value in one.writes}
+        self._writes = {key: value for one in held for key, value in one.writes}
+        self._written_keys = sorted(self._writes)
         self._ttls = {key: ttl_ms for one in held for key, ttl_ms in one.new_ttls().items()}
-        self._rows = self._with_prepared(writes)
+        self._rows = self._with_prepared(self._writes)
         self.prepared = {}
 
-    def _open_scans(self, machine: ShardStateMachine, rows: KvReader) -> list[StoredRows]:
-        return [rows.scan(start, end) for start, end in machine.row_ranges()]
+    def _open_scans(self, machine: ShardStateMachine, rows: PinningReader) -> list[StoredRows]:
+        self._ranges = [(start, end, rows.pin(start, end)) for start, end in machine.row_ranges()]
+        return [pinned.scan(start, end) for start, end, pinned in self._ranges]
 
     def _with_prepared(self, writes: Mapping[bytes, StoredValue | None]) -> StoredRows:
-        stored = ((key[SPACE_BYTES:], row) for scan in self._scans for key, row in scan)
+        stored = _by_partition_key(self._scans)
         return with_writes(stored, writes, self.counter + 1) if writes else stored
 
     def release(self) -> None:
         """Drop the iterators, which keep old files of the engine. No page can be read afterwards."""
-        self._scans, self._rows, self._page = [], iter(()), None
+        self._ranges, self._scans, self._rows, self._page = [], [], iter(()), None
+
+    def read_directly(self, group: DirectRead) -> tuple[PinnedPage, int] | None:
+        """Return the reply, and the bytes that were read for it. None: the pin has no rows."""
+        if not self._ranges:
+            return None
+        return self._read_keys(group) if isinstance(group, ReadPinned) else self._read_range(group)
+
+    def _read_keys(self, group: ReadPinned) -> tuple[PinnedPage, int]:
+        found: list[tuple[bytes, bytes]] = []
+        size, resume = 0, b""
+        for user_key in group.keys:
+            if size >= limits.SCAN_PAGE_BYTES_MAX:
+                resume = user_key
+                break
+            key = self._partition(user_key)
+            size += len(key)
+            if row := next(self._between(key, key + b"\0", reverse=False), None):
+                found.append(row)
+                size += len(row[1])
+        return PinnedPage(group.id, self._visible(found), resume), size
+
+    def _read_range(self, group: ScanPinned) -> tuple[PinnedPage, int]:
+        found: list[tuple[bytes, bytes]] = []
+        size, resume, limit, bytes_max = 0, b"", group.limit, limits.SCAN_PAGE_BYTES_MAX
+        for row in self._between(group.start, group.end, reverse=group.reverse):
+            if len(found) == limit or size >= bytes_max:
+                last = found[-1][0]
+                below, above = pieces_around(last) if is_piece(last) else (last, last + b"\0")
+                resume = below if group.reverse else above
+                break
+            found.append(row)
+            size += len(row[0]) + len(row[1])
+        return PinnedPage(group.id, self._visible(found), resume), size
+
+    def _between(self, low: bytes, high: bytes, *, reverse: bool) -> StoredRows:
+        """The rows with low <= partition key < high, after the committed writes. A `high` of b"" means no end."""
+        scans = []
+        for start, end, pinned in reversed(self._ranges) if reverse else self._ranges:
+            space = start[:SPACE_BYTES]
+            first, after = max(start, space + low), min(end, space + high) if high else end
+            if first < after:
+                scans.append(pinned.scan(first, after, reverse=reverse))
+        stored, keys = _by_partition_key(scans), self._written_keys
+        inside = keys[bisect_left(keys, low) : bisect_left(keys, high) if high else None]
+        writes = {key: self._writes[key] for key in inside}
+        return with_writes(stored, writes, self.counter + 1, reverse=reverse) if writes else stored
+
+    def _visible(self, found: list[tuple[bytes, bytes]]) -> tuple[tuple[bytes, int, StoredValue], ...]:
+        """Decode stored rows for a PinnedPage, without pieces and without the rows that are gone."""
+        rows: list[tuple[bytes, int, StoredValue]] = []
+        user = self._user
+        for key, stored in found:
+            if not stored[FLAGS_AT] and len(key) <= PADDED_BYTES:
+                rows.append((user(key), int.from_bytes(stored[:VERSION_BYTES], "big"), stored[ROW_HEADER_BYTES:]))
+            elif not is_piece(key) and self._with_ttl(key, stored) is not None:
+                version, value = unpack_row_with_ttl(stored)[0]
+                rows.append((user(key), version, value_of(stored, value)))
+        return tuple(rows)
 
     def page(self, number: int) -> RowPage | None:
         """Return the next page, or the last one again. None: the page was dropped, or never existed."""
@@ -157,11 +226,20 @@ class PinnedShard:
         return stored if expires_at is None else with_expiry(stored, max(1, expires_at - self.clock_ms))
 
 
-def with_writes(stored: StoredRows, writes: Mapping[bytes, StoredValue | None], version: int) -> StoredRows:
+def _by_partition_key(scans: list[StoredRows]) -> StoredRows:
+    for scan in scans:
+        for key, row in scan:
+            yield key[SPACE_BYTES:], row
+
+
+def with_writes(
+    stored: StoredRows, writes: Mapping[bytes, StoredValue | None], version: int, *, reverse: bool = False
+) -> StoredRows:
     """The stored rows in order, with these values in place of the old ones; expiry times stay. None: deleted."""
-    keys = sorted(writes, reverse=True)  # the next one is the last element
+    keys = sorted(writes, reverse=not reverse)  # the next one is the last element
+    precedes = gt if reverse else lt
     for key, row in stored:
-        while keys and keys[-1] < key:
+        while keys and precedes(keys[-1], key):
             yield from _written(keys.pop(), writes, version)
         if keys and keys[-1] == key:
             yield from _written(keys.pop(), writes, version, expiry_of(row) if row[FLAGS_AT] & HAS_EXPIRY else None)

@@ -30,10 +30,12 @@ from zkv.core.shard.read_views.messages import (
     PAUSE_MS_MAX,
     ChangesAndClockPinned,
     ChangesPinned,
+    DirectRead,
     PauseWrites,
     PinChanges,
     PinChangesAndClock,
     PinnedGroup,
+    PinnedRequest,
     RenewSnapshot,
     ResumeWrites,
     SnapshotPage,
@@ -116,6 +118,11 @@ class ReadViews:
             return 0  # the pin was made before a restart, or on other nodes
         return min([pin.since_ms for pin in self._pins.values() if pin.table == table], default=_NEVER_MS)
 
+    def table_of(self, group: PinnedRequest) -> TableId | None:
+        """The table of the pin that a request names, if there is one. Its shard may no longer exist."""
+        pin = self._pins.get((group.snapshot, group.shard))
+        return None if pin is None else pin.table
+
     def next_ms(self) -> int:
         """When `run` must be called next."""
         if not self.is_busy:
@@ -186,7 +193,7 @@ class ReadViews:
             self._renew(group)
         elif isinstance(group, ResumeWrites):
             self._resume(pin, group, route)
-        elif isinstance(group, SnapshotPage | PageAfter):
+        elif isinstance(group, SnapshotPage | PageAfter | DirectRead):
             self._read(pin, group, route)
         elif isinstance(group, SharePin):
             self._spares.share(pin, group, route)
@@ -212,7 +219,7 @@ class ReadViews:
         self._refused_until_ms[shard] = now_ms + _REFUSED_MS
         return False
 
-    def _read(self, pin: Pin | None, group: SnapshotPage | PageAfter, route: ReplyRoute) -> None:
+    def _read(self, pin: Pin | None, group: SnapshotPage | PageAfter | DirectRead, route: ReplyRoute) -> None:
         if pin is None or not pin.is_valid:
             self._reply(route, SnapshotRows(group.id, is_gone=True))
             return
@@ -220,6 +227,11 @@ class ReadViews:
         if sent >= limits.REPLY_BYTES_PER_TURN_MAX:
             detail = REPLY_LIMIT
             self._reply(route, Rejected(group.id, Reason.OVERLOADED, EFFECT_NONE, detail, retry_ms=_NEXT_TURN_MS))
+            return
+        if isinstance(group, DirectRead):
+            reply, size = pin.shard.read_directly(group) or (SnapshotRows(group.id, is_gone=True), 0)
+            self._sent_bytes[route] = sent + size
+            self._reply(route, reply)
             return
         if isinstance(group, PageAfter):
             page = pin.shard.page_after(group.after) if pin.shard.state == group.state else None

@@ -4,8 +4,8 @@ Clients and messages call it a snapshot. It has no relation to the snapshots of 
 
 A client sends PauseWrites to the leader of each shard. The leader pins the rows. When all have replied, the client
 sends ResumeWrites. If no leader has appended an entry in between, there was a moment at which all writes were paused,
-and the snapshot shows it. Otherwise the client begins again. Then it reads the rows with SnapshotPage, from the nodes
-that have pinned them.
+and the snapshot shows it. Otherwise the client begins again. Then it reads the rows from the nodes that have pinned
+them: all in order with SnapshotPage, or any of them with ReadPinned and ScanPinned.
 """
 
 from typing import Annotated, Final
@@ -14,7 +14,8 @@ from msgspec import Meta
 
 from zkv import limits
 from zkv.core.message import Message
-from zkv.core.shard.commands import Bound, Count, StoredRow
+from zkv.core.shard.commands import Bound, Count, Key, StoredRow
+from zkv.core.shard.large_values.messages import StoredValue
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.ids import NodeId, ShardId, TableId
 
@@ -23,6 +24,8 @@ PAUSE_MS: Final = 250  # the limit of a pause on fast links
 PAUSE_MS_MAX: Final = 2_400  # writes wait no longer for one read view, whatever its client does
 REPLY_MS: Final = 150  # of the budget of PauseWrites; the rest limits the pause
 NOT_PAUSED: Final = "the writes could not be paused in time"
+ONLY_PAGES: Final = "a node of an older release reads a snapshot only from its beginning"
+PINNED_KEYS_MAX: Final = 256  # of one ReadPinned; the turn of the node waits for those that are not cached
 Budget = Annotated[int, Meta(ge=0, le=limits.DEADLINE_MS_MAX)]
 
 
@@ -102,6 +105,21 @@ class SnapshotPage(PinnedRequest, tag=11, frozen=True, gc=False):
     number: Annotated[int, Meta(ge=1, le=2**62)]
 
 
+class ReadPinned(PinnedRequest, tag=157, frozen=True, gc=False):
+    """Return those rows of these user keys that exist, as a PinnedPage. Protocol version 6."""
+
+    keys: Annotated[tuple[Key, ...], Meta(min_length=1, max_length=PINNED_KEYS_MAX)]
+
+
+class ScanPinned(PinnedRequest, tag=158, frozen=True, gc=False):
+    """Return a PinnedPage of a range of partition keys. The fields are as in ScanGroup. Protocol version 6."""
+
+    start: Bound
+    end: Bound
+    limit: Annotated[int, Meta(ge=1, le=limits.SCAN_PAGE_ROWS_MAX)]
+    reverse: bool
+
+
 class RenewSnapshot(PinnedRequest, tag=12, frozen=True, gc=False):
     """Keep the rows of all shards of the snapshot at this node for another KEPT_MS, or drop them. There is no reply."""
 
@@ -160,5 +178,17 @@ class SnapshotRows(Message, tag=10, frozen=True, gc=False):
     is_gone: bool = False
 
 
-PinnedGroup = ResumeWrites | SnapshotPage | RenewSnapshot
-SnapshotReply = WritesPaused | ChangesPinned | ChangesAndClockPinned | WritesResumed | SnapshotRows
+class PinnedPage(Message, tag=157, frozen=True, gc=False):
+    """The reply to a DirectRead: (user key, version, value). A node without the pin replies SnapshotRows instead.
+
+    `resume` is b"" if the reply is complete. Otherwise it is as in Page for a scan, or else the first unread key.
+    """
+
+    id: int
+    rows: tuple[tuple[bytes, int, StoredValue], ...]
+    resume: bytes
+
+
+DirectRead = ReadPinned | ScanPinned
+PinnedGroup = ResumeWrites | SnapshotPage | DirectRead | RenewSnapshot
+SnapshotReply = WritesPaused | ChangesPinned | ChangesAndClockPinned | WritesResumed | SnapshotRows | PinnedPage

@@ -7,8 +7,9 @@ from typing import Final
 
 from zkv.backup.points.recording import Recorder, record_point
 from zkv.backup.points.segment import Point
-from zkv.core.client.steps import Pause, Steps
+from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
+from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.documents.store.layout import keys
 from zkv.errors import NoSuchTable, Overloaded, SnapshotGone, Timeout, Unavailable, ValueReplaced
@@ -16,6 +17,7 @@ from zkv.lab.sim.backups import Files, State, read_cluster
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.coverage import Place, Shard
 from zkv.lab.sim.crossed.scene import Scene
+from zkv.lab.sim.direct_reads import compare_direct_reads
 from zkv.lab.sim.environment.world import MS, InvariantViolation
 
 _EVERY_MS: Final = 1_000
@@ -52,14 +54,17 @@ class Points:
     def take(self, scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
         """Take a backup point and compare its rows with a later snapshot, unless one is being taken.
 
+        Then check the direct reads of another snapshot, while the other events go on.
         A point covers all tables, so `shard` is ignored. Errors that other events can cause end the attempt silently.
         """
-        del scene, shard, rng
+        del scene, shard
         if not self._is_busy:
             self._is_busy = True
             with suppress(*_EXPECTED):
                 yield from self._compare_next()
             self._is_busy = False
+        with suppress(*_EXPECTED):
+            yield from _check_direct_reads(rng)
 
     def read_last(self) -> Steps[State]:
         """Return all rows from a snapshot, retrying until that works.
@@ -68,6 +73,7 @@ class Points:
         """
         while True:
             with suppress(*_EXPECTED):
+                yield from _check_direct_reads(self._scene.world.rng("direct reads"))
                 return (yield from self._read())[1] if self._last is None else (yield from self._compare_next())
             yield Pause(_RETRY_S)
 
@@ -104,6 +110,14 @@ class Points:
                     f"but at most {elapsed_ms} ms after the point it had {row.ttl_ms} ms"
                 )
         return later
+
+
+def _check_direct_reads(rng: Random) -> Steps[None]:
+    snapshot = yield from result_of(SnapshotRequest())
+    with suppress(*_EXPECTED):
+        for table in snapshot.tables:
+            yield from compare_direct_reads(snapshot, table, rng, rng.random() / 10)
+    yield CloseRequest(snapshot.number)
 
 
 def _unchanged(point: Point, snapshot: OpenSnapshot, later: State) -> Iterator[tuple[str, bytes]]:

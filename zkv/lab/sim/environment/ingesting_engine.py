@@ -5,7 +5,7 @@ from concurrent.futures import Executor, Future
 from random import Random
 from typing import Final, TypeVar
 
-from zkv.core.shard.key_layout import WriteBatch
+from zkv.core.shard.key_layout import PinnedRange, WriteBatch
 from zkv.lab.sim.environment.disk import SimulatedDisk
 from zkv.lab.sim.environment.world import InvariantViolation
 from zkv.storage.engine import PRIVATE_PREFIX
@@ -100,6 +100,9 @@ class IngestingEngine(MemoryEngine):
         if list(self._memtable.scan(start, end, reverse=reverse)) != list(super().scan(start, end, reverse=reverse)):
             raise InvariantViolation(f"the memtable has wrong rows from {start!r} to {end!r}")
         return super().scan(start, end, reverse=reverse)
+
+    def pin(self, start: bytes, end: bytes) -> PinnedRange:
+        return self._memtable.pin(start, end)
 
     def apply(self, changes: WriteBatch) -> None:
         super().apply(changes)

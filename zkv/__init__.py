@@ -52,8 +52,10 @@ if TYPE_CHECKING:
     from zkv.client.files import AsyncValueReader, AsyncValueWriter, ValueReader, ValueWriter
     from zkv.client.future import ResultFuture
     from zkv.client.iterators import AsyncChangeIterator, ChangeIterator
+    from zkv.client.lazy import AsyncLazyClient, LazyClient
     from zkv.client.leases import AsyncLease, Lease
     from zkv.client.locks import Lock
+    from zkv.client.memoized import AsyncMemoized, Memoized, MemoizedTransaction
     from zkv.client.pipeline import Pipeline
     from zkv.client.queues import Job, Queue
     from zkv.client.scan_iterators import AsyncScanIterator, ScanIterator
@@ -91,8 +93,10 @@ __all__ = [
     "AsyncDocumentCursor",
     "AsyncFoundDocuments",
     "AsyncJob",
+    "AsyncLazyClient",
     "AsyncLease",
     "AsyncLock",
+    "AsyncMemoized",
     "AsyncQueue",
     "AsyncScanIterator",
     "AsyncSnapshot",
@@ -126,10 +130,13 @@ __all__ = [
     "InsertOneResult",
     "InvalidRequest",
     "Job",
+    "LazyClient",
     "Lease",
     "LeaseLost",
     "Lock",
     "MapSnapshot",
+    "Memoized",
+    "MemoizedTransaction",
     "NoSuchTable",
     "NotPossible",
     "OutOfDiskSpace",
@@ -187,8 +194,10 @@ _NAMES: Final = {
     "zkv.client.files": ("AsyncValueReader", "AsyncValueWriter", "ValueReader", "ValueWriter"),
     "zkv.client.future": ("ResultFuture",),
     "zkv.client.iterators": ("AsyncChangeIterator", "ChangeIterator"),
+    "zkv.client.lazy": ("AsyncLazyClient", "LazyClient"),
     "zkv.client.leases": ("AsyncLease", "Lease"),
     "zkv.client.locks": ("Lock",),
+    "zkv.client.memoized": ("AsyncMemoized", "Memoized", "MemoizedTransaction"),
     "zkv.client.pipeline": ("Pipeline",),
     "zkv.client.queues": ("Job", "Queue"),
     "zkv.client.scan_iterators": ("AsyncScanIterator", "ScanIterator"),

@@ -1,22 +1,26 @@
 """Table handles of the asyncio client."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
-from typing import Any, Generic, Protocol, TypeVar, overload
+from typing import Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
 from zkv.client.async_batches import all_keys, converted, is_short, merged, row_slices
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.iterators import AsyncChangeIterator
+from zkv.client.memoized import AsyncMemoized
 from zkv.client.scan_iterators import AsyncScanIterator
 from zkv.client.shared_methods import twin_of
 from zkv.client.tables import Bound, Table, TableScan, TableTransaction, TableWatch, TableWrites
 from zkv.core.client.changefeeds.changefeed import KEEP_S
 from zkv.core.client.codecs import AnyCodec
 from zkv.core.client.durations import Duration
+from zkv.core.client.memo_entry import MemoPolicy
 from zkv.core.client.operations import Bytes, Level, all_of
 from zkv.core.client.tables import RowCodec, TableChange, TableCodec, TableEntry, as_given
 from zkv.errors import InvalidRequest
 
 T = TypeVar("T")
+P = ParamSpec("P")
+R = TypeVar("R")
 D = TypeVar("D")
 K = TypeVar("K", bound=Bytes)
 
@@ -36,6 +40,7 @@ class _Client(Protocol):
     async def mdelete(self, *args: Any, **options: Any) -> dict[bytes, bool]: ...
     async def delete_range(self, *args: Any, **options: Any) -> int: ...
     async def wait(self, *args: Any, **options: Any) -> bool: ...
+    def ask(self, *args: Any, **options: Any) -> Any: ...
     def scan(self, *args: Any, **options: Any) -> AsyncScanIterator: ...
     def watch(self, *args: Any, **options: Any) -> AsyncChangeIterator: ...
 
@@ -146,6 +151,12 @@ class AsyncTable(Generic[T]):
 
     def within(self, txn: AsyncTransaction) -> AsyncTableTransaction[T]:
         return AsyncTableTransaction(txn, self._codec)
+
+    def memoize(
+        self, *, ttl_s: Duration, name: str | None = None, lease_s: Duration = 3, wait_s: Duration | None = 60
+    ) -> Callable[[Callable[P, Awaitable[R]]], AsyncMemoized[P, R]]:
+        policy = MemoPolicy(ttl_s, lease_s, wait_s)
+        return lambda function: AsyncMemoized(self._client, self._codec, policy, name, function)
 
     async def put(
         self,

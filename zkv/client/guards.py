@@ -104,8 +104,12 @@ class PerProcess(Generic[T]):
 
     def __call__(self) -> T:
         if self._process.is_forked_child:
-            self._value, self._process = self._create(), _process
+            self.reset()
         return self._value
+
+    def reset(self) -> None:
+        """Replace the value with a new one."""
+        self._value, self._process = self._create(), _process
 
 
 def closed() -> InvalidRequest:

@@ -1,14 +1,16 @@
 """Table handles of the synchronous client. A handle adds the name of a table and a codec to the client's calls."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
 from zkv.client.iterators import ChangeIterator
+from zkv.client.memoized import Memoized
 from zkv.client.scan_iterators import ScanIterator
 from zkv.client.transaction import Transaction
 from zkv.core.client.changefeeds.changefeed import KEEP_S
 from zkv.core.client.codecs import AnyCodec
 from zkv.core.client.durations import Duration
+from zkv.core.client.memo_entry import MemoPolicy
 from zkv.core.client.operations import Bytes, Level, all_of
 from zkv.core.client.tables import RowCodec, TableChange, TableCodec, TableEntry, as_given
 from zkv.core.client.transactions.transaction import Appended
@@ -16,6 +18,8 @@ from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest
 
 T = TypeVar("T")
+P = ParamSpec("P")
+R = TypeVar("R")
 D = TypeVar("D")
 K = TypeVar("K", bound=Bytes)
 if TYPE_CHECKING:  # type checkers have this module; Python 3.11 has no defaults of type variables
@@ -41,6 +45,7 @@ class _Client(Protocol):
     def mdelete(self, *args: Any, **options: Any) -> dict[bytes, bool]: ...
     def delete_range(self, *args: Any, **options: Any) -> int: ...
     def wait(self, *args: Any, **options: Any) -> bool: ...
+    def ask(self, *args: Any, **options: Any) -> Any: ...
     def scan(self, *args: Any, **options: Any) -> ScanIterator: ...
     def watch(self, *args: Any, **options: Any) -> ChangeIterator: ...
 
@@ -196,6 +201,21 @@ class Table(Generic[T]):
     def within(self, txn: Transaction) -> TableTransaction[T]:
         """Return this table in a transaction: `users.within(txn).put("ada", user)`."""
         return TableTransaction(txn, self._codec)
+
+    def memoize(
+        self, *, ttl_s: Duration, name: str | None = None, lease_s: Duration = 3, wait_s: Duration | None = 60
+    ) -> Callable[[Callable[P, R]], Memoized[P, R]]:
+        """Return a decorator that caches a function's results in this table, with its codec. This sends no request.
+
+        If a result is missing, one caller in the cluster computes it, and the others wait. See docs/guides/caching.md.
+
+        - `ttl_s`: how long a result is kept.
+        - `name`: the start of the keys; by default the function's module and name. A closure or lambda needs one.
+        - `lease_s`: how long a killed caller delays the others. A running caller renews it.
+        - `wait_s`: a caller that has waited so long raises Timeout. None: no limit.
+        """
+        policy = MemoPolicy(ttl_s, lease_s, wait_s)
+        return lambda function: Memoized(self._client, self._codec, policy, name, function)
 
     def put(
         self,

@@ -1,0 +1,113 @@
+"""Equal calls have one key in every process, different calls have different keys, and unstable ones are refused."""
+
+import os
+import subprocess
+import sys
+from collections import OrderedDict
+from dataclasses import dataclass
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from enum import IntEnum
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+from uuid import UUID
+
+import pytest
+from bson import ObjectId
+from pydantic import BaseModel
+
+import zkv
+from zkv.client.memo_keys import CallKeys
+
+
+@dataclass
+class Point:
+    x: object
+
+    def moved(self) -> None: ...
+
+
+class Pair(NamedTuple):
+    x: int
+
+
+class Query(BaseModel, extra="allow"):
+    x: int
+
+
+class Level(IntEnum):
+    LOW = 1
+
+
+class Text(str):
+    pass
+
+
+def page(item: object, size: int = 10, *more: object, **options: object) -> None: ...
+
+
+async def async_page() -> None: ...
+
+
+def lines() -> Any:
+    yield
+
+
+def key(*args: object, **kwargs: object) -> bytes:
+    return CallKeys(page, "page").key(args, kwargs)
+
+
+def test_forms_of_one_call_have_one_key() -> None:
+    assert key(1) == key(1, 10) == key(item=1) == key(size=10, item=1)
+    assert key({"a": 1, 2: {8, 0}}, a=1, b=2) == key({2: {0, 8}, "a": 1}, b=2, a=1)
+
+
+def test_different_values_have_different_keys() -> None:
+    values: list[object] = [None, "None", 1, 1.0, True, "1", b"1", Decimal(1), Level.LOW, 10**5_000, "\ud800"]
+    values += [[1], (1,), {1}, {1: 1}, [(1, 1)], [[1], 2], [[1, 2]], ["a", "b"], ["a'),builtins.str('b"]]
+    values += [Point(1), Point(2), Pair(1), {"x": 1}, Query(x=1), Query.model_validate({"x": 1, "y": 2})]
+    noon = datetime(2020, 1, 1, 12, tzinfo=UTC)
+    values += [noon, noon.replace(tzinfo=None), date(2020, 1, 1), time(12), timedelta(1), Path("1")]
+    values += [UUID(int=1), ObjectId(bytes(12)), OrderedDict(a=1, b=2), OrderedDict(b=2, a=1)]
+    assert len({*map(key, values), key(1, 11), key(1, 10, 1), key(1, more=1)}) == len(values) + 3
+
+
+def test_key_stays_the_same_in_later_releases() -> None:
+    assert key({"a", "b", "é"}, at=[1.5, None]) == b"page:ad4e9c8feffbe11cb00e3b27abac5e9b3f713d91"
+
+
+@pytest.mark.release
+def test_key_is_the_same_in_a_program_and_in_an_imported_module(tmp_path: Path) -> None:
+    code = "from zkv.client.memo_keys import CallKeys\ndef f(a): ...\nprint(CallKeys(f, None).key(({*'abcdef'},), {}))"
+    (tmp_path / "app.py").write_text(code)
+    keys = {
+        subprocess.check_output([sys.executable, *words], cwd=tmp_path, env=os.environ | {"PYTHONHASHSEED": str(seed)})
+        for seed, words in enumerate([["app.py"], ["-m", "app"], ["-c", "import app"]])
+    }
+    assert len(keys) == 1
+
+
+def test_argument_without_a_stable_key_is_refused() -> None:
+    cycle: list[object] = []
+    cycle.append(cycle)
+    for value in (object(), [Point(object())], Point, page, iter([]), Text("a"), cycle):
+        with pytest.raises(zkv.InvalidRequest, match="argument item of page has no stable key"):
+            key(value)
+
+
+def test_function_that_cannot_be_memoized_is_refused_at_once() -> None:
+    def closure() -> object:
+        return table
+
+    table: Any = zkv.LazyClient().table("pages")
+    for function in (closure, lambda: 1, partial(page, 1), Point(1).moved):
+        with pytest.raises(zkv.InvalidRequest, match="give memoize a `name`"):
+            table.memoize(ttl_s=1)(function)
+        table.memoize(ttl_s=1, name="given")(function)
+    for other in (lines, async_page, Point.moved, 5):
+        with pytest.raises(zkv.InvalidRequest):
+            table.memoize(ttl_s=1, name="given")(other)
+    for option in ("ttl_s", "lease_s"):
+        with pytest.raises(zkv.InvalidRequest, match=option):
+            table.memoize(**{"ttl_s": 1, option: 0})

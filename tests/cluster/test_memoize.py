@@ -1,0 +1,205 @@
+"""Memoized functions and lazy clients on a real cluster."""
+
+import asyncio
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from http import HTTPStatus
+from typing import Any
+
+import pytest
+
+import zkv
+from zkv.testing import Cluster
+
+pytestmark = [pytest.mark.cluster, pytest.mark.release]
+
+# The function is decorated before the forks and event loops. It returns only after all 50 callers have missed.
+CALLERS = """
+import asyncio, multiprocessing, sys, zkv
+from concurrent.futures import ThreadPoolExecutor
+from zkv.core.client.memo_entry import MemoEntry
+
+db, async_db = zkv.LazyClient(sys.argv[1], timeout_s=30), zkv.AsyncLazyClient(sys.argv[1], timeout_s=30, cache=1 << 20)
+find = MemoEntry.find
+
+def counted_find(entry, owner):
+    yield zkv.requests.increment("misses")
+    return (yield from find(entry, owner))
+
+def compute():
+    runs = db.increment("runs")
+    while (misses := db.get_entry("misses")).value != b"50":
+        db.wait("misses", version=misses.version)
+    return runs
+
+@db.table("default", codec=int).memoize(ttl_s=600, name="shared", lease_s=60)
+def shared(tags):
+    return compute()
+
+@async_db.table("default", codec=int).memoize(ttl_s=600, name="shared", lease_s=60)
+async def async_shared(tags):
+    return await asyncio.to_thread(compute)
+
+async def tasks():
+    return await asyncio.gather(*[async_shared(tags={"a", "b"}) for _ in range(10)])
+
+def call(number):
+    results = asyncio.run(tasks()) if number % 2 else list(ThreadPoolExecutor(10).map(shared, [{"b", "a"}] * 10))
+    db.increment("first results", results.count(1))
+
+MemoEntry.find = counted_find
+db.put("runs", "0")
+processes = [multiprocessing.get_context("fork").Process(target=call, args=(number,)) for number in range(5)]
+[one.start() for one in processes], [one.join() for one in processes]
+"""
+HOLDER = """
+import sys, zkv
+@zkv.LazyClient(sys.argv[1], timeout_s=30).table("default", codec="text").memoize(ttl_s=600, name="held")
+def held():
+    print(flush=True)
+    return input()
+held()
+"""
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[Cluster]:
+    with Cluster(nodes=1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def client(node: Cluster) -> Iterator[zkv.Client]:
+    with zkv.LazyClient(node.address, timeout_s=30, cache=1 << 20) as client:
+        yield client
+
+
+def memoize(client: Any, name: str, table: str = "default") -> Any:
+    """With this lease, a claim that is left behind fails the test."""
+    return client.table(table, codec="json").memoize(ttl_s=600, name=name, lease_s=600, wait_s=30)
+
+
+def test_fifty_callers_in_five_processes_run_the_function_once(node: Cluster, client: zkv.Client) -> None:
+    subprocess.run([sys.executable, "-c", CALLERS, node.address], check=True)
+    assert [client.get(key) for key in ("misses", "runs", "first results")] == [b"50", b"1", b"50"]
+
+
+def test_slow_caller_keeps_its_claim_and_a_killed_one_loses_it(node: Cluster, client: zkv.Client) -> None:
+    table, command = client.table("default", codec="text"), [sys.executable, "-c", HOLDER, node.address]
+    with ExitStack() as stack:
+        holder = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        stack.callback(holder.kill)
+        assert holder.stdout is not None
+        holder.stdout.readline()
+        with pytest.raises(zkv.Timeout, match="another caller has not computed held:"):
+            table.memoize(ttl_s=600, name="held", wait_s=4)(lambda: "early")()
+    assert table.memoize(ttl_s=600, name="held")(lambda: "mine")() == "mine"
+
+
+@pytest.mark.parametrize("value", [None, HTTPStatus.OK, "x" * 3_000_000], ids=["none", "enum", "large"])
+def test_miss_returns_what_a_hit_returns(client: zkv.Client, value: object) -> None:
+    values = [value]
+    function = memoize(client, type(value).__name__)(lambda: values.pop())
+    miss, hit = function(), function()
+    assert (miss == hit == value, type(miss)) == (True, type(hit))
+
+
+def test_failure_is_not_stored_and_frees_the_claim(client: zkv.Client) -> None:
+    values: list[object] = []
+    function = memoize(client, "failing")(lambda: values[-1])
+    with pytest.raises(IndexError):
+        function()
+    values.append(object())
+    with pytest.raises(zkv.CodecError):
+        function()
+    values.append("text")
+    assert function() == "text"
+    assert client.table("default", codec=int).memoize(ttl_s=600, name="failing")(lambda: 5)() == 5
+
+
+def test_invalidation_counts_from_the_commit_and_also_during_a_computation(client: zkv.Client) -> None:
+    def read(key: str) -> int:
+        if (found := int(client.get(key) or 0)) == 0:
+            client.transact(change)
+        return found
+
+    def change(txn: zkv.Transaction) -> None:
+        txn.increment("price")
+        price.within(txn).invalidate(key="price")
+
+    price = memoize(client, "price")(read)
+    assert [price("price"), price("price")] == [0, 1]
+    client.put("price", "7")
+    with client.transaction() as txn:
+        change(txn)
+        txn.cancel()
+    assert price("price") == 1
+    price.invalidate("price")
+    assert price("price") == 7
+
+
+def test_function_can_call_itself(client: zkv.Client) -> None:
+    fibonacci: Any = memoize(client, "fibonacci")(lambda n: n if n < 2 else fibonacci(n - 1) + fibonacci(n - 2))
+    assert fibonacci(40) == 102_334_155
+    answers = [7, 0]
+    retrying: Any = memoize(client, "retrying")(lambda: answers.pop() or retrying())
+    assert [retrying(), retrying()] == [7, 7]
+
+
+def test_full_table_still_gives_results(client: zkv.Client, caplog: pytest.LogCaptureFixture) -> None:
+    client.create_table("full", shards=1)
+    client.set_quota("full", 1_000)
+    function, number = memoize(client, "full", "full")(lambda n: [n] * 500), 0
+    while "cannot store full:" not in caplog.text:
+        number += 1
+        assert function(number) == [number] * 500
+    assert function(number) == [number] * 500
+
+
+def test_cancelled_caller_leaves_no_claim(node: Cluster) -> None:
+    async def compute(number: int) -> int:
+        if asyncio.current_task() in stuck:
+            began.set()
+            await asyncio.Event().wait()
+        return number
+
+    async def main() -> None:
+        for number in range(30):  # each is cancelled at a later point, and the last one in the function
+            began.clear()
+            stuck.append(asyncio.create_task(function(number)))
+            await (began.wait() if number == 29 else asyncio.sleep(number / 5_000))
+            others = [asyncio.create_task(function(number)) for _ in range(2)]
+            await asyncio.sleep(number / 5_000)
+            stuck[-1].cancel()
+            others[0].cancel()
+            assert await others[1] == number
+        await db.close()
+
+    db, began = zkv.AsyncLazyClient(node.address, timeout_s=30), asyncio.Event()
+    stuck: list[asyncio.Task[int]] = []
+    function = memoize(db, "cancelled")(compute)
+    asyncio.run(main())
+
+
+def test_handles_are_made_before_the_address_and_serve_each_loop(
+    node: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def count() -> int:
+        return await orders.count_documents({})
+
+    async def order(*, closes: bool) -> tuple[int, int]:
+        await orders.insert_one({})
+        await mail.put("ordered")
+        await counted.invalidate()
+        result = await counted(), sum(await mail.counts())
+        if closes:
+            await db.close()
+        return result
+
+    db = zkv.AsyncLazyClient(timeout_s=30)
+    orders, mail, counted = db.documents("shop").orders, db.queue("mail"), memoize(db, "count")(count)
+    monkeypatch.setenv("ZKV_ADDRESS", node.address)
+    assert [asyncio.run(order(closes=closes)) for closes in (True, False, True)] == [(1, 1), (2, 2), (3, 3)]
+    assert not db._ios

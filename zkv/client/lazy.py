@@ -1,0 +1,100 @@
+"""Clients that connect at their first request, so that a module can make them and their handles when it is imported."""
+
+import asyncio
+from functools import partial
+
+from zkv.client import guards
+from zkv.client.aio import AsyncClient
+from zkv.client.arguments import Given, KeyFile, deadline_after
+from zkv.client.async_io import AsyncIo
+from zkv.client.cache import ClientCache
+from zkv.client.client import Client
+from zkv.client.io_thread import IoThread
+from zkv.client.socket_loop import open_sockets
+from zkv.core.client.durations import Duration
+from zkv.errors import InvalidRequest
+
+
+class LazyClient(Client):
+    """A `Client` for a module's global variable. It takes the arguments of `connect`.
+
+    It reads ZKV_ADDRESS and connects at its first request in each process, and again after `close`.
+    """
+
+    def __init__(
+        self, *addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, keys: KeyFile = None, cache: int = 0
+    ) -> None:
+        self._timeout_ms, self._documents = deadline_after(timeout_s, 0), None
+        self._open_sockets = partial(open_sockets, addresses, direct=direct, keys=keys, cache=cache)
+        self._ios: dict[guards.Process, IoThread] = {}  # a forked child keeps that of its parent, and never uses it
+
+    @property
+    def _io(self) -> IoThread:  # type: ignore[override]  # it is never assigned here
+        process = guards.current_process()
+        with process.connecting:
+            if process not in self._ios:
+                self._ios[process] = io = IoThread(self._open_sockets())
+                self._collected = guards.Collected(partial(io.stop, wait=False))
+            return self._ios[process]
+
+    @property
+    def _cache(self) -> ClientCache:  # type: ignore[override]  # it is never assigned here
+        return self._io.cache
+
+    def close(self) -> None:
+        """Close the connections of this process. Calls in progress raise Unavailable; a later call connects again."""
+        process = guards.current_process()
+        with process.connecting:
+            io = self._ios.pop(process, None)
+        if io is not None:
+            io.stop()
+        _forget_collections(self)
+
+
+class AsyncLazyClient(AsyncClient):
+    """`LazyClient` for asyncio. It can be made without an event loop, and connects in each one that uses it."""
+
+    def __init__(
+        self, *addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, keys: KeyFile = None, cache: int = 0
+    ) -> None:
+        self._timeout_ms, self._documents = deadline_after(timeout_s, 0), None
+        self._open_sockets = partial(open_sockets, addresses, direct=direct, keys=keys, cache=cache)
+        self._ios: dict[tuple[guards.Process, asyncio.AbstractEventLoop], tuple[AsyncIo, guards.Collected]] = {}
+
+    @property
+    def _io(self) -> AsyncIo:  # type: ignore[override]  # it is never assigned here
+        place = _place()
+        if place not in self._ios:
+            for process, loop in self._ios.copy():
+                if loop.is_closed() and not process.is_forked_child:
+                    self._close((process, loop))
+            io = AsyncIo(self._open_sockets())
+            self._ios[place] = io, guards.Collected(io.release_function())
+        return self._ios[place][0]
+
+    @property
+    def _cache(self) -> ClientCache:  # type: ignore[override]  # it is never assigned here
+        return self._io.cache
+
+    async def close(self) -> None:
+        """Close the connections of this event loop. Calls in progress raise Unavailable; a later one connects again."""
+        self._close(_place())
+
+    def _close(self, place: tuple[guards.Process, asyncio.AbstractEventLoop]) -> None:
+        if (opened := self._ios.pop(place, None)) is not None:
+            opened[0].close()
+            _forget_collections(self)
+
+
+def _place() -> tuple[guards.Process, asyncio.AbstractEventLoop]:
+    try:
+        return guards.current_process(), asyncio.get_running_loop()
+    except RuntimeError:
+        what = "an asyncio client sends requests only in an event loop"
+        raise InvalidRequest(what, advice="call it in a coroutine, or use `zkv.LazyClient`") from None
+
+
+def _forget_collections(client: Client | AsyncClient) -> None:
+    """Drop what the client knows about collections, because its next connection can lead to another cluster."""
+    if client._documents is not None:
+        client._documents.reset()

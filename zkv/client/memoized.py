@@ -1,0 +1,148 @@
+"""Memoized functions of both clients. The rules are in `zkv.core.client.memo_entry`."""
+
+import inspect
+import logging
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import update_wrapper
+from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, Protocol, Self, TypeVar
+
+from zkv.client.locks import lock_owner
+from zkv.client.memo_keys import CallKeys
+from zkv.client.renewal import AsyncRenewed, Renewed
+from zkv.client.runners import run, run_async, run_to_end
+from zkv.client.shared_methods import twin_of
+from zkv.core.client.memo_entry import Hit, MemoEntry, MemoPolicy, hit_in
+from zkv.core.client.tables import TableCodec
+from zkv.core.client.transactions.writes import TransactionWrites
+from zkv.errors import InvalidRequest
+from zkv.net.clock import now_ms
+
+if TYPE_CHECKING:
+    import asyncio
+
+P = ParamSpec("P")
+R = TypeVar("R")
+_COMPUTING: Final = ContextVar[tuple[MemoEntry[Any], ...]]("zkv.memoize", default=())  # the enclosing calls
+
+
+class _Client(Protocol):
+    """The methods of either client that a memoized function needs."""
+
+    def ask(self, *args: Any, **options: Any) -> Any: ...
+    def get(self, *args: Any, **options: Any) -> Any: ...
+    def delete(self, *args: Any, **options: Any) -> Any: ...
+
+
+class MemoizedTransaction(Generic[P]):
+    """A memoized function in a transaction of either client. `Memoized.within` returns it."""
+
+    def __init__(self, txn: TransactionWrites, table: str, keys: CallKeys) -> None:
+        if not isinstance(txn, TransactionWrites):
+            raise InvalidRequest(f"within needs a transaction, not {type(txn).__name__}")
+        self._txn = txn
+        self._table = table
+        self._keys = keys
+
+    def invalidate(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
+        """Drop the result for these arguments at the commit. This sends nothing, and is not awaited."""
+        self._txn.delete(self._keys.key(args, kwargs), table=self._table)
+
+
+class _Function(Generic[P, R]):
+    """The base of Memoized and AsyncMemoized, with all that sends no request."""
+
+    def __init__(
+        self, client: _Client, codec: TableCodec[Any], policy: MemoPolicy, name: str | None, function: Callable[P, Any]
+    ) -> None:
+        self._keys = CallKeys(function, name)
+        if inspect.iscoroutinefunction(function) != isinstance(self, AsyncMemoized):
+            advice = "memoize an `async def` with an asyncio client, and any other function with a blocking client"
+            raise InvalidRequest(f"this client cannot memoize {function!r}", advice=advice)
+        self._client = client
+        self._codec: TableCodec[R] = codec
+        self._policy = policy
+        self._function = function
+        wrapper: Any = self
+        update_wrapper(wrapper, function, updated=())
+
+    def within(self, txn: TransactionWrites) -> MemoizedTransaction[P]:
+        """Return this function in a transaction: `page.within(txn).invalidate(7)`."""
+        return MemoizedTransaction(txn, self._codec.name, self._keys)
+
+
+class Memoized(_Function[P, R]):
+    """A function whose results all clients of the cluster share. `Table.memoize` makes it."""
+
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        key, client = self._keys.key(args, kwargs), self._client
+        if hit := hit_in(self._codec, key, client.get(key, table=self._codec.name)):
+            return hit.value
+        entry = MemoEntry(self._codec, key, self._policy, now_ms)
+        if not _is_recursive(key) and (hit := run(client.ask, entry.find(lock_owner()))):
+            return hit.value
+        with _Claim(client.ask, entry) as claim, _computing(entry):
+            return claim._run(entry.store(self._function(*args, **kwargs)))
+
+    def invalidate(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
+        """Drop the result for these arguments. No later call returns a result whose computation began before."""
+        self._client.delete(self._keys.key(args, kwargs), table=self._codec.name)
+
+
+@twin_of(Memoized)
+class AsyncMemoized(_Function[P, R]):
+    """`Memoized` for asyncio. If the computing caller is cancelled, a waiting one takes over."""
+
+    async def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        key, client = self._keys.key(args, kwargs), self._client
+        if hit := hit_in(self._codec, key, await client.get(key, table=self._codec.name)):
+            return hit.value
+        entry = MemoEntry(self._codec, key, self._policy, now_ms)
+        if not _is_recursive(key) and (hit := await self._find(entry)):
+            return hit.value
+        async with _AsyncClaim(client.ask, entry):
+            with _computing(entry):
+                return await run_async(client.ask, entry.store(await self._function(*args, **kwargs)))
+
+    async def invalidate(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
+        await self._client.delete(self._keys.key(args, kwargs), table=self._codec.name)
+
+    def _find(self, entry: MemoEntry[R]) -> Awaitable[Hit[R] | None]:
+        async def undo(finding: "asyncio.Task[Hit[R] | None]") -> None:
+            entry.call.is_abandoned = True
+            if entry.call.is_waiting:
+                finding.cancel()
+            await finding
+            await run_async(self._client.ask, entry.leave(None))
+
+        return run_to_end(self._client.ask, entry.find(lock_owner()), undo=undo)
+
+
+class _Claim(Renewed):
+    def __enter__(self) -> Self:
+        if self._held.is_held:
+            self._begin_renewal()
+        return self
+
+
+class _AsyncClaim(AsyncRenewed):
+    async def __aenter__(self) -> None:
+        if self._held.is_held:
+            self._begin_renewal()
+
+
+def _is_recursive(key: bytes) -> bool:
+    """Whether an enclosing call has the claim of this key, so that a wait for it would never end."""
+    return any(entry.name == key and entry.is_held for entry in _COMPUTING.get())
+
+
+@contextmanager
+def _computing(entry: MemoEntry[Any]) -> Iterator[None]:
+    before = _COMPUTING.set((*_COMPUTING.get(), entry))
+    try:
+        yield
+    finally:
+        _COMPUTING.reset(before)
+    if entry.refusal is not None:
+        logging.getLogger("zkv.memoize").warning("cannot store %s: %s", entry.name.decode(), entry.refusal)

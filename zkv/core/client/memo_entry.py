@@ -1,0 +1,135 @@
+"""The rules of `memoize`: which caller computes a missing result, and when it may store it.
+
+A call has one row, which holds either a result or a claim. A claim is a lock. A caller writes it before it computes,
+and replaces it with the result only if the row still has the claim's version. An invalidation deletes the row, and
+no key gets a version twice. So a computation that began before an invalidation stores nothing after it. A row that
+is missing, expired or evicted needs no record of the invalidation.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+from typing import Final, Generic, NamedTuple, TypeVar
+
+from zkv.core.client import operations as ops
+from zkv.core.client.durations import Duration, seconds
+from zkv.core.client.lock_rules import Acquisition, LockState
+from zkv.core.client.steps import Steps, TimeLimited, result_of
+from zkv.core.client.tables import TableCodec
+from zkv.core.client.transactions.change_waits import wait_for_row
+from zkv.errors import (
+    CodecError,
+    ConditionFailed,
+    InvalidRequest,
+    OutOfDiskSpace,
+    QuotaExceeded,
+    Timeout,
+    Unavailable,
+    ZkvError,
+)
+
+T = TypeVar("T")
+_CLAIM: Final = b"?"  # the first byte of a row; the owner follows
+_RESULT: Final = b"="  # the encoded result follows
+_CLAIMS_MAX: Final = 3  # after so many without a result, a caller stops waiting, or all callers would run one by one
+_LEASE_S_MIN: Final = 0.1
+_LEASE_S_MAX: Final = 86_400
+_WAIT_S_MAX: Final = 10.0  # of one request; the read that follows shows whether the shard answers
+
+
+class Hit(NamedTuple, Generic[T]):
+    """A stored result, which can be None."""
+
+    value: T
+
+
+class MemoPolicy:
+    """The times of `memoize`. Raises InvalidRequest for an invalid one."""
+
+    def __init__(self, ttl_s: Duration, lease_s: Duration, wait_s: Duration | None) -> None:
+        self.ttl_s = ops.ttl_ms(ttl_s) / 1_000
+        self.lease_s = seconds(lease_s, "lease_s")
+        if not _LEASE_S_MIN <= self.lease_s <= _LEASE_S_MAX:
+            raise InvalidRequest(f"lease_s must be {_LEASE_S_MIN} to {_LEASE_S_MAX} seconds, not {lease_s!r}")
+        self.wait_s = inf if wait_s is None else seconds(wait_s, "wait_s")
+
+
+def hit_in(codec: TableCodec[T], key: bytes, row: bytes | None) -> Hit[T] | None:
+    """Return the result in a row, or None. One that the codec cannot decode, as after a change of its type, is none."""
+    if row is not None and row.startswith(_RESULT):
+        with suppress(CodecError):
+            return Hit(codec.decode(key, row[len(_RESULT) :]))
+    return None
+
+
+class MemoEntry(LockState, Generic[T]):
+    """One call that has found no result. It runs `find`. Without a hit, it computes, runs `store`, and then `leave`."""
+
+    def __init__(self, codec: TableCodec[T], key: bytes, policy: MemoPolicy, clock: Callable[[], int]) -> None:
+        super().__init__(key, codec.name, policy.lease_s, clock)
+        self.call = Acquisition()
+        self.refusal: ZkvError | None = None  # why the cluster has not taken the claim or the result
+        self._codec = codec
+        self._policy = policy
+
+    def find(self, owner: bytes) -> Steps[Hit[T] | None]:
+        """Wait for another caller's result. None: this caller computes it, with the claim if `is_held`.
+
+        No other call may use `owner`. Raises Timeout after the policy's `wait_s`.
+        """
+        end_ms = self._clock() + self._policy.wait_s * 1_000
+        seen: set[int] = set()
+        while not self.call.is_abandoned:
+            row = yield from result_of(ops.get_entry(self.name, table=self._table))
+            if row is None:
+                if (yield from self._claim(owner)):
+                    break
+                continue
+            if (hit := hit_in(self._codec, self.name, row.value)) is not None:
+                return hit
+            seen.add(row.version)
+            if len(seen) > _CLAIMS_MAX:
+                break
+            if row.value.startswith(_CLAIM):
+                yield from self._wait_for_change(row.version, end_ms)
+            else:
+                with suppress(ConditionFailed):
+                    yield ops.delete(self.name, table=self._table, if_version=row.version)
+        return None
+
+    def store(self, result: T) -> Steps[T]:
+        """Replace the claim, if it still stands, with the result. Return the result as a hit would return it."""
+        data = self._codec.encode(self.name, result)
+        decoded = self._codec.decode(self.name, data)
+        if self.is_held:
+            ttl_s = self._policy.ttl_s
+            try:
+                with suppress(ConditionFailed):
+                    yield ops.put(self.name, _RESULT + data, table=self._table, if_version=self._held(), ttl_s=ttl_s)
+                self.token = None
+            except ZkvError as error:
+                self.refusal = error
+        return decoded
+
+    def release(self) -> Steps[None]:
+        """Delete the claim, so that a waiter takes over at once. If that fails, the claim expires."""
+        with suppress(ZkvError):
+            yield from super().release()
+
+    def _claim(self, owner: bytes) -> Steps[bool]:
+        """Return whether this caller computes: it has got the claim, or there is no room for one."""
+        try:
+            return (yield from self.acquire(_CLAIM + owner, 0))
+        except (QuotaExceeded, OutOfDiskSpace) as error:
+            self.refusal = error
+            return True
+
+    def _wait_for_change(self, version: int, end_ms: float) -> Steps[None]:
+        left_s = (end_ms - self._clock()) / 1_000
+        if left_s <= 0 or self.call.is_abandoned:
+            what = f"another caller has not computed {self.name.decode()} within {self._policy.wait_s:g} s"
+            raise Timeout(what, advice="try again, or give memoize a longer wait_s")
+        self.call.is_waiting = True
+        with suppress(Timeout, Unavailable):
+            yield TimeLimited(wait_for_row(self._table, self.name, version), min(left_s, _WAIT_S_MAX))
+        self.call.is_waiting = False

@@ -150,6 +150,9 @@ COMMANDS: Final = {
     "gateway": _Command(
         "processes.gateway", "gateway", _PROCESSES, "Serve HTTP, Redis and MongoDB clients until SIGTERM or Ctrl-C."
     ),
+    "worker": _Command(
+        "processes.worker", "worker", _PROCESSES, "Call a function for each job of a queue until SIGTERM or Ctrl-C."
+    ),
     "sim": _Command("lab.sim", "sim", _TOOLS, "Simulate clusters with faults and delays from a seed."),
     "sim-placement": _Command(
         "lab.sim_placement",

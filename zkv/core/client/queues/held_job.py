@@ -54,6 +54,11 @@ class HeldJob(Renewable):
         left_s = self.left_ms / 1_000
         return min(super().pause_s, left_s / 2) if left_s else super().pause_s
 
+    def adopt(self, token: int, data: bytes, expires_ms: int) -> None:
+        """Continue the claim of another process that has the same clock and policy."""
+        self.token, self.data = token, data
+        self._renewed_ms, self._expires_ms = expires_ms - self.ttl_ms, expires_ms
+
     def renew(self) -> Steps[None]:
         """Reset the TTL of the job's lease row to its whole length. Raises LeaseLost if the lease has ended."""
         began_ms, ttl_ms = self._clock(), self.ttl_ms

@@ -75,6 +75,7 @@ class WorkQueue(Generic[T]):
         self.name = name
         self._codec = ValueCodec[T](table, codec)
         self._rows = QueueRows(table, name)
+        self._policy = policy
         self._around = around
         self._claims = Claims(self._rows, policy, around)
         self._has_table = False
@@ -117,6 +118,12 @@ class WorkQueue(Generic[T]):
                     raise
                 report(self.name, error)
             yield Pause(_OUTAGE_PAUSE_S)
+
+    def adopt(self, record: Record, token: int, data: bytes, expires_ms: int) -> HeldJob:
+        """Return a job that another process has claimed; see `HeldJob.adopt`."""
+        job = HeldJob(self._rows, self._policy, self._around, record)
+        job.adopt(token, data, expires_ms)
+        return job
 
     def value_of(self, job: HeldJob) -> T:
         """Decode the value of a claimed job with the queue's codec. Raises CodecError."""

@@ -2,7 +2,7 @@
 
 Each family of keys (see `use.py`) has two ids and two emails. A third collection name takes part in renames. After a
 collection is gone, writes create it again, and one client shards and indexes it meanwhile. `Mirror` follows a
-collection of its own through the same events.
+collection of its own through the same events, and `Orders` commits documents together with rows and jobs.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -32,6 +32,7 @@ from zkv.lab.sim.crossed.gateways import document_model as model
 from zkv.lab.sim.crossed.gateways.document_model import User
 from zkv.lab.sim.crossed.gateways.history import Change, Operation, emptying, removal
 from zkv.lab.sim.crossed.gateways.mirror import Mirror
+from zkv.lab.sim.crossed.gateways.orders import ROWS, ROWS_TABLE, Orders
 from zkv.lab.sim.crossed.gateways.use import Family, Use
 from zkv.lab.sim.crossed.scene import Loss, Scene, Table
 
@@ -56,12 +57,13 @@ class Documents(Use, MongoLoad):
         self._indexed_ns: int | None = None  # since when the collections have their shards and indexes
         self._retryable: list[Operation] = []
         self._mirror = Mirror(self, scene)
+        self._orders = Orders(self, scene)
 
     def tables(self) -> dict[str, Table]:
-        """Return the table of the documents. It begins with one shard, which is cheaper than the eight of a gateway."""
+        """Return the tables. That of the documents begins with one shard, which is cheaper than a gateway's eight."""
         creation = partial(admin.create_table, keys.TABLE, partitioner="range", delimiter=keys.DELIMITER)
         excluded = (matrix.EVICTION, matrix.DROP) if self.hasty_share else (matrix.EVICTION,)
-        return {keys.TABLE: Table(creation, self._borders, _QUOTAS_BYTES, excluded)}
+        return {keys.TABLE: Table(creation, self._borders, _QUOTAS_BYTES, excluded), ROWS: ROWS_TABLE}
 
     async def prepare(self) -> None:
         """Shard and index the collections, split their table, and begin the mirror."""
@@ -70,8 +72,16 @@ class Documents(Use, MongoLoad):
         await self._mirror.begin()
 
     def steps(self) -> Sequence[Step]:
-        """Return the step of each of six clients, which write, audit, move, index, and change the mirror."""
-        return [self._write, self._write, self._audit, self._move, self._index, self._change_mirrored]
+        """Return the step of each of seven clients, which write, audit, move, index, change the mirror, and order."""
+        return [
+            self._write,
+            self._write,
+            self._audit,
+            self._move,
+            self._index,
+            self._change_mirrored,
+            self._orders.step,
+        ]
 
     async def _change_mirrored(self) -> None:
         with _passing("unknown"):
@@ -251,8 +261,9 @@ class Documents(Use, MongoLoad):
         return [drop, *retried]
 
     async def check(self) -> None:
-        """Check the mirror and the indexes, and add the final contents of all collections to the histories."""
+        """Check the mirror, the orders and the indexes, and add the final documents to the histories."""
         await self._mirror.check()
+        await self._orders.check()
         began_ns = self.scene.now_ns()
         contents = await persist(self._contents)
         for collection, users in contents.items():

@@ -10,16 +10,19 @@ from typing import Any, Final
 
 from bson import Int64
 
+from zkv.client.async_transaction import AsyncTransaction
 from zkv.documents.store.layout import keys
-from zkv.lab.loads.driver import Document, MongoSession, Refused, Unanswered
+from zkv.lab.loads.driver import DATABASE, Document, MongoSession, Refused, Unanswered
 from zkv.lab.loads.load import WrongReply, expect, persist
 from zkv.lab.loads.mongo_load import MongoLoad
 from zkv.lab.loads.mongo_mirror import apply_event
 from zkv.lab.sim.crossed.gateways.claims import claim_together
+from zkv.lab.sim.crossed.gateways.orders import ROWS, explained
 from zkv.lab.sim.crossed.scene import Scene
 
 _IMAGES: Final = {"fullDocument": "whenAvailable", "fullDocumentBeforeChange": "whenAvailable"}
 _PADDING: Final = "p" * 40  # it makes the difference of a pipeline smaller than the document
+_JOINED: Final = "joined-"  # begins the messages of the Python client, whose transactions have no number
 _WAIT_MS: Final = 100
 _LAST_WAIT_MS: Final = 2_000
 _EMPTY_WAITS_MAX: Final = 10
@@ -66,6 +69,8 @@ class Mirror:
                 await claim_together(self._load, self._name)
         elif chance < 0.7:
             await self._load.write(self._updates())
+        elif chance < 0.8:
+            await self._transact_with_row()
         else:
             await self._transact()
 
@@ -129,6 +134,20 @@ class Mirror:
         await self._load.transact(run)
         self._sent.add(message)
 
+    async def _transact_with_row(self) -> None:
+        client, message = self._load.driver.client, _JOINED + self._load.unique()
+
+        async def run(txn: AsyncTransaction) -> None:
+            collection = client.documents(DATABASE)[self._name].within(txn)
+            await collection.insert_one({"_id": message})
+            await collection.update_one({"_id": "a"}, {"$inc": {"n": 1}}, upsert=True)
+            await collection.delete_one({"_id": message})
+            txn.increment("messages", table=ROWS)
+
+        with explained(self._scene, self._since_ns):
+            await client.transact(run)
+        self._sent.add(message)
+
     def _watch(self, options: Document) -> Document:
         stage = {"$changeStream": _IMAGES | options}
         return {"aggregate": self._name, "pipeline": [stage], "cursor": {"batchSize": 0}}
@@ -155,5 +174,5 @@ class Mirror:
                 self._token = None
                 return
             apply_event(self._copy, event)
-            if "txnNumber" in event:
+            if "txnNumber" in event or str(event["documentKey"]["_id"]).startswith(_JOINED):
                 self._received.add(event["documentKey"]["_id"])

@@ -44,6 +44,8 @@ from zkv.net import machine
 from zkv.net.clock import now_ms
 
 if TYPE_CHECKING:  # bson is loaded at the first use
+    from bson.codec_options import CodecOptions
+
     from zkv.client.async_documents import AsyncDatabase
     from zkv.documents.store.document_store import DocumentStore
 
@@ -289,13 +291,14 @@ class AsyncClient:
     def lease(self, ttl_s: Duration = 10) -> AsyncLease:
         return AsyncLease(self.ask, ttl_s=ttl_s)
 
-    def documents(self, database: str) -> "AsyncDatabase":
+    def documents(self, database: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "AsyncDatabase":
         from zkv.client.async_documents import AsyncDatabase
         from zkv.client.documents import Scope, new_store
+        from zkv.documents.python_types import PythonTypes
 
         if self._documents is None:
             self._documents = guards.PerProcess(new_store)
-        return AsyncDatabase(Scope(self.ask, self._documents), database)
+        return AsyncDatabase(Scope(self.ask, self._documents, PythonTypes(codec_options)), database)
 
     def transaction(self, *, timeout_s: Duration | None = None) -> AsyncTransaction:
         return AsyncTransaction(self.ask, timeout_s=timeout_s)

@@ -165,7 +165,9 @@ class AsyncCollection(CollectionAttributes[AsyncAsk]):
 
     @strict
     def aggregate(self, pipeline: Sequence[Spec]) -> "AsyncDocumentCursor":
-        return AsyncDocumentCursor(self._scope, CursorReader(lambda: self._methods.aggregate(pipeline)))
+        return AsyncDocumentCursor(
+            self._scope, CursorReader(lambda: self._methods.aggregate(pipeline), self._scope.types)
+        )
 
 
 @twin_of(DocumentCursor)
@@ -205,4 +207,4 @@ class AsyncFoundDocuments(QueryBuilder, AsyncDocumentCursor):
 
     def __init__(self, scope: Scope[AsyncAsk], methods: CollectionMethods, *query: Any, **options: Any) -> None:
         QueryBuilder.__init__(self, methods, query, options)
-        AsyncDocumentCursor.__init__(self, scope, CursorReader(self._query.begin))
+        AsyncDocumentCursor.__init__(self, scope, CursorReader(self._query.begin, scope.types))

@@ -41,6 +41,8 @@ from zkv.net import machine
 from zkv.net.clock import now_ms
 
 if TYPE_CHECKING:  # bson is loaded at the first use
+    from bson.codec_options import CodecOptions
+
     from zkv.client.documents import Database
     from zkv.documents.store.document_store import DocumentStore
 
@@ -357,16 +359,17 @@ class Client:
         """
         return Snapshot(self.ask, tables, self._fetch(), timeout_s)
 
-    def documents(self, database: str) -> "Database":
+    def documents(self, database: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "Database":
         """Return a database of documents, with pymongo's methods: `documents("shop").users.find_one({"name": "ada"})`.
 
-        See docs/guides/documents.md.
+        `codec_options` are those of pymongo, for UUIDs, aware datetimes and custom types. See docs/guides/documents.md.
         """
         from zkv.client.documents import Database, Scope, new_store
+        from zkv.documents.python_types import PythonTypes
 
         if self._documents is None:
             self._documents = guards.PerProcess(new_store)
-        return Database(Scope(self.ask, self._documents), database)
+        return Database(Scope(self.ask, self._documents, PythonTypes(codec_options)), database)
 
     def pipeline(self) -> Pipeline:
         """Return a pipeline, whose methods return a future at once: `with client.pipeline() as many: many.put(...)`.

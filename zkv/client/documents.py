@@ -29,6 +29,7 @@ from zkv.documents.methods import (
     Spec,
     argument_check,
 )
+from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.bson_codec import Document as Document
 from zkv.documents.store.layout.collection import Namespace
@@ -64,6 +65,7 @@ class Scope(NamedTuple, Generic[A]):
 
     ask: A
     client_store: Callable[[], DocumentStore]
+    types: PythonTypes = DEFAULT_TYPES
     buffer: TransactionBuffer | None = None
     run_joined: Callable[[A, Steps[Any]], Any] | None = None
 
@@ -145,7 +147,7 @@ class CollectionAttributes(Generic[A]):
 
     @property
     def _methods(self) -> CollectionMethods:
-        return CollectionMethods(self._scope.store(), self._namespace)
+        return CollectionMethods(self._scope.store(), self._namespace, self._scope.types)
 
 
 class Database:
@@ -275,7 +277,7 @@ class Collection(CollectionAttributes[Ask]):
 
         With asyncio, the pipeline begins when the cursor is awaited or iterated.
         """
-        cursor = DocumentCursor(self._scope, CursorReader(lambda: self._methods.aggregate(pipeline)))
+        cursor = DocumentCursor(self._scope, CursorReader(lambda: self._methods.aggregate(pipeline), self._scope.types))
         _run(self._scope, cursor._reader.open())
         return cursor
 
@@ -312,4 +314,4 @@ class FoundDocuments(QueryBuilder, DocumentCursor):
 
     def __init__(self, scope: Scope[Ask], methods: CollectionMethods, *query: Any, **options: Any) -> None:
         QueryBuilder.__init__(self, methods, query, options)
-        DocumentCursor.__init__(self, scope, CursorReader(self._query.begin))
+        DocumentCursor.__init__(self, scope, CursorReader(self._query.begin, scope.types))

@@ -11,10 +11,11 @@ from types import TracebackType
 from typing import Any, NamedTuple, Self
 
 from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge, UnsupportedArgument, after_writes
+from zkv.documents.meter import each
+from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.layout.bson_codec import Document, decode
+from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.exact_bson import as_decoded
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.errors import Effect, InvalidRequest, ZkvError
@@ -56,7 +57,8 @@ class DeleteResult(NamedTuple):
 class CollectionMethods:
     """The methods of one collection. The clients take the signatures and docstrings from here."""
 
-    def __init__(self, store: DocumentStore, namespace: Namespace) -> None:
+    def __init__(self, store: DocumentStore, namespace: Namespace, types: PythonTypes = DEFAULT_TYPES) -> None:
+        self._types = types
         self._store = store
         self._namespace = namespace
 
@@ -77,10 +79,11 @@ class CollectionMethods:
             if "_id" not in document:
                 given[at] = changed = document if isinstance(document, MutableMapping) else dict(document)
                 changed["_id"] = self._store.new_id()  # also in the caller's document, as pymongo does
+        inserted = list(map(self._types.inserted, each(given)))
         for start in range(0, len(given), _INSERT_MAX):
-            some = given[start : start + _INSERT_MAX]
+            some = inserted[start : start + _INSERT_MAX]
             try:
-                _raise_write_error((yield from self._store.insert(self._namespace, some, ordered=ordered)))
+                _raise_write_error((yield from self._store.insert(self._namespace, some, ordered=ordered)), self._types)
             except FAILURES as error:
                 after_writes(error, start > 0)
                 raise
@@ -132,8 +135,8 @@ class CollectionMethods:
     def delete(self, filter: Spec, *, limit: int) -> Steps[DeleteResult]:
         """Delete the first matching document if `limit` is 1, or all if it is 0, and return the count."""
         _require_fields("filter", filter)
-        answer = yield from self._store.delete(self._namespace, [{"q": filter, "limit": limit}])
-        _raise_write_error(answer)
+        answer = yield from self._store.delete(self._namespace, [{"q": self._types.given(filter), "limit": limit}])
+        _raise_write_error(answer, self._types)
         return DeleteResult(answer["n"])
 
     def find_one_and_update(
@@ -158,9 +161,13 @@ class CollectionMethods:
     def _find_and_modify(self, filter: Spec, sort: SortSpec | None, **command: Any) -> Steps[Document | None]:
         """Run `findAndModify` with the options in `command`, and return its old or new document, or None."""
         _require_fields("filter", filter)
-        command = {"query": filter, "sort": sort_fields(sort), **command}
-        found: Document | None = (yield from self._store.find_and_modify(self._namespace, command))["value"]
-        return as_decoded(found)
+        command = self._types.given({"query": filter, "sort": sort_fields(sort), **command})
+        try:
+            found: Document | None = (yield from self._store.find_and_modify(self._namespace, command))["value"]
+        except DocumentError as error:
+            error.details = self._types.details(error.details)
+            raise
+        return self._types.returned(found, "unknown")
 
     def find(
         self, filter: Spec | None, projection: Any, sort: SortSpec | None, *, limit: int = 0, **options: Any
@@ -178,7 +185,7 @@ class CollectionMethods:
             "limit": abs(limit),
             **options,
         }
-        return (yield from self._store.find(self._namespace, **query))
+        return (yield from self._store.find(self._namespace, **self._types.given(query)))
 
     def find_one(
         self, filter: Spec | None = None, projection: Projection = None, *, sort: SortSpec | None = None
@@ -187,7 +194,7 @@ class CollectionMethods:
         cursor = yield from self.find(filter, projection, sort, limit=1)
         while not cursor.is_exhausted:
             for content in (yield from cursor.next_batch(1)):
-                return decode(content)
+                return self._types.decode(content)
         return None
 
     def count_documents(self, filter: Spec, *, skip: int = 0, limit: int = 0) -> Steps[int]:
@@ -198,18 +205,19 @@ class CollectionMethods:
         _require_fields("filter", filter)
         _require_count("skip", skip)
         _require_count("limit", limit)
-        return (yield from self._store.count(self._namespace, filter, skip, limit))
+        return (yield from self._store.count(self._namespace, self._types.given(filter), skip, limit))
 
     def distinct(self, key: str, filter: Spec | None = None) -> Steps[list[Any]]:
         """Return the different values of the field `key` in the documents that match."""
         _require_fields("filter", filter or {})
         if not isinstance(key, str):
             raise DocumentError(f"the key must be a str, not {type(key).__name__}", Code.TypeMismatch)
-        return as_decoded((yield from self._store.distinct(self._namespace, key, filter or {})))
+        values = yield from self._store.distinct(self._namespace, key, self._types.given(filter or {}))
+        return self._types.returned(values)
 
     def aggregate(self, pipeline: Sequence[Spec]) -> Steps[Cursor]:
         """Begin a pipeline and return its cursor. After `$out`, also delete the data that it has replaced."""
-        cursor = yield from self._store.aggregate(self._namespace, pipeline)
+        cursor = yield from self._store.aggregate(self._namespace, self._types.given(pipeline))
         if pipeline and "$out" in pipeline[-1]:
             yield from _tidy(self._store.collect_garbage())
         return cursor
@@ -221,7 +229,9 @@ class CollectionMethods:
         """
         key = sort_fields(keys)
         name = options.pop("name", None) or "_".join(f"{path}_{direction}" for path, direction in key.items())
-        yield from self._store.create_indexes(self._namespace, [{"key": key, "name": name, **options}])
+        yield from self._store.create_indexes(
+            self._namespace, [{"key": key, "name": name, **self._types.given(options)}]
+        )
         yield from _tidy(self._store.finish_builds(self._namespace))
         return str(name)
 
@@ -232,7 +242,8 @@ class CollectionMethods:
 
     def index_information(self) -> Steps[dict[str, Document]]:
         """Return name -> description of each index."""
-        return {index["name"]: index for index in (yield from self._store.list_indexes(self._namespace))}
+        indexes = yield from self._store.list_indexes(self._namespace)
+        return {index["name"]: self._types.returned(index) for index in indexes}
 
     def drop(self) -> Steps[None]:
         """Drop the collection with its documents and indexes, if it exists."""
@@ -240,11 +251,11 @@ class CollectionMethods:
         yield from _tidy(self._store.collect_garbage())
 
     def _update(self, statement: Spec) -> Steps[UpdateResult]:
-        answer = yield from self._store.update(self._namespace, [statement])
-        _raise_write_error(answer)
+        answer = yield from self._store.update(self._namespace, [self._types.given(statement)])
+        _raise_write_error(answer, self._types)
         upserted = answer.get("upserted")
         if upserted:
-            return UpdateResult(0, 0, upserted[0]["_id"])
+            return UpdateResult(0, 0, self._types.returned(upserted[0]["_id"], "unknown"))
         return UpdateResult(answer["n"], answer["nModified"])
 
 
@@ -295,7 +306,8 @@ class CursorReader:
     each later use raises an error.
     """
 
-    def __init__(self, begin: Callable[[], Steps[Cursor]]) -> None:
+    def __init__(self, begin: Callable[[], Steps[Cursor]], types: PythonTypes = DEFAULT_TYPES) -> None:
+        self._types = types
         self._begin = begin
         self._cursor: Cursor | None = None
         self._batch: deque[bytes] = deque()
@@ -323,7 +335,7 @@ class CursorReader:
 
     def take(self) -> Document | None:
         """Remove and return the next buffered document. After `next_read` has returned None, None means the end."""
-        return decode(self._batch.popleft()) if self._batch else None
+        return self._types.decode(self._batch.popleft()) if self._batch else None
 
     def close(self) -> None:
         """Drop the buffered documents and stop reading, so that `take` returns None from now on."""
@@ -395,9 +407,9 @@ def _require_count(what: str, given: object) -> None:
         raise DocumentError(f"{what} must be a whole number from 0 on, not {given!r}", Code.BadValue)
 
 
-def _raise_write_error(answer: Document) -> None:
+def _raise_write_error(answer: Document, types: PythonTypes) -> None:
     for error in answer.get("writeErrors", ()):
         details = {name: value for name, value in error.items() if name not in ("code", "errmsg")}
         effect: Effect = "unknown" if answer["n"] else error.effect
         kind = DocumentTooLarge if error["code"] == Code.BSONObjectTooLarge else DocumentError
-        raise kind(error["errmsg"], error["code"], details={**details, "n": answer["n"]}, effect=effect)
+        raise kind(error["errmsg"], error["code"], details={**types.details(details), "n": answer["n"]}, effect=effect)

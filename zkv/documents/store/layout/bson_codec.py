@@ -20,6 +20,9 @@ Document = dict[str, Any]
 # A date outside of the years 1 to 9999 becomes DatetimeMS.
 _OPTIONS: Final[CodecOptions[Document]] = CodecOptions(datetime_conversion=DatetimeConversion.DATETIME_AUTO)
 _UNENCODABLE: Final = (InvalidDocument, OverflowError, RecursionError, TypeError, ValueError)
+_NO_UUIDS: Final = (
+    "a UUID needs `client.documents(name, codec_options=bson.CodecOptions(uuid_representation=bson.binary.STANDARD))`"
+)
 
 
 class Repeated(str):
@@ -89,6 +92,14 @@ def encode(document: Mapping[str, Any]) -> bytes:
         raise _unencodable(error) from error
 
 
+def encode_with(document: Mapping[str, Any], options: "CodecOptions[Any]") -> bytes:
+    """Encode a document of the Python client by that client's options. Raises DocumentError."""
+    try:
+        return bson.encode(document, codec_options=options)
+    except _UNENCODABLE as error:
+        raise _unencodable(error) from error
+
+
 def encode_exactly(document: Mapping[str, Any]) -> bytes:
     """Encode all fields of a document in their order, including repeated names. Raises DocumentError."""
     return _encode_fields(document, keeps_all=True)
@@ -137,4 +148,5 @@ def _invalid(error: Exception) -> DocumentError:
 
 
 def _unencodable(error: Exception) -> DocumentError:
-    return DocumentError(f"the document cannot be encoded as BSON: {error}", Code.InvalidBSON)
+    reason = _NO_UUIDS if "UuidRepresentation.UNSPECIFIED" in str(error) else error
+    return DocumentError(f"the document cannot be encoded as BSON: {reason}", Code.InvalidBSON)

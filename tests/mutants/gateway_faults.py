@@ -386,13 +386,13 @@ FAULTS = (
         include=("mongo indexes", "kill gateway"),
     ),
     Mutant(
-        "index build does not check the row of descriptions",
+        "index build does not check the range of its documents",
         "43",
         "an index keeps the entry of a value that an update has replaced",
-        (Edit(_STORE + "index_builds/backfill.py", "batch += [marker] if marker is not None else []", "pass"),),
+        (Edit(_STORE + "index_builds/backfill.py", '[CheckRange(start, last + b"\\0", len(part), newest)]', "[]"),),
         seeds=0,
         tests=("tests/documents/store/test_plans.py",),
-        why="it needs one update within a page, after a page without any",
+        why="it needs an update between the scan and the commit of a page",
     ),
     Mutant(
         "gateway changes entries of another library version",

@@ -7,9 +7,15 @@ import pytest
 from bson import Code as JavaScript
 from bson import Regex, encode
 
+from tests.documents.store.shop import Shop
+from tests.documents.store.stepping import Running
 from tests.gateway.mongo.secured import Secured, frame
 from zkv.core.access.rules import Right
 from zkv.documents.errors import Code
+from zkv.documents.store.catalogue.access_rights import NO_RIGHTS
+from zkv.documents.store.index_builds.build_leases import running_builds
+from zkv.documents.store.layout.collection import Namespace
+from zkv.errors import Timeout
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.raw_replies import RawDocument
 
@@ -27,8 +33,9 @@ def test_a_command_is_seen_and_killed_only_with_the_rights(
     ask, held, released = secured.ask, asyncio.Event(), asyncio.Event()
 
     async def hold(request: object, **options: object) -> object:
-        held.set()
-        await released.wait()
+        if not held.is_set():
+            held.set()
+            await released.wait()
         return await ask(request, **options)
 
     secured.ask = hold
@@ -44,6 +51,32 @@ def test_a_command_is_seen_and_killed_only_with_the_rights(
     released.set()
     assert secured.loop.run_until_complete(running).get("code") == (Code.Interrupted if kills else None)
     assert secured.documents("shop.people") == [{"_id": 1, "n": 0 if kills else 1}]
+
+
+def test_each_gateway_shows_an_index_build_to_those_who_may_read_it(secured: Secured) -> None:
+    secured.insert("shop.people", {}, {})
+    shop = Shop()
+    shop.memory = secured.memory
+    build = Running(shop, shop.client.create_indexes(Namespace("shop", "people"), [{"key": {"a": 1}}]))
+    asked = {"currentOp": 1, "msg": Regex("^Index Build"), **ADMIN}
+    while not secured.ok("admin", asked)["inprog"]:
+        assert not build.advance(1).is_done
+    [shown] = secured.ok("guest", asked, gateway=1)["inprog"]
+    assert (shown["ns"], shown["progress"]) == ("shop.people", {"done": 0, "total": 2})
+    assert shown["command"]["indexes"] == [{"v": 2, "key": {"a": 1}, "name": "a_1"}]
+    assert secured.run("other", asked)["code"] == Code.Unauthorized
+    assert not secured.ok("other", asked | {"$ownOps": True})["inprog"]
+    assert not shop.run(running_builds(NO_RIGHTS))
+    build.finish()
+    assert not secured.ok("admin", asked)["inprog"]
+
+
+def test_commands_are_shown_while_the_cluster_is_unavailable(secured: Secured) -> None:
+    def fail(_: object) -> None:
+        raise Timeout("no answer")
+
+    secured.memory.before = fail
+    assert len(secured.ok("admin", {"currentOp": 1, **ADMIN})["inprog"]) == 1
 
 
 def test_idle_cursors_are_shown_to_their_user(secured: Secured) -> None:

@@ -50,7 +50,7 @@ def _with_first_stage(call: Call) -> Handler:
 
 
 async def _operations(call: Call) -> list[Document]:
-    return operations(call, _options_on_admin(call, "$currentOp"))
+    return await operations(call, _options_on_admin(call, "$currentOp"))
 
 
 async def _sessions(call: Call) -> list[Document]:

@@ -57,6 +57,7 @@ TOP_ROWS_MAX = 10_000
 
 REQUEST_S = 20.0  # the timeout of one request to the cluster; a failover of a shard takes 2 s
 ORPHANED_WRITE_S = 600.0  # how long a write continues after its connection has closed
+BUILD_PROGRESS_S = 1.0  # `currentOp` waits this long for the progress of index builds. Then it leaves them out.
 HOUSEKEEPING_S = 10.0  # between two rounds of expiry, of index builds and of garbage collection
 
 SESSION_MINUTES: Final = 30

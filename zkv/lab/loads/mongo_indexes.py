@@ -41,8 +41,8 @@ class Indexes(MongoLoad):
             await self.command(update("users", {"_id": name}, {"$setOnInsert": fields}, upsert=True))
 
     def steps(self) -> Sequence[Step]:
-        """Return the steps of two writers, a client that changes indexes, and a reader."""
-        return [self._write, self._write, self._change_indexes, self._use_cursor]
+        """Return the steps of two writers, two clients that change indexes, and a reader."""
+        return [self._write, self._write, self._change_indexes, self._change_indexes, self._use_cursor]
 
     async def _write(self) -> None:
         rng, where = self.rng, {"_id": self.rng.randrange(_CHANGING)}

@@ -1,6 +1,6 @@
-"""Shows other clients that a client still works on an index build, on the results of `$out`, or on a restore.
+"""Shows other clients that a client still works on the results of `$out`, or on a restore.
 
-The lease is a row with a TTL. Once it has expired, any client may finish the work or roll it back. Correctness never
+The lease is a row with a TTL. Once it has expired, any client may roll the work back. Correctness never
 depends on a lease, because each step of the work has conditions of its own.
 """
 

@@ -7,7 +7,7 @@ The new indexes of one command are one build, which has three steps:
 - `backfill` adds the entries of the older documents.
 - One commit makes all indexes of the build ready. If a document cannot be indexed, one commit drops them all.
 
-Any client can continue a build that another client has begun.
+One client at a time fills the indexes. Other commands for them wait, and continue the build if that client stops.
 """
 
 from collections.abc import Mapping, Sequence
@@ -28,10 +28,10 @@ from zkv.documents.store.catalogue.index_library_versions import (
     is_readable,
     needs_table,
 )
-from zkv.documents.store.catalogue.leases import Lease
 from zkv.documents.store.catalogue.legacy_gateways import has_legacy_gateway
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.backfill import Backfill, CannotBuild, progress_key
+from zkv.documents.store.index_builds.build_leases import BuildLease, OtherBuilder
 from zkv.documents.store.indexes.specs import is_related, new_indexes
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
@@ -65,7 +65,7 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
             return reply | {"note": "all indexes already exist"}
         other = next((index for index in collection.indexes if not index.is_ready and is_related(index, added)), None)
         if other is not None:  # the outcome of that build decides what this command has to do
-            yield from _Build(state, collection, other.build).help()
+            yield from _Build(state, collection, other.build).join(added)
             continue
         if collection.is_sharded and len(added) > limits.SHARDED_INDEXES_MAX:  # their rollback is one transaction
             what = f"one command creates at most {limits.SHARDED_INDEXES_MAX} indexes of a sharded collection"
@@ -116,7 +116,8 @@ def finish_builds(state: StoreState, collection: Collection) -> Steps[None]:
         if all(is_readable(index) for index in unready if index.build == number) and not (
             yield from build.lease.is_held()
         ):
-            yield from build.help()
+            with suppress(OtherBuilder):
+                yield from build.work()
 
 
 def drop_indexes(state: StoreState, namespace: Namespace, wanted: object) -> Steps[int]:
@@ -139,17 +140,16 @@ class _Build:
     """One index build, which is the unready indexes of one command. It holds a `lease` while it works."""
 
     def __init__(self, state: StoreState, collection: Collection, number: int) -> None:
-        name = collection.id + index_number_bytes(number)
-        self.lease = Lease(state, name)
+        self.lease = BuildLease(state, collection, number)
         self._state = state
         self._collection = collection
         self._number = number
-        self._failure_key = CATALOGUE_FAILURES + name
+        self._failure_key = CATALOGUE_FAILURES + collection.id + index_number_bytes(number)
 
     def complete(self) -> Steps[None]:
         """Finish the build for the command that began it. Raises DocumentError if its indexes were dropped instead."""
         wanted = self._unready(self._collection)
-        error = yield from self._run(is_own=True)
+        error = yield from self._until_ended()
         if error is not None:
             raise error
         collection = yield from self._state.catalogue.follow(self._collection)
@@ -163,22 +163,31 @@ class _Build:
         ready = [index for index in collection.indexes if index.is_ready] if collection is not None else []
         if {index[:3] for index in wanted} <= {index[:3] for index in ready}:  # the number, the name and the fields
             return
-        row = (yield from read_rows([self._failure_key]))[self._failure_key]
-        if row is not None:
-            failure = decode(row.value)
-            raise DocumentError(failure["what"], failure["code"], details=failure["details"])
         what = f"Index build aborted: {wanted[0].name} or the collection {self._collection.namespace} was dropped"
-        raise DocumentError(what, Code.IndexBuildAborted)
+        raise (yield from self._reported()) or DocumentError(what, Code.IndexBuildAborted)
 
-    def help(self) -> Steps[None]:
-        """Finish the build of another command, or roll it back if it fails."""
-        yield from self._run(is_own=False)
+    def join(self, wanted: Sequence[Index]) -> Steps[None]:
+        """Wait for the end of another command's build. Raises its error if all of its indexes are among `wanted`."""
+        listed = [index.listed for index in wanted]
+        built = self._unready(self._collection)
+        error = yield from self._until_ended()
+        is_dropped = self._collection.index_numbered(built[0].number) is None
+        if error is None and is_dropped:
+            error = yield from self._reported()
+        if error is not None and all(index.listed in listed for index in built):
+            raise error
 
-    def _run(self, *, is_own: bool) -> Steps[DocumentError | None]:
+    def _until_ended(self) -> Steps[DocumentError | None]:
+        """Return the result of `work`, and wait while another client has the lease."""
+        while True:
+            with suppress(OtherBuilder):
+                return (yield from self.work())
+            yield from self.lease.wait()
+
+    def work(self) -> Steps[DocumentError | None]:
         """Work until the build has ended. If this client has rolled it back, return the error that caused that.
 
-        `is_own` says that the caller is the command that began the build. Otherwise the error is also stored for that
-        command.
+        Raises OtherBuilder.
         """
         catalogue = self._state.catalogue
         error: DocumentError | None = None
@@ -187,11 +196,11 @@ class _Build:
             if not self._unready(collection):
                 break
             with suppress(ChangedCollection, NoSuchTable):
-                error = yield from self._attempt(is_own=is_own)
+                error = yield from self._attempt()
         yield from self.lease.release()
         return error
 
-    def _attempt(self, *, is_own: bool) -> Steps[DocumentError | None]:
+    def _attempt(self) -> Steps[DocumentError | None]:
         """Fill the build's indexes and try to make them ready, with the collection as it was read last.
 
         If a document cannot be indexed, the indexes are dropped, and its error is returned. After None, the caller must
@@ -200,13 +209,12 @@ class _Build:
         unready = self._unready(self._collection)
         try:
             for bucket, index in product(range(len(self._collection.prefixes)), unready):
-                backfill = Backfill(self._state, self._collection, bucket, index)
-                yield from backfill.run(self.lease)
+                backfill = Backfill(self._state, self._collection, bucket, index, self.lease)
+                yield from backfill.run()
                 self._collection = backfill.collection
         except CannotBuild as failure:
             marked = _with_failed_renewal(backfill.collection, index, failure.error)
-            if not is_own:
-                yield from self._report(failure.error)
+            yield from self._report(failure.error)
             return failure.error if (yield from _remove(self._state, marked, unready)) else None
         names = {index.name for index in unready}
         renewed = [index for index in self._collection.indexes if index.is_ready and index.name in names]
@@ -220,13 +228,20 @@ class _Build:
         return [index for index in collection.indexes if not index.is_ready and index.build == self._number]
 
     def _report(self, error: DocumentError) -> Steps[None]:
-        """Outside a transaction, store the build's error for a short time, so that its command can report it."""
+        """Outside a transaction, store the build's error for a short time, for the commands that wait for it."""
         failure = {"what": error.what[:1_000], "code": error.code}
         value = encode({**failure, "details": dict(error.details)})
         if len(value) > _FAILURE_BYTES_MAX:
             value = encode({**failure, "details": {}})
         if not self._state.is_in_transaction:
             yield requests.write([PutWithTtl(self._failure_key, value, limits.LEASE_MS)])
+
+    def _reported(self) -> Steps[DocumentError | None]:
+        row = (yield from read_rows([self._failure_key]))[self._failure_key]
+        if row is None:
+            return None
+        failure = decode(row.value)
+        return DocumentError(failure["what"], failure["code"], details=failure["details"])
 
 
 def _with_ready(indexes: Sequence[Index], built: Sequence[Index]) -> list[Index]:

@@ -102,10 +102,12 @@ SESSION_OUTCOMES = 100  # with so many answers and errors in the row of a sessio
 QUEUE_JOBS = 100  # This many callers with the same `_id` or query share a commit.
 PRESENT_TIME_MS = 86_400_000  # Writes share a search if their filters differ only in bounds this near to the present.
 TURNS_MS = 3_000  # After a conflict, writes with the same query take turns with other processes for this long.
-BUILD_PAGE_ROWS = 450  # documents whose index entries are built together
+BUILD_PAGE_ROWS = 950  # documents whose index entries are built together
+BUILD_CONFLICTS = 8  # After this many changed documents in one page, an index build reads a new and smaller page.
+BUILD_LEASE_MS = 5_000  # After this long without its builder, another client can continue an index build.
 GARBAGE_PAGE_ROWS = 100  # dropped collections and indexes that are listed at once
 DROP_REQUESTS = 20  # A drop deletes rows with this many requests. Garbage collection deletes the other rows.
-LEASE_MS = 30_000  # after so long without its client, others finish an index build or roll back `$out`
+LEASE_MS = 30_000  # after so long without its client, others roll back `$out` or a restore
 # A commit is tried this many times if it meets locks, or writes of documents that its searches do not find.
 COMMIT_ATTEMPTS = 60
 RECHECKED_BYTES = 16 * 1024  # A transaction checks this much of rows one by one. Above it, it checks their buckets.

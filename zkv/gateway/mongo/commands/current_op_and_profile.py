@@ -1,6 +1,8 @@
 """Commands about the work of one gateway: what runs now, where the time went, and which commands were slow."""
 
+import asyncio
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 from bson import Binary, Int64, json_util
@@ -12,15 +14,18 @@ from zkv.documents.meter import each
 from zkv.documents.query import compile_filter
 from zkv.documents.store.catalogue.access_rights import ALL
 from zkv.documents.store.catalogue.name_rules import check_database
+from zkv.documents.store.index_builds.build_leases import BuildProgress, running_builds
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.parallel import at_once
+from zkv.errors import ZkvError
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Peer, Reply
-from zkv.gateway.mongo.command_descriptions import describe
+from zkv.gateway.mongo.command_descriptions import brief, describe
 from zkv.gateway.mongo.command_fields import ANY, BOOLEAN, FLAG, INTEGER, NUMBER, TEXT, Fields, check_fields
 from zkv.gateway.mongo.command_table import COMMANDS, Needs, command
 from zkv.gateway.mongo.owners_and_user_shares import USERS_DATABASE, Owner, owner_of
 from zkv.gateway.mongo.profiler import PROFILE_ALL
+from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.net import machine
 
 _IDLE: Final = ("idleConnections", "idleCursors", "idleSessions")
@@ -45,24 +50,48 @@ _SLOW_QUERY: Final = {"s": "I", "c": "COMMAND", "id": 51803, "ctx": "gateway", "
     is_for_admin=True,
 )
 async def current_operations(call: Call) -> Reply:
-    """The commands in progress at this gateway that match the other fields; with `$ownOps`, those of the user."""
+    """This gateway's commands and all index builds that match the fields; with `$ownOps`, the user's commands."""
     spec = {name: value for name, value in call.options.items() if name not in call.declared.fields}
     options = {"allUsers": not call.command.get("$ownOps"), "idleConnections": bool(call.command.get("$all"))}
-    found = operations(call, options)
+    found = await operations(call, options)
     return {"inprog": await call.run(at_once(lambda: list(filter(compile_filter(spec).matches, found)))), "ok": 1.0}
 
 
-def operations(call: Call, options: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return the documents of `$currentOp`: running commands, and the idle things that the options ask for."""
+async def operations(call: Call, options: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return the documents of `$currentOp`: running commands, and what else the options ask for."""
     check_fields("$currentOp", options, _STAGE_FIELDS)
+    builds: list[dict[str, Any]] = []
     if options.get("allUsers"):
         call.require_cluster()
+        builds = await _index_builds(call)
     own = call.owner.id
     found = [(other.owner, _running(other)) for other in call.gateway.running] + list(_idle(call, options))
     return [
         {"host": call.peer.address, **described, **_user(owner)}
         for owner, described in found
         if options.get("allUsers") or owner.id == own
+    ] + builds
+
+
+async def _index_builds(call: Call) -> list[dict[str, Any]]:
+    """Describe the builds of all clients. Without an answer there are none: `currentOp` must work during an outage."""
+    found: list[BuildProgress] = []
+    deadline = min(call.deadline, asyncio.get_running_loop().time() + limits.BUILD_PROGRESS_S)
+    with suppress(ZkvError):
+        found = await run_steps(call.gateway.client, running_builds(call.authority), Allowance(deadline))
+    call.confirm()
+    return [
+        {
+            "type": "op",
+            "desc": "IndexBuildsCoordinator",
+            "active": True,
+            "op": "command",
+            "ns": f"{database}.{collection}",
+            "command": brief({"createIndexes": collection, "indexes": indexes, "$db": database}),
+            "msg": f"Index Build: scanning collection: {done}/{total} {100 * done // max(1, total)}%",
+            "progress": {"done": done, "total": total},
+        }
+        for database, collection, indexes, done, total in found
     ]
 
 

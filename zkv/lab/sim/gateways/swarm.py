@@ -34,6 +34,7 @@ _ALWAYS: Final[dict[str, tuple[int, ...]]] = {
     _REDIS + "RENAME_COPIED_BYTES": (0, 300),
     _REDIS + "SCANNED_WHOLE_ITEMS": (0,),
     _REDIS + "HELD_S": (1, 5),
+    _STORE + "BUILD_LEASE_MS": (20, 2_000),
     _STORE + "LEASE_MS": (2_000, 6_000),
     "zkv.gateway.mongo.limits.HOUSEKEEPING_S": (1, 4),
 }
@@ -74,6 +75,7 @@ _SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
     _STORE + "WRITE_OPERATIONS": (20, 40),
     _STORE + "BATCHED_STATEMENTS": (1, 2),
     _STORE + "QUEUE_JOBS": (2,),
+    _STORE + "BUILD_CONFLICTS": (1,),
     _STORE + "BUILD_PAGE_ROWS": (1, 3),
     _STORE + "CELL_ROWS": (1, 3),
     _STORE + "EVICTED_ROWS": (1, 2),

@@ -7,13 +7,15 @@ from typing import Any
 from tools.reference.markdown import names, prose, table
 from zkv.core import prometheus
 from zkv.core.client.cache.read_cache import ReadCache
+from zkv.core.client.queues.queue import QueueCounts
 from zkv.core.latency_histogram import LatencyHistogram
 from zkv.core.shardmap.messages import MapSnapshot, Partitioner, TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import TableId
 from zkv.monitoring.cluster_state import ClusterState
-from zkv.monitoring.metrics import add_cluster
+from zkv.monitoring.metrics import add_cluster, add_queues
 from zkv.monitoring.process_status import CoordinatorStatus, NodeStatus
+from zkv.monitoring.queues import QueueStatus
 
 _HISTOGRAM: dict[str, Any] = {"buckets": [], "sum_s": 0.0}
 _NODE = {field.key: 0 for field in prometheus.FIELDS} | {
@@ -33,6 +35,7 @@ def sections() -> dict[str, prometheus.Metrics]:
     prometheus.add_statuses(processes, {"node1": _NODE})
     prometheus.add_statuses(cluster, {"coordinator": _COORDINATOR})
     add_cluster(whole, {}, _state())
+    add_queues(whole, "queues", [QueueStatus("mail", 0, False, 0, QueueCounts(0, 0, 0, 0), [])], is_complete=True)
     prometheus.add_requests(gateway, "http", 0, {("GET", "200"): 0}, LatencyHistogram())
     prometheus.add_cache(gateway, ReadCache(0).statistics()._asdict())
     return {"Processes": processes, "Coordinators": cluster, "Tables and replicas": whole, "Gateways": gateway}

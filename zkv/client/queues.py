@@ -196,7 +196,13 @@ class Queue(Generic[T]):
 
 def work_queue(name: str, table: str, codec: AnyCodec, policy: Policy) -> WorkQueue[T]:
     """Create the core's handle of a queue, with the clock and random numbers of this machine. Nothing is sent."""
-    return WorkQueue(name, table, codec, policy, Surroundings(now_ms, machine.random, machine.token_bytes))
+    around = Surroundings(now_ms, machine.random, machine.token_bytes, wall_ms=wall_ms)
+    return WorkQueue(name, table, codec, policy, around)
+
+
+def wall_ms() -> int:
+    """The time of day by which the age of jobs is measured."""
+    return int(machine.wall_s() * 1_000)
 
 
 def buffer_of(txn: TransactionWrites | None) -> TransactionBuffer | None:

@@ -1,11 +1,12 @@
-"""The metrics that need the state of the whole cluster: missing processes, gateways, tables and replica lag."""
+"""The metrics that need the state of the whole cluster: missing processes, gateways, tables, queues and replica lag."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from zkv.core import prometheus
 from zkv.core.prometheus import Metrics, Status
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.gateways import Gateway
+from zkv.monitoring.queues import QueueStatus
 
 
 def add_cluster(metrics: Metrics, statuses: Mapping[str, Status | None], state: ClusterState) -> None:
@@ -28,6 +29,21 @@ def add_cluster(metrics: Metrics, statuses: Mapping[str, Status | None], state: 
         metrics.add("zkv_replica_lag_entries", "gauge", meaning, entries, process=node)
     for table in sorted(state.map.tables_by_name):
         _add_table(metrics, state, table)
+
+
+def add_queues(metrics: Metrics, table: str, queues: Sequence[QueueStatus], *, is_complete: bool) -> None:
+    """Add the metrics of the work queues that were found in a table."""
+    meaning = "1 if the whole table was searched for queues. Otherwise the metrics of some queues can be missing."
+    metrics.add("zkv_queue_search_complete", "gauge", meaning, is_complete, table=table)
+    for queue in queues:
+        samples = (
+            ("zkv_queue_length", "Ready, delayed and claimed jobs; estimated for a long queue.", queue.length),
+            ("zkv_queue_oldest_job_seconds", "How long the oldest ready job has waited; 0 if none.", queue.oldest_s),
+            ("zkv_queue_dead_letters", "Dead letters, counted up to 1,000.", queue.counts.dead),
+        )
+        for name, meaning, value in samples:
+            if value is not None:
+                metrics.add(name, "gauge", meaning, value, table=table, queue=queue.name)
 
 
 def _status_of(gateway: Gateway) -> Status | None:

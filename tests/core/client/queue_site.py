@@ -34,6 +34,7 @@ class Site:
         self, lease_ms: int = 30_000, attempts: int = 3, backoff_ms: int = 0, table: str = "jobs", clock_rate: int = 1
     ) -> WorkQueue[Any]:
         around = Surroundings(lambda: clock_rate * self.client.clock.now_ms(), self.rng.random, self.rng.randbytes)
+        around = around._replace(wall_ms=lambda: self.now_ms)
         return WorkQueue(self.name, table, "json", Policy(lease_ms, attempts, backoff_ms), around)
 
     def start(self, steps: Steps[Any]) -> SimOperation:

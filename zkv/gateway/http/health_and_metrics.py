@@ -17,8 +17,9 @@ from zkv.gateway.http.call import Call
 from zkv.gateway.http.messages import Response, to_json
 from zkv.gateway.http.routes import Route
 from zkv.gateway.http.shared_result import SharedResult
+from zkv.gateway.queue_search import read_queues
 from zkv.gateway.request_metrics import METRICS
-from zkv.monitoring.metrics import add_cluster
+from zkv.monitoring.metrics import add_cluster, add_queues
 from zkv.server.probes import STOPPING
 
 _AGE_S: Final = 1.0  # requests within this time share one query of the processes' status
@@ -48,6 +49,7 @@ class Overview:
         self._access = access
         self._routes = routes
         self._statuses = statuses
+        self._queues = SharedResult(lambda: read_queues(client), _AGE_S)
         self._schemas = _schemas()  # now, so that no request waits for the disk
 
     async def health(self, call: Call) -> Response:
@@ -93,8 +95,10 @@ class Overview:
     async def metrics_text(self) -> bytes:
         """Query the cluster's state, and return its metrics and this gateway's in Prometheus's text format."""
         metrics, statuses = prometheus.Metrics(), await self._statuses.get()
-        state = await read_cluster_state(self._client, statuses)
+        state, queues = await asyncio.gather(read_cluster_state(self._client, statuses), self._queues.get())
         await asyncio.to_thread(add_cluster, metrics, statuses, state)  # thousands of shards would delay other clients
+        for found in queues:
+            add_queues(metrics, found.table, found.queues, is_complete=found.is_complete)
         for protocol, own in sorted(METRICS.items()):
             prometheus.add_requests(metrics, protocol, own.connections, own.counts, own.latencies)
         prometheus.add_cache(metrics, self._client.cache_statistics()._asdict())

@@ -160,7 +160,7 @@ class Claims:
         if row[0] == held_key and record.attempts >= self._policy.max_attempts:
             yield rows.batch(*unclaimed, dead_letter(rows, record, "the lease of the last attempt expired"))
             return None
-        claimed = Record(record.id, record.attempts + 1, interrupts=record.interrupts)
+        claimed = Record(record.id, record.attempts + 1, record.note, record.interrupts)
         job = HeldJob(rows, self._policy, self._around, claimed)
         hold = (Put(held_key, job.record.encode()), PutWithTtl(job.lease_key, b"", job.ttl_ms))
         claim = rows.batch(*unclaimed, *hold)

@@ -33,6 +33,7 @@ class HeldJob(Renewable):
         self.lease_key = rows.held_key(record.id) + LEASE
         self._rows = rows
         self._policy = policy
+        self._around = around
         self._expires_ms = self._renewed_ms + self.ttl_ms
         self._is_finished = False  # by this worker
         self._may_be_finished = False  # a request to finish it has had no reply
@@ -99,7 +100,7 @@ class HeldJob(Renewable):
         if self.record.attempts >= self._policy.max_attempts:
             yield from self.fail(error)
         else:
-            again = yield from self._rows.enqueue(self.record, wait_ms)
+            again = yield from self._rows.enqueue(self.record.ready_from(self._around.wall_ms() + wait_ms), wait_ms)
             yield from self._finish(Delete(self._rows.held_key(self.record.id)), again)
 
     def fail(self, error: str) -> Steps[None]:
@@ -152,7 +153,7 @@ class HeldJob(Renewable):
         return self.retry(None, "the transaction that acknowledges the job was not committed")
 
     def _release(self, interrupts: int) -> Steps[None]:
-        record = Record(self.record.id, self.record.attempts - 1, interrupts=interrupts)
+        record = Record(self.record.id, self.record.attempts - 1, self.record.note, interrupts)
         return self._finish(Put(self._rows.held_key(record.id), record.encode()))
 
     def _finish(self, *operations: AtomicOperation) -> Steps[None]:

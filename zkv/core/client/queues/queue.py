@@ -82,7 +82,8 @@ class WorkQueue(Generic[T]):
 
     def put(self, value: T, delay_s: Duration, transaction: TransactionBuffer | None) -> Steps[str]:
         """Add a job, now or at the commit of a transaction. Returns its id."""
-        rows, record, wait_ms = self._rows, Record(self._around.token_bytes(_ID_BYTES).hex()), delay_ms(delay_s)
+        rows, wait_ms = self._rows, delay_ms(delay_s)
+        record = Record(self._around.token_bytes(_ID_BYTES).hex()).ready_from(self._around.wall_ms() + wait_ms)
         key = rows.body_key(record.id)
         body = Put(key, ops.value_bytes(self._codec.encode(key, value)))
         try:
@@ -156,14 +157,15 @@ class WorkQueue(Generic[T]):
             bodies = (yield from result_of(ops.mget(records, table=rows.table))) if records else {}
             for key, record in records.items():
                 if (data := bodies[key]) is not None:
-                    letters.append(DeadLetter(record.id, record.attempts, record.error, key, data, self._codec))
+                    letters.append(DeadLetter(record.id, record.attempts, record.note, key, data, self._codec))
             start = page.position
         return letters
 
     def requeue(self, job_id: str) -> Steps[bool]:
         """Put a dead letter at the end of the queue, with no attempts. Returns whether there was one."""
         key = self._rows.dead_key(job_id)
-        return self._end_dead_letter(key, Append(self._rows.ready.start, Record(job_id).encode()))
+        record = Record(job_id).ready_from(self._around.wall_ms())
+        return self._end_dead_letter(key, Append(self._rows.ready.start, record.encode()))
 
     def discard(self, job_id: str) -> Steps[bool]:
         """Delete a dead letter. Returns whether there was one."""

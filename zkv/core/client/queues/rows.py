@@ -46,14 +46,26 @@ _TIME_BYTES: Final = 8
 class Record(msgspec.Struct, frozen=True, array_like=True):
     """The stored state of a job.
 
-    `attempts` counts its claims so far, except those that an interrupt has ended, which `interrupts` counts. `error`
-    says why the job is a dead letter.
+    `attempts` counts its claims so far, except those that an interrupt has ended, which `interrupts` counts.
+
+    The `note` of a dead letter is its error. That of any other job is the time of day from which it is ready, in
+    decimal milliseconds, or empty if release 0.4.0 or earlier wrote it. Only statistics use that time. It has no field
+    of its own, because a node with a full table recognizes a record by its at most four fields.
     """
 
     id: str
     attempts: int = 0
-    error: str = ""
+    note: str = ""
     interrupts: int = 0
+
+    @property
+    def ready_ms(self) -> int | None:
+        """The time of day from which the job is ready, if the record has it."""
+        return int(self.note) if self.note.isdecimal() else None
+
+    def ready_from(self, wall_ms: int) -> "Record":
+        """Return the record of this job for a wait that begins at this time of day."""
+        return Record(self.id, self.attempts, str(wall_ms), self.interrupts)
 
     def encode(self) -> bytes:
         """The value of the row."""

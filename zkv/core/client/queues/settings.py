@@ -25,6 +25,10 @@ class Policy(NamedTuple):
         return min(self.backoff_ms << min(attempt - 1, 32), most_ms)
 
 
+def _start_of_1970() -> int:
+    return 0
+
+
 class Surroundings(NamedTuple):
     """The clock and the random numbers of a client, and sizes that the simulator lowers.
 
@@ -37,6 +41,7 @@ class Surroundings(NamedTuple):
     page_rows: int = limits.SCAN_PAGE_ROWS_MAX
     moved_jobs: int = 200  # due jobs that one batch makes ready
     survey_ms: int = 1_000  # while jobs are ready, a worker looks this often for due jobs and expired leases
+    wall_ms: Callable[[], int] = _start_of_1970  # the time of day, for the age of jobs in statistics
 
 
 def policy_of(lease_s: Duration, max_attempts: int, backoff_s: Duration) -> Policy:

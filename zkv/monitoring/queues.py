@@ -1,0 +1,181 @@
+"""Finds the work queues of a table and counts their jobs, for the console, the metrics and `zkv queues`.
+
+The cluster keeps no list of queues, so a queue is recognized by its rows, which `zkv.core.client.queues.rows`
+describes. Unlike `Queue.counts`, these operations never write, and read a bounded number of rows for each queue.
+"""
+
+import re
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from zkv.core.client.queues.queue import QueueCounts, counts_of
+from zkv.core.client.queues.rows import DELIMITER, LEASE, QueueRows, Span, name_of
+from zkv.core.client.scan import Scan, ScanPage, ScanRow, encode_cursor
+from zkv.core.client.steps import Steps, result_of
+from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.errors import CodecError, InvalidRequest
+from zkv.limits import QUEUE_NAME_CHARACTERS_MAX
+
+# Each job has a body, which is the first row of its queue. A queue without jobs can still have one of the other rows.
+_OF_QUEUE: Final = re.compile(rb"[^/]+/(?:body/[0-9a-f]{24}|waiters|waiter/\d+)")
+_OF_QUEUE_IF_EMPTY: Final = re.compile(rb"[^/]+/(?:clock|version)")
+_ROWS_PER_READ: Final = 100  # in the search for the next queue
+_COUNTED_MAX: Final = 1_000  # rows of each state, for a QueueStatus
+_ID: Final = re.compile(rb"[0-9a-f]+")
+
+
+class Counted(NamedTuple):
+    """The jobs of a queue. `at_least` names the counts that have stopped at a limit.
+
+    `ready_ms` is the earliest time of day from which one of the first jobs is ready, if any of them has such a time.
+    """
+
+    counts: QueueCounts
+    at_least: list[str]
+    ready_ms: int | None
+
+
+class QueueStatus(NamedTuple):
+    """A queue's `length`, which is all jobs but the dead letters, and how long its oldest ready job has waited.
+
+    `oldest_s` is 0 without a ready job, and None if it is unknown. `at_least` is as in Counted.
+    """
+
+    name: str
+    length: int
+    is_estimated: bool
+    oldest_s: float | None
+    counts: QueueCounts
+    at_least: list[str]
+
+
+class _FirstRows(NamedTuple):
+    rows: list[ScanRow]
+    is_cut: bool
+
+
+def find_queues(table: str, cursor: str | None) -> Steps[tuple[list[str], str | None]]:
+    """Read once, and return the names of the next queues and the cursor for further ones, or None at the end.
+
+    The cursor skips the remaining rows of the last key group, so a long queue costs no more to find than a short one.
+    """
+    page = yield from _first_page(Scan(table, cursor=cursor, page_size=_ROWS_PER_READ, headers=True))
+    if page.partitioner != Partitioner.RANGE:
+        raise InvalidRequest(f"table {table} is a hash table, and queues are rows of a range table")
+    if not page.rows and _OF_QUEUE.match(position := page.position or b""):  # among the tombstones of finished jobs
+        return _valid_names([position]), cursor_after(name_of(position))
+    return _queue_names(page), _cursor_after_page(page)
+
+
+def cursor_after(name: bytes) -> str:
+    """The cursor at which `find_queues` continues after this queue."""
+    return encode_cursor(_after_group(name), reverse=False)
+
+
+def count_jobs(rows: QueueRows, most: int) -> Steps[Counted]:
+    """Count a queue's jobs as `Queue.counts` does, but only `most` rows of each kind."""
+    first_later = rows.timed_key((yield from rows.read_now_ms()) + 1)
+    due = yield from _first_rows(rows.table, Span(rows.timed.start, first_later), most)
+    later = yield from _first_rows(rows.table, Span(first_later, rows.timed.end), most)
+    ready = yield from _first_rows(rows.table, rows.ready, most)
+    held = yield from _first_rows(rows.table, rows.held, most)
+    dead = yield from _first_rows(rows.table, rows.dead, most)
+    leased = {key.removesuffix(LEASE) for key, _, _ in held.rows if key.endswith(LEASE)}
+    counts = counts_of(
+        ready=len(ready.rows),
+        timed=len(due.rows) + len(later.rows),
+        due=len(due.rows),
+        held=len(held.rows) - len(leased),
+        leases=len(leased),
+        dead=len(dead.rows),
+    )
+    are_cut = (ready.is_cut or due.is_cut or held.is_cut, later.is_cut, held.is_cut, dead.is_cut)
+    at_least = [state for state, is_cut in zip(counts._fields, are_cut, strict=True) if is_cut]
+    free = [row for row in held.rows if row[0].removesuffix(LEASE) not in leased]
+    return Counted(counts, at_least, _earliest_ms(rows, [*free, *ready.rows, *due.rows[:1]]))
+
+
+def read_status(table: str, name: str, wall_ms: int) -> Steps[QueueStatus]:
+    """Return the status of a queue at this time of day. The length of a long queue is an estimate."""
+    rows = QueueRows(table, name)
+    counts, at_least, ready_ms = yield from count_jobs(rows, _COUNTED_MAX)
+    length, dead = sum(counts) - counts.dead, counts.dead
+    is_estimated = any(state != "dead" for state in at_least)
+    if is_estimated:
+        if "dead" in at_least:
+            dead = yield from _estimate(table, rows.dead.start)
+        length = max(length, (yield from _estimate(table, rows.body_key(""))) - dead)
+    oldest_s = None if counts.ready else 0.0
+    if ready_ms is not None:
+        oldest_s = max(wall_ms - ready_ms, 0) / 1_000
+    return QueueStatus(name, length, is_estimated, oldest_s, counts, at_least)
+
+
+def _estimate(table: str, prefix: bytes) -> Steps[int]:
+    """Estimate the number of keys PREFIX + ID from one page. Ids are random, so its end shows what part it is."""
+    page = yield from _first_page(Scan(table, prefix=prefix, page_size=_COUNTED_MAX, headers=True))
+    end = _ID.match(page.position or b"", len(prefix))
+    if end is None:
+        return len(page.rows)
+    return (len(page.rows) << 4 * len(end[0])) // (int(end[0], 16) + 1)
+
+
+def _first_page(scan: Scan) -> Steps[ScanPage]:
+    request = scan.next_request()
+    assert request is not None
+    return result_of(request)
+
+
+def _first_rows(table: str, span: Span, most: int) -> Steps[_FirstRows]:
+    """Read up to `most` rows. One further row tells whether there are more, and whether the last job has a lease."""
+    scan = Scan(table, start=span.start, end=span.end, limit=most + 1, headers=True)
+    found: list[ScanRow] = []
+    while (request := scan.next_request()) is not None:
+        page = yield from result_of(request)
+        scan.add_page(page)
+        found += page.rows
+    is_cut = len(found) > most
+    return _FirstRows(found[: most - 1 if is_cut and found[most][0].endswith(LEASE) else most], is_cut)
+
+
+def _earliest_ms(rows: QueueRows, records: list[ScanRow]) -> int | None:
+    times_ms = []
+    for row in records:
+        with suppress(CodecError, TypeError):  # a row of another program, which can be the header of a large value
+            times_ms.append(rows.record(row).ready_ms)
+    return min([time_ms for time_ms in times_ms if time_ms is not None], default=None)
+
+
+def _queue_names(page: ScanPage) -> list[str]:
+    """Return the queues that have rows in the page. The table can also have other key groups."""
+    keys = [
+        key
+        for key, _, value in page.rows
+        if _OF_QUEUE.fullmatch(key) or (value == b"" and _OF_QUEUE_IF_EMPTY.fullmatch(key))
+    ]
+    return _valid_names(keys)
+
+
+def _valid_names(keys: list[bytes]) -> list[str]:
+    names = {name: name.decode(errors="replace") for name in map(name_of, keys)}
+    return [text for name, text in names.items() if text.encode() == name and len(text) <= QUEUE_NAME_CHARACTERS_MAX]
+
+
+def _after_group(name: bytes) -> bytes:
+    return after_prefix(name + DELIMITER)
+
+
+def _cursor_after_page(page: ScanPage) -> str | None:
+    """Return the cursor at which the search continues after the page, or None at the end of the table.
+
+    That is after the key group of the last row. If that row can precede bodies of jobs, it is at these bodies.
+    """
+    if page.position is None:
+        return None
+    last = page.rows[-1][0] if page.rows else b""
+    start = b""
+    if DELIMITER in last:
+        bodies = name_of(last) + b"/body/"
+        start = bodies if last < bodies else _after_group(name_of(last))
+    return encode_cursor(max(page.position, start), reverse=False)

@@ -52,4 +52,11 @@ FAULTS = (
         seeds=300,
         include=_CROSSED,
     ),
+    Mutant(
+        "memoized result is stored without its claim",
+        "memoize",
+        "a call returns a result from before an acknowledged invalidation",
+        (Edit("zkv/core/client/memo_entry.py", "if_version=self._held(), ", ""),),
+        include=_CROSSED,
+    ),
 )

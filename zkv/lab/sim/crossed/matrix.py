@@ -15,6 +15,7 @@ QUEUES: Final = "queues"
 CACHED_READS: Final = "cached reads"
 CHANGEFEEDS: Final = "changefeeds"
 RESERVATIONS: Final = "reservations"
+MEMOIZED_CALLS: Final = "memoized calls"
 NATIVE_USES: Final = (
     PLAIN_WRITES,
     TRANSACTIONS,
@@ -26,6 +27,7 @@ NATIVE_USES: Final = (
     CACHED_READS,
     CHANGEFEEDS,
     RESERVATIONS,
+    MEMOIZED_CALLS,
 )
 REDIS_TREES: Final = "Redis trees"
 DOCUMENTS: Final = "documents"

@@ -10,6 +10,7 @@ from zkv.lab.sim.backups import State
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.native import reservations, rows, transactions
 from zkv.lab.sim.crossed.native.changefeeds import Consumer
+from zkv.lab.sim.crossed.native.memoized import MEMO_PREFIX, MemoizedCalls
 from zkv.lab.sim.crossed.native.model import Found, Model
 from zkv.lab.sim.crossed.native.queues import QUEUE_ROW, Queues
 from zkv.lab.sim.crossed.native.tables import TABLES, draw_tables
@@ -54,6 +55,7 @@ class NativeLoad:
         self._has_queue = matrix.QUEUES in uses
         self._consumers = [Consumer(scene, model, table) for table in rng.sample(TABLES, 2)]
         self.events: dict[str, Event] = {matrix.BACKUP_POINT: self._points.take}
+        memoized = MemoizedCalls(scene)
         rounds: dict[str, Sequence[Round]] = {  # the round of each worker of a use
             matrix.PLAIN_WRITES: [rows.write_plainly] * 2,
             matrix.TRANSACTIONS: [transactions.transact] * 2,
@@ -65,6 +67,7 @@ class NativeLoad:
             matrix.CACHED_READS: [rows.read_cached] * 2,
             matrix.CHANGEFEEDS: [consumer.read for consumer in self._consumers],
             matrix.RESERVATIONS: [reservations.contend] * 2,
+            matrix.MEMOIZED_CALLS: [memoized.call, memoized.call, memoized.invalidate],
         }
         clients = [self._new_client(number, has_cache=matrix.CACHED_READS in uses) for number in (1, 2)]
         chosen = [(use, one_round) for use in uses for one_round in rounds[use]]
@@ -139,7 +142,7 @@ class NativeLoad:
     def _add_state(self, name: str, state: State, began_ns: int, ended_ns: int) -> None:
         """Record the rows of a snapshot or restored point in the model, as one read of all rows.
 
-        The rows of the queue and of restores are left out: they have own checks. A missing row counts as absent
+        The rows of the queue, memoized calls and restores have their own checks. A missing row counts as absent
         unless its table was being dropped: a snapshot omits such a table, while other reads may still find the rows.
         The versions are ignored, because they are not always those that the rows have or get.
         """
@@ -149,5 +152,5 @@ class NativeLoad:
         operation.reads |= {
             row: Found(found.value, None, found.ttl_ms)
             for row, found in state.items()
-            if not row[1].startswith((QUEUE_ROW[1], RESTORED_KEY))
+            if not row[1].startswith((QUEUE_ROW[1], MEMO_PREFIX, RESTORED_KEY))
         }

@@ -40,6 +40,7 @@ nav:
       - guides/tables.md
       - guides/transactions.md
       - guides/ttl-and-locks.md
+      - guides/caching.md
       - guides/queues.md
       - guides/changefeeds.md
       - guides/documents.md

@@ -72,3 +72,19 @@ async def with_asyncio(client: zkv.AsyncClient) -> None:
             assert_type(job.value, Mail)
             assert_type(await users.within(txn).mget(["a"]), dict[str, User])
             await job.ack(txn)
+
+
+async def memoized(client: zkv.LazyClient, async_client: zkv.AsyncLazyClient, txn: zkv.Transaction) -> None:
+    @client.table("t", codec=User | None).memoize(ttl_s=5)
+    def user(name: str) -> User | None:
+        return User(name)
+
+    @async_client.table("t", codec="json").memoize(ttl_s=5)
+    async def length(name: str) -> int:
+        return len(name)
+
+    assert_type(user("a"), User | None)
+    assert_type(await length(name="a"), int)
+    user(1)  # type: ignore[arg-type]
+    user.within(txn).invalidate(1)  # type: ignore[arg-type]
+    await length.invalidate(1)  # type: ignore[arg-type]

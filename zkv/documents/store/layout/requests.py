@@ -25,7 +25,7 @@ from zkv.core.client.several_shards import SeveralShards
 from zkv.core.client.steps import Pause
 from zkv.core.client.steps import Steps as Steps  # for the modules of the store
 from zkv.core.client.transactions.size_limit import operation_bytes, require_transaction_size
-from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl, pieces_bytes
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, ExtendTtl, pieces_bytes
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, ConditionError, Failed, PutIf
 from zkv.core.shard.key_layout import Row, unpack_row
 from zkv.core.shard.large_values.rows import has_header, value_of
@@ -91,6 +91,8 @@ def write(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
         raise TooLarge(f"the write has {size} bytes; the maximum is {limits.BATCH_BYTES_MAX}")
     if size > limits.VALUE_BYTES_MAX and any(map(pieces_bytes, operations)):  # only documents and sessions can be large
         raise TooLarge(f"the write has a row of more than {limits.VALUE_BYTES_MAX} bytes")
+    if CheckRange in map(type, operations):
+        return commit(operations, size)
     keys = [operation.key for operation in cast(Sequence[PutIf], operations)]
     key_group = key_group_of(keys[0]) + SLASH
     if all(key.startswith(key_group) for key in keys):

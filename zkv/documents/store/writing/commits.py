@@ -11,10 +11,10 @@ rest on rows that were read for it: see `confirm`.
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto
-from typing import Final, NamedTuple, TypeVar, cast
+from typing import Final, NamedTuple, TypeVar
 
 from zkv.core.client.several_shards import SeveralShards
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge, WriteConflict
@@ -387,9 +387,11 @@ def _failure(
     """Say why the operation at `place` has failed, and refresh the cache that it has shown to be outdated."""
     if place == LOCKED:
         # A read waits until the outcome of the other transaction is known.
-        yield requests.read_rows([cast(PutIf, operation).key for operation in batch[:_LOCKED_READ]])
+        yield requests.read_rows([one.key for one in batch[:_LOCKED_READ] if not isinstance(one, CheckRange)])
         return CommitStatus.CONTENDED
-    failed = cast(PutIf, batch[place])
+    failed = batch[place]
+    if isinstance(failed, CheckRange):
+        return CommitStatus.OUTDATED
     kind = kind_of(failed.key)
     if kind == INDEXES:
         state.catalogue.forget(collection.namespace)

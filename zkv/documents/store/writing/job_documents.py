@@ -25,7 +25,7 @@ Result = tuple[Answer, Change | None]
 
 
 class DocumentsById:
-    """The documents of jobs that name an `_id`. All are in one bucket."""
+    """The documents of jobs that name an `_id`."""
 
     __slots__ = ("_changes", "_collection", "_state", "_stored")
 
@@ -37,21 +37,18 @@ class DocumentsById:
 
     def take_cached(self, jobs: Sequence[Job]) -> bool:
         """Take the documents from the cache, which can be old. Returns whether it had all of them."""
-        bucket = self._collection.bucket(jobs[0].target)
         for job in jobs:
             if job.target not in self._stored:
+                bucket = self._collection.bucket(job.target)
                 row = self._state.recent.take(document_key(self._collection, bucket, job.target))
                 if row is None:
                     return False
                 self._stored[job.target] = Stored(bucket, job.target, row)
         return True
 
-    def read(self, jobs: Sequence[Job]) -> Steps[None]:
-        """Read the documents of the jobs."""
-        bucket = self._collection.bucket(jobs[0].target)
-        stored = yield from read_documents(
-            self._collection, list(dict.fromkeys([(bucket, job.target) for job in jobs]))
-        )
+    def read(self, encoded: bytes) -> Steps[None]:
+        """Read the document for jobs that all name this encoded `_id`."""
+        stored = yield from read_documents(self._collection, [(self._collection.bucket(encoded), encoded)])
         self._stored = {document.encoded_id: document for document in stored}
 
     def run(self, job: Job) -> Result | None:
@@ -59,8 +56,8 @@ class DocumentsById:
         collection, query, last = self._collection, job.modification.query, self._changes.get(job.target)
         if last is not None and last.before is None:  # each document must have a row to write or delete
             return None
-        stored = self._stored.get(job.target) if last is None else _after(last)
-        matches = EVERYTHING if len(query.filter) == 1 and is_plain(query.filter) else query.compile_filter()
+        stored = self._stored.get(job.target) if last is None else stored_after(last)
+        matches = filter_beside_id(query)
         found = stored if stored is not None and matches.matches(stored.seen_by(matches)) else None
         effect = job.effect_on(self._state, found, matches)
         if found is None and stored is not None and effect.after is not None:
@@ -125,7 +122,7 @@ class FirstMatches:
     def _run(self, job: Job) -> Result | None:
         collation = self._matches.collation
         matches = self._query_of(job).compile_filter() if self._is_widened else self._matches.filter
-        found = next((one for one in each(self._found) if not self._is_widened or _is_match(one, matches)), None)
+        found = next((one for one in each(self._found) if not self._is_widened or is_match(one, matches)), None)
         if found is None and self._last is not None:
             return None
         effect = run_in(collation, job.effect_on, self._state, found, matches)
@@ -135,8 +132,8 @@ class FirstMatches:
     def _found_after(self, change: Change, query: Query) -> list[Stored]:
         """Return the matches after a change. If its document still matches, it gets its new place in the order."""
         found = [stored for stored in self._found if stored.encoded_id != change.encoded_id]
-        after = _after(change)
-        if after is None or not _is_match(after, self._matches.filter):
+        after = stored_after(change)
+        if after is None or not is_match(after, self._matches.filter):
             return found
         if query.hint:  # only another search shows whether that index still has the document
             return []
@@ -150,9 +147,16 @@ class FirstMatches:
         return found
 
 
-def _is_match(stored: Stored, matches: Filter) -> bool:
+def filter_beside_id(query: Query) -> Filter:
+    """The filter to test on the document that a query names by its `_id`. Raises DocumentError."""
+    return EVERYTHING if len(query.filter) == 1 and is_plain(query.filter) else query.compile_filter()
+
+
+def is_match(stored: Stored, matches: Filter) -> bool:
+    """Whether the document passes the filter."""
     return matches.matches(stored.seen_by(matches))
 
 
-def _after(change: Change) -> Stored | None:
+def stored_after(change: Change) -> Stored | None:
+    """The document after a change that is not committed yet, or None if the change deletes it."""
     return Stored(change.bucket, change.encoded_id, Row(0, change.after.content)) if change.after is not None else None

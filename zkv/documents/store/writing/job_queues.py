@@ -2,7 +2,7 @@
 
 Each change is a `Job`. Jobs share a commit in two cases:
 
-- They are consecutive statements by `_id` of one command, as from pymongo's `bulk_write`: see `JobBatch`.
+- They are consecutive statements of one command, as from pymongo's `bulk_write`: see `JobBatch`.
 - Several callers in this process name the same `_id`, or have queries of the same shape. Their jobs form a queue, and
   the caller of the first job also commits the jobs behind it. A job that computes for long leaves the queue, so that it
   delays no other caller and runs under its own limits.
@@ -18,14 +18,17 @@ from itertools import takewhile
 from typing import Final
 
 from zkv.core.client.steps import Pause
-from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError, after_writes
+from zkv.documents.errors import LIMITS_OF_PYTHON, Changed, DocumentError, after_writes
 from zkv.documents.meter import CURRENT, NotBrief, can_pause, tick
+from zkv.documents.store.catalogue.catalogue import check
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, kind_of
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.retryable_writes import Answer, Outcome, RetryableWrite
+from zkv.documents.store.layout.retryable_writes import Answer, Outcome, RetryableWrite, read_sessions
+from zkv.documents.store.writing.batch_documents import BatchDocuments
+from zkv.documents.store.writing.batch_rows import Condition
 from zkv.documents.store.writing.commits import (
     Contended,
     Interfered,
@@ -43,8 +46,9 @@ from zkv.documents.store.writing.jobs import NEEDS_QUERY, Job
 from zkv.documents.store.writing.reservation_after_conflicts import Contention
 from zkv.documents.store.writing.row_operations import Change, NewMultikey
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
-from zkv.errors import NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
+from zkv.errors import Conflict, NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
 
+Documents = DocumentsById | FirstMatches | BatchDocuments
 Computed = tuple[list[Outcome], list[Change]]  # the outcomes of the first jobs, and their changes
 _ROUND_TRIPS: Final = 30  # after so many, a waiting job also pauses: the others probably wait for a reservation
 _PAUSE_S: Final = 0.01
@@ -86,7 +90,7 @@ class JobBatch:
 
     def __init__(self, state: StoreState, namespace: Namespace, jobs: list[Job], *, ordered: bool) -> None:
         self.left = jobs
-        self._runner = _Runner(state, namespace, lambda: jobs, len(jobs), stops_at_error=ordered)
+        self._runner = _BatchRunner(state, namespace, lambda: jobs, len(jobs), stops_at_error=ordered)
 
     def next_answer(self) -> Steps[Answer | None]:
         """Remove the next job from `left`, commit it unless an earlier commit has, and return its answer.
@@ -232,10 +236,7 @@ class _Runner:
         """Read or search the documents, and compute at least the first job. Raises Interfered."""
         if jobs[0].shape is None:
             documents = DocumentsById(self._state, collection)
-            try:
-                yield from documents.read(jobs)
-            except TooLarge:
-                raise self._with_fewer(len(jobs) // 2) from None
+            yield from documents.read(jobs[0].target)
             return self._compute(jobs, documents)
         outcomes: list[Outcome]
         changes: list[Change]
@@ -252,7 +253,7 @@ class _Runner:
             yield from confirm(collection)
         return outcomes, changes
 
-    def _compute(self, jobs: list[Job], documents: DocumentsById | FirstMatches) -> Computed:
+    def _compute(self, jobs: list[Job], documents: Documents) -> Computed:
         """Remove the abandoned jobs, and run the others in memory until the log entry is full. Raises NewMultikey."""
         outcomes: list[Outcome] = []
         changes: list[Change] = []
@@ -290,7 +291,61 @@ class _Runner:
         return outcomes, changes
 
 
-def _run_briefly(documents: DocumentsById | FirstMatches, job: Job, *, is_new_slice: bool = False) -> Result | None:
+class _BatchRunner(_Runner):
+    """Commits jobs of one command, whatever their targets. A commit that fails without effect halves their number.
+
+    A job that is left alone runs like a command of its own, which decides about refusals and reservations.
+    """
+
+    __slots__ = ()
+
+    def _write(self, collection: Collection, jobs: list[Job]) -> Steps[list[Outcome]]:
+        try:
+            outcomes = (yield from self._write_several(collection, jobs)) if len(jobs) > 1 else []
+        except (Interfered, Refused, NoRoom, Conflict, OutOfDiskSpace, QuotaExceeded, TooLarge) as error:
+            if isinstance(error, DocumentError | Changed) or (isinstance(error, ZkvError) and error.effect != "none"):
+                raise
+            raise self._with_fewer(min(self._most, len(jobs)) // 2) from None
+        if outcomes:
+            return outcomes
+        return (yield from super()._write(collection, jobs[:1])) if jobs[0].shape is None else [NEEDS_QUERY]
+
+    def _write_several(self, collection: Collection, jobs: list[Job]) -> Steps[list[Outcome]]:
+        """Commit the first jobs and return their outcomes. The result is empty if the first job must run alone."""
+        state = self._state
+        if all(job.shape is None for job in jobs) and (cached := self._from_cache(collection, jobs)):
+            yield from _commit(state, collection, jobs, *cached)
+            return cached[0]
+        documents = BatchDocuments(state, collection, jobs)
+        jobs, retry = documents.jobs, jobs[0].retry
+        if len(jobs) < 2:
+            return []
+        if retry is not None and collection.is_sharded:  # a commit over several shards returns few versions
+            yield from read_sessions([(retry, key) for key in sorted({job.session_key(collection) for job in jobs})])
+            if any(job.stored_outcome(collection) is not None for job in jobs):
+                raise Interfered
+        yield from documents.read()
+        outcomes, changes = self._compute(jobs, documents)
+        if not outcomes:
+            return []
+        self._most, conditions = len(outcomes), documents.conditions(changes)
+        if changes or retry is not None:
+            yield from _commit(state, collection, jobs, outcomes, changes, conditions)
+        else:
+            yield from _require(state, collection, conditions)
+        documents.count_queries(jobs[: len(outcomes)])
+        return outcomes
+
+
+def _require(state: StoreState, collection: Collection, conditions: Sequence[Condition]) -> Steps[None]:
+    """Check the conditions of jobs that write nothing. Raises Interfered or ChangedCollection."""
+    if state.is_in_transaction:
+        yield from confirm(collection)
+    elif (yield from requests.written([check(collection, 0), *conditions])).failed is not None:
+        raise Interfered
+
+
+def _run_briefly(documents: Documents, job: Job, *, is_new_slice: bool = False) -> Result | None:
     """Compute a job without a pause. Raises NotBrief if a whole time slice is too short for it."""
     meter = CURRENT.get()
     meter.is_brief = True
@@ -311,11 +366,16 @@ def _fits(collection: Collection, first: Job, job: Job) -> bool:
         return False
     if job.retry is None and job.meter is not first.meter and first.meter.has_time_limit:
         return False  # if that limit ended the commit, this job could not learn its outcome
-    return collection.bucket(job.target) == collection.bucket(first.target) and job.stored_outcome(collection) is None
+    return job.stored_outcome(collection) is None
 
 
 def _commit(
-    state: StoreState, collection: Collection, jobs: Sequence[Job], outcomes: Sequence[Outcome], changes: list[Change]
+    state: StoreState,
+    collection: Collection,
+    jobs: Sequence[Job],
+    outcomes: Sequence[Outcome],
+    changes: list[Change],
+    conditions: Sequence[Condition] = (),
 ) -> Steps[None]:
     """Commit the changes, with the outcomes of each retryable write among the jobs."""
     by_write: dict[tuple[RetryableWrite, bytes], dict[int, Outcome]] = {}
@@ -327,7 +387,7 @@ def _commit(
     if len(outcomes) > 1:
         meter.writes_for_others = any(job.retry is None and job.meter is not meter for job in jobs[: len(outcomes)])
     try:
-        yield from commit_changes(state, collection, changes, recorded)
+        yield from commit_changes(state, collection, changes, recorded, conditions)
     except (ZkvError, GeneratorExit) as error:
         if not isinstance(error, ZkvError) or error.effect != "none":
             _interrupt(jobs[1 : len(outcomes)])

@@ -12,7 +12,7 @@ from zkv.documents.store.writing.query_shapes import Shape
 from zkv.documents.store.writing.update_and_upsert_effects import Effect, Modification, effect_of
 from zkv.errors import ZkvError
 
-NEEDS_QUERY: Final[Answer] = {}  # the outcome of a job by `_id` if the collection has a default collation
+NEEDS_QUERY: Final[Answer] = {}  # the outcome of a job that its caller must run as a query of its own
 
 
 class Job:

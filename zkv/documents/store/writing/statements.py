@@ -21,6 +21,7 @@ from zkv.documents.store.layout.retryable_writes import Answer, OutdatedNumber, 
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.writing.job_queues import JobBatch
 from zkv.documents.store.writing.jobs import Job
+from zkv.documents.store.writing.query_shapes import Shape
 from zkv.documents.store.writing.retries_after_drop import require_first_attempt
 from zkv.documents.store.writing.update_and_upsert_effects import (
     ComparingUpdate,
@@ -62,7 +63,7 @@ def run_statements(
     """Run the statements of a command, up to the first error if they are ordered.
 
     Returns the pairs (position, answer) of the successful statements, and the errors by position. Consecutive
-    statements that name documents by `_id` are one log entry, if that is possible.
+    statements on single documents share a commit, if that is possible.
     """
     retry = RetryableWrite(state.sessions, retry_id) if retry_id is not None else None
     answers: list[tuple[int, Answer]] = []
@@ -71,9 +72,9 @@ def run_statements(
     for place, given in enumerate(statements):
         try:
             if batch is None or not batch.left:
-                jobs = _jobs_by_id(state, parse, statements, place, retry) if place < len(statements) - 1 else []
+                jobs = _jobs_of(state, parse, statements, place, retry) if place < len(statements) - 1 else []
                 batch = JobBatch(state, namespace, jobs, ordered=ordered) if len(jobs) > 1 else None
-            if batch is not None and state.reads is not None:
+            if batch is not None and state.reads is not None and batch.left[0].shape is None:
                 state.reads.add_id(namespace)
             answer = (yield from batch.next_answer()) if batch is not None else None
             if answer is None:
@@ -176,12 +177,12 @@ def _run(
     return (yield from modify(state, namespace, modification, None, place))
 
 
-def _jobs_by_id(
+def _jobs_of(
     state: StoreState, parse: Parse, statements: Sequence[Mapping[str, Any]], start: int, retry: RetryableWrite | None
 ) -> list[Job]:
     """Make jobs of up to BATCHED_STATEMENTS statements from `start` on.
 
-    The list ends before the first statement that is invalid, applies to all matches, or does not name a single `_id`.
+    The list ends before the first statement that is invalid or applies to all matches.
     """
     jobs: list[Job] = []
     for place in range(start, min(len(statements), start + limits.BATCHED_STATEMENTS)):
@@ -190,10 +191,11 @@ def _jobs_by_id(
             modification, is_multi = parse(statements[place])
         except DocumentError:
             break
-        encoded = modification.query.only_id
-        if is_multi or encoded is None:
+        if is_multi:
             break
-        jobs.append(Job(encoded, modification, retry, place, validates=state.validates))
+        encoded = modification.query.only_id
+        shape = Shape() if encoded is None else None
+        jobs.append(Job(encoded or b"", modification, retry, place, validates=state.validates, shape=shape))
     return jobs
 
 

@@ -10,7 +10,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.indexes.entries import key_value
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
-from zkv.documents.store.layout.keys import DOCUMENT, SLASH, index_number_of, kind_of
+from zkv.documents.store.layout.keys import DOCUMENT, SLASH, UNIQUE_ENTRY, index_number_of, index_prefix, kind_of
 from zkv.documents.store.layout.stored_documents import shown
 
 
@@ -28,6 +28,14 @@ def put_entry(prefix: bytes, index: Index, values: bytes, encoded: bytes) -> Put
     if index.is_unique:
         return PutIf(prefix + values, encoded, 0)
     return Put(prefix + values + encoded, len(values).to_bytes(2, "big"))
+
+
+def owner_of(key: bytes, value: bytes) -> bytes:
+    """The encoded `_id` in an entry that `put_entry` has stored."""
+    if kind_of(key) == UNIQUE_ENTRY:
+        return value
+    values_start = key.index(SLASH) + 1 + len(index_prefix(index_number_of(key), is_unique=False))
+    return key[values_start + int.from_bytes(value, "big") :]
 
 
 def duplicate(collection: Collection, key: bytes, document: Document) -> DocumentError:

@@ -1,10 +1,9 @@
 """Changes or deletes all documents that match a query. As in MongoDB, the command as a whole is not atomic.
 
-The documents of one page are written together. If another client has changed one of them, all of them are read again.
+The documents of one page share commits. If another client has changed one of them, they are read again.
 """
 
 from collections.abc import Sequence
-from itertools import islice, takewhile
 
 from zkv.documents.collation.scopes import run_in
 from zkv.documents.errors import FAILURES, DocumentError, after_writes
@@ -16,6 +15,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.large_documents import read_documents
+from zkv.documents.store.writing.commit_room import CommitRoom
 from zkv.documents.store.writing.commits import Interfered, Refused, commit_changes, confirm, until_done
 from zkv.documents.store.writing.row_operations import Change, change_of
 from zkv.documents.store.writing.update_and_upsert_effects import Effect, Updating, updated
@@ -60,21 +60,20 @@ class _Writer:
             page = yield from matches.next_page(limits.MODIFY_PAGE_ROWS)
             self._pending = list({one.encoded_id: one for one in page if one.encoded_id not in seen}.values())
             seen.update(stored.encoded_id for stored in self._pending)
-            self._most = limits.MODIFY_PAGE_ROWS
+            self._most = min(limits.MODIFY_PAGE_ROWS, limits.WRITE_OPERATIONS)
             while self._pending:
                 self._is_repeated = False
                 if not (yield from until_done(state, namespace, self._attempt, creates=False)):
                     raise matches.source_gone()
 
     def _attempt(self, collection: Collection) -> Steps[int]:
-        """Commit the changes of the first pending documents of one bucket, as many as fit into one log entry.
+        """Commit the changes of the first pending documents, as many as fit into one commit.
 
         Removes them from `_pending`, and returns their number, including those that need no change or no longer match.
         Raises Interfered, or DocumentError if the first document is refused.
         """
         yield from self._matches.require_source(collection)
-        bucket = self._pending[0].bucket
-        some = list(takewhile(lambda stored: stored.bucket == bucket, islice(self._pending, self._most)))
+        some = self._pending[: self._most]
         is_old, self._is_repeated = self._is_repeated, True
         try:
             current = (yield from self._read_again(collection, some)) if is_old else some
@@ -91,7 +90,7 @@ class _Writer:
             if len(changes) == 1:
                 yield from confirm(collection)
                 raise refused.error from None
-            self._most = len(some) // 2
+            self._most = matched // 2
             raise Interfered from None
         # The first document that is not done comes first in the next attempt.
         done = (
@@ -113,10 +112,8 @@ class _Writer:
         """
         state, update = self._state, self._update
         changes: list[Change] = []
-        size = 0
+        room = CommitRoom(collection)
         for place, stored in enumerate(some):
-            if size > limits.WRITE_BYTES:
-                return place, changes, None
             tick()
             try:
                 if update is None:
@@ -133,8 +130,9 @@ class _Writer:
                 change = change_of(collection, effect, validates=state.validates)
             except DocumentError as error:
                 return place, changes, error
+            if not room.takes(change):
+                return place, changes, None
             changes += [change] if change is not None else []
-            size += len(effect.after.content) if effect.is_changed and effect.after is not None else 0
         return len(some), changes, None
 
     def _read_again(self, collection: Collection, some: Sequence[Stored]) -> Steps[list[Stored]]:

@@ -16,6 +16,7 @@ from zkv.lab.loads.driver import DATABASE, Document, MongoSession, Refused, Unan
 from zkv.lab.loads.load import WrongReply, expect, persist
 from zkv.lab.loads.mongo_load import MongoLoad
 from zkv.lab.loads.mongo_mirror import apply_event
+from zkv.lab.sim.crossed.gateways.bulk_writes import bulk_indexes, write_in_bulk
 from zkv.lab.sim.crossed.gateways.claims import claim_together
 from zkv.lab.sim.crossed.gateways.orders import ROWS, explained
 from zkv.lab.sim.crossed.scene import Scene
@@ -53,6 +54,7 @@ class Mirror:
         await self._load.command({"create": self._name, "changeStreamPreAndPostImages": {"enabled": True}})
         if self._rng.random() < 0.3:
             await self._load.shard(self._name)
+        await self._load.command({"createIndexes": self._name, "indexes": bulk_indexes(self._rng)})
         self._token = (await self._load.command(self._watch({})))["cursor"]["postBatchResumeToken"]
 
     async def step(self) -> None:
@@ -67,7 +69,10 @@ class Mirror:
         elif chance < 0.45:
             with self._unless_lost():
                 await claim_together(self._load, self._name)
-        elif chance < 0.7:
+        elif chance < 0.6:
+            with self._unless_lost():
+                await write_in_bulk(self._load, self._name)
+        elif chance < 0.75:
             await self._load.write(self._updates())
         elif chance < 0.8:
             await self._transact_with_row()

@@ -96,6 +96,8 @@ def test_import_reports_rejected_lines_and_writes_others(
     assert run(["import", "--address", zkv_cluster.address]) == 1
     assert capsys.readouterr().err.splitlines() == [
         "3 rows imported, 2 lines rejected",
+        "1 of these rows replaced an earlier row with the same key, so 2 keys are stored; "
+        "line 5 is the first, with 'one'",
         "line 2: no TAB between key and value",
         "line 3: the key has 5,000 bytes; the maximum is 4,096",
     ]
@@ -109,6 +111,7 @@ def test_import_json_report_lists_rejected_lines(
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"a,1\nb\n")))
     assert run(["import", "--format", "csv", "--json", "--address", zkv_cluster.address]) == 1
     assert json.loads(capsys.readouterr().out) == {
+        "repeated": 0,
         "rows": 1,
         "refused": 1,
         "lines": [{"line": 2, "why": "1 columns; expected 2"}],
@@ -203,7 +206,10 @@ def test_last_of_repeated_keys_wins(zkv_cluster: Cluster, capsys: pytest.Capture
     rows = [(number % 700 if number < 9_000 else number % 3, number) for number in range(12_000)]
     (tmp_path / "rows.csv").write_text("".join(f"repeated:{key},{value}\n" for key, value in rows))
     assert run(["import", str(tmp_path / "rows.csv"), "--address", zkv_cluster.address]) == 0
-    assert capsys.readouterr().err == "12,000 rows imported, 0 lines rejected\n"
+    assert capsys.readouterr().err == (
+        "12,000 rows imported, 0 lines rejected\n11,300 of these rows replaced an earlier row with the same key, "
+        "so 700 keys are stored; line 701 is the first, with 'repeated:0'\n"
+    )
     with zkv_cluster.client() as client:
         found = dict(client.scan(prefix="repeated:"))
     assert found == {b"repeated:%d" % key: b"%d" % value for key, value in rows}

@@ -146,3 +146,25 @@ def test_csv_restores_text(form: Format, text: str) -> None:
 def test_rows_above_the_header_are_named_before_any_document(above: bytes, cause: str) -> None:
     with pytest.raises(InvalidRequest, match=cause):
         read(above + b"name,zip,city\nAda,1,London\nAlan,2,Leeds\n")
+
+
+def test_commas_in_a_comma_separated_file_can_be_lists() -> None:
+    found, told = column(["2,2", "3"])
+    assert found == repr(["2,2", "3"])
+    assert "'2,2' in line 2 can be a list; --decimal comma" in told
+    assert column(["2,2", "3"], ",", Mark.comma)[0] == column(["2,2", "3"], ";")[0] == repr([2.2, 3.0])
+
+
+def test_tsv_with_a_header_and_null_values() -> None:
+    content = b"mass\tsex\tcountry\n3750\tNA\tNA\nNA\tf, young\tES\n"
+    assert "--null 'NA'" in read(content, Format.tsv)[1]
+    found, _ = read(content, Format.tsv, None, ("country",), ("NA",))
+    assert found == [{"mass": 3750, "sex": None, "country": "NA"}, {"mass": None, "sex": "f, young", "country": "ES"}]
+
+
+def test_single_object_with_records_is_named() -> None:
+    line = b'{"features": [{"a": 1}]}\n'
+    found, told = read(line, Format.jsonl)
+    assert found == [{"features": [{"a": 1}]}]
+    assert "--records 'features'" in told
+    assert not read(line * 2, Format.jsonl)[1]

@@ -13,6 +13,7 @@ from zkv.errors import InvalidRequest
 _INT64_MAX: Final = 2**63 - 1
 _CHARACTERS_MAX: Final = 64  # a longer cell is never a number
 _SHOWN_CHARACTERS_MAX: Final = 40
+_USUAL_NULLS: Final = frozenset({"na", "n/a", "#n/a", "nan", "null", "none", "\\n"})
 _SPACES: Final = " \u00a0\u202f\u2009'\u2019"  # between thousands; apostrophes in Switzerland
 _AROUND: Final = r"[-+\u2212()$€£¥%\s]*"
 _LIKE_A_NUMBER: Final = re.compile(rf"{_AROUND}[\d.,{_SPACES}]*\d(?:[eE][-+]?\d+)?{_AROUND}")
@@ -78,13 +79,14 @@ class _Interpretation:
 
     def __init__(self) -> None:
         self.no_number = self.no_integer = self.no_float = self.grouped = ""
-        self.has_decimals = False
+        self.has_decimals = self.has_groups = False
 
     def add(self, number: _Number | None, cell: str) -> None:
         if number is None:
             self.no_number = cell
             return
         self.has_decimals |= number.has_decimals
+        self.has_groups |= bool(number.group)
         if not self.no_integer and not number.has_decimals and abs(int(number.text)) > _INT64_MAX:
             self.no_integer = cell
         if not self.no_float and not number.fits_a_float:
@@ -97,11 +99,13 @@ class Column:
     """Infers the type of one column, and converts its cells.
 
     Call `add` for every cell, then `decide` once, and then `convert` for each cell. If `mark` is None, the decimal mark
-    is inferred too.
+    is inferred too. A cell with a text of `nulls` says nothing about the type, and becomes None.
     """
 
-    def __init__(self, name: str, mark: Mark | None) -> None:
+    def __init__(self, name: str, mark: Mark | None, nulls: tuple[str, ...] = ()) -> None:
         self.name = name
+        self._nulls = frozenset(map(str.strip, nulls))
+        self._usual_null = ""  # a cell that is no number, and that other programs write for a missing value
         self._is_mark_given = mark is not None
         self._readings = {one: _Interpretation() for one in Mark if mark in (None, one)}
         self._has_numbers = False  # a cell looks like one
@@ -115,8 +119,10 @@ class Column:
         `line` is the number of the cell's line in the file, for messages.
         """
         text, possible = text.strip(), self._possible()
-        if not text or (self._has_numbers and not possible):
+        if not text or text in self._nulls or (self._has_numbers and not possible):
             return
+        if text.lower() in _USUAL_NULLS:
+            self._usual_null = text
         cell = f"{text[:_SHOWN_CHARACTERS_MAX]!r} in line {line}"
         self._has_numbers = self._has_numbers or _LIKE_A_NUMBER.fullmatch(text[:_CHARACTERS_MAX]) is not None
         self._has_commas |= "," in text
@@ -130,20 +136,21 @@ class Column:
         """Whether the cells so far have decimals, and parse as numbers with a decimal comma but not with a point."""
         return self._possible() == [Mark.comma] and self._readings[Mark.comma].has_decimals
 
-    def decide(self, *, expects_points: bool) -> str:
+    def decide(self, *, expects_points: bool, has_lists: bool = False) -> str:
         """Choose the type, and return a note on it for the user, or "". Raises InvalidRequest if it is ambiguous.
 
         `expects_points` says that nothing in the file hints at decimal commas. A cell such as 1.300 is then read as
-        1.3.
+        1.3. `has_lists` says that commas separate values in this file, so that 2,2 can be two numbers.
         """
         possible, remark = self._possible(), ""
         if not self._has_numbers:
             return ""
         if not possible:
             cells = dict.fromkeys(one.no_number for one in self._readings.values())
-            return self._as_text(
-                " and ".join(cells) + (" is no plain number" if len(cells) == 1 else " have no common form")
-            )
+            why = " and ".join(cells) + (" is no plain number" if len(cells) == 1 else " have no common form")
+            if self._usual_null:
+                why += f"; --null '{self._usual_null}' reads that text as null"
+            return self._as_text(why)
         if len(possible) > 1 and self._with_mark:
             doubt = f"{self._with_mark} can have decimals or thousands"
             advice = "use --decimal comma or --decimal point"
@@ -154,6 +161,8 @@ class Column:
                 raise InvalidRequest(what, advice=f"{advice}, or --text {self.name!r}")
             remark = f"; {self._with_mark} is read with a decimal point, --decimal comma reads thousands"
         reading = self._readings[possible[0]]
+        if has_lists and self.has_decimal_commas and not reading.has_groups and not self._is_mark_given:
+            return self._as_text(f"{self._with_mark} can be a list; --decimal comma reads numbers")
         if too_long := reading.no_float if reading.has_decimals else reading.no_integer:
             return self._as_text(f"{too_long} would lose digits")
         if reading.grouped and not reading.has_decimals and not self._is_mark_given:  # as phone numbers and addresses
@@ -164,6 +173,8 @@ class Column:
 
     def convert(self, text: str) -> str | int | float | None:
         """Convert a cell to the type that `decide` has chosen. In a column of numbers, an empty cell becomes None."""
+        if text.strip() in self._nulls:
+            return None
         if self._mark is None:
             return text
         number = _number(text.strip(), self._mark) if text.strip() else None

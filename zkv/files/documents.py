@@ -15,6 +15,7 @@ from zkv.files.csv_file import csv_layout, read_csv
 from zkv.files.encoding import utf8_source
 from zkv.files.formats import Format, Reading, read_lines
 from zkv.files.formula_guards import BYTE_ORDER_MARK, escaped, guarded
+from zkv.files.json_wrappers import wrapper_advice
 from zkv.files.row import ALL_FIELDS, Line
 
 _MEMORY_BYTES_MAX: Final = 1024 * 1024  # of the rows that wait for a second pass; further ones go to a temporary file
@@ -32,35 +33,42 @@ class DocumentLine(NamedTuple):
 class Typing(NamedTuple):
     """The options that decide the types of csv columns.
 
-    `mark` is the decimal mark, or None to infer it for each column. The columns in `texts` stay text.
+    `mark` is the decimal mark, or None to infer it for each column. The columns in `texts` stay text. In the other
+    columns, a cell with a text of `nulls` becomes null.
     """
 
     mark: Mark | None = None
     texts: tuple[str, ...] = ()
+    nulls: tuple[str, ...] = ()
 
 
 @contextmanager
 def read_documents(
     source: BinaryIO, form: Format, reading: Reading, typing: Typing, tell: Callable[[str], None]
 ) -> Iterator[Iterator[DocumentLine]]:
-    """Provide an iterator over the documents of a jsonl or csv file. An invalid line comes with a `fault`.
+    """Provide an iterator over the documents of a file. An invalid line comes with a `fault`.
 
     The column or field `reading.key` becomes the `_id`. A csv file is first read to its end, and `tell` gets the
     decision on each column that has numbers. Raises InvalidRequest if the file as a whole cannot be read.
     """
-    _require_names(form)
+    if form is Format.tsv:
+        reading = reading._replace(delimiter=reading.delimiter or "tab")
     if reading.header is False:
         raise InvalidRequest("documents need a header for the names of their fields", advice="omit --no-header")
     key, reading = reading.key, reading._replace(key=ALL_FIELDS)
     if form is Format.jsonl:
-        yield (_with_id(_of_json(line), key) for line in read_lines(source, form, reading))
+        lines = read_lines(source, form, reading)
+        if reading.records is None:
+            lines = _naming_a_wrapper(lines, tell)
+        yield (_with_id(_of_json(line), key) for line in lines)
         return
     text = utf8_source(source, reading.encoding)
-    has_semicolons = csv_layout(text, reading).delimiter == ";"
+    delimiter = csv_layout(text, reading).delimiter
     with SpooledTemporaryFile(_MEMORY_BYTES_MAX) as spool:
         columns = _columns_of(read_csv(text, reading), typing, spool)
-        expects_points = not has_semicolons and not any(column.has_decimal_commas for column in columns)
-        for decision in filter(None, [column.decide(expects_points=expects_points) for column in columns]):
+        expects_points = delimiter != ";" and not any(column.has_decimal_commas for column in columns)
+        decisions = [column.decide(expects_points=expects_points, has_lists=delimiter == ",") for column in columns]
+        for decision in filter(None, decisions):
             tell(decision)
         yield (_with_id(_of_cells(DocumentLine(*row), columns), key) for row in _spooled(spool))
 
@@ -70,7 +78,8 @@ def write_documents(documents: Iterable[Document], form: Format) -> Iterator[byt
 
     A csv file has a column for each field of any document, so all documents are read before its header is yielded.
     """
-    _require_names(form)
+    if form is Format.tsv:
+        raise InvalidRequest("documents need named fields", advice="use a csv file with a header, or --format jsonl")
     if form is Format.jsonl:
         yield from (extended_json(document).encode() + b"\n" for document in documents)
         return
@@ -91,9 +100,14 @@ def extended_json(value: object) -> str:
     return json_util.dumps(_with_long_numbers(value), ensure_ascii=False)
 
 
-def _require_names(form: Format) -> None:
-    if form is Format.tsv:
-        raise InvalidRequest("documents need named fields", advice="use a csv file with a header, or --format jsonl")
+def _naming_a_wrapper(lines: Iterator[Line], tell: Callable[[str], None]) -> Iterator[Line]:
+    """Yield the lines. If there is only one, and it has an array of objects, say how to import those instead."""
+    advice = ""
+    for place, line in enumerate(lines):
+        advice = "" if place else wrapper_advice(line.value)
+        yield line
+    if advice:
+        tell(f"the file has one object, which is read as one document; {advice}")
 
 
 def _spooled(spool: IO[bytes]) -> Iterator[Any]:
@@ -113,7 +127,7 @@ def _columns_of(lines: Iterable[Line], typing: Typing, spool: IO[bytes]) -> list
             if unknown := [name for name in typing.texts if name not in cells]:
                 what = f"the first row has no column {unknown[0]!r}: {', '.join(cells)}"
                 raise InvalidRequest(what, advice="use --text with one of them")
-            columns = [Column(name, typing.mark) for name in cells if name not in typing.texts]
+            columns = [Column(name, typing.mark, typing.nulls) for name in cells if name not in typing.texts]
         for column in columns if cells and columns else ():
             column.add(line.number, cells[column.name])
         spool.write(json.dumps([line.number, cells, line.fault]).encode() + b"\n")

@@ -105,6 +105,7 @@ def _within_limits(value_bytes_max: int, line: Line) -> Line:
 _SUFFIXES = {
     ".tsv": Format.tsv,
     ".csv": Format.csv,
+    ".geojson": Format.jsonl,
     ".json": Format.jsonl,
     ".jsonl": Format.jsonl,
     ".ndjson": Format.jsonl,

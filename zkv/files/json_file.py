@@ -17,15 +17,13 @@ import msgspec
 
 from zkv import limits
 from zkv.errors import InvalidRequest
+from zkv.files.json_arrays import elements
+from zkv.files.json_wrappers import NumberedLine, separate_lines, wrapper_advice
 from zkv.files.row import ALL_FIELDS, Line, Reading, check_encoding, long_line, long_lines_of
 
-_OBJECT_CHARACTERS_MAX = 8 * limits.VALUE_BYTES_MAX
 _DOCUMENT_CHUNKS_MAX = 128 * 1024 * 1024 // limits.PIECE_BYTES  # escapes can make JSON six times as large as BSON
-_CHUNK_CHARACTERS = 64 * 1024
-_BEFORE_FIRST = re.compile(r"\s*\[\s*")
-_BEFORE_NEXT = re.compile(r"\s*(?:,\s*(?!\])|(?=\]))")
 _BEFORE_LONG_VALUE, _AFTER_LONG_VALUE = b', "value_base64": "', b'"}'
-_FIX = "correct the file"
+_CONSTANT = re.compile(rb'(?:"(?:[^"\\]++|\\.)*+"|[^"NI]++)*+(NaN|Infinity)')  # outside strings
 
 
 class _Object(msgspec.Struct, forbid_unknown_fields=True):
@@ -37,7 +35,6 @@ class _Object(msgspec.Struct, forbid_unknown_fields=True):
 
 _decode_object = msgspec.json.Decoder(_Object).decode
 _decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
-_scan_value = json.JSONDecoder().raw_decode
 
 
 def json_field(name: str, data: bytes) -> dict[str, str]:
@@ -71,14 +68,13 @@ def read_json(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
     An invalid object gives a Line with a `fault`. Raises InvalidRequest if the objects have other fields than key and
     value and `reading.key` is not set, or if the file is an invalid array or has another encoding.
     """
-    is_array = source.peek().lstrip().startswith(b"[")
-    objects = (
-        ((at, (text, None)) for at, text in _elements(source)) if is_array else enumerate(long_lines_of(source), 1)
-    )
+    objects: Iterator[NumberedLine]
+    if reading.records is not None or source.peek().lstrip().startswith(b"["):
+        objects = ((number, (text, None)) for number, text in elements(source, reading.records))
+    else:
+        objects = separate_lines(enumerate(long_lines_of(source), 1))
     is_first = True
     for number, (text, rest) in objects:
-        if not text.strip():
-            continue
         try:
             if rest is not None and reading.key is None:
                 yield _long_row(number, text, rest)
@@ -90,8 +86,17 @@ def read_json(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
             check_encoding(Line(number, text, b""))
             if is_first and reading.key is None:
                 _check_fields(text)
-            yield Line(number, b"", b"", str(error))
+            yield Line(number, b"", b"", _fault(text, error, may_wrap=number == 1 and reading.records is None))
         is_first = False
+
+
+def _fault(text: bytes, error: Exception, *, may_wrap: bool) -> str:
+    if constant := _CONSTANT.match(text):
+        name = constant[1].decode()
+        return f'{name} is no JSON value: write null, or in a document {{"$numberDouble": "{name}"}}'
+    if may_wrap and (advice := wrapper_advice(text)):
+        return f"{error}; {advice}"
+    return str(error)
 
 
 def _own_row(number: int, text: bytes) -> Line:
@@ -174,71 +179,5 @@ def _check_fields(text: bytes) -> None:
     except (ValueError, RecursionError):
         return
     if not fields.keys() & set(_Object.__struct_fields__):
-        raise InvalidRequest(
-            f"the objects have the fields {', '.join(fields)}",
-            advice="use --key FIELD; the other fields become a JSON object",
-        )
-
-
-def _elements(source: io.BufferedReader) -> Iterator[tuple[int, bytes]]:
-    """Yield the line number and the JSON text of each element of an array. Raises InvalidRequest at invalid JSON."""
-    array = _Array(io.TextIOWrapper(source, encoding="utf-8", errors="surrogateescape", newline=""))
-    element = array.next_element(_BEFORE_FIRST)
-    while element is not None:
-        yield element
-        element = array.next_element(_BEFORE_NEXT)
-    array.check_end()
-
-
-class _Array:
-    """Reads a JSON array from a stream, element by element. Only one element and a chunk are in memory at a time.
-
-    Its methods raise InvalidRequest at invalid JSON, because it is unknown where the next element begins.
-    """
-
-    def __init__(self, stream: io.TextIOWrapper) -> None:
-        self._stream = stream
-        self._text = ""
-        self._position = 0
-        self._line = 1
-
-    def next_element(self, before: re.Pattern[str]) -> tuple[int, bytes] | None:
-        """Consume the next element, and return its line number and its text, or None at the end of the array.
-
-        `before` matches what must precede the element: the opening bracket, or a comma.
-        """
-        while True:
-            try:
-                start, end = _find_element(self._text, self._position, before)
-                break
-            except (ValueError, RecursionError) as error:  # perhaps only because the rest was not read yet
-                self._read_more(error)
-        line = self._line + self._text.count("\n", self._position, start)
-        self._line = line + self._text.count("\n", start, end)
-        self._position = end
-        return (line, self._text[start:end].encode("utf-8", "surrogateescape")) if start < end else None
-
-    def check_end(self) -> None:
-        """Raise InvalidRequest if anything but white space follows the closing bracket of the array."""
-        rest = self._text[self._position + 1 :]
-        while not rest.strip() and (more := self._stream.read(_CHUNK_CHARACTERS)):
-            rest = more
-        if rest.strip():
-            raise InvalidRequest(f"there is more text after the array, which ends in line {self._line}", advice=_FIX)
-
-    def _read_more(self, error: Exception) -> None:
-        unread = len(self._text) - self._position
-        more = self._stream.read(max(unread, _CHUNK_CHARACTERS)) if unread <= _OBJECT_CHARACTERS_MAX else ""
-        if not more:
-            reason = error.msg if isinstance(error, json.JSONDecodeError) else str(error)
-            raise InvalidRequest(f"the array has invalid JSON after line {self._line}: {reason}", advice=_FIX)
-        self._text, self._position = self._text[self._position :] + more, 0
-
-
-def _find_element(text: str, position: int, before: re.Pattern[str]) -> tuple[int, int]:
-    """Return the start and end of the next element; they are equal at the end of the array. Raises ValueError."""
-    match = before.match(text, position)
-    if match is None or match.end() == len(text):
-        raise ValueError("the array does not continue with `,` or `]`")
-    start = match.end()
-    return (start, start) if text[start] == "]" else (start, _scan_value(text, start)[1])
+        advice = ["use --key FIELD; the other fields become a JSON object", wrapper_advice(text)]
+        raise InvalidRequest(f"the objects have the fields {', '.join(fields)}", advice="; ".join(filter(None, advice)))

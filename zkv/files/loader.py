@@ -10,6 +10,7 @@ from zkv.core.client.steps import result_of
 from zkv.core.shard.commands import OPERATION_BYTES
 from zkv.errors import InvalidRequest, Timeout, Unavailable, ZkvError
 from zkv.files.polled_input import InputStopped
+from zkv.files.repeated_keys import RepeatedKeys
 from zkv.files.row import Line
 
 _BATCH_LINES = 500
@@ -50,6 +51,7 @@ class Loader:
 
     def __init__(self, driver: CallbackClient, table: str, is_interrupted: Callable[[], bool]) -> None:
         self.stored = 0
+        self.repeated = RepeatedKeys()
         self.rejected = 0
         self.errors: list[tuple[int, str]] = []
         self.failure: ZkvError | None = None
@@ -78,6 +80,10 @@ class Loader:
 
     def finish(self) -> None:
         """Send the remaining rows. Returns when every request has a reply."""
+        self._drain()
+        self.repeated.close()
+
+    def _drain(self) -> None:
         self._send(may_stop=False)
         self._driver.drain()
 
@@ -101,7 +107,7 @@ class Loader:
 
     def _add_large(self, line: Line) -> None:
         """Upload the large value of a line after all earlier rows are answered, and count it as stored or rejected."""
-        self.finish()
+        self._drain()
         upload = Upload(line.key, table=self._table)
         try:
             for part in line.parts or [line.value]:
@@ -118,6 +124,7 @@ class Loader:
             self._reject(line.number, str(error))
         else:
             self.stored += 1
+            self.repeated.add(line.key, [line.number])
 
     def _send_if_free(self) -> None:
         """Send the batch, unless an earlier write of one of its keys is in flight: the last line must win.
@@ -165,6 +172,7 @@ class Loader:
                     self._reject(number, str(error))
             else:
                 self.stored += len(numbers)
+                self.repeated.add(key, numbers)
 
     def _reject(self, number: int, reason: str) -> None:
         self.rejected += 1

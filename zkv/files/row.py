@@ -32,13 +32,15 @@ class Reading(NamedTuple):
     """The options that say how to read a file. An option that is None is inferred from the file.
 
     `encoding` is the name of a codec, or BINARY. `key` names the column or field with the key, and the others become
-    the value. If `key` is ALL_FIELDS, all fields become the value, and the row's key has no meaning.
+    the value. If `key` is ALL_FIELDS, all fields become the value, and the row's key has no meaning. `records` names
+    the field of a JSON object that has the rows as an array.
     """
 
     encoding: str | None = None
     delimiter: str | None = None
     header: bool | None = None
     key: str | None = None
+    records: str | None = None
 
 
 def first_chunk(source: IO[str]) -> str:

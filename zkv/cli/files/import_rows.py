@@ -71,6 +71,13 @@ DecimalOption = Annotated[
 TextOption = Annotated[
     list[str] | None, typer.Option(metavar="COLUMN", help="With --documents: keep this column of a csv file as text.")
 ]
+NullOption = Annotated[
+    list[str] | None, typer.Option(metavar="TEXT", help="With --documents: a cell with this text, such as NA, is null.")
+]
+RecordsOption = Annotated[
+    str | None,
+    typer.Option(metavar="FIELD", help="Import the array in this field of a JSON object, such as `features`."),
+]
 
 
 def row_format(path: str, form: FileFormat | None, documents: str | None) -> Format | None:
@@ -122,6 +129,8 @@ def import_rows(
     skip_unsupported: Annotated[
         bool, typer.Option("--skip-unsupported", help="Leave out the parts of the source that zkv does not support.")
     ] = False,
+    null: NullOption = None,
+    records: RecordsOption = None,
 ) -> None:
     """Write the rows of a file to a table or a collection, or copy the data of another database.
 
@@ -138,10 +147,11 @@ def import_rows(
     Example (Redis): zkv import --from redis://127.0.0.1:6380 --follow --verify
     Example (snapshot of Redis): zkv import dump.rdb
     """
-    reading = Reading(encoding=encoding, delimiter=delimiter, header=header, key=key)
-    typing = Typing(decimal, tuple(text or ()))
-    if typing != Typing() and (documents is None or row_format(path, form, documents) not in CSV_FORMATS):
-        raise InvalidRequest("--decimal and --text apply to csv files with --documents", advice="leave them out")
+    reading = Reading(encoding=encoding, delimiter=delimiter, header=header, key=key, records=records)
+    typing = Typing(decimal, tuple(text or ()), tuple(null or ()))
+    if typing != Typing() and (documents is None or row_format(path, form, documents) in (None, Format.jsonl)):
+        what = "--null, --decimal and --text apply to csv files with --documents"
+        raise InvalidRequest(what, advice="leave them out")
     moving = Options(follow, verify, replace, skip_unsupported, dry_run)
     if server is not None:
         if (path, form, table, reading, documents) != ("-", None, o.TABLE, Reading(), None):
@@ -155,7 +165,7 @@ def import_rows(
         return
     if moving != Options(is_dry_run=dry_run):
         raise InvalidRequest("--follow, --verify, --replace and --skip-unsupported need --from", advice="add it")
-    _check_options(rows, reading)
+    _check_options(Format.csv if documents is not None and rows is Format.tsv else rows, reading)
     if documents is None:
         _import_file(path, rows, reading, table, address, timeout, as_json=as_json, dry_run=dry_run)
         return
@@ -165,7 +175,7 @@ def import_rows(
     with (
         _reading(path) as source,
         read_documents(source, rows, reading, typing, note) as lines,
-        progress("documents imported", source, None if rows in CSV_FORMATS else _size(path)) as report,
+        progress("documents imported", source, _size(path) if rows is Format.jsonl else None) as report,
     ):
         import_documents(counted(lines, report), collection, address, timeout, as_json=as_json, dry_run=dry_run)
 
@@ -209,6 +219,8 @@ def _check_options(form: Format, reading: Reading) -> None:
     """Raises InvalidRequest if an option does not apply to the format."""
     if form not in CSV_FORMATS and (reading.delimiter is not None or reading.header is not None):
         raise InvalidRequest("--delimiter and --header apply to csv files", advice="add --format csv")
+    if form is not Format.jsonl and reading.records is not None:
+        raise InvalidRequest("--records applies to JSON files", advice="add --format jsonl")
     if form is Format.tsv and reading.key is not None:
         raise InvalidRequest("--key applies to csv and jsonl files", advice="add --format csv or --format jsonl")
 
@@ -239,12 +251,21 @@ def _refused(refusal: InvalidRequest, stored: int) -> typer.Exit:
 
 
 def _report(loader: Loader, *, as_json: bool) -> None:
-    errors = sorted(loader.errors)
+    errors, repeated = sorted(loader.errors), loader.repeated
+    if repeated.failure:
+        note(f"zkv: not all repeated keys were counted, because a temporary file failed: {repeated.failure}")
     if as_json:
         lines = [{"line": number, "why": reason} for number, reason in errors]
-        print_json({"rows": loader.stored, "refused": loader.rejected, "lines": lines})
+        print_json({"rows": loader.stored, "refused": loader.rejected, "lines": lines, "repeated": repeated.count})
     elif loader.refusal is None or loader.stored or loader.rejected:
         note(f"{loader.stored:,} rows imported, {loader.rejected:,} lines rejected")
+        if repeated.first is not None:
+            number, key = repeated.first
+            note(
+                f"{repeated.count:,} of these rows replaced an earlier row with the same key, so"
+                f" {loader.stored - repeated.count:,} keys are stored; line {number} is the first,"
+                f" with {key.decode(errors='backslashreplace')!r}"
+            )
         for number, reason in errors[:_ERRORS_SHOWN]:
             note(f"line {number}: {reason}")
         if loader.rejected > _ERRORS_SHOWN:

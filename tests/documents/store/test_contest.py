@@ -177,7 +177,7 @@ def test_distinct_keeps_a_value_whose_first_document_changes(monkeypatch: pytest
 @pytest.mark.parametrize(
     ("stages", "read"),
     [
-        ([{"$sort": {"at": -1}}, {"$skip": 1}, {"$limit": 2}], 3),
+        ([{"$sort": {"at": -1}}, {"$skip": 1}, {"$limit": 2}], 2),
         (
             [
                 {"$set": {"n": {"$size": "$joined"}}},

@@ -137,7 +137,8 @@ def compare(
     for number in range(queries):
         spec = random_query(source, values)
         sort = dict.fromkeys(source.choice(([], [], ["a"], ["b"], ["c", "b"], ["_id"])), source.choice((1, -1)))
-        options = {"sort": sort, "limit": source.choice((0, 0, 1, 6)), "skip": 0}
+        limit = source.choice((0, 0, 1, 6))
+        options = {"sort": sort, "limit": limit, "skip": limit and 2 * (number % 3)}
         is_collated = kind == "collated" and source.random() < 0.5
         client = plain.with_collation(INDEXES[kind][0]["collation"]) if is_collated else plain
         options |= {"sort": {}} if is_collated else {}

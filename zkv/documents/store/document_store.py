@@ -55,6 +55,7 @@ from zkv.documents.store.reading.distinct import distinct
 from zkv.documents.store.reading.id_cursor import IdCursor
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.reading.tailable_cursors import open_tail
+from zkv.documents.store.sources.bare_ids import ID_PROJECTION
 from zkv.documents.store.spreading import cut_requests, shard_collection_command
 from zkv.documents.store.spreading.distribution import ShardPart, distribution
 from zkv.documents.store.transactions.repetitions import RepeatedAttempt, Repetition
@@ -244,7 +245,8 @@ class DocumentStore:
         if by_id is not None:
             return CursorOrView(namespace, by_id, of_view)
         variables, collation = self._variables(let), self._state.collation
-        matches = Matches(self._state, namespace, Query(filter, sort, skip, limit, hint, variables, collation))
+        query = Query(filter, sort, skip, limit, hint, variables, collation, needs_only_ids=projection == ID_PROJECTION)
+        matches = Matches(self._state, namespace, query)
         cursor = FindCursor(matches, matches.compile_projection(projection) if projection else None)
         return CursorOrView(namespace, cursor, of_view)
         yield  # a generator, as all steps are

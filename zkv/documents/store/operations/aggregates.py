@@ -24,6 +24,7 @@ from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
 from zkv.documents.store.reading.pipeline_cursor import PipelineCursor, PipelineRun, all_results
 from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.sources.bare_ids import ID_PROJECTION
 
 NO_COLLECTION: Final = "$cmd.aggregate"  # the source of a pipeline on a database
 
@@ -44,7 +45,8 @@ def aggregate(
     stages = yield from Foreign(state, namespace.database).with_location_key(namespace.collection, stages)
     pipeline = compile_pipeline(stages, let, variables_of(environment))
     sample = parse_sample(stages[0]["$sample"]) if stages and "$sample" in stages[0] and not hint else 0
-    query = Query(*pipeline.pushed, hint=hint, collation=state.collation, sample=sample)
+    only_ids = pipeline.counting is None and _needs_only_ids(pipeline)
+    query = Query(*pipeline.pushed, hint=hint, collation=state.collation, sample=sample, needs_only_ids=only_ids)
     require_rights(state, namespace, pipeline)
     foreign = Foreign(state, namespace.database)
     start = partial(pipeline.run, foreign=foreign, environment=environment, disk=state.disk)
@@ -83,6 +85,13 @@ def require_rights(state: StoreState, namespace: Namespace, pipeline: Pipeline) 
         require(Right.READ, Namespace(namespace.database, name))
     if output is not None:
         require(Right.WRITE, Namespace(output.database or namespace.database, output.collection))
+
+
+def _needs_only_ids(pipeline: Pipeline) -> bool:
+    """Whether the stages after the query surely read no field but `_id`."""
+    stages = pipeline.stages.parsed
+    paths = pipeline_paths(stages)
+    return ("$project", ID_PROJECTION) in stages[:1] or (paths is not None and paths <= {"_id"})
 
 
 def _source(state: StoreState, namespace: Namespace, name: str, options: Any) -> Steps[Iterable[Document]]:

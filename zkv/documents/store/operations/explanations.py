@@ -19,6 +19,7 @@ from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.reading.pipeline_cursor import PipelineRun
 from zkv.documents.store.reading.plan_stages import count_stages, stages
 from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.sources.bare_ids import ID_PROJECTION
 
 
 class Verbosity(Enum):
@@ -82,7 +83,7 @@ def explain(
 ) -> Steps[Document]:
     """Explain the plans of a query. With `executes`, also run it and report what it has read."""
     collection = yield from state.catalogue.current(namespace)
-    matches = Matches(state, namespace, query)
+    matches = Matches(state, namespace, query._replace(needs_only_ids=projection == ID_PROJECTION))
     if not executes and collection is not None:
         yield from matches.choose(collection)
     statistics = (yield from _execute(state, matches)) if executes else None

@@ -13,7 +13,7 @@ from zkv.documents.store.sources.chained_source import ChainedSource
 from zkv.documents.store.sources.combined_source import CombinedSource, SortKey
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import CompleteSource
-from zkv.documents.store.sources.merged_entries import MergedEntries
+from zkv.documents.store.sources.merged_entries import MergedEntries, merged_scans
 from zkv.documents.store.sources.ordered_source import OrderedSource
 from zkv.documents.store.sources.sorted_entries import SortedEntries
 from zkv.documents.store.sources.sources import (
@@ -85,6 +85,10 @@ class Plan(NamedTuple):
         """Whether the plan reads an index whose entries alone tell which documents match, so a count needs no more."""
         return bool(self.scans) and self.is_exact
 
+    def lists_results(self, *, has_sort: bool) -> bool:
+        """Whether the index entries alone tell which documents match, and in which order."""
+        return self.is_covered and self.reader is None and (self.is_sorted or not has_sort)
+
     @property
     def tests_entries(self) -> bool:
         """Whether the plan filters entries by a test, so that it can read many entries for each document."""
@@ -96,9 +100,17 @@ class Plan(NamedTuple):
         return bool(self.ids) or self.of_ids != KeyRange()
 
     def source(
-        self, opened: OpenCollection, sort_key: SortKey | None, run_all: RunAll, recent: RecentEntries | None
+        self,
+        opened: OpenCollection,
+        sort_key: SortKey | None,
+        run_all: RunAll,
+        recent: RecentEntries | None,
+        entries: Sequence[IndexSource] = (),
     ) -> Source:
-        """Create the source of this plan's documents. Pass `recent` only if any one matching document suffices."""
+        """Create the source of this plan's documents. Pass `recent` only if any one matching document suffices.
+
+        A caller that works on the index entries itself passes its result of `merged_entries` as `entries`.
+        """
         if self.reader is not None:
             return self.reader.source(opened, run_all)
         if self.parts:
@@ -107,7 +119,8 @@ class Plan(NamedTuple):
             return CompleteSource(opened, IdSource(opened, self.ids))
         order = sort_key if self.is_sorted else None
         if self.scans:
-            sources = [self._by_entries(opened, entries, order, recent) for entries in self.entries(opened, run_all)]
+            entries = entries or self.merged_entries(opened, run_all)
+            sources = [self._by_entries(opened, one, order, recent) for one in entries]
         else:
             buckets = range(len(opened.collection.prefixes))
             sources = [
@@ -124,7 +137,7 @@ class Plan(NamedTuple):
         """Create a source of the `scans` for each bucket. Each document comes from only one of them."""
         is_ordered = self.is_sorted or self.is_bounded
         if is_ordered and (len(self.scans) > 1 or self.scans[0].skipped):
-            begin: Callable[..., IndexSource] = MergedEntries
+            begin: Callable[..., IndexSource] = merged_scans
         elif is_ordered and self.scans[0].skipped_fields:
             begin = SortedEntries
         else:
@@ -133,6 +146,13 @@ class Plan(NamedTuple):
         sources = [begin(opened, bucket, self.scans, run_all, reverse=self.reverse) for bucket in buckets]
         for source in sources[1:]:
             source.share_documents(sources[0])
+        return sources
+
+    def merged_entries(self, opened: OpenCollection, run_all: RunAll) -> list[IndexSource]:
+        """Create the `entries`. If the plan is sorted, those of all buckets become one source."""
+        sources = self.entries(opened, run_all)
+        if self.is_sorted and len(sources) > 1:
+            return [MergedEntries(opened, 0, [(source, 0) for source in sources])]
         return sources
 
     def _by_entries(

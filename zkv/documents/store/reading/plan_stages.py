@@ -16,7 +16,9 @@ def stages(plan: Plan, query: Query, projection: Mapping[str, Any]) -> Document:
         stage["filter"] = dict(query.filter)
     if query.sort and not plan.is_sorted:
         stage = {"stage": "SORT", "sortPattern": dict(query.sort), "inputStage": stage}
-    if query.skip:
+    if query.skip and plan.lists_results(has_sort=bool(query.sort)):
+        stage["inputStage"] = {"stage": "SKIP", "skipAmount": query.skip, "inputStage": stage["inputStage"]}
+    elif query.skip:
         stage = {"stage": "SKIP", "skipAmount": query.skip, "inputStage": stage}
     if projection:
         is_simple = all("." not in path and isinstance(value, int | float) for path, value in projection.items())

@@ -41,6 +41,11 @@ class Progress:
         least = self._sort_key(self._resumed_at.document)
         return [stored for stored in each(page) if not self._sort_key(stored.document) < least]
 
+    def add_skipped(self, ids: Sequence[bytes]) -> None:
+        """Remember the encoded `_id`s of matches that were skipped by their entries, while `can_resume` holds."""
+        if self.can_resume:
+            self._passed.update(ids)
+
     def add(self, page: Sequence[Stored]) -> None:
         """Remember the matches that the query passes on, so that a later plan skips them, while `can_resume` holds."""
         if page and self.can_resume:

@@ -13,6 +13,7 @@ from zkv.documents.collation import Collation, effective
 from zkv.documents.collation.scopes import filter_in, for_each_collation, is_ambient, run_in
 from zkv.documents.errors import DocumentError
 from zkv.documents.geo.near import with_near
+from zkv.documents.meter import each
 from zkv.documents.query import Filter, compile_filter, compile_sort, is_plain
 from zkv.documents.query.expression_ranges import without_variables
 from zkv.documents.query.projection import Project, compile_projection
@@ -40,13 +41,14 @@ from zkv.documents.store.reading.sampling import Sampler
 from zkv.documents.store.reading.sorting import SortedDocuments
 from zkv.documents.store.reading.transaction_scans import searching
 from zkv.documents.store.reading.unchecked_requests import Probing, without_probing
+from zkv.documents.store.sources.bare_ids import BareId
 from zkv.documents.store.sources.dropped_collection_checks import (
     ChangedCollection,
     OpenCollection,
     read_checked,
     read_on,
 )
-from zkv.documents.store.sources.sources import Source
+from zkv.documents.store.sources.sources import IndexSource, Source
 from zkv.documents.text.scores import scored_projection, scored_sort, uses_score
 from zkv.documents.text.search import TextSearch, search_of, with_search
 from zkv.errors import ZkvError
@@ -63,6 +65,7 @@ class Query(NamedTuple):
     - `collation`: None means the collation of the command, or else the default of the collection.
     - `sample`: if not 0, that many random documents suffice. Such a query has no filter, sort or hint.
     - `distinct`: if it is a path, any documents suffice that together have each value at the path.
+    - `needs_only_ids`: the matches may lack their other fields.
     """
 
     filter: Mapping[str, Any] = {}
@@ -74,6 +77,7 @@ class Query(NamedTuple):
     collation: Collation | None = None
     sample: int = 0
     distinct: str = ""
+    needs_only_ids: bool = False
 
     @property
     def only_id(self) -> bytes | None:
@@ -114,6 +118,7 @@ class Matches:
     plans: Sequence[Plan] = ()
     _contest: Contest | None = None
     _progress: Progress | None = None  # only with a contest
+    _entries: Sequence[IndexSource] = ()  # those of `_source`, while the skip can use them
     _is_reported = False
     _names_command = False  # its plan is that of the command in `state.reads`
 
@@ -374,7 +379,37 @@ class Matches:
             require_readable(index)
         recent = self._state.entries if self._wants_one else None
         opened.indexes = indexes
-        self._source = self.plan.source(opened, self._sort_key, self._state.run_all, recent)
+        if self._query.skip or self._query.needs_only_ids:
+            self._entries, recent = self._result_entries(opened), None
+        self._source = self.plan.source(opened, self._sort_key, self._state.run_all, recent, self._entries)
+
+    def _result_entries(self, opened: OpenCollection) -> Sequence[IndexSource]:
+        """Create the plan's sources of entries if these list the results. Otherwise there are none."""
+        assert self.plan is not None
+        if not self.plan.lists_results(has_sort=self._sort_key is not None):
+            return ()
+        entries = self.plan.merged_entries(opened, self._state.run_all)
+        for source in entries:  # a change of the plan needs the sort key of the last result
+            source.needs_only_ids = self._query.needs_only_ids and self._contest is None
+        return entries
+
+    def _skip_entries(self, wanted: int) -> Steps[bool]:
+        """Skip the matches of one page of index entries without reading them. Returns False if that is not possible."""
+        source = next((one for one in self._entries if one.can_skip), None)
+        if source is None or not self._is_repeatable:
+            self._entries = ()  # `_source` can hold back documents from now on, and no entry may pass these
+            return False
+        opened, contest = self._opened, self._contest
+        assert opened is not None
+        opened.is_confirmed = False  # so the read begins again if the index becomes multikey meanwhile
+        before = opened.keys_examined
+        rows = min(wanted, limits.PAGE_ROWS, wanted if contest is None else contest.page_rows)
+        passed = yield from source.skip(self._skip, rows)
+        self._skip -= len(passed)
+        if contest is not None and self._progress is not None:  # its probes also count a document for each match
+            contest.add_page(len(passed), opened.keys_examined - before, len(passed))
+            self._progress.add_skipped(passed)
+        return True
 
     def _review(self) -> Steps[bool]:
         """Continue with another plan if the contest finds a cheaper one. Returns whether it did."""
@@ -388,7 +423,10 @@ class Matches:
             return False
         self._adopt(opened.collection, contest.leader, is_change=True)
         self._begin_plan(opened)
-        progress.resume()
+        if self._found:
+            progress.resume()
+        else:
+            self._skip, self._progress = self._query.skip, Progress(self._sort_key)
         self._page_rows = min(limits.TRIAL_RESULTS, limits.FIRST_PAGE_ROWS)
         return True
 
@@ -428,14 +466,15 @@ class Matches:
         return (yield from self._page(self._needed(wanted)))
 
     def _page(self, wanted: int) -> Steps[Sequence[Stored]]:
-        progress = self._progress
-        if progress is not None and self._sorted is None:
+        if self._progress is not None and self._sorted is None:
             yield from self._review()
+        if self._skip and (yield from self._skip_entries(wanted)):
+            return []
         assert self.plan is not None
         if self._sort_key is None or self.plan.is_sorted:
             page = yield from self._filtered_page(wanted)
-            if progress is not None:
-                progress.add(page)
+            if self._progress is not None:
+                self._progress.add(page)
             return page
         if self._sorted is None:
             self._sorted = yield from self._sort(self._sort_key)
@@ -460,17 +499,27 @@ class Matches:
         if self._state.is_in_transaction and self.plan.needs_filter:
             steps = searching(steps, self._query.filter, self.filter)
         found = yield from steps
+        self.is_finished = self._source.is_finished
+        if self._query.needs_only_ids and any(type(one) is BareId for one in found):
+            return self._matching_ids(found)
         read, self._opened.passed = len(found) + self._opened.passed, 0
-        self._examined += read
-        if self._state.reads is not None:
-            self._state.reads.documents += read
+        self._count_read(read)
         if self.plan.needs_filter:
             found = matching(found, self.filter, filter_paths(self._query.filter) if len(found) > 1 else None)
-        self.is_finished = self._source.is_finished
         if contest is not None and self._progress is not None:
             contest.add_page(read, self._opened.keys_examined - entries, len(found))
             found = self._progress.new(found)
         return with_scores(found, self._search) if self._search is not None and self._search.adds_score else found
+
+    def _matching_ids(self, found: Sequence[Stored]) -> Sequence[Stored]:
+        """Count and filter the documents of a page that were read. A `BareId` matches by its index entry."""
+        self._count_read(sum(type(one) is not BareId for one in found))
+        return [one for one in each(found) if type(one) is BareId or self.filter.matches(one.seen_by(self.filter))]
+
+    def _count_read(self, documents: int) -> None:
+        self._examined += documents
+        if self._state.reads is not None:
+            self._state.reads.documents += documents
 
     def _sort(self, sort_key: Callable[[Mapping[str, Any]], Any]) -> Steps[SortedDocuments | None]:
         """Read all matching documents and sort them. Returns None if the contest has switched to another plan."""

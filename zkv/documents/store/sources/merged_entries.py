@@ -1,4 +1,4 @@
-"""Merges several scans of indexes into one order, before their documents are read."""
+"""Merges the index entries of several scans or buckets into one order, before their documents are read."""
 
 from collections import deque
 from collections.abc import Sequence
@@ -16,7 +16,7 @@ _FLIPPED = bytes(range(255, -1, -1))
 
 
 class _Stream:
-    """One of the merged scans. `entries` has its unmerged entries as (order, encoded `_id`, values, version)."""
+    """One of the merged sources. `entries` has its unmerged entries as (order, encoded `_id`, values, version)."""
 
     def __init__(self, source: IndexSource, skipped: int) -> None:
         self.source = source
@@ -35,16 +35,12 @@ class _Stream:
 
 
 class MergedEntries(IndexSource):
-    """An IndexSource that merges its scans into one order, by their values after the `skipped` bytes of each scan."""
+    """An IndexSource that merges others into one order. Each comes with the number of leading bytes to ignore."""
 
-    def __init__(
-        self, opened: OpenCollection, bucket: int, scans: Sequence[Scan], run_all: RunAll, *, reverse: bool
-    ) -> None:
-        super().__init__(opened, bucket, (), run_all, reverse=reverse, keeps_entries=True)
-        self._streams = [
-            _Stream(IndexSource(opened, bucket, [scan], run_all, reverse=reverse, keeps_entries=True), scan.skipped)
-            for scan in scans
-        ]
+    def __init__(self, opened: OpenCollection, bucket: int, sources: Sequence[tuple[IndexSource, int]]) -> None:
+        first, _ = sources[0]
+        super().__init__(opened, bucket, (), first.run_all, reverse=first.reverse, keeps_entries=True)
+        self._streams = [_Stream(source, skipped) for source, skipped in sources]
 
     @property
     def is_finished(self) -> bool:
@@ -85,3 +81,14 @@ class MergedEntries(IndexSource):
                 heappop(heads)
             else:
                 return
+
+
+def merged_scans(
+    opened: OpenCollection, bucket: int, scans: Sequence[Scan], run_all: RunAll, *, reverse: bool
+) -> MergedEntries:
+    """Merge scans of one bucket by their values after the `skipped` bytes of each."""
+    sources = [
+        (IndexSource(opened, bucket, [scan], run_all, reverse=reverse, keeps_entries=True), scan.skipped)
+        for scan in scans
+    ]
+    return MergedEntries(opened, bucket, sources)

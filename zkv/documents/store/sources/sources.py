@@ -5,13 +5,15 @@ Each page is confirmed by its bucket's index row, which is read with the page or
 
 from collections.abc import Sequence
 from functools import partial
+from itertools import takewhile
 from typing import Any, Final, NamedTuple, Protocol
 
 from zkv.core.client.scan import ScanPage, ScanRow
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.documents.meter import tick
+from zkv.documents.meter import each, tick
 from zkv.documents.store.catalogue.recent_documents import RecentEntries
+from zkv.documents.store.indexes.entries import KEPT_BYTES
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.buckets import BUCKETS
 from zkv.documents.store.layout.collection import Index, index_row_keys
@@ -21,12 +23,14 @@ from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.piece_headers import has_header, is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
+from zkv.documents.store.sources.bare_ids import BareId, has_exact_type
 from zkv.documents.store.sources.bson_prefilters import RawTest
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.entry_prefilters import EntryTest
 from zkv.documents.values.keys import encoded_size
 
 _new_tuple: Final = tuple.__new__  # takes half the time of the constructor of a NamedTuple
+_SHORT_BYTES: Final = KEPT_BYTES // 2  # of an entry with its `_id`; below what any `OrderedSource` takes for long
 
 
 class KeyRange(NamedTuple):
@@ -150,7 +154,11 @@ class IndexSource:
 
     Invariant: each document comes once, even if it has several entries or gets a new one during the read. `_seen` has
     the `_id`s so far. With `keeps_entries`, the source remembers the entry of each document for `take_entry`.
+
+    A caller sets `needs_only_ids` if each entry belongs to a match, and a `BareId` suffices for it.
     """
+
+    needs_only_ids = False
 
     def __init__(
         self,
@@ -188,8 +196,13 @@ class IndexSource:
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
         """Read about `limit` further index entries, and return their documents."""
-        unread = self._unread or (yield from self.next_ids(min(limit, self._size.count)))
-        return (yield from self.page_of(unread, limit))
+        if not self.needs_only_ids:
+            unread = self._unread or (yield from self.next_ids(min(limit, self._size.count)))
+            return (yield from self.page_of(unread, limit))
+        unread = self._unread or (yield from self.next_ids(min(limit, limits.PAGE_ROWS)))
+        bare = yield from self._bare_ids(unread[:limit])
+        self._unread = unread[len(bare) :]
+        return bare or (yield from self.page_of(unread, limit))
 
     def page_of(self, unread: Sequence[bytes], limit: int) -> Steps[list[Stored]]:
         """Read the documents for the first `_id`s in `unread`, a result of `next_ids`. Later pages have the rest."""
@@ -199,6 +212,24 @@ class IndexSource:
             yield from self._opened.check([self._bucket])
             return []
         return (yield from self.read(ids))
+
+    @property
+    def can_skip(self) -> bool:
+        """Whether `skip` can go on. It stops at a long entry, whose place in the order only the documents tell."""
+        return not self.is_finished and all(map(self._is_short, self._unread[:1]))
+
+    def skip(self, count: int, limit: int) -> Steps[list[bytes]]:
+        """Pass up to `count` documents by their entries alone, and return their encoded `_id`s.
+
+        It reads about `limit` entries, and later pages have the rest. The caller checks the index row afterwards.
+        """
+        unread = self._unread or (yield from self.next_ids(limit))
+        passed = list(takewhile(self._is_short, unread[:count]))
+        self._unread = unread[len(passed) :]
+        if self._entries is not None:
+            for encoded in passed:
+                del self._entries[encoded]
+        return passed
 
     def read(self, ids: Sequence[bytes]) -> Steps[list[Stored]]:
         """Read the documents with these encoded `_id`s, and leave out absent ones. Raises ChangedCollection."""
@@ -253,6 +284,20 @@ class IndexSource:
         assert self._entries is not None
         values, version = self._entries.pop(encoded_id)
         return values, 0 if self._opened.collection.has_roots else version
+
+    def _is_short(self, encoded_id: bytes) -> bool:
+        """Whether the entry alone gives the document's place in the order, or no order is needed."""
+        return self._entries is None or len(self._entries[encoded_id][0]) + len(encoded_id) <= _SHORT_BYTES
+
+    def _bare_ids(self, ids: Sequence[bytes]) -> Steps[list[Stored]]:
+        """Return a `BareId` for each of these `_id`s, or nothing if the documents must be read."""
+        if not ids or not all(map(has_exact_type, ids)) or not all(map(self._is_short, ids)):
+            return []
+        yield from self._opened.check([self._bucket])
+        collection = self._opened.collection
+        if any(index not in collection.indexes for index in self._opened.indexes):
+            return []  # if it has become multikey, an entry can belong to a document that does not match
+        return [BareId(collection.bucket(one), one) for one in each(ids)]
 
     def _read_range(self, scan: Scan, one: KeyRange, position: bytes | None, limit: int) -> Steps[ScanPage]:
         prefix = self._prefix + scan.by.prefix

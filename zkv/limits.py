@@ -270,6 +270,11 @@ RESERVATIONS_PER_SHARD_MAX = 1_024
 # run without a reservation.
 RESERVATION_BYTES_PER_NODE_MAX = 64 * 1024 * 1024
 
+# The rows of dropped collections and indexes.
+DELETED_PAGE_ROWS = SCAN_PAGE_ROWS_MAX  # A client reads and deletes this many rows of a range at a time.
+RANGE_DELETION_BYTES_MIN = 4 * 1024 * 1024  # A shard deletes a smaller range row by row.
+SPACES_PER_REPLICA_MAX = 64  # A leader with this many spaces deletes all ranges row by row. Each deletion adds two.
+
 # Moving replicas.
 MOVES_PER_NODE_MAX = 64  # The setting for how many replicas move to or from one node at a time can be at most this.
 REPAIRS_PER_NODE_MAX = 8  # One node rebuilds this many lost replicas at a time, even if the setting for moves is lower.

@@ -520,3 +520,12 @@ def test_a_merge_ends_although_its_size_check_outlasts_a_revocation(monkeypatch:
         assert trio.now_ms < end_ms
         holder.send(holder.renewal())
         trio.turn(30)
+
+
+def test_deletion_of_a_range_waits_for_the_holders_of_its_keys(holder: Holder, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "RANGE_DELETION_BYTES_MIN", 0)
+    assert holder.get(b"a2", b"b") == [b"a2", b"b"]
+    holder.send(batch(50, a.DeleteOnward(b"a1", -1, 1)))
+    holder.trio.run(lambda: bool(holder.invalidated()), step_ms=1)
+    assert holder.invalidated() == [(b"a2",)]
+    assert holder.get(b"a3", b"c") == [b"c"]

@@ -6,6 +6,7 @@ So a row that is written meanwhile is kept. The deletion as a whole is not atomi
 from collections.abc import Sequence
 from typing import cast
 
+from zkv import limits
 from zkv.core.client.operations import Bytes
 from zkv.core.client.request import WRITE, KeyRequest, ReplyInfo
 from zkv.core.client.scan import Scan, ScanPage, ScanRow
@@ -23,7 +24,7 @@ class RangeDelete:
             raise InvalidRequest(what, advice="to delete all rows, drop the table and create it again")
         self.deleted = 0
         self._table = table
-        self._scan = Scan(table, start=start, end=end, prefix=prefix, headers=True)
+        self._scan = Scan(table, start=start, end=end, prefix=prefix, page_size=limits.DELETED_PAGE_ROWS, headers=True)
         self._rows: tuple[ScanRow, ...] = ()
 
     def run(self) -> Steps[int]:

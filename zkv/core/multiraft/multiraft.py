@@ -373,6 +373,17 @@ class MultiRaft(Generic[M]):
         self.pipeline.add(LogItem(replica.id, commit=replica.committed))
         return True
 
+    def discard(self, changes: WriteBatch, ranges: list[tuple[bytes, bytes]]) -> int:
+        """Schedule the deletion of engine ranges that are never used again, and allocate a space in their place.
+
+        The number of the next space must be stored with `changes`. In a shortcut turn, the effects are stored later.
+        """
+        effects, space = self._turn.effects, self.lifecycle.new_space()
+        changes[b"n"] = effects.changes[b"n"]
+        effects.delete_later += ranges
+        self.has_changes = True
+        return space
+
     def _create_split_child(self, hosted: LocalReplica[M], machine: M) -> None:
         """Create the local replica of the shard that a split has cut off.
 

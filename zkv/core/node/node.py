@@ -110,8 +110,9 @@ class Node:
         self.identity, self.cluster = identity, cluster
         self.follower = MapFollower()
         self.pending = PendingWrites()
+        machine = partial(counted_machine, rows, lambda turn, old: self.host.discard(turn, old))
         self.host: MultiRaft[ShardStateMachine] = MultiRaft(
-            rows=rows, rng=rng, timing=timing, make_machine=partial(counted_machine, rows), apply=self.pending.apply
+            rows=rows, rng=rng, timing=timing, make_machine=machine, apply=self.pending.apply
         )
         self.links = LinkMonitor()
         self.transfers = BulkTransfers(self.links, rng)

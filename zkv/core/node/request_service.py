@@ -13,6 +13,7 @@ from zkv.core.node import refusals
 from zkv.core.node.catch_up.bulk_writes import OPERATION_BYTES, BulkWrites
 from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.leader_cache import LeaderCache, is_removed
+from zkv.core.node.optional_writes import as_proposed
 from zkv.core.node.pending_requests import PendingReplication, PendingWrite, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.quotas.disk_allowance import DiskAllowance
@@ -31,6 +32,7 @@ from zkv.core.node.write_admission import (
     locks_reject_reason,
     protocol_needed,
     ttl_reject_reason,
+    understood_by,
     unsupported_reason,
 )
 from zkv.core.raft.messages import EntryKind
@@ -63,14 +65,12 @@ from zkv.core.shard.grants.reservations import (
     Reserve,
     Reserved,
 )
-from zkv.core.shard.key_reads import WithoutValues
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.read_views.messages import (
     ONLY_PAGES,
     DirectRead,
     PauseWrites,
     PinChanges,
-    PinChangesAndClock,
     PinnedGroup,
     PinnedRequest,
 )
@@ -78,7 +78,7 @@ from zkv.core.shard.read_views.spares import SpareGroup
 from zkv.core.shard.request_groups import Group, LeaderGroup, ReservationGroup, WritingGroup
 from zkv.core.shard.sessions import BIRTH_BYTES
 from zkv.core.shard.state_machine import ShardStateMachine, rejected_as_closed
-from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
+from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import ClientId, NodeId, ShardId, TableId
 
@@ -389,12 +389,7 @@ class RequestService:
         missing: Sequence[NodeId] = (),
     ) -> None:
         if leader and leader != self.me and forward:
-            if type(group) is PinChangesAndClock and 0 < self._protocol_of(leader) < protocol_needed(group):
-                group = group.without_clock()
-            if isinstance(group, WithoutValues) and 0 < self._protocol_of(leader) < protocol_needed(group):
-                group = group.with_values()
-            if type(group) is WaitInLine and 0 < self._protocol_of(leader) < protocol_needed(group):
-                group = group.without_line()
+            group = understood_by(self._protocol_of(leader), group)
             if not self._is_unknown_to(group, leader):
                 self.forwards.setdefault(leader, {}).setdefault(route.origin, []).append(group)
                 return
@@ -530,6 +525,9 @@ class RequestService:
         entry = None
         machine = hosted.machine if hosted is not None and hosted.replica.role is Role.LEADER else None
         if hosted is not None and machine is not None:
+            for place, write in enumerate(writes):
+                if type(write.group) is not WriteGroup:
+                    writes[place] = as_proposed(write, hosted.replica, machine, self._protocol_of)
             if hosted.shard in self.grants.shards and not (writes := self.grants.shards[hosted.shard].admit(writes)):
                 return
             if self.clocks.before_writes(hosted, machine):

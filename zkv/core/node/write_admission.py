@@ -22,6 +22,7 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.reservations import CompareAgeClock, RenewReservation, ReservationRequest
 from zkv.core.shard.key_reads import WithoutValues
+from zkv.core.shard.optional_operations import in_plain_form
 from zkv.core.shard.read_views.messages import PinChangesAndClock, ReadPinned, ScanPinned
 from zkv.core.shard.read_views.spares import SpareGroup
 from zkv.core.shard.request_groups import Group, WritingGroup
@@ -123,3 +124,16 @@ def protocol_needed(group: Group) -> int:
     if type(group) is ScanGarbage:
         return features.GARBAGE_SCANS.since
     return features.KEYS_ONLY.since if isinstance(group, WithoutValues) else OLDEST_PROTOCOL
+
+
+def understood_by(protocol: int, group: Group) -> Group:
+    """Return an earlier form of the request group if a node of this protocol needs one. 0: it has stated none."""
+    if isinstance(group, AtomicGroup) and protocol < features.OPTIONAL_OPERATIONS.since:
+        return in_plain_form(group)
+    if type(group) is PinChangesAndClock and 0 < protocol < protocol_needed(group):
+        return group.without_clock()
+    if isinstance(group, WithoutValues) and 0 < protocol < protocol_needed(group):
+        return group.with_values()
+    if type(group) is WaitInLine and 0 < protocol < protocol_needed(group):
+        return group.without_line()
+    return group

@@ -13,6 +13,7 @@ from zkv.core.shard.atomic_batch import (
     AtomicGroup,
     AtomicOperation,
     CheckFirstByte,
+    CheckNoHistory,
     CheckRange,
     CheckVersion,
     EndUpload,
@@ -69,9 +70,11 @@ class Overlay:
     """The changes of a batch that are not part of the turn yet. `get` shows them before the rows of the turn.
 
     `changes`: all of them, in order. `latest`: the last one of each partition key, without those of only a TTL.
+    `is_deferred`: later entries may make changes of the same transaction in this shard.
     """
 
-    def __init__(self, rows: ShardRows, turn: WriteBatch) -> None:
+    def __init__(self, rows: ShardRows, turn: WriteBatch, *, is_deferred: bool = False) -> None:
+        self.is_deferred = is_deferred
         self.changes: list[RowChange] = []
         self.latest: dict[bytes, RowChange] = {}
         self.turn = turn
@@ -144,7 +147,7 @@ class AtomicApplier:
             else:
                 self._prepare(turn, record_key, self._prepared_puts(commit, puts, is_blind=False))
             return [0] * len(operations), []
-        overlay = Overlay(self._rows, turn)
+        overlay = Overlay(self._rows, turn, is_deferred=commit is not None or part_count > 0)
         results = self._apply_all(operations, overlay)
         if type(results[0]) is Failed:  # then all are
             return results, []
@@ -313,7 +316,9 @@ class AtomicApplier:
             if stored is None and check.or_absent:
                 return NO_ROW
             return 0 if holds and _first_byte(stored) == check.first else Failed(ConditionError.VERSION, found)
-        return found if holds else Failed(ConditionError.VERSION, found)
+        if holds or (type(check) is CheckNoHistory and not (overlay.is_deferred or self._rows.keeps_changes)):
+            return found
+        return Failed(ConditionError.VERSION, found)
 
     def _check_range(self, check: CheckRange, overlay: Overlay) -> Result:
         rows, newest = range_fingerprint(self._rows, overlay, check.start, check.end, rows_max=check.rows)

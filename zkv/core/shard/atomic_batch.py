@@ -41,6 +41,27 @@ class CheckFirstByte(CheckVersion, tag=14, frozen=True, gc=False):
     or_absent: bool = False
 
 
+class CheckNoHistory(CheckVersion, tag=15, frozen=True, gc=False):
+    """As CheckVersion, but it also holds if the shard keeps no changes. See `optional_operations`.
+
+    That does not count in a prepared batch or a large transaction: a changefeed can begin before their rows change.
+    """
+
+
+class DeleteOnward(Delete, tag=16, frozen=True, gc=False):
+    """As Delete. If that deletes a row, the shard may delete all its later rows with the same first `prefix_bytes`.
+
+    The result does not show whether it has. See `range_deletion` and `optional_operations`.
+    """
+
+    prefix_bytes: Annotated[int, Meta(ge=1, le=limits.KEY_BYTES_MAX)] = limits.KEY_BYTES_MAX
+
+    @property
+    def prefix(self) -> bytes:
+        """The beginning of all keys that can be deleted."""
+        return self.key[: self.prefix_bytes]
+
+
 class CheckRange(Message, tag=6, frozen=True, gc=False):
     """The partition keys [start, end) must still have this fingerprint. Result: `newest`, or Failed.
 
@@ -175,6 +196,8 @@ AtomicOperation = (
     | Increment
     | CheckVersion
     | CheckFirstByte
+    | CheckNoHistory
+    | DeleteOnward
     | CheckRange
     | PutWithTtl
     | ExtendTtl

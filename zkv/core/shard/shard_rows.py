@@ -8,7 +8,7 @@ from zkv import limits
 from zkv.core.shard.changefeed.history import ChangeHistory
 from zkv.core.shard.changefeed.messages import EXPIRED, REQUESTED
 from zkv.core.shard.derived.expiry_index import ExpiryIndex
-from zkv.core.shard.derived.layout import ROW_WEIGHT
+from zkv.core.shard.derived.layout import ROW_WEIGHT, record_key
 from zkv.core.shard.derived.size_sample import SizeSample
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.expiry.expirations import Expirations
@@ -32,7 +32,7 @@ from zkv.core.shard.large_values.scans import scan_past_pieces
 from zkv.core.shard.large_values.uploads import UploadTable
 from zkv.core.shard.queue_heads import QueueHeads, QueueReader
 from zkv.core.shard.resumable_scan import Tombstones
-from zkv.core.shard.space_map import SpaceMap
+from zkv.core.shard.space_map import Discard, SpaceMap
 
 _BESIDE_VALUE: Final = ROW_WEIGHT + USER_ENGINE_KEY_BYTES_MAX  # the most that `is_sampled` adds to the size of a value
 KEEP_TTL: Final = -1
@@ -95,6 +95,30 @@ class ShardRows:
     def set_range(self, turn: WriteBatch, own: ShardDescriptor) -> None:
         """Adapt the derived data to a new range version. That ends `follow`."""
         self.index.begin_again(own)
+        self._count_again(turn, own)
+
+    @property
+    def keeps_changes(self) -> bool:
+        """Whether the shard keeps its changes for changefeeds."""
+        return self._history.keep_ms > 0
+
+    def has_records_in(self, start: bytes, end: bytes) -> bool:
+        """Whether an upload or an old expiry record belongs to one of the partition keys [start, end)."""
+        keys = [*self._old.by_key, *[key for key, _ in self.uploads.records]]
+        return any(start <= key < end for key in keys) or self.uploads.is_divided_by(start)
+
+    def delete_range(self, turn: WriteBatch, start: bytes, end: bytes, own: ShardDescriptor, discard: Discard) -> None:
+        """Give a `deletable_range` an empty space. That ends `follow`, and deletes the stored exact count."""
+        assert own.start <= start < end <= (own.end or end)
+        ranges = self.spaces.ranges(start, end)
+        for first, after in ranges:
+            self.index.remove_range(turn, first, after)
+        self.spaces = self.spaces.replaced(start, b"" if end == own.end else end, discard(turn, ranges))
+        self.queues = QueueHeads()
+        turn[record_key(self._history.space, b"counts")] = None
+        self._count_again(turn, own)
+
+    def _count_again(self, turn: WriteBatch, own: ShardDescriptor) -> None:
         self.sample.load(self.engine, turn, self.spaces.ranges(own.start, own.end))
         self.follow, self.changed = None, {}
 

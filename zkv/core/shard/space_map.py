@@ -1,19 +1,22 @@
 """The spaces that hold a replica's rows, each for a part of the shard's range (rule 20).
 
 Most replicas have one space. A merge leaves the rows of both shards in place, so it adds a space. A split divides the
-map at a key. Two replicas may share a space, but never a part of the range.
+map at a key. A deleted range gets an empty space.
+
+Two replicas may share a space, but never a part of the range.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from zkv import limits
-from zkv.core.shard.key_layout import KvReader, row_key, row_range
+from zkv.core.shard.key_layout import KvReader, WriteBatch, row_key, row_range
 
 SLICE_BYTES: Final = 256 * 1024  # rows read in one turn; a single row may be larger
 _READ_KEYS: Final = 8  # number of rows read before their size is checked
 More = tuple[tuple[bytes, int], ...]  # (first partition key, space) of each further space, in key order
+Discard = Callable[[WriteBatch, list[tuple[bytes, bytes]]], int]  # see `MultiRaft.discard`
 
 
 class SpaceMap:
@@ -49,15 +52,17 @@ class SpaceMap:
 
         The result has at least one range, which may be empty.
         """
-        bounds = [b"", *self._starts, b""]
-        spaces = [self.space, *(space for _, space in self.more)]
+        if end and end <= start:
+            return [row_range(self.space, start, start)]
+        place = bisect_right(self._starts, start)
+        space = self.more[place - 1][1] if place else self.space
         found: list[tuple[bytes, bytes]] = []
-        for place, space in enumerate(spaces):
-            first = max(start, bounds[place])
-            after = min(filter(None, (end, bounds[place + 1])), default=b"")
-            if not after or first < after:
-                found.append(row_range(space, first, after))
-        return found or [row_range(self.space, start, start)]
+        for border, following in self.more[place:]:
+            if end and end <= border:
+                break
+            found.append(row_range(space, start, border))
+            start, space = border, following
+        return [*found, row_range(space, start, end)]
 
     def split(self, at: bytes) -> tuple["SpaceMap", "SpaceMap"]:
         """The maps for the keys below `at`, and for the rest."""
@@ -69,6 +74,11 @@ class SpaceMap:
     def extended(self, at: bytes, space: int) -> "SpaceMap":
         """This map with `space` added for the keys from `at` on, which is the current end of the range."""
         return SpaceMap(self.space, (*self.more, (at, space)))
+
+    def replaced(self, start: bytes, end: bytes, space: int) -> "SpaceMap":
+        """This map with `space` for the keys [start, end). An `end` of b"" means all further keys of the shard."""
+        left, right = self.split(start)[0].extended(start, space), self.split(end)[1]
+        return SpaceMap(self.space, (*left.more, (end, right.space), *right.more)) if end else left
 
 
 def scan(rows: KvReader, ranges: list[tuple[bytes, bytes]], *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:

@@ -17,7 +17,9 @@ from zkv.core.shard import records, split
 from zkv.core.shard.atomic_apply import NOT_APPLIED, AtomicApplier, SingleWrite
 from zkv.core.shard.atomic_batch import (
     Append,
+    AtomicBatch,
     AtomicGroup,
+    DeleteOnward,
     EndUpload,
     PartGroup,
     PutPiece,
@@ -53,12 +55,13 @@ from zkv.core.shard.large_values.uploads import UploadTable
 from zkv.core.shard.merge import entries as merge
 from zkv.core.shard.merge.state import MergeResult, MergeStateMachine
 from zkv.core.shard.metadata import ShardMetadata
+from zkv.core.shard.range_deletion import deletable_range
 from zkv.core.shard.recovery import counter_step
 from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.row_writes import ReadRow, WriteOutcome, apply_write
 from zkv.core.shard.sessions import Session, Sessions, packed_sessions, stored_metadata, stored_sessions
 from zkv.core.shard.shard_rows import KEEP_TTL, ShardRows
-from zkv.core.shard.space_map import SpaceMap, read_rows
+from zkv.core.shard.space_map import Discard, SpaceMap, read_rows
 from zkv.core.shard.transactions.locks import LOCKED, TransactionTable
 from zkv.core.shard.transactions.part_results import packed_results, unpacked_results
 from zkv.core.shard.transactions.records import PreparedWrites, decode_resolve
@@ -133,6 +136,7 @@ class ShardStateMachine:
             rows, spaces, self.expirations, self.history, self.transactions.keeps_row, self.uploads, own=self.descriptor
         )
         self.local_counts: object = None  # the node's counts of these rows, which no entry depends on
+        self.discard: Discard | None = None  # set by the node
         self.on_read: Callable[[tuple[bytes, ...]], None] | None = None  # set by the leader of an LRU table
         self._deletions = ExpiryDeletions(
             self.rows, self.expirations, self._delete_expired, self.transactions.is_locked
@@ -525,12 +529,21 @@ class ShardStateMachine:
                 found, written = self.atomic.apply(group.client, batch, changes, part_count)
                 for change in written:
                     self.rows.change(changes, *change, last=self.counter)
+                if type(step) is DeleteOnward and written:
+                    self._delete_onward(batch, changes)
                 if self.rows.new_ttls:
                     self.counter = self.rows.keep_new_ttls(changes, self.counter)
                 self._update_guard()
             session.store(first, packed_results(found) if is_prepare and type(found[0]) is int else tuple(found))
             results += found
         return results
+
+    def _delete_onward(self, batch: AtomicBatch, changes: WriteBatch) -> None:
+        span = deletable_range(batch, self.descriptor, self.rows, self.transactions, self.partition)
+        if span is not None:
+            assert self.discard is not None
+            self.rows.delete_range(changes, span[0], span[1], self.descriptor, self.discard)
+            self._record_changed = True
 
     def _apply_all(self, operations: tuple[Operation, ...], changes: WriteBatch) -> list[Result]:
         """Apply operations that were never applied before. A put does not read the old row."""

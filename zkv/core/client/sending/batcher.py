@@ -42,6 +42,7 @@ from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
+from zkv.core.shard.optional_operations import in_plain_form
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.waiting.messages import PLACE_MS_MAX, WaitForChange, WaitInLine
 
@@ -188,9 +189,10 @@ class Batcher:
             head = (attempt.id, info.shard, info.range_version, budget_ms, session.client)
             terms = (session.lowest, first.request.level, first.outcome_unknown)
             if isinstance(first.request, PartRequest):
-                return PartGroup(*head, *terms, (_atomic_batch(first),), first.request.part_count)
+                part = PartGroup(*head, *terms, (_atomic_batch(first),), first.request.part_count)
+                return self._understood(attempt, part)
             if first.request.is_atomic:
-                return AtomicGroup(*head, *terms, tuple(map(_atomic_batch, parts)))
+                return self._understood(attempt, AtomicGroup(*head, *terms, tuple(map(_atomic_batch, parts))))
             return WriteGroup(*head, first.first, *terms, cast(tuple[Operation, ...], items_of(parts)))
         if attempt.kind == WAIT:
             return self._wait_group(attempt, first, budget_ms)
@@ -217,6 +219,10 @@ class Batcher:
             return ReadKeys(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
         kind_of_read = GetWithTtl if level & WITH_TTL else ReadGroup
         return kind_of_read(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
+
+    def _understood(self, attempt: Attempt, group: AtomicGroup) -> AtomicGroup:
+        protocol = self._endpoints.by_address[attempt.address].protocol
+        return group if protocol >= features.OPTIONAL_OPERATIONS.since else in_plain_form(group)
 
     def _wait_group(self, attempt: Attempt, part: SubRequest, budget_ms: int) -> WaitForChange:
         request, endpoint = part.request, self._endpoints.by_address[attempt.address]

@@ -8,6 +8,7 @@ from zkv.core.shard.atomic_batch import (
     Append,
     CheckRange,
     CheckVersion,
+    DeleteOnward,
     EndUpload,
     PutPiece,
     RaiseVersion,
@@ -45,18 +46,20 @@ def prefix_of(key: bytes) -> bytes:
 class ChangedKeys:
     """The rows that some writes can change: user keys, and the prefixes of appends.
 
-    An append is known only by its prefix, because it gets its key when it is applied.
+    An append is known only by its prefix, because it gets its key when it is applied. Any key that begins with one of
+    `cleared` can be deleted.
     """
 
-    __slots__ = ("keys", "prefixes")
+    __slots__ = ("cleared", "keys", "prefixes")
 
     def __init__(self) -> None:
         self.keys: set[bytes] = set()
         self.prefixes: set[bytes] = set()
+        self.cleared: tuple[bytes, ...] = ()
 
     def covers(self, key: bytes) -> bool:
-        """Whether the key is one of the changed keys, or an append to one of the prefixes could create it."""
-        return key in self.keys or prefix_of(key) in self.prefixes
+        """Whether the writes can create, change or delete the row with this key."""
+        return key in self.keys or prefix_of(key) in self.prefixes or key.startswith(self.cleared)
 
     def overlaps(self, other: "ChangedKeys") -> bool:
         """Whether both name the same key or prefix."""
@@ -66,6 +69,7 @@ class ChangedKeys:
         """Add the keys and prefixes of another change."""
         self.keys |= other.keys
         self.prefixes |= other.prefixes
+        self.cleared += other.cleared
 
 
 def changed_by_groups(groups: Iterable[WritingGroup]) -> ChangedKeys:
@@ -80,6 +84,8 @@ def changed_by_groups(groups: Iterable[WritingGroup]) -> ChangedKeys:
                 changed.prefixes.add(operation.key)
             elif not isinstance(operation, _WITHOUT_CHANGE):
                 changed.keys.add(operation.key)
+            if type(operation) is DeleteOnward:
+                changed.cleared += (operation.prefix,)
     return changed
 
 

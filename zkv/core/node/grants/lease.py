@@ -87,6 +87,8 @@ class Lease:
 
     def keys_in(self, changed: ChangedKeys) -> list[bytes]:
         """The granted keys that the change covers."""
+        if changed.cleared:
+            return [key for key in self.serials if changed.covers(key)]
         found = [key for key in changed.keys if key in self.serials]
         if changed.prefixes:
             if self._prefixes is None:

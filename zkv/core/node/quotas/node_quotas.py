@@ -317,7 +317,7 @@ def _has_work(led: LedShard) -> bool:
 
 def _is_current(hosted: Hosted, led: LedShard) -> bool:
     count = counts_of(led.machine).count
-    if count is None or count.quota is not led.size:
+    if count is None or count.quota is not led.size or not count.has_same_range:
         return False
     is_same = hosted.machine is led.machine and led.machine.descriptor.range_version == led.range_version
     return is_same and hosted.replica.role is Role.LEADER and hosted.replica.term == led.term

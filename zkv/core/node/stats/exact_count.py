@@ -59,6 +59,7 @@ class ExactCount:
         self.keys = self.expiring = self.rows = self.expired = self.size = self.sampled_size = 0
         self._changes = 0  # since the scan has ended, or `spread` was stored
         self._machine = machine
+        self._spaces = machine.spaces
         self._key = record_key(machine.session_space, b"counts")
         self._spread_key = record_key(machine.session_space, b"spread")
         machine.rows.follow = self._follow
@@ -85,7 +86,13 @@ class ExactCount:
     @property
     def is_current(self) -> bool:
         """Whether the counts agree with the present rows before `position`."""
-        return self.is_following and self.range_version == self._machine.descriptor.range_version
+        return self.is_following and self.has_same_range
+
+    @property
+    def has_same_range(self) -> bool:
+        """Whether no split, merge or deletion of a range has happened since the count began."""
+        machine = self._machine
+        return self.range_version == machine.descriptor.range_version and self._spaces is machine.rows.spaces
 
     def counts(self) -> KeyCounts:
         """The counts as clients get them."""

@@ -20,6 +20,7 @@ from zkv.core.shard.key_counts import encode_counts
 from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.large_values.rows import owner_of
 from zkv.core.shard.records import ReplicaRecord
+from zkv.core.shard.space_map import Discard
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import partition_of, user_key_of
@@ -136,7 +137,7 @@ class ReplicaCounts:
         count, sample = self.count, self.machine.rows.sample
         if count is not None and count.position is not None:
             count = self._earlier
-        if count is None or count.range_version != self.machine.descriptor.range_version:
+        if count is None or not count.has_same_range:
             return None
         is_near = abs(sample.size - count.sampled_size) <= _NOISE_SAMPLES * limits.SIZE_SAMPLE_BYTES
         return count if count.is_following or (sample.is_small and is_near) else None
@@ -161,9 +162,10 @@ def count_keys(host: MultiRaft[ShardStateMachine], hosted: LocalReplica[ShardSta
     return counts_of(hosted.machine).page(group, host.now_ms)
 
 
-def counted_machine(rows: KvReader, replica: ReplicaId, record: ReplicaRecord) -> ShardStateMachine:
+def counted_machine(rows: KvReader, discard: Discard, replica: ReplicaId, record: ReplicaRecord) -> ShardStateMachine:
     """Build the state machine of one replica from its rows, with its stored counts."""
     partitioner = Partitioner(record.descriptor.partitioner)
     machine = ShardStateMachine(replica, record, rows, partition_of(partitioner), user_key_of(partitioner))
+    machine.discard = discard
     machine.local_counts = ReplicaCounts(machine)
     return machine

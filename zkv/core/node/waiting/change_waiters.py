@@ -37,7 +37,7 @@ class Waiter:
     `keys` and `ranges`: the engine keys that it waits for. `counter` is the shard's version counter at its arrival.
     """
 
-    __slots__ = ("counter", "deadline_ms", "group", "hosted", "keys", "machine", "ranges", "route")
+    __slots__ = ("counter", "deadline_ms", "group", "hosted", "keys", "machine", "ranges", "route", "spaces")
 
     def __init__(
         self, hosted: Hosted, machine: ShardStateMachine, route: ReplyRoute, group: WaitForChange, deadline_ms: int
@@ -45,6 +45,7 @@ class Waiter:
         self.hosted = hosted
         self.machine = machine
         self.counter = machine.counter
+        self.spaces = machine.rows.spaces
         self.deadline_ms = deadline_ms
         self.route = route
         self.group = group
@@ -161,7 +162,8 @@ class ChangeWaiters:
         for (shard, range_version), numbers in [*self._by_shard.items()]:
             replica = hosted.get(shard)
             machine = replica.machine if replica is not None and replica.replica.role is Role.LEADER else None
-            if machine is None or machine.descriptor.range_version != range_version:
+            spaces = self._waiting[next(iter(numbers))].spaces  # of the oldest; a deleted range gets other engine keys
+            if machine is None or machine.descriptor.range_version != range_version or machine.spaces is not spaces:
                 detail = "the shard has a new leader or range"
                 for waiter in [self._remove(number) for number in [*numbers]]:
                     yield waiter.route, Rejected(waiter.group.id, Reason.UNAVAILABLE, EFFECT_NONE, detail)

@@ -70,6 +70,13 @@ class ExpiryIndex:
                 self.floor = (max(expires_at, 0), b"")
                 self._store(turn)
 
+    def remove_range(self, turn: WriteBatch, first: bytes, after: bytes) -> None:
+        """Remove the entries of the rows with the engine keys [first, after)."""
+        start, end = EXPIRY_BY_KEY + first[1:], EXPIRY_BY_KEY + after[1:]
+        keys = [key for key in turn if start <= key < end] + [key for key, _ in self._engine.scan(start, end)]
+        for key in keys:
+            self.update(turn, first[:SPACE_BYTES] + key[PREFIX_BYTES:], None)
+
     def read(self, start: Position, until_ms: int, most: int) -> list[Position]:
         """Return the engine's first entries from `start` on whose time is before `until_ms`."""
         at = len(self._prefix)

@@ -175,6 +175,13 @@ class TransactionTable:
                     found |= self._write_holders(key, with_ranges)
         return found if own is None else found - {own}
 
+    def has_locks_in(self, start: bytes, end: bytes) -> bool:
+        """Whether a transaction may have locked one of the partition keys [start, end). `end` must not be empty."""
+        return any(
+            part.writes_in(start, end) or part.reads_in(start, end) or part.has_range_in(start, end)
+            for part in self._parts_without(None)
+        )
+
     def _parts_without(self, own: TransactionId | None) -> Iterator[PreparedPart]:
         return chain.from_iterable([parts for one, parts in self._parts.items() if one != own])
 

@@ -1,6 +1,9 @@
 """Deletes the rows of dropped collections and indexes.
 
 A drop only writes a mark with their key prefix into the catalogue. The mark stays until all of these rows are deleted.
+
+After each page of documents or entries, their shard is asked to delete all further ones at once. It can decline, for
+example while it keeps changes. The next scan then finds them.
 """
 
 from collections.abc import Sequence
@@ -10,6 +13,8 @@ from typing import Any, Final
 from zkv.core.client import operations as ops
 from zkv.core.client.range_delete import RangeDelete
 from zkv.core.client.request import SCAN, KeyRequest
+from zkv.core.client.scan import ScanPage
+from zkv.core.shard.atomic_batch import DeleteOnward
 from zkv.core.shard.commands import Delete
 from zkv.documents.store.catalogue.catalogue import EARLIER_NAME_TTL_MS, read_rows, rows_with_prefix
 from zkv.documents.store.catalogue.state import StoreState
@@ -17,10 +22,14 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.keys import (
     CATALOGUE_DROPPED,
     CATALOGUE_GARBAGE,
+    DOCUMENT,
+    ENTRY,
     HAS_ROOT,
     RENAMED,
     SLASH,
     TABLE,
+    UNIQUE_ENTRY,
+    key_group_of,
     kind_of,
 )
 from zkv.documents.store.layout.large_values import is_of_session
@@ -62,6 +71,7 @@ def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
     if mark is None:
         return 1
     progress = RangeDelete(TABLE, start=None, end=None, prefix=prefix)
+    onward: DeleteOnward | None = None
     for count in range(requests_max):
         request: KeyRequest[Any] | None = progress.next_request()
         if request is None:
@@ -72,13 +82,29 @@ def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
         # After a restore, the prefix can be in use again. So the mark must have outlasted the scan of these rows.
         if request.kind != SCAN and (yield from read_rows([key]))[key] != mark:
             return count
+        if request.kind != SCAN and onward is not None:
+            yield requests.write([onward])
         result = yield request
         if request.kind == SCAN:
+            onward = _rest_of_kind(prefix, result)
             for marker in [row[0] for row in result.rows if kind_of(row[0]) == HAS_ROOT]:
                 yield ops.expire(marker, EARLIER_NAME_TTL_MS / 1_000, table=TABLE)
             result = result._replace(rows=tuple([row for row in result.rows if not _expires(row[0])]))
         progress.add_result(result)
     return requests_max
+
+
+def _rest_of_kind(prefix: bytes, page: ScanPage) -> DeleteOnward | None:
+    """Return the deletion of the documents or entries with the dropped prefix that follow the page, if any can.
+
+    It requires the version of the page's last row. So a late request spares the rows that a restore has written since.
+    """
+    if not page.rows or page.position is None:
+        return None
+    key, version, _ = page.rows[-1]
+    if kind_of(key) not in (DOCUMENT, ENTRY, UNIQUE_ENTRY):
+        return None
+    return DeleteOnward(key, version, max(len(prefix), len(key_group_of(key) + SLASH + kind_of(key))))
 
 
 def _expires(key: bytes) -> bool:

@@ -44,6 +44,7 @@ def gateway_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
     del uses
     limits = draw_limits(rng, _TINY_SHARE) | {_REDIS + "FLUSH_ROWS_MAX": rng.choice((2, 900))}
     limits[_REDIS + "DELETED_STRINGS_MIN"] = 1  # the load deletes few strings, and only one at a time
+    limits |= {"zkv.limits.RANGE_DELETION_BYTES_MIN": 0, "zkv.limits.DELETED_PAGE_ROWS": 5}
     if rng.random() < 0.5:
         del limits[_REDIS + "SWEEP_INTERVAL_S"], limits[_REDIS + "RENAMED_PAGES_S"]
     return limits

@@ -1,0 +1,39 @@
+"""Decides which `optional_operations` a leader puts into its log, and which it replaces by their plain forms."""
+
+from zkv import limits
+from zkv.core.node.pending_requests import PendingWrite
+from zkv.core.node.write_admission import ProtocolOf
+from zkv.core.protocol import features
+from zkv.core.raft.replica import Replica
+from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, DeleteOnward
+from zkv.core.shard.derived.size_sample import bytes_per_sample
+from zkv.core.shard.optional_operations import OPTIONAL, in_plain_form
+from zkv.core.shard.range_deletion import deletable_range
+from zkv.core.shard.state_machine import ShardStateMachine
+
+
+def as_proposed(
+    write: PendingWrite, replica: Replica, machine: ShardStateMachine, protocol_of: ProtocolOf
+) -> PendingWrite:
+    """Return the write for the next entry. A member that is added after that entry gets its effect by a snapshot."""
+    group = write.group
+    if not isinstance(group, AtomicGroup) or OPTIONAL.isdisjoint(map(type, group.operations)):
+        return write
+    members = (*replica.membership.voters, *replica.membership.learners)
+    protocols = [protocol_of(member.node) for member in members if member.replica != replica.id]
+    if replica.log.pending_memberships or any(one < features.OPTIONAL_OPERATIONS.since for one in protocols):
+        return write._replace(group=in_plain_form(group))
+    deletions = [batch for batch in group.batches if DeleteOnward in map(type, batch.operations)]
+    if not deletions or (len(deletions) == 1 and _is_worth_a_space(deletions[0], machine)):
+        return write
+    return write._replace(group=in_plain_form(group, frozenset({DeleteOnward})))
+
+
+def _is_worth_a_space(batch: AtomicBatch, machine: ShardStateMachine) -> bool:
+    """Whether the batch would delete a large range. Its space stays in the map until a snapshot replaces the rows."""
+    span = deletable_range(batch, machine.descriptor, machine.rows, machine.transactions, machine.partition)
+    if span is None or len(machine.spaces.more) + 1 >= limits.SPACES_PER_REPLICA_MAX:
+        return False
+    start, end = span
+    sizes = [size for key, size in machine.rows.sample.sizes.items() if start <= key < end]
+    return sum(map(bytes_per_sample, sizes)) >= limits.RANGE_DELETION_BYTES_MIN

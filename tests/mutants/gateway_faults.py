@@ -30,12 +30,12 @@ FAULTS = (
         (
             Edit(
                 _STORE + "transactions/repetitions.py",
-                "if self._has_read and isinstance(error, TooCostly | DocumentError):",
-                "if isinstance(error, TooCostly):\n                return None\n            if False:",
+                "if self._has_read and isinstance(error, DocumentError):",
+                "if isinstance(error, DocumentError):\n                return None\n            if False:",
             ),
         ),
         seeds=0,
-        why="the snapshots of the loads are small",
+        why="the loads rarely lose a snapshot between two reads",
         tests=("tests/documents/store/test_repetitions.py",),
     ),
     Mutant(

@@ -25,6 +25,7 @@ from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin
 from zkv.core.client.transactions.reservation import ReleaseCall, ReserveCall
 from zkv.core.client.transactions.snapshot_requests import (
     CloseRequest,
+    DirectRequest,
     EntryPage,
     PageRequest,
     SnapshotEntry,
@@ -46,6 +47,7 @@ from zkv.core.shard.commands import ConditionError, Delete, Deleted, Failed, Inc
 from zkv.core.shard.key_layout import FLAGS_AT, pack_row
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shard.large_values.rows import with_flags
+from zkv.core.shard.read_views.messages import PinnedPage
 from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.keys import TABLE
@@ -64,6 +66,19 @@ def _packed(version: int, value: StoredValue) -> bytes:
     return row[:FLAGS_AT] + bytes([flags]) + row[FLAGS_AT + 1 :]
 
 
+def _read_directly(entries: list[SnapshotEntry], request: DirectRequest) -> PinnedPage:
+    info, wanted = request.pin.info, request.wanted
+    rows = [(key, version, value) for key, value, version, _ in entries if info.start <= key < (info.end or b"\xff")]
+    if isinstance(wanted, list):
+        keys, others = set(wanted[: limits.PAGE_ROWS]), wanted[limits.PAGE_ROWS :]
+        return PinnedPage(0, tuple(row for row in rows if row[0] in keys), others[0] if others else b"")
+    rows = sorted((row for row in rows if wanted.start <= row[0] < wanted.end), reverse=wanted.reverse)
+    if len(rows) <= wanted.limit:
+        return PinnedPage(0, tuple(rows), b"")
+    last = rows[wanted.limit - 1][0]
+    return PinnedPage(0, tuple(rows[: wanted.limit]), last if wanted.reverse else last + b"\0")
+
+
 class MemoryStore:
     """One range table. `before` is called with each request, and can raise a ZkvError or do other requests."""
 
@@ -73,6 +88,7 @@ class MemoryStore:
         self.keys: list[bytes] = []  # sorted
         self.ttls: dict[bytes, int] = {}  # the times to live; none of them passes
         self.has_table = False
+        self.reads_directly = True  # False: its snapshots are those of protocol 5
         self.is_upgraded = True  # False: an upgraded cluster before `zkv upgrade finish`
         self.version = 0
         self.requests = 0
@@ -130,7 +146,7 @@ class MemoryStore:
             raise NoSuchTable("there is no table documents")
         if isinstance(request, ChangesRequest):
             return self.read_changes(request.feed, is_start=request.is_start)
-        if isinstance(request, SnapshotRequest | PageRequest | CloseRequest):
+        if isinstance(request, SnapshotRequest | PageRequest | DirectRequest | CloseRequest):
             return self.snapshot(request)
         return self.on_rows(request)
 
@@ -194,18 +210,20 @@ class MemoryStore:
             self.pieces.setdefault((operation.key, operation.upload), []).append(operation.value)
         return self.version
 
-    def snapshot(self, request: SnapshotRequest | PageRequest | CloseRequest) -> Any:
+    def snapshot(self, request: SnapshotRequest | PageRequest | DirectRequest | CloseRequest) -> Any:
         """Take, read or close a snapshot."""
         if isinstance(request, SnapshotRequest):
             rows = [SnapshotEntry(key, self.rows[key][1], self.rows[key][0], None) for key in self.keys]
             self.snapshots[self.requests] = rows
-            pin = ShardPin(SimpleNamespace(owns=lambda key: True, start=b"", end=b""), "memory")
+            pin = ShardPin(SimpleNamespace(shard=1, owns=lambda key: True, start=b"", end=b""), "memory")
             return OpenSnapshot(self.requests, {TABLE: (None, (pin,))}, self.version)
         if isinstance(request, CloseRequest):
             self.snapshots.pop(request.snapshot, None)
             return None
         if request.snapshot not in self.snapshots:
             raise SnapshotGone("the snapshot is gone")
+        if isinstance(request, DirectRequest):
+            return _read_directly(self.snapshots[request.snapshot], request) if self.reads_directly else None
         rows, end = self.snapshots[request.snapshot], request.number * limits.PAGE_ROWS
         return EntryPage(tuple(rows[end - limits.PAGE_ROWS : end]), end <= len(rows))
 

@@ -165,8 +165,6 @@ def test_distinct_reads_one_document_for_each_value() -> None:
 
 def test_distinct_keeps_a_value_whose_first_document_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MOMENT_ATTEMPTS", 1)
-    monkeypatch.setattr(limits, "SNAPSHOT_ROWS_MAX", -1)  # so that the read shows several moments
-    monkeypatch.setattr(limits, "SNAPSHOT_FACTOR", -1)
     for shop, running in at_each_step(
         lambda: users({"state": 1}, count=51), lambda s: s.client.distinct(USERS, "state")
     ):

@@ -114,8 +114,6 @@ def test_reads_are_whole_or_fail_when_their_collection_goes(name: str, monkeypat
 def test_a_group_of_a_dropped_collection_has_no_result_or_error_from_a_part(
     last: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "SNAPSHOT_ROWS_MAX", -1)  # so that only the index row shows the drop
-    monkeypatch.setattr(limits, "SNAPSHOT_FACTOR", -1)
     monkeypatch.setattr(limits, "MOMENT_ROWS", 2)
     group = {"$group": {"_id": None, "n": {"$sum": 1}, "whole": {"$sum": {"$toInt": {"$eq": ["$_id", ALL[-1]]}}}}}
     for shop, running in at_each_step(filled, lambda shop: all_of(shop.client.aggregate(USERS, [group, last]))):
@@ -153,8 +151,7 @@ def test_a_document_that_moves_in_the_index_comes_once() -> None:
 
 @pytest.mark.parametrize("is_sharded", [False, True])
 def test_sorted_results_stay_in_order_beside_writes(monkeypatch: pytest.MonkeyPatch, *, is_sharded: bool) -> None:
-    for name, value in (("MOMENT_ATTEMPTS", 1), ("SNAPSHOT_ROWS_MAX", 0), ("SNAPSHOT_FACTOR", 0)):
-        monkeypatch.setattr(limits, name, value)
+    monkeypatch.setattr(limits, "MOMENT_ATTEMPTS", 1)
     make = partial(filled, is_sharded=is_sharded)
     for shop, running in at_each_step(make, lambda shop: all_of(shop.client.find(USERS, sort={"place": 1}))):
         shop.run(shop.new_client().update(USERS, [{"q": {"_id": 2}, "u": {"$set": {"place": 55}}}]))

@@ -6,7 +6,7 @@ import bson
 import pytest
 
 from tests.documents.store.shop import USERS, Shop
-from zkv.core.client.transactions.snapshot_requests import PageRequest, SnapshotRequest
+from zkv.core.client.transactions.snapshot_requests import DirectRequest, SnapshotRequest
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.keys import COUNT, DOCUMENT, ENTRY, PIECE, UNIQUE_ENTRY, kind_of
@@ -91,12 +91,12 @@ def test_concurrent_changes_and_a_lost_snapshot_give_no_false_report(shop: Shop)
     seen: list[type] = []
 
     def interfere(request: object) -> None:
-        if not isinstance(request, PageRequest | SnapshotRequest):
+        if not isinstance(request, DirectRequest | SnapshotRequest):
             return
         seen.append(type(request))
         if len(seen) == 1:
             shop.run(shop.client.drop_indexes(USERS, "age"))
-        if len(seen) == 5:
+        if len(seen) == 3:
             shop.memory.snapshots.clear()
         shop.run(shop.client.update(USERS, [{"q": {}, "u": {"$inc": {"age": 1}}, "multi": True}]))
 

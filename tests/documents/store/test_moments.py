@@ -8,11 +8,13 @@ import pytest
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import Running, all_of, at_each_step, tiny_pages  # noqa: F401  a fixture
 from zkv.core.client.request import Request
-from zkv.core.client.transactions.snapshot_requests import PageRequest, SnapshotRequest
+from zkv.core.client.transactions.snapshot_requests import DirectRequest, SnapshotRequest
+from zkv.documents.errors import Code
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
+from zkv.errors import SnapshotGone, Unavailable, ZkvError
 
 pytestmark = pytest.mark.usefixtures("tiny_pages")
 
@@ -99,7 +101,10 @@ def test_a_read_beside_transfers_shows_one_moment(
 ) -> None:
     monkeypatch.setattr(limits, "MOMENT_ROWS", small_rows)
     bank, (read, expected) = Bank(is_sharded=is_sharded), READS[name]
-    assert bank.beside(bank.transfer, read(bank.new_client())) == expected
+    client = bank.new_client()
+    assert bank.beside(bank.transfer, read(client)) == expected
+    bank.memory.reads_directly = False
+    assert bank.beside(bank.transfer, read(client)) == expected  # it may begin on a snapshot
 
 
 def test_a_snapshot_has_the_pieces_of_large_documents(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -109,11 +114,12 @@ def test_a_snapshot_has_the_pieces_of_large_documents(monkeypatch: pytest.Monkey
     assert (bank.beside(bank.transfer, total(bank.client.find(USERS))), bank.snapshots) == (TOTAL + 7, 1)
 
 
-@pytest.mark.parametrize("is_sharded", [False, True])
-def test_a_scan_keeps_little_of_a_snapshot(monkeypatch: pytest.MonkeyPatch, *, is_sharded: bool) -> None:
-    monkeypatch.setattr(limits, "SNAPSHOT_BYTES_MAX", 60_000)
-    bank = Bank(is_sharded=is_sharded, text="a" * 10_000)
+def test_a_read_of_older_nodes_fails_only_if_it_needs_a_dropped_page(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "OLDER_PINS_BYTES_MAX", 60_000)
+    bank = Bank(text="a" * 10_000)
+    bank.memory.reads_directly = False
     assert bank.beside(bank.transfer, total(bank.client.aggregate(USERS, [SUM]))) == TOTAL
+    assert bank.beside(bank.transfer, READS["backward"][0](bank.client)) == Code.ExceededMemoryLimit
 
 
 def test_writes_of_other_documents_need_no_snapshot() -> None:
@@ -149,22 +155,24 @@ def test_a_read_that_has_become_small_takes_no_markers_again() -> None:
     assert [bank.requests_of(bank.find) for _ in range(2)] == [2, 1]
 
 
-def test_a_read_begins_again_after_its_snapshot_is_lost() -> None:
-    bank, lost = Bank(), []
+@pytest.mark.parametrize("error", [SnapshotGone, Unavailable])
+def test_a_read_begins_again_after_its_snapshot_is_lost(error: type[ZkvError]) -> None:
+    bank, reads = Bank(), []
 
     def lose_once(request: Request[Any]) -> None:
-        if isinstance(request, PageRequest) and request.number == 3 and not lost:
-            lost.append(bank.memory.snapshots.popitem())
+        if isinstance(request, DirectRequest):
+            reads.append(request.snapshot)
+            if len(reads) == 3:
+                raise error("the node was killed")
 
     bank.memory.before = lose_once
     assert bank.beside(bank.transfer, total(bank.client.find(USERS))) == TOTAL
-    assert lost
+    assert len(set(reads)) == 2
 
 
-@pytest.mark.parametrize("limit", ["SNAPSHOT_ROWS_MAX", "SNAPSHOT_BYTES_MAX"])
-def test_a_read_above_the_limits_of_a_snapshot_is_a_cursor(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, limit, 1)
-    monkeypatch.setattr(limits, "SNAPSHOT_FACTOR", 0)
+def test_reads_begin_on_a_snapshot_only_for_a_while_after_a_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CONTENDED_READS", 2)
     bank = Bank()
-    found = bank.beside(bank.transfer, all_of(bank.client.find(USERS)))
-    assert [one["_id"] for one in found] == list(range(ACCOUNTS))
+    bank.beside(bank.transfer, total(bank.client.find(USERS)))
+    assert [bank.run(total(bank.client.find(USERS))) for _ in range(5)] == [TOTAL] * 5
+    assert bank.snapshots == 3

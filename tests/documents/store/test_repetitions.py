@@ -133,13 +133,12 @@ def test_reads_are_checked_although_they_were_reserved() -> None:
         found(shop, transaction, filter={"_id": 1})
 
 
-def test_attempt_ends_if_its_snapshot_fails_midway(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_attempt_ends_if_its_snapshot_fails_midway() -> None:
     shop = bank()
-    monkeypatch.setattr(limits, "PAGE_ROWS", 1)
-    monkeypatch.setattr(limits, "REPEATED_SNAPSHOT_ROWS", 17 * (shop.memory.keys.index(key_of(shop, 0)) + 1))
     transaction = after(shop, History())
     found(shop, transaction, filter={"_id": 0})
     assert transaction.repeated.is_on_snapshot
+    shop.memory.snapshots.clear()
     with pytest.raises(WriteConflict):
         found(shop, transaction, filter={"_id": 3})
     assert not after(shop, transaction.history()).repeated.is_on_snapshot
@@ -200,15 +199,10 @@ def test_attempt_on_a_snapshot_can_write() -> None:
     assert [user["money"] for user in shop.find()] == [5, 15, 10, 10]
 
 
-@pytest.mark.parametrize(("seconds", "rows", "attempts"), [(0, 1, 2), (0, 20, 3), (2, 1, 3)])
-def test_costly_snapshot_is_only_for_a_report_that_outlasts_a_reservation(
-    monkeypatch: pytest.MonkeyPatch, seconds: float, rows: int, attempts: int
-) -> None:
+def test_report_that_outlasts_a_reservation_gets_a_snapshot_early() -> None:
     shop = bank()
-    monkeypatch.setattr(limits, "PAGE_ROWS", 1)
-    monkeypatch.setattr(limits, "SNAPSHOT_BLOCK_BYTES", 1)
-    monkeypatch.setattr(limits, "REPEATED_SNAPSHOT_ROWS", 1 if rows == 1 else shop.memory.keys.index(key_of(shop, 1)))
-    assert transact(shop, lambda transaction: report(shop, transaction, seconds)) == attempts
+    shop.client._state.snapshot_permits.wasted(shop.environment().now_ms)
+    assert transact(shop, lambda transaction: report(shop, transaction, 2)) == 3
 
 
 def test_report_reserves_if_it_gets_no_snapshot() -> None:

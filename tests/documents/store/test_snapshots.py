@@ -1,4 +1,4 @@
-"""Reads that ask for one moment get it or an error, also above the limits of the reads that do not ask."""
+"""Reads that ask for one moment get it or an error, also from nodes of protocol 5."""
 
 import random
 from collections.abc import Callable
@@ -21,7 +21,7 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.snapshot_file import KeptRows
+from zkv.documents.store.reading.snapshot_rows import SnapshotRows
 from zkv.errors import NoSuchTable, SnapshotGone, Timeout, ZkvError
 
 pytestmark = pytest.mark.usefixtures("tiny_pages")
@@ -39,7 +39,10 @@ class ShardedMemory(CutMemory):
     def snapshot(self, request: Any) -> Any:
         if isinstance(request, SnapshotRequest):
             number = super().snapshot(request).number
-            ranges = [SimpleNamespace(start=start, end=end, page=0) for start, end in pairwise([b"", *self.cuts, b""])]
+            ranges = [
+                SimpleNamespace(shard=1, start=start, end=end, page=0)
+                for start, end in pairwise([b"", *self.cuts, b""])
+            ]
             return OpenSnapshot(number, {TABLE: (None, tuple(ShardPin(info, "memory") for info in ranges))}, 0)
         if not isinstance(request, PageRequest) or request.snapshot not in self.snapshots:
             return super().snapshot(request)
@@ -51,11 +54,9 @@ class ShardedMemory(CutMemory):
 
 
 @pytest.fixture(autouse=True)
-def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each read is above the limits within which it would show one moment by itself."""
-    for name, value in {"MOMENT_ROWS": 1, "SNAPSHOT_ROWS_MAX": 1, "SNAPSHOT_FACTOR": 0, "ROW_BYTES": 300}.items():
-        monkeypatch.setattr(limits, name, value)
-    monkeypatch.setattr(limits, "SNAPSHOT_BLOCK_BYTES", 60)
+def small_rows(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MOMENT_ROWS", 1)
+    monkeypatch.setattr(limits, "ROW_BYTES", 300)
 
 
 def new_bank(*, is_sharded: bool = False) -> Shop:
@@ -102,8 +103,10 @@ READS: dict[str, Read] = {
 
 
 @pytest.mark.parametrize("is_sharded", [False, True])
-def test_all_reads_of_a_snapshot_show_its_moment(is_sharded: bool) -> None:
+@pytest.mark.parametrize("is_direct", [False, True])
+def test_all_reads_of_a_snapshot_show_its_moment(is_sharded: bool, is_direct: bool) -> None:
     shop = new_bank(is_sharded=is_sharded)
+    shop.memory.reads_directly = is_direct
     shop.insert({"_id": -1, "money": 10, "text": "in pieces " * 50})
     expected = {name: shop.run(read(shop.client)) for name, read in READS.items()}
     shop.memory.cuts = [] if is_sharded else [shop.memory.keys[0][:1]]
@@ -111,9 +114,16 @@ def test_all_reads_of_a_snapshot_show_its_moment(is_sharded: bool) -> None:
     first = Running(shop, snapshot.within(READS["find"](snapshot.store))).advance(2)
     shop.run(shop.client.delete(USERS, [{"q": {"_id": -1}, "limit": 1}]))
     change_all(shop)
-    assert first.finish() == expected["find"]
+
+    def is_expected(name: str, found: Any) -> bool:
+        if is_sharded and isinstance(found, list) and name not in ("backward", "sample"):  # the pages decide the order
+            return sorted(found, key=repr) == sorted(expected[name], key=repr)
+        return found == expected[name]
+
+    assert is_expected("find", first.finish())
     shop.run(shop.client.drop_database("shop"))
-    assert {name: shop.run(snapshot.within(read(snapshot.store))) for name, read in READS.items()} == expected
+    for name, read in READS.items():
+        assert is_expected(name, shop.run(snapshot.within(read(snapshot.store)))), name
     shop.run(snapshot.close())
     assert not shop.memory.snapshots
 
@@ -156,6 +166,7 @@ def test_lost_snapshot_is_an_error(error: ZkvError) -> None:
 
 def test_snapshot_continues_after_a_failed_read() -> None:
     shop = new_bank()
+    shop.memory.reads_directly = False
     expected, snapshot = shop.run(READS["view"](shop.client)), shop.client.begin_snapshot()
 
     def fail(request: Request[Any]) -> None:
@@ -170,21 +181,26 @@ def test_snapshot_continues_after_a_failed_read() -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_kept_rows_answer_as_the_shards_do(seed: int) -> None:
+def test_snapshot_rows_answer_as_the_shards_do(seed: int) -> None:
     source, memory = random.Random(seed), ShardedMemory()
-    memory.has_table = True
+    memory.has_table, memory.reads_directly = True, bool(seed % 2)
     keys = [b"%02d" % number for number in range(60)]
     memory.cuts = sorted(source.sample(keys, 3))
     for version, key in enumerate(source.sample(keys, 30), 1):
         memory.store(key, (version, bytes(source.randrange(70))))
-    rows = KeptRows(memory.ask(SnapshotRequest([TABLE])), Shop().environment().disk)
+    rows = SnapshotRows(memory.ask(SnapshotRequest([TABLE])))
     for _ in range(50):
-        wanted, (start, end) = source.sample(keys, 3), sorted(source.sample(keys, 2))
-        assert memory.run(rows.read(wanted)) == memory.ask(requests.read_rows(wanted))
-        limit, reverse, position = source.randrange(1, 9), source.random() < 0.5, None
+        reads, (start, end) = (
+            [requests.read_rows(source.sample(keys, n)) for n in (3, 9)],
+            sorted(source.sample(keys, 2)),
+        )
+        assert memory.run(rows.answer(reads)) == list(map(memory.ask, reads))
+        limit, reverse, position, found = source.randrange(1, 9), source.random() < 0.5, None, []
         while True:
             request = requests.scan_page(start, end, limit=limit, reverse=reverse, position=position)
-            page = memory.ask(request)
-            assert memory.run(rows.scan(request.items[0])) == page
+            (page,) = memory.run(rows.answer([request]))
+            assert len(page.rows) <= limit
+            found += page.rows
             if (position := page.position) is None:
                 break
+        assert found == sorted([(key, *row) for key, row in memory.rows.items() if start <= key < end], reverse=reverse)

@@ -24,7 +24,6 @@ from zkv.net import machine
 WITHIN_S = 60.0
 PEOPLE = [{"_id": number, "n": -number, "text": f"{number:1000}"} for number in range(20)]
 SORT = {"find": "people", "sort": {"n": -1}, "$db": "shop"}
-SNAPSHOT = {"find": "people", "readConcern": {"level": "snapshot"}, "$db": "shop"}
 
 
 class Disk:
@@ -79,9 +78,7 @@ def disk(monkeypatch: pytest.MonkeyPatch) -> Iterator[Disk]:
     wait_for_deletions()
 
 
-@pytest.mark.parametrize(
-    ("command", "call"), [(SORT, "create"), (SORT, "write"), (SORT, "read"), (SORT, "close"), (SNAPSHOT, "write")]
-)
+@pytest.mark.parametrize(("command", "call"), [(SORT, "create"), (SORT, "write"), (SORT, "read"), (SORT, "close")])
 def test_another_client_is_answered(secured: Secured, disk: Disk, command: dict[str, Any], call: str) -> None:
     async def scene() -> None:
         slow = asyncio.create_task(secured.send("reader", frame(command)))

@@ -1,4 +1,4 @@
-"""Temporary files have a limit for their sum, and their space is free as soon as their cursor or snapshot ends."""
+"""Temporary files have a limit for their sum, and their space is free as soon as their cursor ends."""
 
 import gc
 from collections.abc import Callable, Iterator
@@ -13,7 +13,6 @@ from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.temporary_files import TemporaryFiles
-from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.net import machine
 
 SPACE = 200_000
@@ -65,15 +64,15 @@ def refusal(shop: Secured, user: str, command: Document) -> str:
     raise AssertionError("nothing was refused")
 
 
-@pytest.mark.parametrize(
-    "command", [*WITH_CURSOR.values(), {**SNAPSHOT, "batchSize": 1}], ids=[*WITH_CURSOR, "snapshot"]
-)
+@pytest.mark.parametrize("command", WITH_CURSOR.values(), ids=list(WITH_CURSOR))
 def test_one_user_leaves_space_for_another(shop: Secured, command: Document) -> None:
     message = refusal(shop, "reader", command)
     assert "the user reader" in message
     assert f"{SPACE} bytes (--temporary-space)" in message
     assert 0 < used(shop) <= SPACE * limits.SHARE_PERCENT_MAX // 100
-    shop.ok("writer", SNAPSHOT)
+    before = used(shop)
+    shop.ok("writer", {**FIND, "filter": {"n": {"$lt": 10}}})
+    assert used(shop) > before
 
 
 def test_all_users_together_stay_below_the_limit(shop: Secured) -> None:
@@ -133,11 +132,6 @@ def test_space_is_free_when_the_transaction_ends(shop: Secured) -> None:
     assert used(shop) == 0
 
 
-def test_unused_snapshots_make_room_and_expire(shop: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
-    for _ in range(SPACE // 10_000):
-        assert shop.ok("reader", SNAPSHOT)["cursor"]["firstBatch"] == PEOPLE
-    assert used(shop)
-    monkeypatch.setattr(limits, "SNAPSHOT_IDLE_S", -1.0)
-    for expired in shop.gateways[0].snapshots.delete_idle():
-        shop.loop.run_until_complete(run_steps(shop, expired.documents.close(), Allowance()))
+def test_snapshot_needs_no_space(shop: Secured) -> None:
+    assert shop.ok("reader", SNAPSHOT)["cursor"]["firstBatch"] == PEOPLE
     assert used(shop) == 0

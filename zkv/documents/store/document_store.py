@@ -119,15 +119,16 @@ class DocumentStore:
         store._state = state
         if repeats is None:
             return DocumentTransaction(store, state, self._state.sessions)
-        snapshot_of = partial(DocumentSnapshot, store, repeats.disk or self._state.required_disk)
-        repeated = RepeatedAttempt(self._state, repeats, snapshot_of)
+        repeated = RepeatedAttempt(self._state, repeats, DocumentSnapshot(store))
         return DocumentTransaction(store, state, self._state.sessions, repeated)
 
-    def begin_snapshot(self, disk: Disk | None = None) -> DocumentSnapshot:
-        """Begin reads that all show one moment. `disk` takes the copy of their rows, instead of the store's disk."""
+    def begin_snapshot(self) -> DocumentSnapshot:
+        """Begin reads that all show one moment."""
         store = DocumentStore(self._state.environment)
-        store._state = store._state._replace(catalogue=self._state.catalogue.copy(), is_on_snapshot=True)
-        return DocumentSnapshot(store, disk or self._state.required_disk)
+        store._state = store._state._replace(
+            catalogue=self._state.catalogue.copy(), run_all=self._state.run_all, is_on_snapshot=True
+        )
+        return DocumentSnapshot(store)
 
     def for_command(self, reads: Reads, disk: Disk) -> "DocumentStore":
         """Return a store whose queries report what they read to `reads`, and get temporary files from `disk`."""

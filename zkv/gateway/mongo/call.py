@@ -136,7 +136,7 @@ class Gateway:
         memory = memory_shares()
         self.cursors = Cursors(memory)
         self.transactions = Transactions(memory, self.cursors.delete, start=self._start)
-        self.snapshots = Snapshots(self.cursors, self.temporary_files)
+        self.snapshots = Snapshots(self.cursors)
         self.access.on_change.append(self._forget_removed_users)
 
     def end_sessions(self, is_chosen: Selection) -> None:

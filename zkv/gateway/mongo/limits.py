@@ -26,7 +26,7 @@ OPEN_BYTES_MAX = 384 * 1024 * 1024
 # One user, or one address without a login, gets at most this percentage of the cursors, transactions, snapshots and
 # memory that the other users have left. Above it, its command fails with ExceededMemoryLimit.
 SHARE_PERCENT_MAX = 75
-# This limits the size of the temporary files of all queries and snapshots of one gateway, unless `--temporary-space`
+# This limits the size of the temporary files of all queries of one gateway, unless `--temporary-space`
 # sets another size. A user gets its part of them (SHARE_PERCENT_MAX). Above it, the command fails with OutOfDiskSpace,
 # and its cursor ends.
 TEMPORARY_BYTES_MAX: Final = 16 * 1024**3

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from zkv.core.client.transactions.reservation import Reservation
-from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.transactions.repetitions import History, Repetition
 from zkv.gateway.mongo import limits
 
@@ -39,7 +38,7 @@ class Repetitions:
         if len(self._failures) > limits.TRANSACTIONS_MAX:
             del self._failures[next(iter(self._failures))]
 
-    def take(self, session: bytes, disk: Disk | None) -> tuple[Repetition | None, float]:
+    def take(self, session: bytes) -> tuple[Repetition | None, float]:
         """Forget the session's last conflict, and return the Repetition for its retry and when the first try began.
 
         Without a conflict in the last REPETITION_S, the result is None and the current time.
@@ -47,4 +46,4 @@ class Repetitions:
         failure, now_s = self._failures.pop(session, None), self._clock()
         if failure is None or now_s - failure.ended_s > limits.REPETITION_S:
             return None, now_s
-        return Repetition(failure.history, lambda: Reservation(self._clock() - failure.began_s), disk), failure.began_s
+        return Repetition(failure.history, lambda: Reservation(self._clock() - failure.began_s)), failure.began_s

@@ -7,7 +7,6 @@ other `atClusterTime` is refused.
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Any
 
 from bson import Timestamp
@@ -18,7 +17,6 @@ from zkv.documents.store.document_store import DocumentStore
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.cursors import Cursors
 from zkv.gateway.mongo.owners_and_user_shares import Owner, Shares
-from zkv.gateway.mongo.temporary_files import TemporaryFiles
 from zkv.net import machine
 
 
@@ -51,22 +49,19 @@ class Snapshots:
     for a new one. A snapshot is never removed while a command uses it, and only its owner can find it.
     """
 
-    def __init__(
-        self, cursors: Cursors[Any], files: TemporaryFiles, clock: Callable[[], float] = lambda: machine.monotonic_s()
-    ) -> None:
+    def __init__(self, cursors: Cursors[Any], clock: Callable[[], float] = lambda: machine.monotonic_s()) -> None:
         self._cursors = cursors
-        self._files = files
         self._clock = clock
         self._slots = Shares(lambda: limits.SNAPSHOTS_MAX, "open snapshots")
         self._open: dict[Timestamp, KeptSnapshot] = {}
 
     def make_room(self, owner: Owner) -> KeptSnapshot | None:
-        """Remove a snapshot of the owner if it may open no more, or is short of space for temporary files.
+        """Remove a snapshot of the owner if it may open no more.
 
         This returns the least recently used snapshot without a command or a cursor, which the caller must close. It
         returns None if there is enough room, or no such snapshot.
         """
-        if self._slots.left(owner.account) > 0 and not self._files.is_short(owner.account):
+        if self._slots.left(owner.account) > 0:
             return None
         own = [kept for kept in self._open.values() if kept.owner.account == owner.account]
         unused = [kept for kept in own if not kept.commands and not self._has_cursor(kept)]
@@ -80,7 +75,7 @@ class Snapshots:
         self._slots.add(owner.account, 1)
         time = timestamp_of(store.clock.time_of_snapshot(int(machine.wall_s() * 1_000)))
         now = self._clock()
-        documents = store.begin_snapshot(partial(self._files.new_file, owner.account))
+        documents = store.begin_snapshot()
         kept = self._open[time] = KeptSnapshot(time, owner, documents, now, now + limits.SNAPSHOT_S_MAX)
         return kept
 

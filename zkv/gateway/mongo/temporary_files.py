@@ -1,4 +1,4 @@
-"""The temporary files of all queries and snapshots of a gateway, and the part of their space for each user."""
+"""The temporary files of all queries of a gateway, and the part of their space for each user."""
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.spilling.temporary_files import File
@@ -29,10 +29,6 @@ class TemporaryFiles:
         `has_rights` says that the user may read some documents. Without that, a smaller limit applies.
         """
         return _CountedFile(ThreadedFile(machine.temporary_file), self, account, has_rights=has_rights)
-
-    def is_short(self, account: str) -> bool:
-        """Whether the account has used more than half of its part."""
-        return self._shares.used(account) > max(self._shares.left(account), 0)
 
     def take(self, account: str, size: int, *, has_rights: bool) -> None:
         """Charge further bytes to the account. Raises DocumentError above its limit."""

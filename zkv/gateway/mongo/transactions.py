@@ -7,7 +7,6 @@ from functools import partial
 
 from zkv.budget import Charge
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import RetryId
@@ -74,7 +73,7 @@ class Transactions:
         self._open: dict[bytes, OpenTransaction] = {}  # by owner and session, the least recently used first
         self._aborted: dict[RetryId, None] = {}  # the latest that an error has ended, the oldest first
 
-    def begin(self, retry: RetryId, owner: Owner, store: DocumentStore, disk: Disk | None = None) -> None:
+    def begin(self, retry: RetryId, owner: Owner, store: DocumentStore) -> None:
         """Register a new transaction for the session in `retry`, and abort the session's earlier one.
 
         Raises DocumentError if the earlier one does not have a lower number, or the owner has too many transactions.
@@ -84,7 +83,7 @@ class Transactions:
         if earlier is not None and earlier.retry.number >= retry.number:
             what = f"Transaction {retry.number} is not newer than {earlier.retry.number}, which is in progress"
             raise DocumentError(what, Code.TransactionTooOld)
-        repeats, began = self._repetitions.take(retry.owned_session, disk)
+        repeats, began = self._repetitions.take(retry.owned_session)
         transaction = OpenTransaction(retry, owner, store.begin_transaction(retry, repeats), self._clock(), began)
         if earlier is not None:
             self._remove(earlier)

@@ -79,19 +79,26 @@ class RecentConflicts:
 class LargeReads:
     """Recognizes a read that was large last time by its first request: see `read_consistency`.
 
-    A wrong hint costs one request.
+    A wrong hint costs one request, or a needless snapshot.
     """
 
     def __init__(self) -> None:
-        self._firsts: dict[ScanWindow, None] = {}
+        self._firsts: dict[ScanWindow, int] = {}  # with the number of further reads that begin on a snapshot
 
     def __contains__(self, first: object) -> bool:
         return first in self._firsts
 
-    def learn(self, first: ScanWindow, *, is_large: bool) -> None:
-        """Remember whether the read that began with the scan `first` was large."""
+    def takes_snapshot(self, first: ScanWindow) -> bool:
+        """Whether the read that now begins with the scan `first` should do so on a snapshot."""
+        if not self._firsts.get(first):
+            return False
+        self._firsts[first] -= 1
+        return True
+
+    def learn(self, first: ScanWindow, *, is_large: bool, snapshots: int = 0) -> None:
+        """Remember whether the read that began with the scan `first` was large, and how many `snapshots` follow."""
         self._firsts.pop(first, None)
         if is_large:
-            self._firsts[first] = None
+            self._firsts[first] = snapshots
             if len(self._firsts) > limits.CACHED_LARGE_READS:
                 del self._firsts[next(iter(self._firsts))]

@@ -28,7 +28,7 @@ class SnapshotPermits:
         return True
 
     def wasted(self, now_ms: int) -> None:
-        """Delay further snapshots, because one has cost too much or its transaction has written after all."""
+        """Delay further snapshots, because one has failed or its transaction has written after all."""
         self._next_ms = now_ms + limits.WASTED_SNAPSHOT_MS
 
     def end(self, holder: object) -> None:

@@ -67,7 +67,7 @@ class StoreState(NamedTuple):
 
     @property
     def required_disk(self) -> Disk:
-        """Creates the temporary files of `$out`, `$merge` and snapshots, which ignore `allowDiskUse`."""
+        """Creates the temporary files of `$out` and `$merge`, which ignore `allowDiskUse`."""
         return self.given_disk or self.environment().disk
 
 

@@ -4,8 +4,7 @@ from collections.abc import Set
 from contextlib import suppress
 from typing import Final
 
-from zkv.core.client.transactions.open_snapshot import OpenSnapshot
-from zkv.core.client.transactions.snapshot_requests import CloseRequest, EntryPage, SnapshotRequest, TableReader
+from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, tick
@@ -14,16 +13,19 @@ from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.validators import require_valid
 from zkv.documents.store.index_builds.entry_comparison import Differences, Entry
 from zkv.documents.store.indexes.entries import entries_of
+from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, Namespace
 from zkv.documents.store.layout.id_field import encoded_id
 from zkv.documents.store.layout.keys import COUNT, DOCUMENT, ENTRY, PIECE, TABLE, UNIQUE_ENTRY, index_number_of, kind_of
 from zkv.documents.store.layout.large_values import piece_keys, read_pieces
-from zkv.documents.store.layout.piece_headers import as_bytes, is_header
+from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import document_key
+from zkv.documents.store.reading.snapshot_rows import SnapshotRows
 from zkv.documents.store.writing.unique_keys import put_entry
-from zkv.errors import SnapshotGone, ZkvError
+from zkv.errors import SnapshotGone
+from zkv.limits import SCAN_PAGE_ROWS_MAX
 
 _LOST_SNAPSHOTS_MAX: Final = 3  # a node that ends takes its part of a snapshot with it
 _LISTED_MAX: Final = 100  # of each list in the reply
@@ -58,32 +60,26 @@ def _one_pass(state: StoreState, namespace: Namespace, suspects: Set[int]) -> St
         if collection is None:
             raise DocumentError(f"Collection '{namespace}' does not exist to validate.", Code.NamespaceNotFound)
         check = _Check(collection, suspects)
-        snapshot: OpenSnapshot = yield SnapshotRequest([TABLE])
+        rows = SnapshotRows((yield SnapshotRequest([TABLE], prefix=collection.id)), collection.id)
         later = yield from state.catalogue.current(namespace)
         is_same = later is not None and (later.id, later.versions) == (collection.id, collection.versions)
         if is_same:
-            yield from _read(snapshot, collection.id, check)
-        with suppress(ZkvError):  # the client also closes a snapshot that nothing refers to, as after an error
-            yield CloseRequest(snapshot.number)
+            yield from _read(rows, collection.id, check)
+        yield from rows.close()
         if is_same:
             break
     return check
 
 
-def _read(snapshot: OpenSnapshot, prefix: bytes, check: "_Check") -> Steps[None]:
+def _read(rows: SnapshotRows, prefix: bytes, check: "_Check") -> Steps[None]:
     """Give the check all rows with the prefix, in order."""
-    end = after_prefix(prefix)
-    for place, pin in enumerate(snapshot.tables[TABLE][1]):
-        if pin.info.start >= end or b"" < pin.info.end <= prefix:
-            continue
-        reader = TableReader(snapshot, TABLE, place, headers=True)
-        while (request := reader.next_request()) is not None:
-            page: EntryPage = yield request
-            reader.add_page(page)
-            for entry in [entry for entry in page.entries if entry.key.startswith(prefix)]:
-                yield from check.add_row(entry.key, as_bytes(entry.value))
-            if page.entries and page.entries[-1].key >= end:
-                return
+    position: bytes | None = prefix
+    while position is not None:
+        request = requests.scan_page(prefix, after_prefix(prefix), limit=SCAN_PAGE_ROWS_MAX, position=position)
+        (page,) = yield from rows.answer([request])
+        for key, _, value in page.rows:
+            yield from check.add_row(key, value)
+        position = page.position
 
 
 class _Check:

@@ -1,8 +1,8 @@
 """The sizes of the store's pages, pieces, batches and caches.
 
 Read them at the time of use, as `limits.PAGE_ROWS`, because tests and the simulator make them small. The limits in the
-first section refuse a command or shorten a change event, and the limits of snapshots decide whether a large read shows
-one moment. No other limit changes a result.
+first section refuse a command or shorten a change event, and OLDER_PINS_BYTES_MAX can refuse a read.
+No other limit changes a result.
 """
 
 from zkv import limits
@@ -76,14 +76,10 @@ SAMPLE_ROWS = 100  # The size of a collection is estimated from this many rows.
 MOMENT_ROWS = 900  # a read that needs more documents or index entries is large: see `at_one_moment`
 MOMENT_BYTES = 16 * 1024 * 1024  # A read whose documents or index entries exceed this size is large too.
 MOMENT_ATTEMPTS = 16  # A small read is tried this many times before it takes a snapshot. It must be at least 1.
-# A large read takes at most this many rows from a snapshot, including skipped rows, or 20 times the rows that it needs.
-# Beyond that, a read that has not asked for a snapshot can mix old and new documents.
-SNAPSHOT_ROWS_MAX = 100_000
-SNAPSHOT_FACTOR = 20
-# A large read keeps at most this much of a snapshot's rows in memory. Beyond that, a read that has not asked for a
-# snapshot can mix old and new documents.
-SNAPSHOT_BYTES_MAX = 100 * 1024 * 1024
-SNAPSHOT_BLOCK_BYTES = 16 * 1024  # `readConcern: snapshot` reads this much from its temporary file at once.
+CONTENDED_READS = 16  # After a large read has needed a snapshot, so many reads of the same range begin on one.
+# During an upgrade, this limits the rows of one snapshot that stay in memory because nodes of release 0.4.0 send them
+# only once. A read that needs an earlier row again fails with ExceededMemoryLimit.
+OLDER_PINS_BYTES_MAX = 256 * 1024 * 1024
 VALIDATION_SLOTS = 65_536  # `validate` compares indexes with documents by this many checksums.
 VALIDATION_ENTRIES = 10_000  # `validate` keeps this many entries in memory to name the differences.
 RUN_BYTES = 16 * 1024 * 1024  # A change stream computes this much of a document's states from one stored state.
@@ -120,8 +116,6 @@ RECHECKED_BYTES = 16 * 1024  # A transaction checks this much of rows one by one
 REMEMBERED_KEY_BYTES = 8 * 1024
 # The first read asks for its reservation this many times. Then the attempt goes on without one.
 RESERVATION_REQUESTS = 3
-# A repeated transaction without writes takes this many rows from a snapshot, unless a reservation was too short.
-REPEATED_SNAPSHOT_ROWS = 10_000
 REPEATED_SNAPSHOTS = 8  # The repeated transactions of one client have this many snapshots at a time.
 REPEATED_SNAPSHOT_MS = 100  # Two snapshots of repeated transactions are at least this far apart.
 WASTED_SNAPSHOT_MS = 10_000  # After a snapshot that was of no use, the next one waits for this long.

@@ -98,7 +98,7 @@ def _count_entries(state: StoreState, matches: Matches, most: int | None, opened
     if plan is None:
         return None
     opened.indexes = plan.indexes
-    found = yield from at_one_moment(state, opened, partial(entries_in, state, plan, opened, most), ())
+    found = yield from at_one_moment(state, opened, partial(entries_in, state, plan, opened, most))
     yield from opened.check()
     matches.keys_counted = opened.keys_examined
     return found
@@ -112,7 +112,7 @@ def entries_in(state: StoreState, plan: Plan, opened: OpenCollection, most: int 
 
 def _total(state: StoreState, namespace: Namespace) -> Steps[int]:
     def read(opened: OpenCollection) -> Steps[int]:
-        return at_one_moment(state, opened, partial(_sum_of_counts, state, opened), (COUNT,))
+        return at_one_moment(state, opened, partial(_sum_of_counts, state, opened))
 
     return read_checked(state.catalogue, namespace, read, 0)
 

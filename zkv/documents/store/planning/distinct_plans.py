@@ -31,7 +31,7 @@ class _OneOfEach(NamedTuple):
     def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
         buckets = range(len(opened.collection.prefixes))
         sources = [CompleteSource(opened, DistinctSource(opened, one, self.scan, self.place)) for one in buckets]
-        return CombinedSource(sources, None, run_all, is_one_by_one=opened.is_in_key_order)
+        return CombinedSource(sources, None, run_all)
 
     def stage(self) -> Document:
         by = self.scan.by

@@ -131,7 +131,7 @@ class Plan(NamedTuple):
             ]
         if len(sources) == 1:
             return sources[0]
-        return CombinedSource(sources, order, run_all, is_one_by_one=opened.is_in_key_order and order is None)
+        return CombinedSource(sources, order, run_all)
 
     def entries(self, opened: OpenCollection, run_all: RunAll) -> list[IndexSource]:
         """Create a source of the `scans` for each bucket. Each document comes from only one of them."""

@@ -23,7 +23,6 @@ from zkv.documents.store.catalogue.index_library_versions import require_readabl
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.keys import DOCUMENT, PIECE
 from zkv.documents.store.layout.page_decoding import matching
 from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.requests import Steps
@@ -300,9 +299,9 @@ class Matches:
     def at_one_moment(self, consume: Callable[[], Steps[T]]) -> Steps[T]:
         """Run `consume`, which takes pages from the start of the query. Repeat it until these pages show one moment.
 
-        Returns the result of `consume`. A read that exceeds the limits of a snapshot can still mix several moments.
+        Returns the result of `consume`.
         """
-        return self._from_beginning(consume, (DOCUMENT, PIECE))
+        return self._from_beginning(consume, may_mix=False)
 
     def next_page(self, wanted: int | None = None) -> Steps[Sequence[Stored]]:
         """Return about `wanted` further documents. A `wanted` of None means that the caller will read all.
@@ -313,7 +312,7 @@ class Matches:
         if self.is_finished:
             return []
         if self._opened is None:
-            return (yield from self._from_beginning(partial(self._first_page, wanted), None))
+            return (yield from self._from_beginning(partial(self._first_page, wanted), may_mix=True))
         if self._is_repeatable:
             page = yield from self._page(self._needed(wanted))
         else:
@@ -328,13 +327,13 @@ class Matches:
         self._found += len(page)
         return page
 
-    def _from_beginning(self, consume: Callable[[], Steps[T]], kinds: Sequence[bytes] | None) -> Steps[T]:
+    def _from_beginning(self, consume: Callable[[], Steps[T]], *, may_mix: bool) -> Steps[T]:
         def attempt(opened: OpenCollection) -> Steps[list[T]]:
             self._begin(opened)
             return [(yield from opened.checked_once(consume()))]
 
         def read(opened: OpenCollection) -> Steps[list[T]]:
-            steps = at_one_moment(self._state, opened, partial(attempt, opened), kinds, self._needs_moment)
+            steps = at_one_moment(self._state, opened, partial(attempt, opened), self._needs_moment, may_mix=may_mix)
             if not self._list_plans(opened.collection):
                 return steps
             steps = self._after_opening(opened.collection, steps)
@@ -417,8 +416,6 @@ class Matches:
         assert contest is not None
         assert progress is not None
         assert opened is not None
-        if opened.is_in_key_order:  # the snapshot of `at_one_moment` keeps only the entries of the present plan
-            return False
         if not contest.is_due or not progress.can_resume or not (yield from self._probing(contest.review())):
             return False
         self._adopt(opened.collection, contest.leader, is_change=True)

@@ -8,39 +8,36 @@ The read first runs on the live table, and is checked afterwards. There are thre
 - Requests that no markers cover are sent a second time. If each gets the same answer, all answers held at once, between
   the two rounds. A row that comes and goes in between is not noticed. If an answer differs, a small read is repeated
   with the new answers.
-- If the answers still differ, the read is repeated on a snapshot.
+- If the answers still differ, the read is repeated on a snapshot of the collection's shards. After a large read has
+  needed one, the next reads with the same first request begin there.
 """
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
-from functools import partial
+from contextlib import closing
 from typing import Any, Final, TypeVar, cast
 
 from zkv.core.client.request import READ, SCAN, KeyRequest, Request
 from zkv.core.client.scan import ScanPage, ScanRow, ScanWindow
-from zkv.core.client.steps import Together, result_of
-from zkv.core.client.transactions.open_snapshot import OpenSnapshot
-from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest
-from zkv.documents.meter import tick
-from zkv.documents.store.capped.options import cap_of
+from zkv.core.client.steps import Together
+from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
+from zkv.documents.store.catalogue.catalogue import is_current
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.collection import index_row_keys
 from zkv.documents.store.layout.keys import (
     CATALOGUE,
     INDEXES,
     MARKERS,
-    ORDER,
     PIECE,
     SLASH,
     TABLE,
-    TOTALS,
     key_group_of,
     kind_of,
 )
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.snapshot_rows import SnapshotRows, TooCostly, cost_of
+from zkv.documents.store.reading.snapshot_rows import SnapshotRows
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection, OpenCollection
-from zkv.errors import SnapshotGone, ValueReplaced, ZkvError
+from zkv.errors import SnapshotGone, Unavailable, ZkvError
 
 T = TypeVar("T")
 Wanted = tuple[bytes, ...] | ScanWindow  # the keys of a read, or the page of a scan
@@ -49,39 +46,47 @@ Answerer = Callable[[Sequence[Request[Any]]], Steps[list[Any]]]
 _UNCHECKED_KINDS: Final = (INDEXES, PIECE)  # OpenCollection checks the first, and a piece never changes
 
 
+class _Contended(Exception):
+    """The read will probably meet a change, so it is cheaper on a snapshot."""
+
+
 def at_one_moment(
     state: StoreState,
     opened: OpenCollection,
     read: Callable[[], Steps[T]],
-    kinds: Sequence[bytes] | None,
     needs_check: Callable[[T], bool] = lambda _: True,
+    *,
+    may_mix: bool = False,
 ) -> Steps[T]:
     """Run `read`, and repeat it until all its requests show one moment. Returns its result.
 
-    `read` must be repeatable, and must read one collection by `requests.read_rows` and `scan_page`. `kinds` names the
-    kinds of rows that it reads beside index rows and the entries of `opened.indexes`; a snapshot keeps only these rows.
-    `needs_check` can accept a result without a check.
-
-    The result can mix several moments in two cases. One is a read that exceeds the limits of a snapshot. The other is a
-    `kinds` of None, with which only a small read is checked, and no snapshot is taken.
+    `read` must be repeatable, and must read one collection by `requests.read_rows` and `scan_page`.
+    `needs_check` can accept a result without a check. With `may_mix`, only a small read is checked and no snapshot is
+    taken, so the result can mix several moments.
     """
     if state.is_at_one_moment:
         return (yield from read())
-    record = _Record(state, opened, {}, may_look_ahead=kinds is not None)
+    record = _Record(state, opened, {}, may_look_ahead=not may_mix)
     for left in reversed(range(limits.MOMENT_ATTEMPTS)):
-        result = yield from _run(read(), record.answer)
+        try:
+            with closing(read()) as steps:
+                result = yield from _run(steps, record.answer)
+        except _Contended:
+            break
         record.remember_size()
-        if not needs_check(result) or (kinds is None and record.is_large) or (yield from record.is_one_moment()):
+        if not needs_check(result) or (may_mix and record.is_large) or (yield from record.is_one_moment()):
             return result
         if record.is_large or not left:
             break
         record = _Record(state, opened, record.new_answers)
-    cost_max = max(limits.SNAPSHOT_ROWS_MAX, limits.SNAPSHOT_FACTOR * record.cost)
-    if kinds is None or (yield from opened.documents()) > cost_max:
+    if may_mix:
         return result
-    with suppress(TooCostly):
-        return (yield from _on_snapshot(state, opened, read, kinds, cost_max))
-    return (yield from read())
+    prefix = opened.collection.id
+    rows = SnapshotRows((yield SnapshotRequest([TABLE], prefix=prefix)), prefix)
+    result = yield from _on_snapshot(rows, opened, read)
+    if rows.is_direct:
+        record.remember_change()
+    return result
 
 
 def _run(steps: Steps[T], answerer: Answerer) -> Steps[T]:
@@ -101,50 +106,22 @@ def _run(steps: Steps[T], answerer: Answerer) -> Steps[T]:
             answer = error
 
 
-def _on_snapshot(
-    state: StoreState, opened: OpenCollection, read: Callable[[], Steps[T]], kinds: Sequence[bytes], cost_max: int
-) -> Steps[T]:
-    snapshot: OpenSnapshot = yield SnapshotRequest([TABLE])
-    entries = [index.prefix for index in opened.indexes]
-    order = (TOTALS, ORDER) if cap_of(opened.collection) is not None else ()
-    rows = SnapshotRows(snapshot, opened.collection, [*kinds, *entries, *order], cost_max)
-    opened.is_in_key_order = True
+def _on_snapshot(rows: SnapshotRows, opened: OpenCollection, read: Callable[[], Steps[T]]) -> Steps[T]:
+    """Run the read, and close the snapshot. Raises ChangedCollection if the read must begin again."""
+    keys = index_row_keys(opened.collection.roots)
     try:
-        result = yield from _run(read(), partial(_answer_from, state, rows))
-    except (ZkvError, ChangedCollection, TooCostly) as error:
-        yield from _close(snapshot)
-        if isinstance(error, SnapshotGone):
-            raise ChangedCollection from None  # the read begins again
+        (found,) = yield from rows.answer([requests.read_rows(keys)])
+        if not all(is_current(opened.collection, bucket, found[key]) for bucket, key in enumerate(keys)):
+            raise ChangedCollection
+        opened.is_confirmed = True
+        result = yield from _run(read(), rows.answer)
+    except (ZkvError, ChangedCollection) as error:
+        yield from rows.close()
+        if isinstance(error, SnapshotGone | Unavailable):  # the node with a pin has restarted, or is down
+            raise ChangedCollection from None
         raise
-    finally:
-        opened.is_in_key_order = False
-    yield from _close(snapshot)
+    yield from rows.close()
     return result
-
-
-def _answer_from(state: StoreState, rows: SnapshotRows, batch: Sequence[Request[Any]]) -> Steps[list[Any]]:
-    tick()  # answers from memory must not keep other operations waiting
-    answers: list[Any] = []
-    for request in cast(Sequence[KeyRequest[Any]], batch):
-        items: Any = request.items
-        if request.kind == READ:
-            answers.append((yield from rows.read(items)))
-        else:
-            answers.append((yield from rows.scan(items[0]) if request.kind == SCAN else _kept_piece(request)))
-    return answers
-
-
-def _kept_piece(request: Request[T]) -> Steps[T]:
-    """Read a piece of a large value from the live table. Nodes keep such pieces while a snapshot is open."""
-    try:
-        return (yield from result_of(request))
-    except ValueReplaced as error:
-        raise SnapshotGone("another leader has deleted a large document of this snapshot") from error
-
-
-def _close(snapshot: OpenSnapshot) -> Steps[None]:
-    with suppress(ZkvError):  # the client also closes a snapshot that nothing refers to
-        yield CloseRequest(snapshot.number)
 
 
 class _Record:
@@ -184,11 +161,6 @@ class _Record:
         """Whether the read went on after it had exceeded limits.MOMENT_ROWS or limits.MOMENT_BYTES."""
         return self._markers is not None
 
-    @property
-    def cost(self) -> int:
-        """The cost of the rows that the attempt has read so far, in the unit of `cost_of`."""
-        return cost_of(self._scanned + self._read, self._bytes)
-
     def answer(self, batch: Sequence[Request[Any]]) -> Steps[list[Any]]:
         """Return the answers to the requests, and record them for `is_one_moment`.
 
@@ -202,6 +174,8 @@ class _Record:
         elif self._may_look_ahead and any(wanted):
             self._may_look_ahead = False
             self._first = wanted[0] if isinstance(wanted[0], ScanWindow) else None
+            if self._first is not None and self._state.large_reads.takes_snapshot(self._first):
+                raise _Contended
             if self._first in self._state.large_reads:
                 self._first_markers = yield from self._read_markers()
         answers = [self._known.pop(asked, None) if asked is not None else None for asked in wanted]
@@ -222,6 +196,11 @@ class _Record:
         """Record whether this read was large, for later reads that begin with the same scan."""
         if self._first is not None and (self.is_large or self._first_markers is not None):
             self._state.large_reads.learn(self._first, is_large=self.is_large)
+
+    def remember_change(self) -> None:
+        """If this read was large, record that it has needed a snapshot."""
+        if self._first is not None and self.is_large:
+            self._state.large_reads.learn(self._first, is_large=True, snapshots=limits.CONTENDED_READS)
 
     def _become_large(self) -> Steps[None]:
         if self._first_markers is None:

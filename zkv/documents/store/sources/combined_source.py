@@ -16,14 +16,10 @@ SortKey = Callable[[Document], Any]
 class CombinedSource:
     """A `Source` that reads several sources side by side.
 
-    With `sort_key`, each source must have that order, and their documents are merged into it. With `is_one_by_one`, a
-    source is read only after the sources before it are finished.
+    With `sort_key`, each source must have that order, and their documents are merged into it.
     """
 
-    def __init__(
-        self, sources: Sequence[Source], sort_key: SortKey | None, run_all: RunAll, *, is_one_by_one: bool
-    ) -> None:
-        self._at_once = 1 if is_one_by_one else len(sources)
+    def __init__(self, sources: Sequence[Source], sort_key: SortKey | None, run_all: RunAll) -> None:
         self.is_finished = False
         self._sources = sources
         self._sort_key = sort_key
@@ -32,7 +28,7 @@ class CombinedSource:
 
     def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
         """Read a page from each source that needs one, and return the documents that are ready."""
-        yield from self._read(limit if self._sort_key is not None else limit // self._at_once + 1)
+        yield from self._read(limit if self._sort_key is not None else limit // len(self._sources) + 1)
         found = self._merged(self._sort_key) if self._sort_key is not None else self._all()
         self.is_finished = all(source.is_finished for source in self._sources) and not any(self._pages)
         return found
@@ -42,7 +38,7 @@ class CombinedSource:
         while True:
             empty = [
                 place for place, source in enumerate(self._sources) if not self._pages[place] and not source.is_finished
-            ][: self._at_once]
+            ]
             if not empty:
                 return
             pages = yield from self._run_all([self._sources[place].next_page(limit) for place in empty])

@@ -35,7 +35,6 @@ class OpenCollection:
 
     - `indexes`: the indexes that the read uses.
     - `is_confirmed`: the collection was current at some moment of the read.
-    - `is_in_key_order`: the read is on a snapshot, where it is cheaper to take one bucket after the other.
     - `keys_examined`: the number of index entries that were read.
     - `passed`: the number of documents that a source has read but not returned.
     - `needs_moment`: a source sets it to False if its pages need not show one moment.
@@ -47,7 +46,6 @@ class OpenCollection:
         "collection",
         "indexes",
         "is_confirmed",
-        "is_in_key_order",
         "keys_examined",
         "needs_moment",
         "passed",
@@ -60,7 +58,6 @@ class OpenCollection:
         self.passed = 0
         self.is_confirmed = False
         self.needs_moment = True
-        self.is_in_key_order = False
         self._catalogue = catalogue
         self._unchecked: set[int] | None = None  # within `checked_once`: the buckets of pages that wait for their check
 

@@ -3,7 +3,7 @@
 The attempt reserves each row and range just before it reads them, so it delays other writes no longer than it must.
 Rows that an earlier attempt has written are reserved exclusively, so their writers form a queue. Several such documents
 are reserved before the first read, so that the attempt does not begin and then lose one to an older transaction. If no
-attempt has written, the transaction reads a snapshot instead, where that costs little. Neither way changes what the
+attempt has written, the transaction reads a snapshot instead, if it gets a permit. Neither way changes what the
 commit checks: see rule 74 in docs/internals/rules/transactions.md.
 """
 
@@ -20,13 +20,11 @@ from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
-from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.document_snapshot import DocumentSnapshot
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, TABLE, is_in_bucket, kind_of
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.snapshot_rows import TooCostly
 from zkv.errors import Conflict, ZkvError
 from zkv.limits import BATCH_OPERATIONS_MAX, RESERVATION_MS
 
@@ -56,13 +54,11 @@ class History(NamedTuple):
 class Repetition(NamedTuple):
     """What a caller passes to begin a transaction that repeats a failed one.
 
-    `reservation` creates a new reservation, which has the age of the first attempt. `disk` takes the file of a
-    snapshot; None means the store's disk.
+    `reservation` creates a new reservation, which has the age of the first attempt.
     """
 
     history: History
     reservation: Callable[[], Reservation | None]
-    disk: Disk | None = None
 
 
 class RepeatedAttempt:
@@ -72,9 +68,7 @@ class RepeatedAttempt:
     `release` at the end.
     """
 
-    def __init__(
-        self, state: StoreState, repetition: Repetition, snapshot_of: Callable[[float], DocumentSnapshot]
-    ) -> None:
+    def __init__(self, state: StoreState, repetition: Repetition, snapshot: DocumentSnapshot) -> None:
         self._state = state
         self._history = history = repetition.history
         self._written = set(history.written)
@@ -88,7 +82,7 @@ class RepeatedAttempt:
         self._snapshot: DocumentSnapshot | None = None
         may_read_snapshot = not (history.has_written or history.has_snapshot_failed)
         if may_read_snapshot and state.snapshot_permits.take(self, self._now_ms(), is_needed=history.has_outlasted):
-            self._snapshot = snapshot_of(float("inf") if history.has_outlasted else limits.REPEATED_SNAPSHOT_ROWS)
+            self._snapshot = snapshot
 
     @property
     def is_on_snapshot(self) -> bool:
@@ -144,14 +138,13 @@ class RepeatedAttempt:
     def _from_snapshot(self, snapshot: DocumentSnapshot, request: KeyRequest[Any]) -> Steps[Any]:
         """Answer a read from the snapshot. If even the first read fails, give up the snapshot and return None.
 
-        A later failure is raised: as Conflict if the snapshot is gone or too costly. Each failure delays further
-        snapshots.
+        A later failure is raised: as Conflict if the snapshot is gone. Each failure delays further snapshots.
         """
         try:
             return (yield from snapshot.within(result_of(request)))
-        except (TooCostly, ZkvError) as error:
+        except ZkvError as error:
             self._state.snapshot_permits.wasted(self._now_ms())
-            if self._has_read and isinstance(error, TooCostly | DocumentError):
+            if self._has_read and isinstance(error, DocumentError):
                 raise Conflict("the snapshot cannot answer a further read") from error
             if self._has_read:
                 raise

@@ -3,7 +3,6 @@
 Each command names its transaction by a session id and a number.
 """
 
-from functools import partial
 from typing import Final
 
 from zkv.core.access.rules import Right
@@ -31,8 +30,7 @@ async def run_in_transaction(call: Call) -> Reply:
         raise DocumentError(what, Code.OperationNotSupportedInTransaction)
     transactions, retry = call.gateway.transactions, call.retry_id
     if call.command.get("startTransaction"):
-        disk = partial(call.gateway.new_file, call.peer, call.peer.login, call.authority)
-        transactions.begin(retry, call.owner, call.gateway.store, disk)
+        transactions.begin(retry, call.owner, call.gateway.store)
     opened = await transactions.enter(retry)
     call.transaction = opened.documents
     has_failed = True

@@ -42,6 +42,7 @@ nav:
       - guides/ttl-and-locks.md
       - guides/caching.md
       - guides/queues.md
+      - guides/workers.md
       - guides/changefeeds.md
       - guides/documents.md
       - guides/document-queries.md

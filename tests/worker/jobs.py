@@ -5,13 +5,13 @@ import os
 import re
 import subprocess
 import sys
-from dataclasses import dataclass
+
+from pydantic import BaseModel
 
 import zkv
 
 
-@dataclass
-class Order:
+class Order(BaseModel):
     """`name` is the prefix of the job's keys."""
 
     name: str

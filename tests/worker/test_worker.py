@@ -35,7 +35,7 @@ class Site:
 
     def put(self, **actions: str) -> None:
         for name, action in actions.items():
-            self.queue.put(Order(f"{self.name}/{name}", action))
+            self.queue.put(Order(name=f"{self.name}/{name}", action=action))
 
     def wait(self, *keys: str) -> None:
         for key in keys:
@@ -164,6 +164,7 @@ def test_worker_outlasts_outages_at_its_start_and_later(site: Site) -> None:
     site.wait("a/done")
     for name in names:
         site.cluster.kill(name)
+    logged(worker, "can be claimed")
     site.cluster.start(*names)
     queue.put(f"{site.name}/b")
     site.wait("b/done")

@@ -42,3 +42,25 @@ def test_contention_ends_as_conflict_that_names_the_document(zkv_cluster: Cluste
             shop.transact(buy, timeout_s=0.5)
         assert (raised.value.code, raised.value.effect) == (112, "none")
         assert shop.products.find_one()["stock"] == 1
+
+
+@pytest.mark.release
+def test_rows_and_documents_wait_in_one_line(zkv_cluster: Cluster) -> None:
+    attempts = []
+
+    async def main() -> None:
+        async def buy(txn: zkv.AsyncTransaction) -> None:
+            attempts.append(txn)
+            txn.put("sold", str(int(await txn.get("sold") or 0) + 1))
+            await products.within(txn).update_one({"_id": 1}, {"$inc": {"stock": -1}})
+            await mail.put("sold", txn=txn)
+
+        async with await zkv.connect_async(zkv_cluster.address) as client:
+            products, mail = client.documents("joined").products, client.queue("joined")
+            await products.insert_one({"_id": 1, "stock": 16})
+            await asyncio.gather(*[client.transact(buy, timeout_s=60) for _ in range(16)])
+            assert (await products.distinct("stock"), await client.get("sold")) == ([0], b"16")
+            assert (await mail.counts()).ready == 16
+
+    asyncio.run(main())
+    assert len(attempts) <= 6 * 16

@@ -28,6 +28,14 @@ FAULTS = (
         include=("crossed", "documents"),
     ),
     Mutant(
+        "documents are no read of their transaction",
+        "41",
+        "the exception of a transaction rests on a row and documents of two moments",
+        (Edit("zkv/core/client/transactions/transaction.py", " + (self.joined is not None) <=", " <="),),
+        seeds=10,
+        include=("crossed", "documents"),
+    ),
+    Mutant(
         "pages of an evicted key count in the quota",
         "53",
         "a database without keys stays full",

@@ -9,8 +9,9 @@ that has changed is read again.
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from itertools import accumulate, takewhile
-from typing import Final, NamedTuple, cast
+from typing import Final, cast
 
 from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
@@ -19,7 +20,6 @@ from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.collation.icu_limits import on_indexed_texts
 from zkv.documents.errors import DocumentError
-from zkv.documents.meter import each
 from zkv.documents.store.catalogue.catalogue import check, incomplete, index_rows, name_rows
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds.build_leases import BuildLease
@@ -28,6 +28,7 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.keys import BUILD, COUNT, DOCUMENT, INDEX_NUMBER_BYTES, index_number_bytes
+from zkv.documents.store.layout.page_decoding import decoded_page
 from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.piece_headers import has_header
 from zkv.documents.store.layout.requests import Steps
@@ -41,7 +42,8 @@ from zkv.errors import Conflict
 _CHECK_BYTES: Final = 100  # of the condition on a document, beside its encoded `_id`
 
 
-class _Indexed(NamedTuple):
+@dataclass(slots=True)
+class _Indexed:
     """A document as it was read, and the operations that store its entries."""
 
     stored: Stored
@@ -239,7 +241,8 @@ class Backfill:
             return part
         owners = yield from self._owners([entry.key for one in part for entry in one.entries])
         found: list[_Indexed] = []
-        for stored, some in part:
+        for indexed in part:
+            stored, some = indexed.stored, indexed.entries
             taken = [entry.key for entry in some if owners.get(entry.key, stored.encoded_id) != stored.encoded_id]
             if taken:
                 # An owner among the documents before counts only when its entry is stored.
@@ -256,10 +259,8 @@ class Backfill:
         count = size = 0
         index = self._index
         prefix = self.collection.entry_prefix(self._bucket, index)
-        for stored in each(page):
+        for stored, document in zip(page, decoded_page(page, None), strict=True):
             encoded = stored.encoded_id
-            document = stored.document
-            stored.forget_document()
             if (scalar := scalar_entry(index, document)) is not None:
                 some = [put_entry(prefix, index, scalar, encoded)]
             else:

@@ -123,7 +123,7 @@ def test_housekeeping_finishes_a_build_although_expiry_fails(
     monkeypatch.setattr(store_limits, "LEASE_MS", 1)
     monkeypatch.setattr(limits, "HOUSEKEEPING_S", 0)
     monkeypatch.setattr(ReplicaSet, "is_primary", True)
-    monkeypatch.setattr(DocumentStore, "expire", lambda _: fail())
+    monkeypatch.setattr(DocumentStore, "expire", lambda *_: fail())
     assert cluster.command(INDEX, maxTimeMS=3_000)["code"] == Code.MaxTimeMSExpired
 
     async def keep_house() -> None:

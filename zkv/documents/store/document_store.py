@@ -21,6 +21,7 @@ from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.index_usage import Reads
 from zkv.documents.store.catalogue.plan_cache import RecentPlans
 from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentConflicts, RecentDocuments, RecentEntries
+from zkv.documents.store.catalogue.rotation import Rotation
 from zkv.documents.store.catalogue.sample_segments import RecentSegments
 from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
 from zkv.documents.store.catalogue.state import StoreState
@@ -46,6 +47,7 @@ from zkv.documents.store.operations import (
     view_reads,
 )
 from zkv.documents.store.operations.collection_restores import CollectionRestore, SavedCollection
+from zkv.documents.store.operations.expiry_schedule import ExpirySchedule
 from zkv.documents.store.operations.explanations import Verbosity, query_of
 from zkv.documents.store.operations.view_reads import Aggregation, CursorOrView, only_result, or_view, query_on
 from zkv.documents.store.planning.candidate_plans import single_id
@@ -347,9 +349,9 @@ class DocumentStore:
         of_query = query_on(self._state, query, let)._replace(verbosity=verbosity)
         return (yield from or_view(namespace, found, lambda view: only_result(of_query.on_view(view))))
 
-    def expire(self) -> Steps[int]:
-        """Delete the documents whose time in a TTL index has passed. Returns their number."""
-        return (yield from housekeeping.expire(self._in_background()))
+    def expire(self, schedule: ExpirySchedule | None = None) -> Steps[int]:
+        """Run the next round of `schedule`, or the first of a new one. Returns the number of deleted documents."""
+        return (yield from (schedule or ExpirySchedule()).run_round(self._in_background()))
 
     def create_collection(
         self, namespace: Namespace, options: Mapping[str, Any] = _EMPTY, *, is_sharded: bool = False
@@ -443,23 +445,24 @@ class DocumentStore:
         """The indexes of a collection, as `listIndexes` returns them."""
         return (yield from collection_commands.list_indexes(self._state, namespace))
 
-    def finish_builds(self, namespace: Namespace | None = None) -> Steps[None]:
+    def finish_builds(self, namespace: Namespace | None = None, *, rotation: Rotation | None = None) -> Steps[None]:
         """Finish or roll back the index builds of a collection that no client works on.
 
-        Without a `namespace`, this covers all collections, and also rebuilds their indexes that need a newer library.
+        Without a `namespace`, this covers all collections or the next ones of `rotation`. It then also rebuilds their
+        indexes that need a newer library.
         """
         if namespace is None:
-            yield from housekeeping.finish_builds(self._in_background())
+            yield from housekeeping.finish_builds(self._in_background(), rotation)
         elif not self._state.is_in_transaction and (found := (yield from self._state.catalogue.current(namespace))):
             yield from builds.finish_builds(self._state, found)
 
-    def collect_garbage(self) -> Steps[None]:
+    def collect_garbage(self, rotation: Rotation | None = None) -> Steps[None]:
         """Finish abandoned drops, roll back abandoned `$out` stages and writes, and delete all dropped rows.
 
         In a transaction, this does nothing.
         """
         if not self._state.is_in_transaction:
-            yield from housekeeping.collect_garbage(self._in_background())
+            yield from housekeeping.collect_garbage(self._in_background(), rotation)
 
     def _in_background(self) -> StoreState:
         """Return the state for work that belongs to no command, see `Clock.for_background`."""

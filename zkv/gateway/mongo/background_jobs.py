@@ -3,9 +3,13 @@
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import partial
 
 from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
+from zkv.documents.store.catalogue.rotation import Rotation
+from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.operations.expiry_schedule import ExpirySchedule
 from zkv.errors import ZkvError
 from zkv.gateway import client_log
 from zkv.gateway.background import keep_running
@@ -23,12 +27,13 @@ async def keep_tidy(gateway: Gateway) -> None:
     job has its own loop, so that a slow or failing job does not delay the others.
     """
     store = gateway.store.acting_for(ALL_RIGHTS)
+    builds, outputs = Rotation(limits.TIDIED_COLLECTIONS), Rotation(limits.TIDIED_COLLECTIONS)
     await asyncio.gather(
         keep_running("mongo", lambda: _end_idle(gateway)),
-        _repeat(gateway, store.expire, "delete expired documents"),
-        _repeat(gateway, store.finish_builds, "finish an index build"),
+        _repeat(gateway, partial(store.expire, ExpirySchedule()), "delete expired documents"),
+        _repeat(gateway, partial(store.finish_builds, rotation=builds), "finish an index build"),
         _repeat(gateway, store.cut_oversized, "cut a large collection"),
-        _repeat(gateway, store.collect_garbage, "delete what was dropped"),
+        _repeat(gateway, partial(store.collect_garbage, outputs), "delete what was dropped"),
         keep_running("mongo", lambda: _learn_of_streams(gateway)),
     )
 

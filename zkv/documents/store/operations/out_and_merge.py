@@ -87,12 +87,12 @@ def replace_collection(state: StoreState, target: Namespace, results: Iterator[D
     yield from delete_some(state, [replaced.id] if replaced is not None else [])
 
 
-def drop_abandoned_outputs(state: StoreState) -> Steps[None]:
-    """Drop the temporary collections of `$out` and of restores whose lease has expired.
+def drop_abandoned_outputs(state: StoreState, names: Steps[list[Collection]]) -> Steps[None]:
+    """Among `names`, drop the temporary collections of `$out` and of restores whose lease has expired.
 
     Those of release 0.2.0 have no lease, and are dropped when they are a day old.
     """
-    yield from each([_drop_abandoned(state, one.namespace) for one in (yield from state.catalogue.all_names())])
+    yield from each([_drop_abandoned(state, one.namespace) for one in (yield from names)])
 
 
 def merge(state: StoreState, target: Namespace, output: Output, results: Iterator[Document]) -> Steps[None]:

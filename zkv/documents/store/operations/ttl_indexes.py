@@ -2,18 +2,23 @@
 
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from math import inf
+from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 
+from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.collation import SIMPLE
 from zkv.documents.collation.icu_limits import on_indexed_texts
 from zkv.documents.collation.scopes import steps_through
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection, Index
-from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.requests import Steps, first_page
 from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.writing.update_delete_many import modify_all
+from zkv.documents.values import encode_key
+
+_EARLIEST_MS: Final = -(2**63)
 
 
 class _IndexChanged(Exception):
@@ -37,6 +42,32 @@ def expire(state: StoreState, collection: Collection) -> Steps[int]:
     return deleted
 
 
+def first_expiry_ms(state: StoreState, collection: Collection) -> Steps[float]:
+    """Return when the first document expires, from the earliest date in each TTL index. Without one, it is infinite."""
+    lookups = [
+        _first_expiry_ms(prefix, index)
+        for index in filter(_has_ttl, collection.ready_indexes)
+        for prefix in sorted({collection.entry_prefix(bucket, index) for bucket in range(len(collection.prefixes))})
+    ]
+    return min((yield from state.run_all(lookups)), default=inf)
+
+
+def _first_expiry_ms(prefix: bytes, index: Index) -> Steps[float]:
+    """An encoded date is the byte of its type and an integer. So two of them differ by their milliseconds."""
+    ((_, descending),) = index.fields
+    earliest = encode_key(DatetimeMS(_EARLIEST_MS), descending=descending)
+    dates = prefix + earliest[:1]
+    page = yield from first_page(dates, after_prefix(dates), limit=1, reverse=descending)
+    if not page.rows:
+        return inf
+    found = page.rows[0][0][len(prefix) : len(prefix) + len(earliest)]
+    return _EARLIEST_MS + abs(int.from_bytes(found, "big") - int.from_bytes(earliest, "big")) + _ttl_ms(index)
+
+
+def _ttl_ms(index: Index) -> int:
+    return round(float(index.options["expireAfterSeconds"]) * 1_000)
+
+
 def _has_ttl(index: Index) -> bool:
     return index.options.get("expireAfterSeconds") is not None and not index.kind  # a location is no date
 
@@ -50,7 +81,7 @@ def _require_index(before: Collection, index: Index, collection: Collection | No
 def _expired(index: Index, now_ms: int) -> Query:
     """Build the query for the documents in this TTL index whose date is at least `expireAfterSeconds` old."""
     ((path, _),) = index.fields
-    limit_ms = now_ms - round(index.options["expireAfterSeconds"] * 1_000)
+    limit_ms = now_ms - _ttl_ms(index)
     given: dict[str, Any] = dict(index.partial_filter or {})
     if path in given:
         given["$and"] = [{path: given.pop(path)}, *given.get("$and", ())]

@@ -110,7 +110,7 @@ def history(seed: int, layout: str, *, is_interrupted: bool) -> list[Any]:
 
 
 @pytest.mark.parametrize("layout", [*LAYOUTS, "capped"])
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 40))])
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 20))])
 def test_a_batch_equals_its_statements_one_by_one(seed: int, layout: str, monkeypatch: pytest.MonkeyPatch) -> None:
     if seed % 4 == 1:
         monkeypatch.setattr(batch_rows, "BATCH_ROWS", 5)

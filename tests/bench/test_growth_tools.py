@@ -20,6 +20,7 @@ SMALL = {
     "hit_rate": ("redis-server --keys 10000", ""),
     "joins": ("--nodes 4 --rows 20000 --rate 500", ""),
     "large_collections": ("--elements 10000 --commands 20", "."),
+    "large_shard": ("DIRECTORY --documents 5000 --document-bytes 20000", "longest"),
     "large_transaction": ("--puts 5000", r"\d m?s\b"),
     "large_value": ("--mib 8", r"\d ms\b"),
     "life": ("DIRECTORY --rows 20000 --scale 0.05", ""),

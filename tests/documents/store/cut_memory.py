@@ -10,12 +10,21 @@ from zkv.core.client.request import WATCH, CommitRequest, KeyRequest, Request
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds
 from zkv.core.client.several_shards import SeveralShards
 from zkv.core.protocol.messages import SplitTable
-from zkv.core.shard.atomic_batch import ExtendTtl
+from zkv.core.shard.atomic_batch import CheckNoHistory, ExtendTtl
 from zkv.core.shardmap.messages import Partitioner
 
 
 class CutMemory(MemoryStore):
     """`cuts` are the borders of the shards."""
+
+    keeps_changes = False
+
+    def read_changes(self, feed: Any, *, is_start: bool) -> Any:
+        self.keeps_changes = True
+        return super().read_changes(feed, is_start=is_start)
+
+    def apply(self, operation: Any) -> object:
+        return 0 if isinstance(operation, CheckNoHistory) and not self.keeps_changes else super().apply(operation)
 
     def administer(self, command: object) -> Any:
         if isinstance(command, SplitTable):

@@ -12,6 +12,7 @@ from tests.documents.store.change_streams import events, kinds, watch
 from tests.documents.store.cut_memory import CutMemory
 from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
+from zkv.core.client.request import CommitRequest
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
@@ -144,6 +145,8 @@ def test_a_unique_index_spans_all_buckets_also_after_out(shop: Shop) -> None:
 def test_a_restored_collection_has_its_root_at_all_versions(shop: Shop) -> None:
     spread(shop)
     pay(shop, 1)
+    watch(shop)
+    pay(shop, 0)
     saved = [SavedRow(key, value) for key, (_, value) in shop.memory.rows.items() if is_restored_last(TABLE, key)]
     assert {COPIES, HAS_ROOT} <= {kind_of(row.key) for row in saved}
     for row in saved:
@@ -256,3 +259,20 @@ def test_documents_count_twice_in_a_transaction_after_a_cut(shop: Shop, monkeypa
     with pytest.raises(DocumentError) as refused:
         commit(31)
     assert (refused.value.code, refused.value.effect) == (Code.TransactionTooLarge, "none")
+
+
+def test_writes_have_copies_only_once_a_stream_begins(shop: Shop) -> None:
+    spread(shop)
+    pay(shop, 1)
+    assert COPIES not in map(kind_of, shop.memory.keys)
+    streams = []
+
+    def begin_just_before_the_commit(request: object) -> None:
+        if isinstance(request, CommitRequest):
+            shop.memory.before = lambda request: None
+            streams.append(watch(shop))
+
+    shop.memory.before = begin_just_before_the_commit
+    pay(shop, 2)
+    pay(shop, 3)
+    assert [event["documentKey"]["_id"] for event in events(shop, streams[0])] == [2, 3]

@@ -60,14 +60,14 @@ class RecentEntries:
 
 
 class RecentConflicts:
-    """The searches whose commits have had a conflict in the last TURNS_MS, by the keys that they reserve."""
+    """When commits last had a conflict, by the key that their search reserves or that of their `optional_copies`."""
 
     def __init__(self) -> None:
         self._times_ms: dict[bytes, int] = {}
 
-    def has(self, key: bytes, now_ms: int) -> bool:
-        """Whether the search has had a recent conflict."""
-        return 0 <= now_ms - self._times_ms.get(key, -limits.TURNS_MS) < limits.TURNS_MS
+    def has(self, key: bytes, now_ms: int, within_ms: int = 0) -> bool:
+        """Whether the key has had a conflict within this time, by default TURNS_MS."""
+        return key in self._times_ms and 0 <= now_ms - self._times_ms[key] < (within_ms or limits.TURNS_MS)
 
     def add(self, key: bytes, now_ms: int) -> None:
         """Remember a conflict. Above CACHED_LOOKUPS searches, all others are forgotten."""

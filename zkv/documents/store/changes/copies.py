@@ -3,6 +3,7 @@
 The shards of a cut bucket have no common order of changes, but its bucket root lies in one shard and has one. So each
 write also copies its documents into the root, and change streams read them there. The last copy of each write goes to
 the same key. So a write waits until a large transaction before it has applied all of its copies.
+`writing.optional_copies` leaves them out while the shard of the root keeps no changes.
 
 `journal` writes copies too, in any bucket: for the states of a document that the same commit replaces again.
 """

@@ -21,7 +21,6 @@ from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge
 from zkv.documents.store.capped.options import Cap, cap_of, refuse_in_transaction
 from zkv.documents.store.catalogue.catalogue import check, is_current
 from zkv.documents.store.catalogue.state import StoreState, attempts
-from zkv.documents.store.changes.copies import copy_rows
 from zkv.documents.store.changes.descriptions import commit_fields
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -39,6 +38,7 @@ from zkv.documents.store.layout.retryable_writes import (
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
 from zkv.documents.store.writing.capped_writes import capped_write, in_queue
+from zkv.documents.store.writing.optional_copies import written_with_roots
 from zkv.documents.store.writing.pending_pieces import discard_pieces, keep_pieces
 from zkv.documents.store.writing.reservation_after_conflicts import Contention
 from zkv.documents.store.writing.retries_after_drop import read_former, without_collection
@@ -356,8 +356,10 @@ def commit(
         if any(item.write.must_end or not item.write.is_newest for item in recorded):
             yield from discard_pieces(state, marks)
             return CommitStatus.OUTDATED
-        copies = copy_rows(batch) if collection.has_roots and not state.is_in_transaction else ()
-        outcome = yield from requests.written([*batch, *copies] if copies else batch, in_parts=in_parts)
+        if collection.has_roots and not state.is_in_transaction:
+            outcome = yield from written_with_roots(state, batch, in_parts=in_parts)
+        else:
+            outcome = yield from requests.written(batch, in_parts=in_parts)
     except SeveralShards as error:
         if is_cut or error.effect != "none":
             raise

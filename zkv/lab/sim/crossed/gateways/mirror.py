@@ -2,6 +2,9 @@
 
 The mirror must become equal to the collection, and must have seen the message that each committed transaction has
 inserted and deleted. After a drop, the client begins with another collection.
+
+A shard that keeps changes deletes no range at once, and needs the copies of all writes. So in some seeds the client
+first fills and drops collections, and opens its stream late.
 """
 
 from collections.abc import Iterator
@@ -24,6 +27,7 @@ from zkv.lab.sim.crossed.scene import Scene
 _IMAGES: Final = {"fullDocument": "whenAvailable", "fullDocumentBeforeChange": "whenAvailable"}
 _PADDING: Final = "p" * 40  # it makes the difference of a pipeline smaller than the document
 _JOINED: Final = "joined-"  # begins the messages of the Python client, whose transactions have no number
+_LATE_SEEDS: Final = 0.4
 _WAIT_MS: Final = 100
 _LAST_WAIT_MS: Final = 2_000
 _EMPTY_WAITS_MAX: Final = 10
@@ -36,6 +40,8 @@ class Mirror:
         self._load = load
         self._scene = scene
         self._rng = load.rng
+        draws = scene.world.rng("late mirror")
+        self._drops_left = draws.randint(3, 20) if draws.random() < _LATE_SEEDS else 0
         self._number = 0
         self._since_ns = 0
         self._token: Document | None = None  # None: there is no collection to follow
@@ -48,7 +54,12 @@ class Mirror:
         return f"mirrored{self._number}"
 
     async def begin(self) -> None:
-        """Create the next collection, and open its stream."""
+        """Create the next collection, and open its stream. While drops are left, do one of them instead."""
+        if self._drops_left:
+            self._drops_left, self._since_ns = self._drops_left - 1, self._scene.now_ns()
+            await self._load.write({"insert": "dropped", "documents": [{"_id": self._load.unique()} for _ in range(8)]})
+            await self._load.command({"drop": "dropped"})
+            return
         self._number, self._since_ns = self._number + 1, self._scene.now_ns()
         self._token, self._copy, self._sent = None, {}, set()
         await self._load.command({"create": self._name, "changeStreamPreAndPostImages": {"enabled": True}})

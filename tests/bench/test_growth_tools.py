@@ -24,6 +24,7 @@ SMALL = {
     "large_transaction": ("--puts 5000", r"\d m?s\b"),
     "large_value": ("--mib 8", r"\d ms\b"),
     "life": ("DIRECTORY --rows 20000 --scale 0.05", ""),
+    "many_collections": ("--collections 100", "growth"),
     "million_documents": ("mongod . --documents 2500 --baseline 1250", " over "),
     "mongodb_import": ("mongod --documents 20000", ""),
     "pipelines": ("--mb 5", ""),

@@ -37,6 +37,7 @@ nav:
       - start/tour.es.md
   - Guides:
       - guides/python.md
+      - guides/shop.md
       - guides/tables.md
       - guides/transactions.md
       - guides/ttl-and-locks.md

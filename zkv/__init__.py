@@ -79,6 +79,7 @@ if TYPE_CHECKING:
     from zkv.core.shardmap.messages import MapSnapshot
     from zkv.documents.errors import DocumentError, UnsupportedArgument
     from zkv.documents.methods import DeleteResult, InsertManyResult, InsertOneResult, UpdateResult
+    from zkv.testing.local_node import LocalClient, start_local
 
 __version__ = "0.5.0"
 
@@ -133,6 +134,7 @@ __all__ = [
     "LazyClient",
     "Lease",
     "LeaseLost",
+    "LocalClient",
     "Lock",
     "MapSnapshot",
     "Memoized",
@@ -179,6 +181,7 @@ __all__ = [
     "requests",
     "spread",
     "spread_splits",
+    "start_local",
 ]
 
 _OPERATIONS: Final = "zkv.core.client.operations"
@@ -219,6 +222,7 @@ _NAMES: Final = {
     "zkv.core.shardmap.messages": ("MapSnapshot",),
     "zkv.documents.errors": ("DocumentError", "UnsupportedArgument"),
     "zkv.documents.methods": ("DeleteResult", "InsertManyResult", "InsertOneResult", "UpdateResult"),
+    "zkv.testing.local_node": ("LocalClient", "start_local"),
 }
 _LAZY: Final = {name: (module, name) for module, names in _NAMES.items() for name in names}
 _LAZY.update(Entry=(_OPERATIONS, "VersionedValue"), requests=(_OPERATIONS, ""))  # "" stands for the module itself

@@ -139,9 +139,9 @@ def _own_bases(kind: type) -> list[type]:
 
 
 def _members(kind: type) -> dict[str, Any]:
-    """The public methods and properties, also inherited ones. A lazy client does not repeat those of its base."""
+    """The public methods and properties, also inherited ones. A lazy or local client omits those of its base."""
     found: dict[str, Any] = {}
-    for base in [kind] if kind in (zkv.LazyClient, zkv.AsyncLazyClient) else _own_bases(kind):
+    for base in [kind] if kind in (zkv.LazyClient, zkv.AsyncLazyClient, zkv.LocalClient) else _own_bases(kind):
         for name, member in vars(base).items():
             member = getattr(member, "__func__", member)
             if not name.startswith("_") and (inspect.isfunction(member) or isinstance(member, property)):

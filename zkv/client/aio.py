@@ -118,6 +118,8 @@ class AsyncClient:
 
     _cache = NO_CACHE  # also in a subclass that shares the connections, and checks rights in `ask`
 
+    _connection = 0  # a lazy client counts its connections
+
     def __init__(
         self, *addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, keys: KeyFile = None, cache: int = 0
     ) -> None:
@@ -281,7 +283,8 @@ class AsyncClient:
         max_attempts: int = 5,
         backoff_s: Duration = 1,
     ) -> AsyncQueue[Any]:
-        return AsyncQueue(self.ask, work_queue(name, table, codec, policy_of(lease_s, max_attempts, backoff_s)))
+        policy = policy_of(lease_s, max_attempts, backoff_s)
+        return AsyncQueue(self.ask, work_queue(name, table, codec, policy, lambda: self._connection))
 
     def lock(
         self, name: Bytes, ttl_s: Duration = 10, wait_s: Duration | None = 60, *, table: str = "default"

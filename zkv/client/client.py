@@ -95,6 +95,8 @@ class Client:
     Unfinished futures, locks, leases, iterators, snapshots and transactions of the parent raise Forked there.
     """
 
+    _connection = 0  # a lazy client counts its connections
+
     def __init__(
         self, *addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, keys: KeyFile = None, cache: int = 0
     ) -> None:
@@ -311,7 +313,8 @@ class Client:
         - `max_attempts`: after this many failed attempts, a job becomes a dead letter.
         - `backoff_s`: the delay before a job's second attempt. It doubles with each further attempt.
         """
-        return Queue(self.ask, work_queue(name, table, codec, policy_of(lease_s, max_attempts, backoff_s)))
+        policy = policy_of(lease_s, max_attempts, backoff_s)
+        return Queue(self.ask, work_queue(name, table, codec, policy, lambda: self._connection))
 
     def lock(self, name: Bytes, ttl_s: Duration = 10, wait_s: Duration | None = 60, *, table: str = "default") -> Lock:
         """Return a lock that all clients of the cluster share: `with client.lock("jobs/nightly") as lock: ...`.

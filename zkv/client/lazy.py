@@ -2,6 +2,7 @@
 
 import asyncio
 from functools import partial
+from weakref import WeakSet
 
 from zkv.client import guards
 from zkv.client.aio import AsyncClient
@@ -13,6 +14,8 @@ from zkv.client.io_thread import IoThread
 from zkv.client.socket_loop import open_sockets
 from zkv.core.client.durations import Duration
 from zkv.errors import InvalidRequest
+
+_clients: "WeakSet[LazyClient | AsyncLazyClient]" = WeakSet()
 
 
 class LazyClient(Client):
@@ -27,6 +30,7 @@ class LazyClient(Client):
         self._timeout_ms, self._documents = deadline_after(timeout_s, 0), None
         self._open_sockets = partial(open_sockets, addresses, direct=direct, keys=keys, cache=cache)
         self._ios: dict[guards.Process, IoThread] = {}  # a forked child keeps that of its parent, and never uses it
+        _clients.add(self)
 
     @property
     def _io(self) -> IoThread:  # type: ignore[override]  # it is never assigned here
@@ -48,7 +52,7 @@ class LazyClient(Client):
             io = self._ios.pop(process, None)
         if io is not None:
             io.stop()
-        _forget_collections(self)
+        _forget_cluster(self)
 
 
 class AsyncLazyClient(AsyncClient):
@@ -60,6 +64,7 @@ class AsyncLazyClient(AsyncClient):
         self._timeout_ms, self._documents = deadline_after(timeout_s, 0), None
         self._open_sockets = partial(open_sockets, addresses, direct=direct, keys=keys, cache=cache)
         self._ios: dict[tuple[guards.Process, asyncio.AbstractEventLoop], tuple[AsyncIo, guards.Collected]] = {}
+        _clients.add(self)
 
     @property
     def _io(self) -> AsyncIo:  # type: ignore[override]  # it is never assigned here
@@ -83,7 +88,18 @@ class AsyncLazyClient(AsyncClient):
     def _close(self, place: tuple[guards.Process, asyncio.AbstractEventLoop]) -> None:
         if (opened := self._ios.pop(place, None)) is not None:
             opened[0].close()
-            _forget_collections(self)
+            _forget_cluster(self)
+
+
+def disconnect_all() -> None:
+    """Make all lazy clients connect again at their next request, except in event loops that are running now."""
+    for client in list(_clients):
+        if isinstance(client, LazyClient):
+            client.close()
+            continue
+        for process, loop in client._ios.copy():
+            if not loop.is_running() and not process.is_forked_child:
+                client._close((process, loop))
 
 
 def _place() -> tuple[guards.Process, asyncio.AbstractEventLoop]:
@@ -94,7 +110,8 @@ def _place() -> tuple[guards.Process, asyncio.AbstractEventLoop]:
         raise InvalidRequest(what, advice="call it in a coroutine, or use `zkv.LazyClient`") from None
 
 
-def _forget_collections(client: Client | AsyncClient) -> None:
-    """Drop what the client knows about collections, because its next connection can lead to another cluster."""
+def _forget_cluster(client: Client | AsyncClient) -> None:
+    """Drop what the client knows about collections and queues: its next connection can lead to another cluster."""
+    client._connection += 1
     if client._documents is not None:
         client._documents.reset()

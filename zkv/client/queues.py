@@ -1,7 +1,7 @@
 """Work queues of the synchronous client. The rules are in `zkv.core.client.queues`."""
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cached_property
 from threading import get_ident
 from types import TracebackType
@@ -194,9 +194,11 @@ class Queue(Generic[T]):
         return run(self._ask, self._queue.discard(job_id))
 
 
-def work_queue(name: str, table: str, codec: AnyCodec, policy: Policy) -> WorkQueue[T]:
+def work_queue(
+    name: str, table: str, codec: AnyCodec, policy: Policy, connection: Callable[[], int] = lambda: 0
+) -> WorkQueue[T]:
     """Create the core's handle of a queue, with the clock and random numbers of this machine. Nothing is sent."""
-    around = Surroundings(now_ms, machine.random, machine.token_bytes, wall_ms=wall_ms)
+    around = Surroundings(now_ms, machine.random, machine.token_bytes, wall_ms=wall_ms, connection=connection)
     return WorkQueue(name, table, codec, policy, around)
 
 

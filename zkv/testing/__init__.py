@@ -1,7 +1,8 @@
 """Tools for the tests of programs that use zkv: a real cluster of processes on this machine.
 
 `Cluster` starts coordinators, nodes and gateways on free ports, and can kill, pause and restart each of them.
-`fixtures` provides it to pytest as `zkv_cluster`.
+`fixtures` provides it to pytest as `zkv_cluster`. The fixture `zkv_client` gives each test empty data in one
+`zkv_shared_cluster`.
 """
 
 from typing import TYPE_CHECKING

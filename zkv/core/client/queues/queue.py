@@ -78,7 +78,7 @@ class WorkQueue(Generic[T]):
         self._policy = policy
         self._around = around
         self._claims = Claims(self._rows, policy, around)
-        self._has_table = False
+        self._checked_connection: int | None = None  # the connection on which the table was found
 
     def put(self, value: T, delay_s: Duration, transaction: TransactionBuffer | None) -> Steps[str]:
         """Add a job, now or at the commit of a transaction. Returns its id."""
@@ -194,13 +194,13 @@ class WorkQueue(Generic[T]):
 
     def _require_table(self) -> Steps[None]:
         name = self._rows.table
-        while not self._has_table:
+        while self._checked_connection != (connection := self._around.connection()):
             shard_map = yield from result_of(admin.shard_map())
             table = next((one for one in shard_map.tables if one.name == name), None)
             if table is None:
                 yield from self._create_table()
             elif table.delimiter == DELIMITER:
-                self._has_table = True
+                self._checked_connection = connection
             else:
                 what = f'a queue needs a range table with the delimiter "/", and table {name} is none'
                 raise InvalidRequest(what, advice="name a table that does not exist, and the queue creates it")

@@ -42,6 +42,7 @@ class Surroundings(NamedTuple):
     moved_jobs: int = 200  # due jobs that one batch makes ready
     survey_ms: int = 1_000  # while jobs are ready, a worker looks this often for due jobs and expired leases
     wall_ms: Callable[[], int] = _start_of_1970  # the time of day, for the age of jobs in statistics
+    connection: Callable[[], int] = int  # its result changes when the client may have reached another cluster
 
 
 def policy_of(lease_s: Duration, max_attempts: int, backoff_s: Duration) -> Policy:

@@ -1,0 +1,40 @@
+"""`zkv.start_local` runs a durable node for a script or notebook."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import zkv
+
+KILLED = """
+import os, sys, zkv
+client = zkv.start_local(sys.argv[1])
+if os.fork() == 0:
+    client.close()
+    sys.exit()
+os.wait()
+client.documents("notes").runs.insert_one({"_id": 1})
+os.kill(os.getpid(), 9)
+"""
+
+
+@pytest.mark.cluster
+def test_data_outlasts_a_killed_script_and_a_close(tmp_path: Path) -> None:
+    script = [sys.executable, "-c", KILLED, str(tmp_path)]
+    assert subprocess.run(script, check=False).returncode == -9
+    with zkv.start_local(tmp_path) as client:
+        assert zkv.start_local(f"{tmp_path}/node1/..") is client
+        assert client.documents("notes").runs.find_one() == {"_id": 1}
+        assert "StartError" in subprocess.run(script, capture_output=True, text=True, check=False).stderr
+        client.put("key", "value")
+    with zkv.start_local(tmp_path) as again, zkv.connect(again.address) as other:
+        client.close()
+        assert other.get("key") == b"value"
+
+
+def test_directory_of_several_nodes_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "node2").mkdir()
+    with pytest.raises(zkv.StartError, match="several nodes"):
+        zkv.start_local(tmp_path)

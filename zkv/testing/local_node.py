@@ -1,0 +1,47 @@
+"""A durable single node that runs as long as a script or notebook."""
+
+from pathlib import Path
+
+from zkv.client import guards
+from zkv.client.client import Client
+from zkv.errors import StartError
+from zkv.testing.cluster import Cluster
+
+_open_clients: dict[Path, "LocalClient"] = {}
+
+
+class LocalClient(Client):
+    """The `Client` that `start_local` returns. It owns the processes of its node."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster, self._owner = cluster, guards.current_process()
+        super().__init__(cluster.address)
+
+    @property
+    def address(self) -> str:
+        """HOST:PORT for other clients and for `zkv --address`. Each start chooses a free port."""
+        return self._cluster.address
+
+    def close(self) -> None:
+        """Close the connections, and stop the node. The data stays. A forked child only closes its connections."""
+        super().close()
+        if _open_clients.get(self._cluster.data) is self:
+            del _open_clients[self._cluster.data]
+        if not self._owner.is_forked_child:
+            self._cluster.stop()
+
+
+def start_local(data: str | Path) -> LocalClient:
+    """Start a coordinator and one node that keep their data in the directory `data`, and return a client.
+
+    The processes listen on 127.0.0.1, and end with `close` or with this program. Until then, a further call with the
+    same directory returns the same client. Raises StartError if another program uses the directory, or if it belongs
+    to a cluster of several nodes.
+    """
+    directory = Path(data).expanduser().resolve()
+    if directory not in _open_clients:
+        if (directory / "node2").exists():
+            advice = "start them with `zkv up --data`, or choose another directory"
+            raise StartError(f"{directory} has the data of several nodes", advice=advice)
+        _open_clients[directory] = LocalClient(Cluster(nodes=1, data=directory))
+    return _open_clients[directory]

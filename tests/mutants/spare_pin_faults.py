@@ -1,4 +1,4 @@
-"""Faults in the pins that let a backup outlast the restart of a node."""
+"""Faults in the pins of snapshots, such as those that let a backup outlast the restart of a node."""
 
 from tests.mutants.mutant import Edit, Mutant
 
@@ -31,5 +31,14 @@ FAULTS = (
         seeds=0,
         tests=("tests/core/node/test_spare_pins.py",),
         why="few seeds read a spare pin that has such writes",
+    ),
+    Mutant(
+        "snapshot of a prefix ignores the other commit shards",
+        "35",
+        "a read lacks a committed write",
+        (Edit("zkv/core/client/read_views/read_views.py", "has_unknown_outcome(attempt.paused):", "False:"),),
+        seeds=0,
+        tests=("tests/core/client/test_direct_reads.py",),
+        why="it needs a read on a snapshot between a commit in another collection and its resolution",
     ),
 )

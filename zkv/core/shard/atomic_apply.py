@@ -316,9 +316,9 @@ class AtomicApplier:
             if stored is None and check.or_absent:
                 return NO_ROW
             return 0 if holds and _first_byte(stored) == check.first else Failed(ConditionError.VERSION, found)
-        if holds or (type(check) is CheckNoHistory and not (overlay.is_deferred or self._rows.keeps_changes)):
-            return found
-        return Failed(ConditionError.VERSION, found)
+        if not holds and type(check) is CheckNoHistory:
+            holds = not (overlay.is_deferred or self._rows.keeps_changes)
+        return found if holds else Failed(ConditionError.VERSION, found)
 
     def _check_range(self, check: CheckRange, overlay: Overlay) -> Result:
         rows, newest = range_fingerprint(self._rows, overlay, check.start, check.end, rows_max=check.rows)

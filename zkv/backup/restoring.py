@@ -80,8 +80,8 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
         if piece.table in tables:
             sizes[tables[piece.table].name].add(piece, passed - before)
             clocks[tables[piece.table].name] += saved_clocks(tables[piece.table], piece)
-        if names and isinstance(piece, Rows) and header.tables[piece.table].name == DOCUMENTS:
-            catalogue.add((row.key, row.value) for row in piece.rows)
+        if names and header.tables[piece.table].name == DOCUMENTS:
+            catalogue.add((row.key, row.value) for row in (piece.rows if isinstance(piece, Rows) else [piece.row]))
         rows += rows_in(piece)
         report(rows)
     collections = {new: catalogue.find(old) for new, old in names.items()}

@@ -27,9 +27,9 @@ from zkv.core.raft.messages import EntryKind
 from zkv.core.shard.atomic_batch import AppendLarge, AtomicOperation, CheckRange, PutLarge, PutPiece, appended_key
 from zkv.core.shard.commands import MAJORITY, ConditionError, Failed, Put, Reason, ScanGroup
 from zkv.core.shard.key_layout import SPACE_BYTES
-from zkv.core.shard.large_values.messages import DropUploads, LargeValue, encode
+from zkv.core.shard.large_values.messages import DropUploads, LargeValue, decode_header, encode
 from zkv.core.shard.large_values.records import key_of_upload
-from zkv.core.shard.large_values.rows import is_piece, piece_key
+from zkv.core.shard.large_values.rows import DOCUMENT_HEADER_BYTES, is_piece, piece_key
 from zkv.core.shard.read_views.messages import KEPT_MS
 from zkv.core.shard.split import Split
 from zkv.core.shard.transactions.records import CommitShard
@@ -198,6 +198,30 @@ def test_open_snapshot_keeps_its_pieces_and_a_late_change_has_only_its_size() ->
     assert (stored.size, deleted.value) == (len(VALUE), None)
     with pytest.raises(errors.ValueReplaced):
         _ = stored.value
+
+
+def test_the_newest_replaced_documents_stay_as_long_as_their_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Documents(Connected):
+        def map(self) -> Any:
+            found = super().map()
+            return msgspec.structs.replace(found, tables=(msgspec.structs.replace(found.tables[0], name="documents"),))
+
+    def feed(after: str | None) -> Changefeed:
+        return Changefeed("documents", prefix=None, keep_s=20, after=after)
+
+    trio, values = Documents(), [bytes([number]) * 1_000 for number in range(5)]
+    monkeypatch.setattr(limits, "PIECE_BYTES", 500)
+    monkeypatch.setattr(limits, "VALUE_BYTES_MAX", 500)
+    monkeypatch.setattr(limits, "KEPT_CHANGES_BYTES", 2_000)
+    cursor = trio.result(feed(None).start_request()).cursor
+    for value in [*values, b"small"]:
+        trio.result(ops.put("k", value, table="documents"))
+    trio.pass_ms(CLEANED_MS, 50)
+    assert trio.pieces() == {4}
+    for change, value in zip(trio.result(feed(cursor).next_request()).changes[3:5], values[3:], strict=True):
+        header = decode_header(change.value[DOCUMENT_HEADER_BYTES:])
+        assert trio.result(read_piece(b"k", header, 1, table="documents")) == value[500:]
+    trio.run(lambda: trio.pieces() == {0}, ms_max=120_000, step_ms=50)
 
 
 def test_snapshot_that_is_never_closed_keeps_pieces_until_it_expires() -> None:

@@ -84,7 +84,8 @@ class MemoryStore:
 
     def __init__(self) -> None:
         self.rows: dict[bytes, tuple[int, bytes]] = {}
-        self.pieces: dict[tuple[bytes, int], list[bytes]] = {}  # by key and upload; those of a replaced row go at once
+        self.pieces: dict[tuple[bytes, int], list[bytes]] = {}  # by key and upload
+        self.keeps_pieces = False  # of replaced rows; a changefeed sets it
         self.keys: list[bytes] = []  # sorted
         self.ttls: dict[bytes, int] = {}  # the times to live; none of them passes
         self.has_table = False
@@ -205,10 +206,16 @@ class MemoryStore:
     def upload(self, operation: PutPiece | EndUpload) -> int:
         """Store a piece, or delete those of an upload."""
         if isinstance(operation, EndUpload):
-            self.pieces.pop((operation.key, operation.upload), None)
+            self._drop_upload(operation.key, operation.upload)
         else:
             self.pieces.setdefault((operation.key, operation.upload), []).append(operation.value)
         return self.version
+
+    def _drop_upload(self, key: bytes, upload: int) -> None:
+        value = self.rows.get(key, (0, b""))[1]
+        is_named = isinstance(value, LargeValue) and value.upload == upload
+        if not (is_named or self.snapshots or self.keeps_pieces):
+            self.pieces.pop((key, upload), None)
 
     def snapshot(self, request: SnapshotRequest | PageRequest | DirectRequest | CloseRequest) -> Any:
         """Take, read or close a snapshot."""
@@ -241,8 +248,8 @@ class MemoryStore:
             results.append(result)
         self.writes.append(tuple(operations))
         for key, row in before.items():
-            if row is not None and isinstance(row[1], LargeValue) and self.rows.get(key) != row and not self.snapshots:
-                self.pieces.pop((key, row[1].upload))
+            if row is not None and isinstance(row[1], LargeValue):
+                self._drop_upload(key, row[1].upload)
         for operation, result in zip(operations, results, strict=True):
             match operation, result:
                 case ((Put() | PutIf() | PutWithTtl() | PutLarge()), int()):
@@ -253,6 +260,7 @@ class MemoryStore:
 
     def read_changes(self, feed: Changefeed, *, is_start: bool) -> ChangeBatch:
         """The changes behind the position of a changefeed, of some shards or of all."""
+        self.keeps_pieces = True
         for cut in self.cuts:
             for place, one in enumerate(feed.ranges):
                 if one.start < cut and (not one.end or cut < one.end):

@@ -1,27 +1,30 @@
 """Documents above the size of a row lie in pieces."""
 
-import bson
 import pytest
 
 import zkv.limits
+from tests.documents.store.older_pieces import write_older_form
 from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.stepping import at_each_step, keep_house
-from zkv.core.client.large_values.uploads import Upload, put_operation
-from zkv.core.client.request import KeyRequest, Request
-from zkv.core.shard.atomic_batch import PutWithTtl
-from zkv.documents.errors import Code, DocumentError
+from tests.documents.store.stepping import keep_house
+from zkv.core.client.request import PIECE, KeyRequest, Request
+from zkv.core.shard.atomic_batch import PutLarge, PutWithTtl
+from zkv.core.shard.commands import Put
+from zkv.documents.errors import Code, DocumentError, WriteConflict
 from zkv.documents.methods import CollectionMethods
-from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.keys import CATALOGUE_GARBAGE, CATALOGUE_PIECES, TABLE
+from zkv.documents.store.layout.keys import CATALOGUE_PIECES
 from zkv.documents.store.layout.limits import DOCUMENT_BYTES_MAX
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
-from zkv.errors import TooLarge, Unavailable
+from zkv.errors import TooLarge
 
 CONTENT = b"0123456789" * 250_000
 
 
 def pieces(shop: Shop) -> int:
+    return sum(map(len, shop.memory.pieces.values()))
+
+
+def older_pieces(shop: Shop) -> int:
     return sum(b"/o" in key for key in shop.memory.keys)
 
 
@@ -46,31 +49,32 @@ def test_large_document_is_changed_and_deleted(is_sharded: bool) -> None:
     assert shop.run(shop.client.count(USERS)) == 1
 
 
-def only_key(shop: Shop) -> bytes:
-    (key,) = [key for key in shop.memory.keys if key[16:18] == b"/d"]
-    return key
-
-
-def test_large_document_has_the_rows_that_protocol_3_reads() -> None:
+@pytest.mark.parametrize("is_in_transaction", [False, True])
+def test_the_older_form_is_read_and_its_pieces_go_when_it_is_replaced(is_in_transaction: bool) -> None:
     shop, large = Shop(), {"_id": 1, "photo": CONTENT}
+    write_older_form(shop.memory)
     shop.insert(large)
-    key, content, size = only_key(shop), bson.encode(large), 960 * 1024
-    header = shop.memory.rows[key][1]
-    assert header == bytes(4) + header[4:12] + len(content).to_bytes(4, "big")
-    found = [shop.memory.rows[key[:16] + b"/o" + header[4:12] + bytes([at])][1] for at in range(3)]
-    assert found == [content[at * size : (at + 1) * size] for at in range(3)]
-
-
-def test_document_that_is_a_large_value_of_zkv_is_read_and_changed() -> None:
-    shop, large = Shop(), {"_id": 1, "photo": CONTENT}
-    shop.insert({"_id": 1})
-    upload, client = Upload(only_key(shop), table=TABLE), shop.new_client()
-    shop.run(upload.write(bson.encode(large)))
-    shop.memory.write([put_operation(only_key(shop), shop.run(upload.finish()))])
+    del shop.memory.write
+    shop.memory.pieces.clear()
     assert shop.find() == shop.find({"_id": 1}) == [large]
-    assert shop.run(client.update(USERS, [{"q": {"_id": 1}, "u": {"$set": {"n": 1}}}]))["nModified"] == 1
-    assert shop.find() == [{**large, "n": 1}]
-    assert (shop.memory.pieces, pieces(shop)) == ({}, 3)
+    assert shop.run(shop.client.validate(USERS))["valid"]
+    updates = [{"q": {"_id": 1}, "u": {"$inc": {"n": 1}}}] * 2
+    if is_in_transaction:
+        transaction = shop.client.begin_transaction()
+        shop.run(transaction.within(transaction.store.update(USERS, updates)))
+        shop.run(transaction.commit())
+    else:
+        shop.run(shop.client.update(USERS, updates))
+    assert shop.find() == [{**large, "n": 2}]
+    assert (pieces(shop), older_pieces(shop)) == (3, 0)
+
+
+def test_housekeeping_deletes_the_pieces_that_an_older_client_has_abandoned() -> None:
+    shop, name = Shop(), b"0" * 16 + b"/o" + bytes(8)
+    shop.insert({"_id": 1})
+    shop.memory.write([Put(name + b"\0", b"piece"), Put(CATALOGUE_PIECES + name, b"0")])
+    keep_house(shop)
+    assert older_pieces(shop) == 0
 
 
 def test_document_limit() -> None:
@@ -87,7 +91,7 @@ def test_replaced_document_is_read_again() -> None:
     other = shop.new_client()
 
     def replace(request: Request[object]) -> None:
-        if isinstance(request, KeyRequest) and b"/o" in bytes(str(request.items), "utf-8"):
+        if isinstance(request, KeyRequest) and request.kind == PIECE:
             shop.memory.before = lambda request: None
             shop.run(other.update(USERS, [{"q": {"_id": 1}, "u": {"photo": CONTENT[::-1]}}]))
 
@@ -95,49 +99,30 @@ def test_replaced_document_is_read_again() -> None:
     assert shop.find() == [{"_id": 1, "photo": CONTENT[::-1]}]
 
 
-def test_pieces_of_an_interrupted_write_expire() -> None:
+def test_refused_writes_leave_no_pieces() -> None:
     shop = Shop()
     shop.insert({"_id": 1})
-
-    def interrupt(request: Request[object]) -> None:
-        if pieces(shop):
-            raise Unavailable("the connection was lost")
-
-    shop.memory.ttls.clear()
-    shop.memory.before = interrupt
-    with pytest.raises(Unavailable):
-        shop.insert({"_id": 2, "photo": CONTENT})
-    assert shop.memory.ttls.keys() == {key for key in shop.memory.keys if b"/o" in key}
-    shop.memory.before = lambda request: None
-    shop.insert({"_id": 2, "photo": CONTENT})
-    assert pieces(shop) == 2 * len(shop.memory.ttls)
+    assert shop.insert({"_id": 1, "photo": CONTENT})["writeErrors"][0]["code"] == Code.DuplicateKey
+    transaction = shop.client.begin_transaction()
+    shop.run(transaction.within(transaction.store.insert(USERS, [{"_id": 2, "photo": CONTENT}])))
+    shop.insert({"_id": 2})
+    with pytest.raises(WriteConflict):
+        shop.run(transaction.commit())
+    assert pieces(shop) == 0
 
 
-def test_write_to_several_buckets_leaves_no_pieces_wherever_it_stops(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "ROW_BYTES", 200)
-    monkeypatch.setattr(limits, "LEASE_MS", 0)
-    documents = [{"_id": number, "text": "x" * 300} for number in range(3)]
+def test_an_insert_whose_upload_has_expired_begins_again() -> None:
+    shop = Shop()
 
-    def make() -> Shop:
-        shop = Shop()
-        shop.run(shop.client.create_collection(USERS, is_sharded=True))
-        return shop
+    def expire(request: Request[object]) -> None:
+        if isinstance(request, KeyRequest) and PutLarge in map(type, request.items):
+            shop.memory.before = lambda request: None
+            shop.memory.pieces.clear()
 
-    for fate in ("killed", "paused", "duplicate"):
-        for shop, running in at_each_step(make, lambda shop: shop.client.insert(USERS, documents)):
-            if fate == "duplicate":
-                shop.run(shop.new_client().insert(USERS, documents[:1]))
-            else:
-                keep_house(shop)
-            if fate != "killed":
-                running.finish()
-            keep_house(shop)
-            for key in [key for key in shop.memory.ttls if b"/o" in key]:
-                shop.memory.store(key, None)
-            found = shop.find(sort={"_id": 1})
-            assert found == documents or (fate != "paused" and found == documents[: len(found)])
-            assert pieces(shop) == 2 * len(found)
-            assert not [key for key in shop.memory.keys if key.startswith((CATALOGUE_PIECES, CATALOGUE_GARBAGE))]
+    shop.memory.before = expire
+    assert shop.insert({"_id": 1, "photo": CONTENT}) == {"n": 1}
+    assert shop.memory.before is not expire
+    assert shop.find() == [{"_id": 1, "photo": CONTENT}]
 
 
 def test_rows_of_sessions_get_their_ttl_with_the_commit() -> None:

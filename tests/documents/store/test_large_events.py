@@ -6,6 +6,7 @@ import pytest
 
 from tests.documents.store.change_streams import all_events, events, kinds, watch
 from tests.documents.store.cut_memory import CutMemory
+from tests.documents.store.older_pieces import write_older_form
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.request import WATCH, KeyRequest, Request
 from zkv.core.shard.changefeed.records import position_of
@@ -20,7 +21,9 @@ DELETION = [{"q": {"_id": 1}, "limit": 1}]
 
 @pytest.fixture
 def shop() -> Shop:
-    return Shop()
+    shop = Shop()
+    write_older_form(shop.memory)
+    return shop
 
 
 def large(letter: str, **fields: Any) -> dict[str, Any]:
@@ -48,7 +51,9 @@ def drop_changes(shop: Shop, before: int) -> None:
 
 
 @pytest.mark.parametrize("option", ["updateLookup", "whenAvailable", "required"])
-def test_each_event_has_the_document_right_after_its_operation(shop: Shop, option: str) -> None:
+@pytest.mark.parametrize("is_older_form", [False, True])
+def test_each_event_has_the_document_right_after_its_operation(shop: Shop, option: str, is_older_form: bool) -> None:
+    shop = shop if is_older_form else Shop()
     shop.run(shop.client.create_collection(USERS, IMAGES))
     stream = watch(shop, fullDocument=option)
     shop.insert(large("a"))
@@ -74,6 +79,7 @@ def test_a_stream_that_resumes_behind_the_pieces_has_the_document_of_a_dropped_c
 
 def test_pieces_are_found_in_the_other_shards_of_a_bucket(shop: Shop) -> None:
     shop.memory = CutMemory()
+    write_older_form(shop.memory)
     shop.memory.wait = shop.wait
     shop.insert({"_id": 0})
     shop.run(shop.client.shard_collection(USERS, {"_id": 1}))
@@ -85,19 +91,32 @@ def test_pieces_are_found_in_the_other_shards_of_a_bucket(shop: Shop) -> None:
     assert all_events(shop, stream)[0]["fullDocument"] == large("a")
 
 
-def test_a_transaction_cannot_insert_a_large_message_but_can_delete_one(shop: Shop) -> None:
+@pytest.mark.parametrize("is_cut", [False, True])
+def test_each_state_within_a_transaction_has_its_event_while_the_shard_keeps_it(is_cut: bool) -> None:
+    shop = Shop()
+    shop.memory = CutMemory()
+    shop.memory.wait = shop.wait
     shop.insert({"_id": 0})
-    stream, transaction = watch(shop), shop.client.begin_transaction()
-    with pytest.raises(DocumentError) as refused:
-        shop.run(transaction.within(transaction.store.insert(USERS, [large("a")])))
-    assert refused.value.code == Code.OperationNotSupportedInTransaction
-    shop.insert(large("b"))
+    if is_cut:
+        shop.run(shop.client.shard_collection(USERS, {"_id": 1}))
+    stream, late = watch(shop, fullDocument="updateLookup"), watch(shop)
     transaction = shop.client.begin_transaction()
-    shop.run(transaction.within(transaction.store.delete(USERS, DELETION)))
+    store, changes = transaction.store, [{"$set": {"n": 1}}, {"n": 2}, large("b")]
+    for steps in (
+        store.insert(USERS, [large("a")]),
+        store.update(USERS, [{"q": {"_id": 1}, "u": change} for change in changes]),
+        store.delete(USERS, DELETION),
+        store.insert(USERS, [large("c"), large("d", _id=2)]),
+    ):
+        shop.run(transaction.within(steps))
     shop.run(transaction.commit())
+    states = [large("a"), large("a", n=1), {"_id": 1, "n": 2}, large("b"), None, large("c"), large("d", _id=2)]
     found = all_events(shop, stream)
-    assert kinds(found) == [("insert", 1), ("delete", 1)]
-    assert found[0]["fullDocument"] == large("b")
+    assert [one.get("fullDocument") == state for one, state in zip(found, states, strict=True)] == [True] * 7
+    shop.memory.pieces.clear()
+    with pytest.raises(DocumentError) as ended:
+        events(shop, late)
+    assert ended.value.code == Code.ChangeStreamHistoryLost
 
 
 @pytest.mark.parametrize("others", [0, 1, 70])

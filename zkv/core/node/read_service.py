@@ -84,7 +84,7 @@ class ReadService:
         self.served = 0
         self.downloads = Downloads()
         self.waiters = ChangeWaiters(host, clocks)
-        self.changefeeds = ChangeReads(host, pending.answer)
+        self.changefeeds = ChangeReads(host, pending.answer, follower)
         self.locked = LockedReads(host, pending.answer, self.accept, partial(count_keys, host))
         self._host = host
         self._clocks = clocks

@@ -131,7 +131,7 @@ class RequestService:
         self.transaction_shards: set[ShardId] = set()  # shards with new parts of transactions
         self.guarded_tables: dict[TableId, LimitedTable] = {}  # whose quota refuses or slows writes
         self.session_cleaner = SessionCleaner(host, self.read_views)
-        self._upload_cleaner = UploadCleaner(host, self.read_views, self.reads.downloads)
+        self._upload_cleaner = UploadCleaner(host, self.read_views, self.reads.downloads, follower)
         self.disk_allowance = DiskAllowance(host, follower)
         self._host = host
         self._pending = pending

@@ -96,6 +96,10 @@ class Layout:
         """Whether reads or deletions need to write this row, so that a full table accepts it."""
         return False
 
+    def is_large_bookkeeping(self, key: bytes) -> bool:
+        """Whether a large value with this key is bookkeeping, which weighs nothing."""
+        return False
+
     def precedes_deletion(self, key: bytes, value: bytes) -> bool:
         """Whether the row is bookkeeping that a deletion must store before its own batch."""
         return False
@@ -197,6 +201,9 @@ def _redis_page_bytes(fields: list[msgspec.Raw]) -> int:
 class _DocumentLayout(Layout):
     def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
         return _DOCUMENT_DATA.match(key) is None
+
+    def is_large_bookkeeping(self, key: bytes) -> bool:
+        return _DOCUMENT_SESSION.match(key) is not None
 
     def precedes_deletion(self, key: bytes, value: bytes) -> bool:
         """Whether the row is the placeholder of a session whose commit only deletes documents. It is empty then."""

@@ -74,10 +74,12 @@ def with_growth(steps: Steps[T]) -> Steps[tuple[T, int]]:
 def _answer_bytes(answer: object) -> int:
     if isinstance(answer, list):
         return sum(map(_answer_bytes, answer))
+    if isinstance(answer, bytes):  # a piece of a large document
+        return len(answer)
     if isinstance(answer, ScanPage):
         return sum([len(key) + len(value) for key, _, value in answer.rows])
     if isinstance(answer, ChangeBatch):
-        return sum([len(change.key) + len(change.value or b"") for change in answer.changes])
+        return sum([len(change.key) + change.size for change in answer.changes])
     return sum([len(row.value) for row in answer.values() if row is not None]) if isinstance(answer, dict) else 0
 
 

@@ -6,11 +6,10 @@ from typing import Any, TypeVar
 
 from bson import Int64
 
-from zkv.lab.loads.driver import DATABASE, Document, MongoSession, Refused, Unanswered
+from zkv.lab.loads.driver import DATABASE, Document, MongoSession, Unanswered
 from zkv.lab.loads.load import Load
 
 T = TypeVar("T")
-_TOO_LARGE = 263  # a transaction cannot write a document that is stored in pieces
 
 
 class MongoLoad(Load):
@@ -75,10 +74,6 @@ async def _attempt(session: MongoSession, run: Callable[[MongoSession], Awaitabl
         result = await run(session)
     except Unanswered as error:
         raise Unanswered(str(error), "none") from error
-    except Refused as error:
-        if error.code == _TOO_LARGE:
-            raise Unanswered(str(error), "none") from error
-        raise
     await session.commit()
     return result
 

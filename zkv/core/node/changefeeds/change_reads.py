@@ -6,6 +6,7 @@ from typing import Final
 
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node import refusals
+from zkv.core.node.changefeeds.document_changes import has_documents, with_document_headers
 from zkv.core.node.changefeeds.history_cleaner import HistoryCleaner
 from zkv.core.node.changefeeds.retention import RetentionKeeper
 from zkv.core.node.pending_requests import ReplyRoute
@@ -18,6 +19,7 @@ from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.large_values.read_groups import KnowsHeaders, in_pieces
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import ShardId
 
 _CHECK_MS: Final = 250  # how often deadlines are looked for
@@ -46,7 +48,10 @@ class ChangeReads:
     Shards without a changefeed cost nothing here.
     """
 
-    def __init__(self, host: MultiRaft[ShardStateMachine], reply: Callable[[ReplyRoute, GroupReply], None]) -> None:
+    def __init__(
+        self, host: MultiRaft[ShardStateMachine], reply: Callable[[ReplyRoute, GroupReply], None], follower: MapFollower
+    ) -> None:
+        self._follower = follower
         self._host = host
         self._reply = reply
         self._retention = RetentionKeeper(host)
@@ -151,7 +156,10 @@ class ChangeReads:
             return True
         if read.position < now:
             page = read_changes(machine, group, read.position)
-            if not isinstance(group, KnowsHeaders) and LargeValue in [type(value) for _, _, value in page.changes]:
+            has_large = LargeValue in [type(value) for _, _, value in page.changes]
+            if has_large and has_documents(self._follower, machine):
+                page = with_document_headers(page)
+            elif has_large and not isinstance(group, KnowsHeaders):
                 self._reply(read.route, in_pieces(group.id))
                 return True
             read.position = page.position

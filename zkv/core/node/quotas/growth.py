@@ -85,6 +85,9 @@ class Growth:
         elif isinstance(one, Append):
             self.data += sum(layout.weight(appended_key(one.key, 0), one.value))
             self.unnamed += _space(one.key, len(one.value))
+        elif isinstance(one, PutPiece) and layout.is_large_bookkeeping(one.key):
+            self.unnamed += _space(one.key, len(one.value))
+            self._priorities.add(Priority.BOOKKEEPING)
         elif isinstance(one, PutPiece):  # under a temporary key, the whole value counts at its PutLarge instead
             self.data += 0 if layout.is_temporary(one.key) else len(one.key) + len(one.value)
             self.unnamed += _space(one.key, len(one.value))

@@ -65,7 +65,7 @@ def stored_weight(layout: Layout, key: bytes, stored: bytes | None) -> Weight:
     if stored is None or stored[FLAGS_AT] & LARGE_PIECE or layout.is_dependent(key):
         return Weight()
     if stored[FLAGS_AT] & LARGE_HEADER:
-        return Weight(len(key) + piece_bytes(stored))
+        return Weight() if layout.is_large_bookkeeping(key) else Weight(len(key) + piece_bytes(stored))
     return weight_of(layout, key, value_of(stored), is_never_evicted=bool(stored[FLAGS_AT] & NEVER_EVICTED))
 
 

@@ -14,6 +14,7 @@ from zkv.core.shard.large_values.messages import LargeValue, StoredValue, decode
 
 PADDED_BYTES: Final = limits.KEY_BYTES_MAX + 2  # the longest partition key of a user's row: a hash slot and a key
 USER_ENGINE_KEY_BYTES_MAX: Final = SPACE_BYTES + PADDED_BYTES  # a row with a longer engine key is a piece
+DOCUMENT_HEADER_BYTES: Final = 16
 
 
 def piece_key(key: bytes, upload: int, place: int) -> bytes:
@@ -50,6 +51,11 @@ def value_of(row: bytes, value: bytes) -> StoredValue:
 def has_header(row: bytes | None) -> bool:
     """Whether there is a row, and it is that of a large value."""
     return row is not None and bool(row[FLAGS_AT] & LARGE_HEADER)
+
+
+def document_header(value: LargeValue) -> bytes:
+    """The bytes that stand for a large value in the document store, whose module `piece_headers` decodes them."""
+    return value.size.to_bytes(DOCUMENT_HEADER_BYTES, "big") + encode(value)
 
 
 def with_flags(value: StoredValue) -> tuple[bytes, int]:

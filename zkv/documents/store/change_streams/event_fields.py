@@ -27,10 +27,9 @@ from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import exact_document
 from zkv.documents.store.layout.keys import is_in_root
-from zkv.documents.store.layout.large_values import read_pieces
+from zkv.documents.store.layout.large_values import complete_content, read_pieces
 from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.sources.large_documents import complete_content
 
 _LOOKUP: Final = "updateLookup"
 

@@ -12,7 +12,7 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, PutWithTtl
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, PutLarge, PutWithTtl
 from zkv.core.shard.commands import Delete, Put, PutIf
 from zkv.documents.meter import each
 from zkv.documents.store.layout.keys import (
@@ -25,6 +25,7 @@ from zkv.documents.store.layout.keys import (
     kind_of,
     root_of,
 )
+from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.limits import VALUE_BYTES_MAX
 
 _SIZES: Final = struct.Struct(">HI")  # of the encoded `_id` and of the value; a deleted document has none
@@ -44,9 +45,9 @@ def copy_rows(operations: Sequence[AtomicOperation]) -> list[AtomicOperation]:
             rows.pop(bucket_prefix_of(key) + DOCUMENT, None)
     documents = tuple(rows)
     for one in each(operations) if rows else ():
-        if isinstance(one, PutIf | Delete) and one.key.startswith(documents):
+        if isinstance(one, PutIf | PutLarge | Delete) and one.key.startswith(documents):
             prefix = bucket_prefix_of(one.key) + DOCUMENT
-            copy = copy_of(one.key, one.value if isinstance(one, PutIf) else b"")
+            copy = copy_of(one.key, b"" if isinstance(one, Delete) else as_bytes(one.value))
             if len(rows[prefix][-1]) + len(copy) > VALUE_BYTES_MAX:
                 rows[prefix].append(bytearray())
             rows[prefix][-1] += copy

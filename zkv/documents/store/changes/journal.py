@@ -25,6 +25,9 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import element
 from zkv.documents.store.layout.exact_bson import exact_document
 from zkv.documents.store.layout.keys import COPIES, DESCRIPTION, is_in_root, key_group_of
+from zkv.documents.store.layout.piece_headers import as_bytes
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.uploads import Uploads
 from zkv.limits import VALUE_BYTES_MAX
 
 _ROW_BYTES_MAX: Final = VALUE_BYTES_MAX - 64 * 1024  # a single description or copy can be larger
@@ -40,7 +43,7 @@ class _Run:
     """Consecutive changes of one document, of which only the last `state` is written.
 
     The description of an insert is empty. `states_bytes` is the size of the earlier states, which a reader must
-    compute.
+    compute. `header` stands for a large state once that is uploaded.
     """
 
     root: bytes
@@ -48,6 +51,7 @@ class _Run:
     descriptions: list[bytes]
     state: bytes | None
     states_bytes: int = 0
+    header: bytes = b""
 
 
 @dataclass(slots=True)
@@ -70,14 +74,16 @@ class Journal:
     - `size`, `count`: the bytes, and at most how many rows, the journal adds to those of the documents.
     - `commit`: a random number that identifies a transaction. With 0, no order across buckets is recorded.
     - `has_writer`: an operation of the transaction has begun to write documents.
+    - `has_large`: a state is above ROW_BYTES.
     """
 
-    __slots__ = ("_commit", "_last", "_runs", "_runs_by_key", "count", "has_writer", "size")
+    __slots__ = ("_commit", "_last", "_runs", "_runs_by_key", "count", "has_large", "has_writer", "size")
 
     def __init__(self, commit: int = 0) -> None:
         self.size = 0
         self.count = 0
         self.has_writer = False
+        self.has_large = False
         self._commit = commit
         self._runs: list[_Run] = []
         self._last: dict[bytes, _Run] = {}  # by root
@@ -112,6 +118,14 @@ class Journal:
             self.count += _ROWS_OF_COPY
         run = self._last[root] = self._runs_by_key[key] = _Run(root, key, [description], state)
         self._runs.append(run)
+        if state is not None and len(state) > limits.ROW_BYTES:
+            self.has_large = True
+
+    def upload(self, uploads: Uploads) -> Steps[None]:
+        """Upload all large states, also those that the commit replaces again. Their copies then have only headers."""
+        for run in each(self._runs):
+            if run.state is not None and len(run.state) > limits.ROW_BYTES:
+                run.header = as_bytes((yield from uploads.add(run.key, run.state)))
 
     def rows(self, writes: Mapping[bytes, AtomicOperation], shared: bytes) -> list[AtomicOperation]:
         """Interleave the `writes` of the documents, by key, with the rows of descriptions and copies.
@@ -161,9 +175,11 @@ class Journal:
     def _extend(self, run: _Run, description: bytes, state: bytes | None) -> bool:
         """Add the operation to the run and return True, or return False if it must begin a new run.
 
-        That is so around a deletion, and if a reader could not compute the earlier states cheaply.
+        That is so around a deletion or a large state, and if a reader could not compute the earlier states cheaply.
         """
         if run.state is None or state is None or run.states_bytes + len(run.state) > limits.RUN_BYTES:
+            return False
+        if max(len(run.state), len(state)) > limits.ROW_BYTES:
             return False
         undo = _undo(run.state, state)
         if len(undo) > _UNDO_BYTES_MAX:
@@ -206,7 +222,7 @@ class _Bucket:
 
     def copy(self, run: _Run) -> None:
         """Append the last state of the run's document to the present row of copies, or to a new row."""
-        copy = copy_of(run.key, run.state or b"")
+        copy = copy_of(run.key, run.header or run.state or b"")
         if self.copies is None or len(self.copies.value) + len(copy) > _ROW_BYTES_MAX:
             self.copies = self._new_row(COPIES, is_further=True)
         self.copies.value += copy

@@ -15,7 +15,7 @@ on them costs one log entry. The letter after the `/` is the kind of the row:
     ID / l NUMBER                          the size and the encoded `_id` of the document that was inserted as this one
     ID / m ENCODED_ID                      the number of a document in a capped collection
     ID [BUCKET] / n                        the number of documents
-    ID [BUCKET] / o NAME PLACE             a piece of a large document
+    ID [BUCKET] / o NAME PLACE             a piece of a large document, as releases up to 0.4.0 write it
     ID [BUCKET] / q SHAPE                  never stored; competing writes with the same query reserve it in turn
     ID [BUCKET] / r VERSION                the name of the collection from VERSION to that of this row; it expires
     ID [BUCKET] / s SESSION                the answers of a client session to its last retryable write

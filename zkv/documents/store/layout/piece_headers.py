@@ -8,22 +8,18 @@ own header.
 from collections.abc import Sequence
 from typing import Final
 
-from zkv.core.shard.large_values.messages import LargeValue, StoredValue, encode
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.core.shard.large_values.rows import DOCUMENT_HEADER_BYTES, document_header
 
-HEADER_BYTES: Final = 16  # without the header of zkv
+HEADER_BYTES: Final = DOCUMENT_HEADER_BYTES  # without the header of zkv
 _MARK: Final = bytes(4)  # BSON begins with its length, which is at least 5
 NAME_BYTES: Final = 8
 _SIZE_AT: Final = len(_MARK) + NAME_BYTES
 
 
-def header_of(name: bytes, size: int) -> bytes:
-    """Build the header for a value of `size` bytes whose pieces have this name."""
-    return _MARK + name + size.to_bytes(HEADER_BYTES - _SIZE_AT, "big")
-
-
 def as_bytes(value: StoredValue) -> bytes:
     """Return bytes unchanged. For a `LargeValue`, return a header that stands for it, without reading its content."""
-    return header_of(bytes(NAME_BYTES), value.size) + encode(value) if isinstance(value, LargeValue) else value
+    return document_header(value) if isinstance(value, LargeValue) else value
 
 
 def is_header(value: bytes) -> bool:

@@ -25,7 +25,7 @@ from zkv.core.client.several_shards import SeveralShards
 from zkv.core.client.steps import Pause
 from zkv.core.client.steps import Steps as Steps  # for the modules of the store
 from zkv.core.client.transactions.size_limit import operation_bytes, require_transaction_size
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, ExtendTtl, pieces_bytes
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, pieces_bytes
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, ConditionError, Failed, PutIf
 from zkv.core.shard.key_layout import Row, unpack_row
 from zkv.core.shard.large_values.rows import has_header, value_of
@@ -113,29 +113,17 @@ def write_in_parts(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
     return commit(operations, size)
 
 
-def is_one_entry(operations: Sequence[AtomicOperation]) -> bool:
-    """Whether the operations fit into one log entry of one key group."""
-    return (
-        len(operations) <= limits.PART_OPERATIONS_MAX
-        and sum(map(operation_bytes, operations)) <= limits.BATCH_BYTES_MAX
-        and len({key_group_of(operation.key) for operation in cast(Sequence[PutIf], operations)}) == 1
-    )
-
-
 def commit(operations: Sequence[AtomicOperation], size: int) -> CommitRequest[Outcome]:
     """Build a zkv transaction from any conditions and writes. `size` is the bytes of all operations."""
     return CommitRequest(tuple([(TABLE, operation) for operation in each(operations)]), _outcome, size)
 
 
 def written(operations: Sequence[AtomicOperation], *, in_parts: bool = False) -> Steps[Outcome]:
-    """Send `write` or `write_in_parts`, and repeat it as a transaction if the bucket turns out to be cut.
-
-    A transaction cannot change a TTL. So in a cut bucket, a batch with an ExtendTtl raises SeveralShards.
-    """
+    """Send `write` or `write_in_parts`, and repeat it as a transaction if the bucket turns out to be cut."""
     try:
         outcome: Outcome = yield (write_in_parts if in_parts else write)(operations)
     except SeveralShards as error:
-        if error.effect != "none" or any(isinstance(operation, ExtendTtl) for operation in operations):
+        if error.effect != "none":
             raise
         items = tuple([(TABLE, operation) for operation in operations])
         outcome = yield CommitRequest(items, _outcome, sum(map(operation_bytes, operations)))

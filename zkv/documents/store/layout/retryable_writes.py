@@ -25,7 +25,7 @@ from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.exact_bson import exact_document
 from zkv.documents.store.layout.keys import SESSION
-from zkv.documents.store.layout.large_values import read_pieces
+from zkv.documents.store.layout.large_values import complete_content
 from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retention_times import PLACEHOLDER_TTL_MS, SESSION_TTL_MS
@@ -396,8 +396,8 @@ def _of_owner(whole: Document, owner: str) -> tuple[Document, SessionRow]:
 
 def _content(key: bytes, row: Row | None) -> Steps[tuple[Document, int]]:
     value = row.value if row is not None else b""
-    if is_header(value):  # without its pieces, the row has expired, or the commit finds another version
-        value = (yield from read_pieces(key, value)) or b""
+    if is_header(value):  # if the row was replaced meanwhile, the commit finds another version
+        value = (yield from complete_content(key, value)) or b""
     return exact_document(value) if value else {}, len(value)
 
 

@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 
 from zkv.documents.store.catalogue.catalogue import incomplete
-from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.large_values import read_pieces
 from zkv.documents.store.layout.pages import as_page
-from zkv.documents.store.layout.piece_headers import has_header, is_header, size_of
+from zkv.documents.store.layout.piece_headers import has_header, size_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
@@ -69,20 +69,6 @@ def read_documents(collection: Collection, wanted: Sequence[tuple[int, bytes]]) 
         one = stored if stored.is_complete else (yield from _complete(opened, stored))
         complete += [one] if one is not None else []
     return complete
-
-
-def complete_content(key: bytes, value: bytes | None) -> Steps[bytes | None]:
-    """Return the document in a row's value, and fetch its pieces if the value is a header.
-
-    If the pieces were replaced meanwhile, this returns the present document, or None if it was deleted.
-    """
-    while value is not None and is_header(value):
-        content = yield from read_pieces(key, value)
-        if content is not None:
-            return content
-        row = (yield requests.read_rows([key]))[key]
-        value = row.value if row is not None and row.value != value else None
-    return value
 
 
 def _complete(opened: OpenCollection, stored: Stored) -> Steps[Stored | None]:

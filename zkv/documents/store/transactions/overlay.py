@@ -26,6 +26,7 @@ from zkv.documents.meter import each, ordered
 from zkv.documents.store.changes.copies import copy_rows
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.layout.keys import DESCRIPTION, DOCUMENT, INDEXES, NOTES, SLASH, key_group_of, kind_of
+from zkv.documents.store.layout.uploads import Uploads
 from zkv.errors import TooLarge
 
 _OWN_VERSIONS: Final = 2**62  # the versions of rows that only this transaction sees
@@ -175,9 +176,12 @@ class Overlay:
         """Build the conditions that all rows which were read by their keys are unchanged."""
         return [CheckVersion(key, 0 if row is None else row.version) for key, row in each(self._read.items())]
 
-    def commit_operations(self, ranges: Iterable[CheckRange], shared: bytes) -> list[AtomicOperation]:
+    def commit_operations(
+        self, ranges: Iterable[CheckRange], shared: bytes, uploads: Uploads | None
+    ) -> list[AtomicOperation]:
         """Build the commit: the conditions on all that was read, and the writes. `shared` is from `commit_fields`.
 
+        `uploads` has the large documents, if there are any.
         Without writes the result is empty, because the reads were checked after each operation.
 
         A shard applies the parts of a large transaction in the order of this list. The index rows come last, so that
@@ -210,6 +214,8 @@ class Overlay:
         operations += [Increment(key, by) for key, by in self._increments.items() if by]
         operations += self._journal.rows(writes, shared)
         operations += [write for key, write in each(writes.items()) if key not in self._journal]
+        if uploads is not None:
+            operations = uploads.with_headers(operations)
         return checks + operations + copy_rows(operations + last) + last
 
     def _written_keys(self, low: bytes, high: bytes) -> list[bytes]:

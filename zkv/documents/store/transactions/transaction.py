@@ -27,6 +27,7 @@ from zkv.documents.store.layout.keys import DOCUMENT, is_in_bucket, kind_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import RetryId, Sessions
 from zkv.documents.store.layout.stored_documents import document_name
+from zkv.documents.store.layout.uploads import Uploads
 from zkv.documents.store.reading.transaction_scans import Searching, range_check, search_of
 from zkv.documents.store.reading.unchecked_requests import Probing
 from zkv.documents.store.transactions.commit_outcomes import ABORTED, COMMITTED, read_outcome
@@ -81,6 +82,7 @@ class DocumentTransaction:
         self._journal = state.journal
         self._overlay = Overlay(state.journal)
         self._reads = Reads(lambda: state.environment().random())
+        self._uploads: Uploads | None = None  # from the commit on, if it has large documents
         self._lacks_table = False  # a read has found no table of documents
         self._empty_ranges: list[CheckRange] = []  # of the scans among these reads
 
@@ -169,7 +171,8 @@ class DocumentTransaction:
                     yield requests.create_table(self._state.environment().random)
             except ZkvError as error:
                 raise error.with_effect("none") from None  # the commit was not sent
-        yield from self._reads.commit(batches, before)
+        commit = self._reads.commit(batches, before)
+        yield from self._with_uploads(commit) if writes and self._journal.has_large else commit
 
     def fail(self, cause: ZkvError) -> WriteConflict:
         """Mark the transaction as failed, and return a WriteConflict that names the likely document.
@@ -204,12 +207,19 @@ class DocumentTransaction:
             yield from self.repeated.before_commit(request)
 
     def _commit_with(self, further: Sequence[AtomicOperation], retry: RetryId | None = None) -> Steps[None]:
-        return self._reads.commit(lambda: [[*self._operations(retry), *further]], self._before_commit)
+        commit = self._reads.commit(lambda: [[*self._operations(retry), *further]], self._before_commit)
+        return self._with_uploads(commit) if self._journal.has_large else commit
+
+    def _with_uploads(self, commit: Steps[None]) -> Steps[None]:
+        uploads = self._uploads = Uploads()
+        yield from uploads.ending_if_refused(self._journal.upload(uploads))
+        yield from uploads.ending_if_refused(commit)
+        yield from uploads.end()  # no row names the states that the transaction has replaced again
 
     def _operations(self, retry: RetryId | None) -> list[AtomicOperation]:
         catalogue = self._state.catalogue
         shared = commit_fields(catalogue.stamp() if catalogue.clock.is_wanted else 0, retry)
-        return self._overlay.commit_operations(self._reads.ranges, shared)
+        return self._overlay.commit_operations(self._reads.ranges, shared, self._uploads)
 
     def _commit_once(self, retry: RetryId) -> Steps[None]:
         for _ in attempts():

@@ -11,11 +11,12 @@ rest on rows that were read for it: see `confirm`.
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto
+from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
-from zkv.core.client.several_shards import SeveralShards
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion, ExtendTtl, PutWithTtl
-from zkv.core.shard.commands import Delete, PutIf
+from zkv.core.client.transactions.size_limit import operation_bytes
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
+from zkv.core.shard.commands import ConditionError, Delete, Failed, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge, WriteConflict
 from zkv.documents.store.capped.options import Cap, cap_of, refuse_in_transaction
@@ -24,8 +25,7 @@ from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.changes.descriptions import commit_fields
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, PIECE, SESSION, SLASH, key_group_of, kind_of
-from zkv.documents.store.layout.large_values import piece_keys, write_pieces
+from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, SESSION, SLASH, key_group_of, kind_of
 from zkv.documents.store.layout.requests import LOCKED, Steps
 from zkv.documents.store.layout.retryable_writes import (
     Answer,
@@ -36,10 +36,10 @@ from zkv.documents.store.layout.retryable_writes import (
     store_placeholders,
 )
 from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.layout.uploads import Uploads, is_large
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
 from zkv.documents.store.writing.capped_writes import capped_write, in_queue
 from zkv.documents.store.writing.optional_copies import written_with_roots
-from zkv.documents.store.writing.pending_pieces import discard_pieces, keep_pieces
 from zkv.documents.store.writing.reservation_after_conflicts import Contention
 from zkv.documents.store.writing.retries_after_drop import read_former, without_collection
 from zkv.documents.store.writing.row_operations import Change, NewMultikey, operations_of, record, shared_entries
@@ -47,7 +47,6 @@ from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.errors import NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
 
 T = TypeVar("T")
-_WITH_VALUE: Final = (PutIf, PutWithTtl)
 _LOCKED_READ: Final = 20  # rows
 
 
@@ -333,13 +332,11 @@ def commit(
     recorded: Sequence[Recorded] = (),
     *,
     in_parts: bool = False,
-    is_cut: bool = False,
 ) -> Steps[CommitResult]:
     """Send the operations as one atomic write, with the conditions on the index rows and the session rows.
 
     `in_parts` lets the write exceed one log entry, which needs locks. Callers allow that only for a single change,
-    since several changes can be divided into smaller commits. `is_cut` says that a bucket has turned out to span
-    several shards, although `collection` has no bucket roots.
+    since several changes can be divided into smaller commits.
     """
     without_row = [(item.write, item.key) for item in recorded if not item.write.has_row(item.key)]
     if without_row and not (yield from store_placeholders(without_row, only_deletes=_only_deletes(operations))):
@@ -349,23 +346,18 @@ def commit(
     puts = [row.put(item.key) for item, row in zip(recorded, rows, strict=True)]
     parts = [put for item, row in zip(recorded, rows, strict=True) for put in item.write.new_parts(item.key, row)]
     batch = [*conditions, *puts, *operations, *parts]
-    marks: list[Delete] = []
     try:
-        if any(isinstance(operation, _WITH_VALUE) and len(operation.value) > limits.ROW_BYTES for operation in batch):
-            batch, marks = yield from _in_pieces(state, batch, is_cut=is_cut)
-        if any(item.write.must_end or not item.write.is_newest for item in recorded):
-            yield from discard_pieces(state, marks)
-            return CommitStatus.OUTDATED
-        if collection.has_roots and not state.is_in_transaction:
-            outcome = yield from written_with_roots(state, batch, in_parts=in_parts)
+        if not any(map(is_large, batch)):
+            outcome = yield from _send(state, collection, batch, recorded, in_parts=in_parts)
+        elif state.is_in_transaction:  # its own commit uploads the documents
+            outcome = yield requests.commit(batch, sum(map(operation_bytes, batch)))
         else:
-            outcome = yield from requests.written(batch, in_parts=in_parts)
-    except SeveralShards as error:
-        if is_cut or error.effect != "none":
-            raise
-        return (yield from commit(state, collection, buckets, operations, recorded, in_parts=in_parts, is_cut=True))
+            uploads, send = Uploads(), partial(_send, state, collection, recorded=recorded, in_parts=in_parts)
+            outcome = yield from uploads.ending_if_refused(_send_large(uploads, batch, send))
     except NoSuchTable:  # it was dropped with all documents: begin again in a new one
         state.catalogue.forget(collection.namespace)
+        return CommitStatus.OUTDATED
+    if outcome is None:
         return CommitStatus.OUTDATED
     if outcome.failed is None:
         versions = outcome.results[len(conditions) :]
@@ -375,8 +367,40 @@ def commit(
             if isinstance(version, int) and version:  # a transaction over several shards returns none
                 item.write.learn(item.key, row._replace(version=version), len(put.value))
         return CommitStatus.COMMITTED
-    yield from discard_pieces(state, marks)
     return (yield from _failure(state, collection, batch, outcome.failed, recorded))
+
+
+def _send(
+    state: StoreState,
+    collection: Collection,
+    batch: Sequence[AtomicOperation],
+    recorded: Sequence[Recorded],
+    *,
+    in_parts: bool,
+) -> Steps[requests.Outcome | None]:
+    """Return the steps that send the batch. Their result is None if one of its retryable writes must not go on."""
+    if any(item.write.must_end or not item.write.is_newest for item in recorded):
+        return _nothing()
+    if collection.has_roots and not state.is_in_transaction:
+        return written_with_roots(state, batch, in_parts=in_parts)
+    return requests.written(batch, in_parts=in_parts)
+
+
+def _send_large(
+    uploads: Uploads,
+    batch: Sequence[AtomicOperation],
+    send: Callable[[Sequence[AtomicOperation]], Steps[requests.Outcome | None]],
+) -> Steps[requests.Outcome | None]:
+    """Upload the large values, and send the batch with their headers. Returns None if the write must begin again."""
+    for put in filter(is_large, batch):
+        yield from uploads.add(put.key, put.value)
+    outcome = yield from send(uploads.with_headers(batch))
+    if outcome is not None and outcome.failed is None:
+        return outcome
+    yield from uploads.end()
+    results = () if outcome is None else outcome.results
+    has_expired = any(isinstance(result, Failed) and result.reason == ConditionError.PIECES for result in results)
+    return None if has_expired else outcome
 
 
 def _failure(
@@ -399,7 +423,7 @@ def _failure(
         state.catalogue.forget(collection.namespace)
     elif kind == SESSION:
         yield from read_sessions([(item.write, item.key) for item in recorded])
-    elif isinstance(failed, PutIf) and not failed.version and kind != PIECE:
+    elif isinstance(failed, PutIf) and not failed.version:
         earlier = (yield from _first_failed(batch[:place])) if collection.has_roots else None
         if earlier is None:
             return DuplicateRow(failed.key)
@@ -447,40 +471,6 @@ def mark_multikey(state: StoreState, collection: Collection, found: NewMultikey)
 
 def _prefix(key: bytes) -> bytes:
     return key_group_of(key) + SLASH
-
-
-def _in_pieces(
-    state: StoreState, batch: Sequence[AtomicOperation], *, is_cut: bool
-) -> Steps[tuple[list[AtomicOperation], list[Delete]]]:
-    """Write the pieces of the large values in a batch, and replace these values by headers. Raises Interfered.
-
-    Returns the new batch, which also makes the pieces of documents permanent, and the marks of `pending_pieces` that it
-    deletes. In a transaction, which cannot write pieces, this raises DocumentError.
-    """
-    if state.is_in_transaction:
-        what = "documents above 960 KiB cannot be written in a transaction"
-        raise DocumentError(what, Code.OperationNotSupportedInTransaction)
-    random = state.environment().random
-    changed: list[AtomicOperation] = []
-    kept: list[list[bytes]] = []
-    for operation in batch:
-        is_large = isinstance(operation, _WITH_VALUE) and len(operation.value) > limits.ROW_BYTES
-        if is_large and isinstance(operation, PutWithTtl) and kind_of(operation.key) == SESSION:
-            header = yield from write_pieces(operation.key, operation.value, random)
-            changed.append(PutWithTtl(operation.key, header, operation.ttl_ms, operation.version))
-        elif is_large and isinstance(operation, PutIf) and kind_of(operation.key) == DOCUMENT:
-            header = yield from write_pieces(operation.key, operation.value, random)
-            changed.append(PutIf(operation.key, header, operation.version))
-            kept.append(piece_keys(operation.key, header))
-        else:
-            changed.append(operation)
-    whole = [*changed, *[ExtendTtl(key, 0) for keys in kept for key in keys]]
-    if not kept or (not is_cut and requests.is_one_entry(whole)):
-        return whole, []
-    marks = yield from keep_pieces(state, kept)
-    if marks is None:
-        raise Interfered
-    return [*changed, *marks], marks
 
 
 def _remember(state: StoreState, operations: Sequence[AtomicOperation], results: Sequence[object]) -> None:

@@ -8,7 +8,7 @@ from typing import Any, TypeVar, cast
 
 from zkv.core.client.request import WRITE, CommitRequest, KeyRequest, Request
 from zkv.core.client.transactions.reservation import Reservation
-from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl
+from zkv.core.shard.atomic_batch import AtomicOperation, PutLarge
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -83,10 +83,7 @@ class Contention:
             operations = cast(Sequence[AtomicOperation], request.items)
         else:
             return (yield request)
-        if not any(isinstance(one, PutIf | Delete) and kind_of(one.key) == DOCUMENT for one in operations):
-            return (yield request)
-        if ExtendTtl in map(type, operations):  # it keeps the pieces of a large document, which needs one batch
-            yield from reservation.release()
+        if not any(isinstance(one, PutIf | PutLarge | Delete) and kind_of(one.key) == DOCUMENT for one in operations):
             return (yield request)
         commit = CommitRequest[Outcome](tuple([(TABLE, one) for one in operations]), request.convert, request.size)
         commit.reservation = reservation

@@ -32,6 +32,7 @@ _USES: Final[dict[str, tuple[str, type[Use]]]] = {
 _GATEWAYS: Final = 2
 _SCALE: Final = Scale(pause_s=0.28, padding=20, key_uses=0)
 _TINY_SHARE: Final = 0.1  # the probability of each optional tiny limit; each makes commands more expensive
+_LARGE_SHARE: Final = 0.3  # the share of the runs in which the longer documents are large values
 _CUT_SHARE: Final = 0.4  # the share of the splits that cut a key group
 _KILLED_SHARE: Final = 0.2  # the share of the flushes and renames during which a gateway is killed
 _KILL_AFTER_S: Final = (0.002, 0.01, 0.05)
@@ -47,6 +48,8 @@ def gateway_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
     limits |= {"zkv.limits.RANGE_DELETION_BYTES_MIN": 0, "zkv.limits.DELETED_PAGE_ROWS": 5}
     if rng.random() < 0.5:
         del limits[_REDIS + "SWEEP_INTERVAL_S"], limits[_REDIS + "RENAMED_PAGES_S"]
+    if rng.random() < _LARGE_SHARE:
+        limits["zkv.documents.store.layout.limits.ROW_BYTES"] = 400
     return limits
 
 

@@ -26,6 +26,7 @@ from zkv.lab.sim.crossed.scene import Scene
 
 _IMAGES: Final = {"fullDocument": "whenAvailable", "fullDocumentBeforeChange": "whenAvailable"}
 _PADDING: Final = "p" * 40  # it makes the difference of a pipeline smaller than the document
+_LONG: Final = "l" * 450  # with tiny limits, a document with it is a large value
 _JOINED: Final = "joined-"  # begins the messages of the Python client, whose transactions have no number
 _LATE_SEEDS: Final = 0.4
 _WAIT_MS: Final = 100
@@ -126,6 +127,7 @@ class Mirror:
             {"$push": {"l": {"$each": [value], "$slice": -4}}},
             {"$set": {"o.x": value}, "$unset": {"n": 1}},
             {"$set": {"o": {"y": value}}},
+            {"$set": {"long": f"{value}{_LONG}"}},
             [{"$set": {"l": {"$slice": [{"$ifNull": ["$l", []]}, 3]}}}],
             {"l": [1, 2, 3, value], "p": _PADDING},
         ]
@@ -140,7 +142,10 @@ class Mirror:
 
     async def _transact(self) -> None:
         message = self._load.unique()
-        commands: list[Document] = [{"insert": self._name, "documents": [{"_id": message}]}, self._updates()]
+        commands: list[Document] = [
+            {"insert": self._name, "documents": [{"_id": message, "p": _LONG}]},
+            self._updates(),
+        ]
         commands += [self._deletion(message), self._rng.choice([self._deletion("a"), self._updates()])]
 
         async def run(session: MongoSession) -> None:
@@ -155,7 +160,7 @@ class Mirror:
 
         async def run(txn: AsyncTransaction) -> None:
             collection = client.documents(DATABASE)[self._name].within(txn)
-            await collection.insert_one({"_id": message})
+            await collection.insert_one({"_id": message, "p": _LONG})
             await collection.update_one({"_id": "a"}, {"$inc": {"n": 1}}, upsert=True)
             await collection.delete_one({"_id": message})
             txn.increment("messages", table=ROWS)

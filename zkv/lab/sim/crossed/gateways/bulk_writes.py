@@ -3,11 +3,12 @@
 from random import Random
 from typing import Final
 
-from zkv.lab.loads.driver import Document
+from zkv.lab.loads.driver import DATABASE, Document
 from zkv.lab.loads.load import expect
-from zkv.lab.loads.mongo_load import MongoLoad
+from zkv.lab.loads.mongo_load import MongoLoad, create_indexes
 
 _VALUES: Final = 4
+_CUT_SHARE: Final = 0.2
 
 
 def bulk_indexes(rng: Random) -> list[Document]:
@@ -23,6 +24,8 @@ async def write_in_bulk(load: MongoLoad, collection: str) -> None:
         command = {"update": collection, "updates": [statement for statement, _ in drawn]}
         reply = await load.write(command | {"ordered": load.rng.random() < 0.5})
         expect(reply["nModified"], sum(is_found for _, is_found in drawn), f"the changes of {command}")
+        if counts and load.rng.random() < _CUT_SHARE:
+            await _cut(load, collection)
     found = await load.read({"find": collection, "filter": {"lot": lot}})
     expect(sorted((one["sku"], one["n"]) for one in found), sorted(counts.items()), f"the documents of lot {lot}")
     deletes = [{"q": {"lot": lot, "sku": sku}, "limit": 1} for sku in (*range(_VALUES), 0)]
@@ -38,3 +41,10 @@ def _draw_update(rng: Random, lot: str, counts: dict[int, int]) -> tuple[Documen
         counts[moved] = counts.pop(sku, 0) + 1
     update = {"$inc": {"n": 1}, "$set": {"sku": moved}}
     return {"q": {"lot": lot, "sku": sku}, "u": update, "upsert": is_upsert}, is_found
+
+
+async def _cut(load: MongoLoad, collection: str) -> None:
+    """Shard a collection that has documents, which cuts its bucket."""
+    if not (await load.command({"collStats": collection})).get("sharded"):
+        await load.command(create_indexes(collection, "lot"))
+        await load.command({"shardCollection": f"{DATABASE}.{collection}", "key": {"lot": 1}, "$db": "admin"})

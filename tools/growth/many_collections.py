@@ -1,4 +1,4 @@
-"""1,000 collections with a TTL index: `python -m tools.growth.many_collections`. It takes three minutes. Linux only.
+"""1,000 collections with a TTL index: `python -m tools.growth.many_collections`. It takes four minutes. Linux only.
 
 It prints the CPU time of the gateway, the node and the coordinator for a new collection and for an idle second, with
 few and with many collections. Before the idle time, each new collection gets an expired document, which must go.

@@ -5,11 +5,13 @@ from random import Random
 import pytest
 
 from tests.core.shard.shards import ALICE, Shard
+from zkv.core.node.quotas.full_rule import FullRule
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard import records
 from zkv.core.shard.atomic_batch import (
     AtomicBatch,
     AtomicGroup,
+    CheckFirstByte,
     CheckNoHistory,
     CheckRange,
     CheckVersion,
@@ -24,6 +26,7 @@ from zkv.core.shard.key_layout import row_key
 from zkv.core.shard.space_map import SpaceMap
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.table_layouts import layout_of
 
 KEYS = [b"a1", b"a2", b"a3", b"a4", b"b"]
 ONWARD = DeleteOnward(b"a2", 2, 1)
@@ -105,3 +108,13 @@ def test_spaces_agree_with_a_model_after_overlapping_deletions() -> None:
         assert spaces.row_keys(keys) == stored
         found = [key for first, after in spaces.ranges(low, high) for key in stored if first <= key < after]
         assert found == stored[int(low) : int(high)]
+
+
+@pytest.mark.parametrize(
+    "check", [CheckVersion(b"b", 1), CheckNoHistory(b"b", 1), CheckFirstByte(b"c", 1, b"s", or_absent=True)]
+)
+def test_full_table_admits_growth_only_behind_a_condition_that_fails(check: CheckVersion) -> None:
+    shard, operations = Filled(), (check, Put(b"new", b"value"))
+    group = AtomicGroup(9, 1, 3, 1_000, ALICE, 1, -1, False, (AtomicBatch(10, operations),))
+    is_admitted = FullRule().accepts(shard.machine, layout_of("t", b""), group, lambda growth: False)
+    assert is_admitted == (type(shard.batch(*operations)[0]) is Failed)

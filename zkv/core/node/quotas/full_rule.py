@@ -4,7 +4,15 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from zkv.core.node.quotas.growth import Growth
-from zkv.core.shard.atomic_batch import AtomicGroup, AtomicOperation, CheckRange, CheckVersion, PutWithTtl
+from zkv.core.shard.atomic_batch import (
+    AtomicGroup,
+    AtomicOperation,
+    CheckFirstByte,
+    CheckNoHistory,
+    CheckRange,
+    CheckVersion,
+    PutWithTtl,
+)
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shard.request_groups import WritingGroup
@@ -57,8 +65,8 @@ def _is_outdated(machine: ShardStateMachine, operations: Sequence[AtomicOperatio
     """
     written: set[bytes] = set()
     for one in operations:
-        if isinstance(one, CheckRange):
-            continue
+        if isinstance(one, CheckRange | CheckNoHistory) or (isinstance(one, CheckFirstByte) and one.or_absent):
+            continue  # these can hold without the version that they name
         if isinstance(one, PutIf | PutWithTtl | CheckVersion | Delete) and one.version >= 0 and one.key not in written:
             row = machine.rows.get({}, machine.partition(one.key))
             if row is None and 0 < one.version <= machine.counter:  # no later write gets this version

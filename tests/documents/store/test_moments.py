@@ -176,3 +176,17 @@ def test_reads_begin_on_a_snapshot_only_for_a_while_after_a_change(monkeypatch: 
     bank.beside(bank.transfer, total(bank.client.find(USERS)))
     assert [bank.run(total(bank.client.find(USERS))) for _ in range(5)] == [TOTAL] * 5
     assert bank.snapshots == 3
+
+
+def test_a_read_reports_that_no_snapshot_can_be_read() -> None:
+    bank = Bank()
+
+    def time_out(request: Request[Any]) -> None:
+        assert bank.snapshots <= 3
+        if isinstance(request, DirectRequest):
+            raise Unavailable("no page came in time")
+
+    bank.memory.before = time_out
+    with pytest.raises(Unavailable):
+        bank.beside(bank.transfer, total(bank.client.find(USERS)))
+    assert not bank.memory.snapshots

@@ -43,6 +43,7 @@ T = TypeVar("T")
 Wanted = tuple[bytes, ...] | ScanWindow  # the keys of a read, or the page of a scan
 Answerer = Callable[[Sequence[Request[Any]]], Steps[list[Any]]]
 
+_SNAPSHOTS_MAX: Final = 3  # of one read; each that is lost can have cost a time-out
 _UNCHECKED_KINDS: Final = (INDEXES, PIECE)  # OpenCollection checks the first, and a piece never changes
 
 
@@ -82,8 +83,14 @@ def at_one_moment(
     if may_mix:
         return result
     prefix = opened.collection.id
-    rows = SnapshotRows((yield SnapshotRequest([TABLE], prefix=prefix)), prefix)
-    result = yield from _on_snapshot(rows, opened, read)
+    for left in reversed(range(_SNAPSHOTS_MAX)):
+        rows = SnapshotRows((yield SnapshotRequest([TABLE], prefix=prefix)), prefix)
+        try:
+            result = yield from _on_snapshot(rows, opened, read)
+            break
+        except (SnapshotGone, Unavailable) as error:  # the node with a pin has restarted, or is down
+            if not left:
+                raise Unavailable(f"the read has failed on {_SNAPSHOTS_MAX} snapshots: {error.what}") from error
     if rows.is_direct:
         record.remember_change()
     return result
@@ -115,10 +122,8 @@ def _on_snapshot(rows: SnapshotRows, opened: OpenCollection, read: Callable[[], 
             raise ChangedCollection
         opened.is_confirmed = True
         result = yield from _run(read(), rows.answer)
-    except (ZkvError, ChangedCollection) as error:
+    except (ZkvError, ChangedCollection):
         yield from rows.close()
-        if isinstance(error, SnapshotGone | Unavailable):  # the node with a pin has restarted, or is down
-            raise ChangedCollection from None
         raise
     yield from rows.close()
     return result

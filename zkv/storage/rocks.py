@@ -194,6 +194,7 @@ class _PinnedIterator:
     """Implements `PinnedRange` by one iterator. A scan seeks its last key again if another scan has moved it.
 
     The bounds of an iterator are fixed, so a scan also passes the tombstones between its end and the next row.
+    `_gap` has the start of the last such search and the key that it found, so that rising keys pass them only once.
     """
 
     def __init__(self, db: rocksdict.Rdict, end: bytes) -> None:
@@ -201,13 +202,21 @@ class _PinnedIterator:
         self._bounds.set_iterate_upper_bound(end)
         self._rows = db.iter(self._bounds)  # the only reference, so that `close` frees it
         self._moved_by = object()
+        self._end = end
+        self._gap = (end, end)
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         this_scan = self._moved_by = object()
         try:
-            self._seek_first(start, end, reverse=reverse)
-            while (key := self._rows.key()) is not None and start <= key < end:
+            lowest = self._seek_from(start)
+            if lowest >= end:
+                return
+            if reverse:
+                self._seek_below(end)
+            while (key := self._rows.key()) is not None and key < end:
                 yield key, self._rows.value()
+                if reverse and key == lowest:  # RocksDB would pass all tombstones below it
+                    return
                 if self._moved_by is not this_scan:
                     self._moved_by = this_scan
                     self._rows.seek(key)
@@ -220,10 +229,18 @@ class _PinnedIterator:
         except Exception as error:
             raise storage_error(error) from error
 
-    def _seek_first(self, start: bytes, end: bytes, *, reverse: bool) -> None:
-        if not reverse:
-            self._rows.seek(start)
-            return
+    def _seek_from(self, start: bytes) -> bytes:
+        """Move to the first row from `start` on, and return its key, or the end of the pin if there is none."""
+        searched, found = self._gap
+        is_known = searched <= start <= found
+        self._rows.seek(found if is_known else start)
+        self._rows.status()
+        if not is_known:
+            key = self._rows.key()
+            self._gap = (start, self._end if key is None else key)
+        return self._gap[1]
+
+    def _seek_below(self, end: bytes) -> None:
         self._rows.seek_for_prev(end)
         if self._rows.key() == end:
             self._rows.prev()

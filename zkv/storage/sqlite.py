@@ -61,6 +61,7 @@ class SqliteEngine:
         self._path = directory / FILE_NAME
         self._idle: list[sqlite3.Connection] = []
         self._scans: weakref.WeakSet[Scan] = weakref.WeakSet()
+        self._pins: weakref.WeakValueDictionary[int, _PinnedConnection] = weakref.WeakValueDictionary()
         self._failed = False
         try:
             self._writer = self._connect(is_new=not self._path.exists() or not self._path.stat().st_size)
@@ -108,13 +109,17 @@ class SqliteEngine:
 
     def pin(self, start: bytes, end: bytes) -> PinnedRange:
         try:
+            moment = self._writer.total_changes
+            if (pinned := self._pins.get(moment)) is not None and pinned.has_rows:  # of all ranges
+                return pinned
             reader = self._reader()
         except sqlite3.Error as error:
             raise storage_error(error) from error
         unread = self._walk(reader, start, end, reverse=False)
         next(unread)
         self._scans.add(unread)
-        return _PinnedConnection(reader, unread, self._scans)
+        pinned = self._pins[moment] = _PinnedConnection(reader, unread, self._scans)
+        return pinned
 
     def apply(self, changes: WriteBatch) -> None:
         with self._transaction():
@@ -242,6 +247,11 @@ class _PinnedConnection:
         self._unread = unread
         self._scans = scans
 
+    @property
+    def has_rows(self) -> bool:
+        """Whether the read transaction is still open. SQLite rolls it back after some errors."""
+        return self._reader.in_transaction
+
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         scan = self._walk(start, end, reverse=reverse)
         self._scans.add(scan)
@@ -249,7 +259,7 @@ class _PinnedConnection:
 
     def _walk(self, start: bytes, end: bytes, *, reverse: bool) -> Scan:
         try:
-            if not self._reader.in_transaction:  # SQLite rolls back after some errors
+            if not self.has_rows:
                 raise StorageError("the state engine failed: it has lost the pinned rows")
             yield from _compared(self._reader, start, end, reverse=reverse)
         except sqlite3.Error as error:

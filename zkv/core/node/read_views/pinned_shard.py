@@ -1,6 +1,6 @@
 """The rows of one shard as of one moment, for a read view."""
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
 from operator import gt, lt
@@ -65,6 +65,7 @@ class PinnedShard:
         self._writes: dict[bytes, StoredValue | None] = {}  # of these transactions
         self._written_keys: list[bytes] = []  # sorted
         self._ranges: list[tuple[bytes, bytes, PinnedRange]] = []  # by engine keys; a split or merge changes none
+        self._borders: list[bytes] = []  # the partition keys between them
         # Open all iterators now, so that they show the same state.
         self._scans = self._open_scans(machine, rows)
         self._rows: StoredRows = iter(())
@@ -89,7 +90,8 @@ class PinnedShard:
         self.prepared = {}
 
     def _open_scans(self, machine: ShardStateMachine, rows: PinningReader) -> list[StoredRows]:
-        self._ranges = [(start, end, rows.pin(start, end)) for start, end in machine.row_ranges()]
+        self._ranges = [(start, end, rows.pin(start, end)) for start, end in machine.row_slices()]
+        self._borders = [start[SPACE_BYTES:] for start, _, _ in self._ranges[1:]]
         return [pinned.scan(start, end) for start, end, pinned in self._ranges]
 
     def _with_prepared(self, writes: Mapping[bytes, StoredValue | None]) -> StoredRows:
@@ -121,9 +123,16 @@ class PinnedShard:
         return PinnedPage(group.id, self._visible(found), resume), size
 
     def _read_range(self, group: ScanPinned) -> tuple[PinnedPage, int]:
+        """Read one page. It ends at the next border, so that it passes few tombstones."""
+        low, high, resume = group.start, group.end, b""
+        borders = _inside(self._borders, low + b"\0", high)
+        if borders and group.reverse:
+            low = resume = borders[-1]
+        elif borders:
+            high = resume = borders[0]
         found: list[tuple[bytes, bytes]] = []
-        size, resume, limit, bytes_max = 0, b"", group.limit, limits.SCAN_PAGE_BYTES_MAX
-        for row in self._between(group.start, group.end, reverse=group.reverse):
+        size, limit, bytes_max = 0, group.limit, limits.SCAN_PAGE_BYTES_MAX
+        for row in self._between(low, high, reverse=group.reverse):
             if len(found) == limit or size >= bytes_max:
                 last = found[-1][0]
                 below, above = pieces_around(last) if is_piece(last) else (last, last + b"\0")
@@ -134,16 +143,12 @@ class PinnedShard:
         return PinnedPage(group.id, self._visible(found), resume), size
 
     def _between(self, low: bytes, high: bytes, *, reverse: bool) -> StoredRows:
-        """The rows with low <= partition key < high, after the committed writes. A `high` of b"" means no end."""
-        scans = []
-        for start, end, pinned in reversed(self._ranges) if reverse else self._ranges:
-            space = start[:SPACE_BYTES]
-            first, after = max(start, space + low), min(end, space + high) if high else end
-            if first < after:
-                scans.append(pinned.scan(first, after, reverse=reverse))
-        stored, keys = _by_partition_key(scans), self._written_keys
-        inside = keys[bisect_left(keys, low) : bisect_left(keys, high) if high else None]
-        writes = {key: self._writes[key] for key in inside}
+        """The rows of the partition keys [low, high), after the committed writes. No border may divide them."""
+        start, end, pinned = self._ranges[bisect_right(self._borders, low)]
+        space = start[:SPACE_BYTES]
+        first, after = max(start, space + low), min(end, space + high) if high else end
+        stored = _by_partition_key([pinned.scan(first, after, reverse=reverse)] if first < after else [])
+        writes = {key: self._writes[key] for key in _inside(self._written_keys, low, high)}
         return with_writes(stored, writes, self.counter + 1, reverse=reverse) if writes else stored
 
     def _visible(self, found: list[tuple[bytes, bytes]]) -> tuple[tuple[bytes, int, StoredValue], ...]:
@@ -224,6 +229,11 @@ class PinnedShard:
             return None
         expires_at = self._expiry_filter.expiry(key, stored)
         return stored if expires_at is None else with_expiry(stored, max(1, expires_at - self.clock_ms))
+
+
+def _inside(keys: list[bytes], low: bytes, high: bytes) -> list[bytes]:
+    """Those of the sorted keys with low <= key < high. A `high` of b"" means no end."""
+    return keys[bisect_left(keys, low) : bisect_left(keys, high) if high else None]
 
 
 def _by_partition_key(scans: list[StoredRows]) -> StoredRows:

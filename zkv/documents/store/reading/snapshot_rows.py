@@ -81,6 +81,9 @@ class SnapshotRows:
         pin = self._pins[(bisect_left(self._starts, high) if window.reverse else bisect_right(self._starts, low)) - 1]
         wanted = PinnedWindow(low, high, window.limit, window.reverse)
         found: PinnedPage = yield DirectRequest(self._snapshot.number, pin, wanted)
+        while found.resume and not found.rows:  # the node has passed many deleted rows
+            wanted = wanted._replace(end=found.resume) if window.reverse else wanted._replace(start=found.resume)
+            found = yield DirectRequest(self._snapshot.number, pin, wanted)
         page = page_of(window, Page(0, found.rows, bool(found.resume), found.resume), pin.info, Partitioner.RANGE)
         return request.convert(page, ReplyInfo(pin.info.shard, pin.node))
 

@@ -8,7 +8,7 @@ import pytest
 if TYPE_CHECKING:  # pytest loads this file in every project where zkv is installed, so the import must be cheap
     from zkv.client.client import Client
     from zkv.testing.cluster import Cluster
-    from zkv.testing.shared_cluster import SharedCluster
+    from zkv.testing.single_node import SingleNode
 
 
 @pytest.fixture(scope="module")
@@ -24,16 +24,16 @@ def zkv_cluster() -> Iterator["Cluster"]:
 
 
 @pytest.fixture(scope="session")
-def zkv_shared_cluster() -> Iterator["SharedCluster"]:
+def zkv_shared_cluster() -> Iterator["SingleNode"]:
     """The cluster of `zkv_client`: a coordinator and one node for the whole run."""
-    from zkv.testing.shared_cluster import SharedCluster
+    from zkv.testing.single_node import SingleNode
 
-    with SharedCluster(nodes=1, options={"node1": ["--flush", "inline"]}) as cluster:
+    with SingleNode() as cluster:
         yield cluster
 
 
 @pytest.fixture
-def zkv_client(zkv_shared_cluster: "SharedCluster", monkeypatch: pytest.MonkeyPatch) -> Iterator["Client"]:
+def zkv_client(zkv_shared_cluster: "SingleNode", monkeypatch: pytest.MonkeyPatch) -> Iterator["Client"]:
     """A client of a cluster without rows, documents and jobs. ZKV_ADDRESS names that cluster during the test.
 
     The tables of earlier tests stay, empty. Lazy clients connect again, so they use this address.

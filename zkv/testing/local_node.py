@@ -5,7 +5,7 @@ from pathlib import Path
 from zkv.client import guards
 from zkv.client.client import Client
 from zkv.errors import StartError
-from zkv.testing.cluster import Cluster
+from zkv.testing.single_node import SingleNode
 
 _open_clients: dict[Path, "LocalClient"] = {}
 
@@ -13,7 +13,7 @@ _open_clients: dict[Path, "LocalClient"] = {}
 class LocalClient(Client):
     """The `Client` that `start_local` returns. It owns the processes of its node."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: SingleNode) -> None:
         self._cluster, self._owner = cluster, guards.current_process()
         super().__init__(cluster.address)
 
@@ -43,5 +43,5 @@ def start_local(data: str | Path) -> LocalClient:
         if (directory / "node2").exists():
             advice = "start them with `zkv up --data`, or choose another directory"
             raise StartError(f"{directory} has the data of several nodes", advice=advice)
-        _open_clients[directory] = LocalClient(Cluster(nodes=1, data=directory))
+        _open_clients[directory] = LocalClient(SingleNode(directory))
     return _open_clients[directory]

@@ -130,3 +130,11 @@ def test_table_created_during_an_outage_counts_as_short_until_it_has_grown() -> 
     cluster.restart("n1")
     cluster.run_until(lambda: not below_replica_count(cluster.state.map))
     assert voter_counts(cluster, "scratch") == {3}
+
+
+@pytest.mark.parametrize(("name", "replicas", "waits"), [("default", 1, False), ("default", 0, True), ("t", 1, True)])
+def test_request_for_the_default_table_with_one_replica_ends_the_wait(name: str, replicas: int, waits: bool) -> None:
+    cluster = FakeCluster("n1")
+    cluster.run(500)
+    cluster.ask(m.CreateTable(1, 7, name, HASH, replicas, 0))
+    assert (cluster.run_until(lambda: cluster.serves("default")) > 2_000) == waits

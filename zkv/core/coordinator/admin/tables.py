@@ -137,13 +137,17 @@ class DefaultTable:
         self._name = name
         self._first_node_ms: int | None = None
 
-    def apply_to(self, changeset: Changeset, up: Sequence[NodeInfo], now_ms: int) -> None:
-        """Add the table once DEFAULT_REPLICAS nodes are up, or FIRST_NODES_MS after the first one."""
+    def apply_to(self, changeset: Changeset, up: Sequence[NodeInfo], now_ms: int, requests: "TableRequests") -> None:
+        """Add the table once DEFAULT_REPLICAS nodes are up, or FIRST_NODES_MS after the first one.
+
+        A request for this table with one replica ends the wait.
+        """
         if not up:
             return
         if self._first_node_ms is None:
             self._first_node_ms = now_ms
-        if len(up) >= DEFAULT_REPLICAS or now_ms - self._first_node_ms >= FIRST_NODES_MS:
+        has_nodes = len(up) >= DEFAULT_REPLICAS or requests.asks_for_one_replica(self._name)
+        if has_nodes or now_ms - self._first_node_ms >= FIRST_NODES_MS:
             replicas = min(DEFAULT_REPLICAS, len(up))
             request = CreateTable(0, 0, self._name, Partitioner.HASH, replicas, self.shards)
             add_table(changeset, request, up)
@@ -170,6 +174,10 @@ class TableRequests(PendingRequests[CreateTable]):
                 first_version = self.first_versions.of_new_table(changeset, request, up)
                 if first_version is not None:
                     add_table(changeset, request, up, first_version)
+
+    def asks_for_one_replica(self, name: str) -> bool:
+        """Whether a pending request is for a table with this name and one replica."""
+        return any(one.request.name == name and one.request.replicas == 1 for one in self._pending.values())
 
     def _can_create(self, changeset: Changeset, request: CreateTable) -> bool:
         is_new = not changeset.has_table(request.name) and not changeset.is_promised(request.name)
@@ -233,7 +241,7 @@ def update_tables(changeset: Changeset, requests: TableRequests, default: Defaul
     """Create the first table of a new cluster, or else create the requested tables and raise replica counts."""
     up = [node for node in changeset.nodes() if node.accepts_replicas]
     if changeset.never_had_tables:
-        default.apply_to(changeset, up, now_ms)
+        default.apply_to(changeset, up, now_ms, requests)
         return
     requests.apply_to(changeset, up)
     raise_default_replicas(changeset, up)

@@ -1,7 +1,8 @@
-"""The cluster that all tests of a pytest run share."""
+"""The cluster of the fixture `zkv_client` and of `start_local`."""
 
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from pathlib import Path
 
 from zkv.client.client import Client
 from zkv.testing.cluster import Cluster
@@ -10,8 +11,23 @@ _FIRST_KEY = b"\0"
 _REQUEST_S = 60.0
 
 
-class SharedCluster(Cluster):
-    """A cluster that can be emptied between tests."""
+class SingleNode(Cluster):
+    """A coordinator and one node."""
+
+    def __init__(self, data: Path | None = None) -> None:
+        super().__init__(nodes=1, data=data)
+
+    def wait_until_serving(self) -> None:
+        """Ask for the first table, for which a new cluster would await further nodes, and block until it serves."""
+
+        def has_table(client: Client) -> bool:
+            shard_map = client.shard_map()
+            if any(node.accepts_replicas for node in shard_map.nodes) and not shard_map.tables:
+                client.create_table("default", replicas=1, if_not_exists=True)
+            return bool(shard_map.tables)
+
+        self._wait_for_map(has_table, _REQUEST_S, "the cluster has no table")
+        super().wait_until_serving()
 
     def empty(self, client: Client) -> None:
         """Remove the gateways, and delete the rows of all tables. The tables stay, because creating one is slow.

@@ -74,3 +74,35 @@ def test_waiter_learns_of_the_deletion(cluster: CountedCluster) -> None:
         assert await asyncio.wait_for(waiting, 2)
 
     cluster.run(wait())
+
+
+def test_deleted_range_outlasts_a_crash_of_all_nodes(cluster: CountedCluster) -> None:
+    async def drop() -> None:
+        await (await cluster.driver.mongo(0, is_hasty=False)).command({"dropIndexes": "c", "index": "a"})
+
+    cluster.run(drop())
+    assert any(one.machine.spaces.more for node in cluster.nodes for one in node.node.host.hosted.values())
+    for node in cluster.nodes:
+        node.kill()
+        node.start()
+    cluster.run(pass_time(10))
+    command(cluster, {"insert": "c", "documents": [{"b": -1}]})
+    assert stored(cluster) == {2 * DOCUMENTS + 2}
+    assert not [error for node in cluster.nodes for error in derived_errors(node.node)]
+
+
+def test_snapshot_reads_past_deleted_rows_after_a_drop(cluster: CountedCluster, monkeypatch) -> None:
+    async def read() -> None:
+        session, concern = await cluster.driver.mongo(0, is_hasty=False), {"level": "snapshot"}
+        for direction in (1, -1):
+            cursor = (await session.command({"find": "c", "sort": {"b": direction}, "readConcern": concern}))["cursor"]
+            assert [one["b"] for one in cursor["firstBatch"]] == [200, 400][::direction]
+            if direction == 1:
+                concern["atClusterTime"] = cursor["atClusterTime"]
+                await session.command({"drop": "c"})
+                await pass_time(2)
+
+    monkeypatch.setattr(limits, "SCAN_TOMBSTONES", 5)
+    command(cluster, {"dropIndexes": "c", "index": "a"})
+    command(cluster, {"delete": "c", "deletes": [{"q": {"b": {"$nin": [200, 400]}}, "limit": 0}]})
+    cluster.run(read())

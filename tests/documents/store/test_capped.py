@@ -10,7 +10,7 @@ from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.request import Request
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.keys import DOCUMENT, ENTRY, NUMBER, ORDER, PIECE, UNIQUE_ENTRY, kind_of
+from zkv.documents.store.layout.keys import DOCUMENT, ENTRY, NUMBER, ORDER, UNIQUE_ENTRY, kind_of
 from zkv.documents.store.reading.query_execution import Query
 
 
@@ -77,7 +77,7 @@ def test_the_oldest_document_goes_in_the_log_entry_of_the_insert() -> None:
     shop.insert({"_id": 2, "large": "x" * 2_000_000}, {"_id": 1})
     writes = len(shop.memory.writes)
     shop.insert({"_id": 0})
-    assert (ids(shop), len(shop.memory.writes), rows(shop, PIECE)) == ([1, 0], writes + 1, 0)
+    assert (ids(shop), len(shop.memory.writes), len(shop.memory.pieces)) == ([1, 0], writes + 1, 0)
 
 
 def test_further_commits_remove_what_one_cannot(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import IntEnum
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, NamedTuple
 from uuid import UUID
@@ -111,3 +111,24 @@ def test_function_that_cannot_be_memoized_is_refused_at_once() -> None:
     for option in ("ttl_s", "lease_s"):
         with pytest.raises(zkv.InvalidRequest, match=option):
             table.memoize(**{"ttl_s": 1, option: 0})
+
+
+def test_unset_field_differs_from_its_default() -> None:
+    class Search(BaseModel):
+        owner: str | None = None
+
+    assert key(Search()) != key(Search(owner=None))
+
+
+def test_attributes_beside_the_fields_count_unless_they_are_cached() -> None:
+    class Placed(Point):
+        def __init__(self, y: int) -> None:
+            self.x, self.y = 0, y
+
+        @cached_property
+        def double(self) -> int:
+            return 2 * self.y
+
+    used = Placed(1)
+    assert used.double == 2
+    assert key(used) == key(Placed(1)) != key(Placed(2))

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, Flag
+from functools import cached_property
 from hashlib import blake2b
 from pathlib import PurePath
 from typing import Any, Final
@@ -101,5 +102,15 @@ def _parts(value: Any) -> list[str]:
     if kind is OrderedDict:
         return [*map(_written, value.items())]
     if (fields := fields_of(value)) is not None:
-        return _parts(fields | (getattr(value, "__pydantic_private__", None) or {}))
+        return _parts(fields | _further_state(value))
     raise TypeError(f"it is or contains a value of type {kind.__name__}")
+
+
+def _further_state(value: object) -> dict[str, object]:
+    """What can distinguish objects with equal fields: other attributes, and which fields of a model were given."""
+    state = {
+        name: attribute
+        for name, attribute in getattr(value, "__dict__", {}).items()
+        if not name.startswith("__") and not isinstance(getattr(type(value), name, None), cached_property)
+    }
+    return state | {name: getattr(value, name, None) for name in ("__pydantic_private__", "__pydantic_fields_set__")}

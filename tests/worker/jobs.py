@@ -21,6 +21,8 @@ class Order(BaseModel):
 def _misbehave(action: str) -> None:
     if action == "raise":
         raise ValueError("no route")
+    if action == "cancel":  # as when a job awaits a task that was cancelled
+        raise asyncio.CancelledError
     if action == "crash":
         os._exit(7)
     if action == "exit":

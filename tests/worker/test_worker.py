@@ -168,3 +168,31 @@ def test_worker_outlasts_outages_at_its_start_and_later(site: Site) -> None:
     site.cluster.start(*names)
     queue.put(f"{site.name}/b")
     site.wait("b/done")
+
+
+def test_runner_that_is_killed_at_each_start_ends_the_worker(site: Site) -> None:
+    worker = site.start("crashing_jobs:never")
+    assert "status -9 at its start" in worker.communicate(timeout=WITHIN_S)[1]
+    assert worker.returncode > 0
+
+
+@pytest.mark.parametrize("action", ["cancel", "exit"])
+def test_interrupt_inside_a_job_does_not_end_the_other_jobs(site: Site, action: str) -> None:
+    site.put(a="wait")
+    worker = site.start("jobs:coroutine", "--concurrency 2 --max-attempts 1 --grace 100")
+    site.wait("a/begun")
+    site.put(b=action)
+    logged(worker, "has failed")
+    site.client.put(f"{site.name}/a/go", "")
+    worker.terminate()
+    ended(worker)
+    assert (site.count("a/begun"), site.count("a/done"), list(site.errors())) == (1, 1, [action])
+
+
+@both_kinds
+def test_value_that_does_not_decode_becomes_a_dead_letter(site: Site, function: str) -> None:
+    site.client.queue(site.name, codec="bytes").put(b"\xff")
+    site.put(a="")
+    ended(site.start(function, "--burst --max-attempts 1"))
+    (letter,) = site.queue.dead_letters()
+    assert (letter.error.partition(":")[0], site.count("a/done")) == ("CodecError", 1)

@@ -96,6 +96,10 @@ async def _call_async(
         if limit.expired():
             raise settings.time_limit_error() from error
         raise
+    except (asyncio.CancelledError, SystemExit) as error:  # these would end the other jobs of this process too
+        if (task := asyncio.current_task()) is not None and task.cancelling():
+            raise
+        raise RuntimeError(f"the job raised {error!r}") from error
     finally:
         slot.write(RETURNED)
 

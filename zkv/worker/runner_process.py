@@ -76,7 +76,7 @@ class RunnerProcess:
             status = await self._exit_status()
         for slot in slots:
             slot.result()
-        if status >= 0 and not self._has_started:
+        if not self._has_started:
             raise StartError(f"the process for jobs exited with status {status} at its start", advice="see its output")
         return is_drained
 

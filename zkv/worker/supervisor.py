@@ -2,12 +2,16 @@
 
 import asyncio
 import signal
+from typing import Final
 
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import start
+from zkv.errors import StartError
 from zkv.worker.job_function import LOG, JobFunction
 from zkv.worker.messages import Settings
 from zkv.worker.runner_process import RunnerProcess
+
+_FAILED_STARTS_MAX: Final = 3  # in a row; a single one can come from a kill or a brief lack of memory
 
 
 class Supervisor:
@@ -35,11 +39,16 @@ class Supervisor:
             task.result()
 
     async def _keep_runner(self, client: AsyncClient) -> None:
-        is_drained = False
+        is_drained, failed_starts = False, 0
         while not (is_drained or self._is_stopping):
             runner = RunnerProcess(self._settings, client, self._queue, is_async=self._is_async)
             self._runners.add(runner)
-            is_drained = await runner.run()
+            try:
+                is_drained, failed_starts = await runner.run(), 0
+            except StartError:
+                failed_starts += 1
+                if failed_starts == _FAILED_STARTS_MAX and not self._is_stopping:
+                    raise
             self._runners.remove(runner)
 
     def _on_signal(self, number: int) -> None:

@@ -168,3 +168,18 @@ def test_single_object_with_records_is_named() -> None:
     assert found == [{"features": [{"a": 1}]}]
     assert "--records 'features'" in told
     assert not read(line * 2, Format.jsonl)[1]
+
+
+@pytest.mark.parametrize(
+    ("content", "cause"),
+    [
+        (b"id,name\n1,Ada\n", "has no tab"),
+        (b"id;name\n1;Ada\n", "has no tab"),
+        (b'id\ttitle\n1\t"Open\n2\tEmma\n3\tDisk of 5"\n', "quote in line 2"),
+    ],
+)
+def test_tsv_is_refused_if_columns_or_rows_would_merge(content: bytes, cause: str) -> None:
+    with pytest.raises(InvalidRequest, match=cause):
+        read(content, Format.tsv)
+    with read_documents(io.BytesIO(content), Format.tsv, Reading(delimiter="tab"), Typing(), print) as lines:
+        assert [line.fault for line in lines] == [""]

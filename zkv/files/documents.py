@@ -51,8 +51,9 @@ def read_documents(
     The column or field `reading.key` becomes the `_id`. A csv file is first read to its end, and `tell` gets the
     decision on each column that has numbers. Raises InvalidRequest if the file as a whole cannot be read.
     """
-    if form is Format.tsv:
-        reading = reading._replace(delimiter=reading.delimiter or "tab")
+    assumes_tabs = form is Format.tsv and reading.delimiter is None
+    if assumes_tabs:
+        reading = reading._replace(delimiter="tab")
     if reading.header is False:
         raise InvalidRequest("documents need a header for the names of their fields", advice="omit --no-header")
     key, reading = reading.key, reading._replace(key=ALL_FIELDS)
@@ -65,7 +66,8 @@ def read_documents(
     text = utf8_source(source, reading.encoding)
     delimiter = csv_layout(text, reading).delimiter
     with SpooledTemporaryFile(_MEMORY_BYTES_MAX) as spool:
-        columns = _columns_of(read_csv(text, reading), typing, spool)
+        lines = read_csv(text, reading)
+        columns = _columns_of(map(_checked_tsv_row, lines) if assumes_tabs else lines, typing, spool)
         expects_points = delimiter != ";" and not any(column.has_decimal_commas for column in columns)
         decisions = [column.decide(expects_points=expects_points, has_lists=delimiter == ",") for column in columns]
         for decision in filter(None, decisions):
@@ -108,6 +110,17 @@ def _naming_a_wrapper(lines: Iterator[Line], tell: Callable[[str], None]) -> Ite
         yield line
     if advice:
         tell(f"the file has one object, which is read as one document; {advice}")
+
+
+def _checked_tsv_row(line: Line) -> Line:
+    """Return a row of a tsv file. Raises InvalidRequest if one of its cells seems to hold several columns or rows."""
+    cells = {} if line.fault else json.loads(line.value)
+    if len(cells) == 1 and set(header := next(iter(cells))) & set(",;|"):
+        raise InvalidRequest(f"the header has no tab: {header}", advice="name the delimiter with --delimiter")
+    if any("\t" in cell and ("\n" in cell or "\r" in cell) for cell in cells.values()):
+        what = f"a quote in line {line.number} begins a cell with tabs and further lines, which can be rows"
+        raise InvalidRequest(what, advice="remove the quote, or use --delimiter tab to read them as one cell")
+    return line
 
 
 def _spooled(spool: IO[bytes]) -> Iterator[Any]:

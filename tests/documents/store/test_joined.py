@@ -261,3 +261,29 @@ def test_absence_is_checked_before_the_first_document_of_a_cluster(read: Callabl
     app.shop.orders.insert_one({})
     with pytest.raises(zkv.Conflict):
         late.commit()
+
+
+@pytest.mark.parametrize("instead", [None, LookupError()])
+def test_caught_conflict_repeats_the_function(app: Application, instead: Exception | None) -> None:
+    def change(shop: zkv.Database) -> None:
+        if shop.orders.find_one({"_id": 1}) is None:
+            app.shop.orders.insert_one({"_id": 1})
+        try:
+            shop.orders.insert_one({"seen": shop.orders.count_documents({})})
+        except zkv.Conflict:
+            if instead is not None:
+                raise instead from None
+
+    app.shop.transact(change, timeout_s=60)
+    assert app.shop.orders.distinct("seen") == [1]
+
+
+def test_database_raises_write_conflict_at_its_timeout(app: Application) -> None:
+    def change(shop: zkv.Database) -> None:
+        shop.orders.insert_one({"seen": shop.orders.count_documents({})})
+        app.shop.orders.insert_one({})
+
+    with pytest.raises(zkv.DocumentError) as raised:
+        app.shop.transact(change, timeout_s=0.001)
+    assert isinstance(raised.value, zkv.Conflict)
+    assert (raised.value.code, raised.value.effect) == (112, "none")

@@ -75,6 +75,15 @@ def test_a_waiter_does_not_fail_for_an_index_that_it_has_not_asked_for() -> None
     assert (first.finish(), waiter.finish()["numIndexesAfter"]) == (Code.DuplicateKey, 2)
 
 
+def test_a_waiter_does_not_fail_for_a_duplicate_that_was_deleted_before_its_command() -> None:
+    for shop, first in at_each_step(filled, partial(build, [BAD])):
+        shop.run(shop.client.delete(USERS, [{"q": {"_id": COUNT - 2}, "limit": 1}]))
+        waiter = Running(shop, build([BAD], shop)).advance(20)
+        first.advance(100)
+        assert waiter.finish() != Code.DuplicateKey
+        assert waiter.outcome["numIndexesAfter"] == 2
+
+
 def test_a_waiter_takes_over_and_the_first_builder_then_does_no_harm() -> None:
     for shop, first in at_each_step(filled, partial(build, [GOOD])):
         waiter = Running(shop, build([GOOD], shop)).advance(20)

@@ -52,11 +52,13 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
     A collection that does not exist is created. If one of the new indexes fails, none of them stays.
     """
     is_new = False
+    first: Collection | None = None
     for _ in attempts():
         collection = yield from state.catalogue.current(namespace)
         if collection is None:
             is_new = yield from state.catalogue.create(namespace)
             continue
+        first = first or collection
         added = new_indexes(collection, specs)
         before = len(collection.ready_indexes) + 1
         after = len({index.name for index in (*collection.ready_indexes, *added)}) + 1
@@ -65,7 +67,10 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
             return reply | {"note": "all indexes already exist"}
         other = next((index for index in collection.indexes if not index.is_ready and is_related(index, added)), None)
         if other is not None:  # the outcome of that build decides what this command has to do
-            yield from _Build(state, collection, other.build).join(added)
+            error = yield from _Build(state, collection, other.build).join(added)
+            # A build from before this command can fail on a document that the caller has corrected since.
+            if error is not None and collection.id == first.id and other.build >= first.next_index:
+                raise error
             continue
         if collection.is_sharded and len(added) > limits.SHARDED_INDEXES_MAX:  # their rollback is one transaction
             what = f"one command creates at most {limits.SHARDED_INDEXES_MAX} indexes of a sharded collection"
@@ -166,16 +171,15 @@ class _Build:
         what = f"Index build aborted: {wanted[0].name} or the collection {self._collection.namespace} was dropped"
         raise (yield from self._reported()) or DocumentError(what, Code.IndexBuildAborted)
 
-    def join(self, wanted: Sequence[Index]) -> Steps[None]:
-        """Wait for the end of another command's build. Raises its error if all of its indexes are among `wanted`."""
+    def join(self, wanted: Sequence[Index]) -> Steps[DocumentError | None]:
+        """Wait for the end of another command's build. Returns its error if all of its indexes are among `wanted`."""
         listed = [index.listed for index in wanted]
         built = self._unready(self._collection)
         error = yield from self._until_ended()
         is_dropped = self._collection.index_numbered(built[0].number) is None
         if error is None and is_dropped:
             error = yield from self._reported()
-        if error is not None and all(index.listed in listed for index in built):
-            raise error
+        return error if all(index.listed in listed for index in built) else None
 
     def _until_ended(self) -> Steps[DocumentError | None]:
         """Return the result of `work`, and wait while another client has the lease."""

@@ -170,6 +170,16 @@ def test_pages_with_equal_sort_keys_have_each_document_once(is_sharded: bool) ->
     assert pages == shop.find(sort={"b": 1})
 
 
+@pytest.mark.parametrize("size", [2, 25])
+@pytest.mark.parametrize(
+    "spec", [{}, {"b": 1}, {"b": 1, "c": None}, {"b": {"$in": [0, 1]}}, {"$or": [{"a": {"$lt": 30}}, {"b": 1}]}]
+)
+def test_unsorted_pages_of_a_sharded_collection_have_each_document_once(spec: dict[str, Any], size: int) -> None:
+    shop = numbered(60, is_sharded=True)
+    found = [one["a"] for skip in range(0, 60, size) for one in shop.find(spec, skip=skip, limit=size)]
+    assert sorted(found) == sorted(one["a"] for one in shop.find(spec))
+
+
 @pytest.mark.usefixtures("tiny_pages")
 def test_a_skip_keeps_the_order_of_long_values() -> None:
     shop = numbered(3)

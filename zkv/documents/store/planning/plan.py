@@ -131,7 +131,7 @@ class Plan(NamedTuple):
             ]
         if len(sources) == 1:
             return sources[0]
-        return CombinedSource(sources, order, run_all)
+        return CombinedSource(sources, order, run_all, is_paged=opened.is_paged)
 
     def entries(self, opened: OpenCollection, run_all: RunAll) -> list[IndexSource]:
         """Create a source of the `scans` for each bucket. Each document comes from only one of them."""

@@ -377,7 +377,7 @@ class Matches:
                 raise ChangedCollection  # during the attempt before
             require_readable(index)
         recent = self._state.entries if self._wants_one else None
-        opened.indexes = indexes
+        opened.indexes, opened.is_paged = indexes, self._query.skip > 0 or self._query.limit > 1
         if self._query.skip or self._query.needs_only_ids:
             self._entries, recent = self._result_entries(opened), None
         self._source = self.plan.source(opened, self._sort_key, self._state.run_all, recent, self._entries)

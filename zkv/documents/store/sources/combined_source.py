@@ -16,11 +16,15 @@ SortKey = Callable[[Document], Any]
 class CombinedSource:
     """A `Source` that reads several sources side by side.
 
-    With `sort_key`, each source must have that order, and their documents are merged into it.
+    With `sort_key`, each source must have that order, and their documents are merged into it. Otherwise
+    `is_paged` returns them source by source, so that their order does not depend on the size of the pages.
     """
 
-    def __init__(self, sources: Sequence[Source], sort_key: SortKey | None, run_all: RunAll) -> None:
+    def __init__(
+        self, sources: Sequence[Source], sort_key: SortKey | None, run_all: RunAll, *, is_paged: bool = False
+    ) -> None:
         self.is_finished = False
+        self._is_paged = is_paged
         self._sources = sources
         self._sort_key = sort_key
         self._run_all = run_all
@@ -28,8 +32,8 @@ class CombinedSource:
 
     def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
         """Read a page from each source that needs one, and return the documents that are ready."""
-        yield from self._read(limit if self._sort_key is not None else limit // len(self._sources) + 1)
-        found = self._merged(self._sort_key) if self._sort_key is not None else self._all()
+        yield from self._read(limit)
+        found = self._merged(self._sort_key) if self._sort_key is not None else self._unsorted()
         self.is_finished = all(source.is_finished for source in self._sources) and not any(self._pages)
         return found
 
@@ -41,15 +45,19 @@ class CombinedSource:
             ]
             if not empty:
                 return
-            pages = yield from self._run_all([self._sources[place].next_page(limit) for place in empty])
+            rows = limit if self._sort_key is not None else limit // len(empty) + 1
+            pages = yield from self._run_all([self._sources[place].next_page(rows) for place in empty])
             for place, page in zip(empty, pages, strict=True):
                 self._pages[place] = page if self._sort_key is None else list(page)  # a merge decodes each once
             if self._sort_key is None:
                 return
 
-    def _all(self) -> Sequence[Stored]:
-        found = joined(self._pages)
-        self._pages = [[] for _ in self._sources]
+    def _unsorted(self) -> Sequence[Stored]:
+        count = len(self._sources)
+        if self._is_paged:
+            count = next((place + 1 for place, source in enumerate(self._sources) if not source.is_finished), count)
+        found = joined(self._pages[:count])
+        self._pages[:count] = [[] for _ in range(count)]
         return found
 
     def _merged(self, sort_key: SortKey) -> list[Stored]:

@@ -35,6 +35,7 @@ class OpenCollection:
 
     - `indexes`: the indexes that the read uses.
     - `is_confirmed`: the collection was current at some moment of the read.
+    - `is_paged`: the query has a skip or a limit above 1, so its order must be the same for each of these.
     - `keys_examined`: the number of index entries that were read.
     - `passed`: the number of documents that a source has read but not returned.
     - `needs_moment`: a source sets it to False if its pages need not show one moment.
@@ -46,6 +47,7 @@ class OpenCollection:
         "collection",
         "indexes",
         "is_confirmed",
+        "is_paged",
         "keys_examined",
         "needs_moment",
         "passed",
@@ -57,6 +59,7 @@ class OpenCollection:
         self.keys_examined = 0
         self.passed = 0
         self.is_confirmed = False
+        self.is_paged = False
         self.needs_moment = True
         self._catalogue = catalogue
         self._unchecked: set[int] | None = None  # within `checked_once`: the buckets of pages that wait for their check

@@ -263,7 +263,7 @@ def test_absence_is_checked_before_the_first_document_of_a_cluster(read: Callabl
         late.commit()
 
 
-@pytest.mark.parametrize("instead", [None, LookupError()])
+@pytest.mark.parametrize("instead", [None, LookupError(), zkv.Unavailable("of the function")])
 def test_caught_conflict_repeats_the_function(app: Application, instead: Exception | None) -> None:
     def change(shop: zkv.Database) -> None:
         if shop.orders.find_one({"_id": 1}) is None:

@@ -69,6 +69,9 @@ class Joined(Protocol):
     ) -> "Joined":
         """Return what joins the attempt after `last`. It shares the reservation of `reads`; `renew` gives another."""
 
+    def check_cause(self, error: Exception) -> None:
+        """Raise the Conflict of an earlier operation if the caller has caught it, and has raised this error instead."""
+
     def release(self) -> Steps[None]:
         """Release what a repeated attempt holds."""
 
@@ -178,6 +181,8 @@ class TransactionBuffer:
         if error is None and not self.is_finished:
             yield from self.run_commit()
         self.is_finished = True
+        if self.joined is not None and isinstance(error, Exception) and not self.may_have_effect:
+            self.joined.check_cause(error)
         if self.needs_validation(error):
             yield from self.validation()
 

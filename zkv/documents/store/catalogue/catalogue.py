@@ -22,7 +22,7 @@ from zkv.core.shard.commands import Delete, Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.environment import Environment
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import Code, DocumentError, WriteConflict
 from zkv.documents.store.catalogue.access_rights import ALL, Authority
 from zkv.documents.store.catalogue.index_library_versions import id_index
 from zkv.documents.store.catalogue.name_rules import check_database, check_name, check_new_name, is_temporary
@@ -581,7 +581,7 @@ def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
             count = sum(int(row.value) for row in earlier.values() if row is not None)
             collection = collection._replace(former=former.value if former is not None else None, earlier_count=count)
             return with_indexes(collection, rows[0].value, [row.version for row in rows])
-    raise DocumentError(f"other clients changed the collection {namespace} too often", Code.WriteConflict)
+    raise WriteConflict(f"other clients changed the collection {namespace} too often")
 
 
 def incomplete(namespace: Namespace) -> DocumentError:

@@ -65,6 +65,11 @@ class JoinedDocuments:
             history = history.with_writes(())
         return JoinedDocuments(self._client_store, Repetition(history, reservation))
 
+    def check_cause(self, error: Exception) -> None:
+        """Raise WriteConflict if the documents have had a conflict, and the error does not show that."""
+        if self._documents.conflict and not isinstance(error, Conflict):
+            self._documents.require_committable()
+
     def release(self) -> Steps[None]:
         """Release the reservation or snapshot of a repeated attempt."""
         if self._documents.repeated is not None:

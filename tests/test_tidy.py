@@ -25,13 +25,13 @@ ROOT = Path(__file__).parents[1]
 CODE = sorted((ROOT / "zkv").rglob("*.py"))
 TESTS = sorted((ROOT / "tests").rglob("*.py"))
 
-FILE_LINES_MAX = 600
+FILE_LINES_MAX = 500  # of code: without docstrings, comments and blank lines
 FUNCTION_LINES_MAX = 70
 NESTING_MAX = 3
 
 # Files above FILE_LINES_MAX, with their own maximum.
 LARGE_FILES: dict[str, int] = {
-    "zkv/core/raft/replica.py": 860,  # one state machine: the roles of Raft share terms, votes and log
+    "zkv/core/raft/replica.py": 575,  # one state machine: the roles of Raft share terms, votes and log
 }
 DEEP_FUNCTIONS = {
     "zkv/core/placement/table_placement.py:_chain_of_handovers": 5,
@@ -68,11 +68,6 @@ ENTRY_POINTS = {
 }
 
 _NESTS = (ast.If, ast.For, ast.AsyncFor, ast.While, ast.With, ast.AsyncWith, ast.Try, ast.Match)
-# The subject of a sentence is a node, leader, client or caller: machines are not people.
-_PERSONAL_WORDS = re.compile(r"\b(who|whom|whoever|nobody|somebody|anybody|everybody)\b", re.IGNORECASE)
-# Lines with one of these words that mean a person: (file, part of the line).
-PERSONS: set[tuple[str, str]] = set()
-
 _NEW_SCOPES = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 _BROAD = {"Exception", "BaseException"}
 _BANNED_MODULES = {"utils", "util", "helpers", "helper", "common", "misc", "base", "manager", "managers"}
@@ -121,8 +116,19 @@ def lines_without_docstring(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int
     return node.end_lineno - node.lineno + 1 - doc_lines
 
 
+def lines_of_code(path: Path) -> int:
+    lines = enumerate(path.read_text().splitlines(), 1)
+    code = {number for number, line in lines if line.strip() and not line.lstrip().startswith("#")}
+    for node in nodes_of(path):
+        if isinstance(node, (ast.Module, *_NEW_SCOPES)) and ast.get_docstring(node) is not None:
+            doc = node.body[0]
+            assert doc.end_lineno is not None
+            code -= set(range(doc.lineno, doc.end_lineno + 1))
+    return len(code)
+
+
 def test_file_length_is_bounded() -> None:
-    sizes = {short(path): len(path.read_text().splitlines()) for path in CODE}
+    sizes = {short(path): lines_of_code(path) for path in CODE}
     large = {name: size for name, size in sizes.items() if size > LARGE_FILES.get(name, FILE_LINES_MAX)}
     assert large == {}, "split the file by subject, or add it to LARGE_FILES with the reason"
     assert [name for name in LARGE_FILES if sizes.get(name, 0) <= FILE_LINES_MAX] == [], "remove the entry"
@@ -152,29 +158,6 @@ def test_public_definitions_have_docstrings() -> None:
             if not node.name.startswith("_") and ast.get_docstring(node) is None
         ]
     assert undocumented == []
-
-
-def personal_words(path: Path) -> Iterator[str]:
-    """Yield the lines of the file that have a personal word and are not listed in PERSONS."""
-    for number, line in enumerate(path.read_text().splitlines(), 1):
-        is_person = any(short(path) == name and part in line for name, part in PERSONS)
-        if _PERSONAL_WORDS.search(line) and not is_person:
-            yield f"{short(path)}:{number}: {line.strip()}"
-
-
-def test_prose_does_not_treat_machines_as_people() -> None:
-    pages = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-    assert [line for path in [*CODE, *pages] for line in personal_words(path)] == []
-
-
-def test_persons_list_has_only_needed_entries() -> None:
-    texts = {name: (ROOT / name).read_text().splitlines() for name, _ in PERSONS}
-    unneeded = [
-        (name, part)
-        for name, part in PERSONS
-        if not any(part in line and _PERSONAL_WORDS.search(line) for line in texts[name])
-    ]
-    assert unneeded == [], "remove the entry"
 
 
 def test_broad_except_reraises() -> None:

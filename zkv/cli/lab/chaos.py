@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Literal, Self
 import msgspec
 import typer
 
-from zkv.cli.options import FAILED, finite, require_matplotlib
+from zkv.cli.options import FAILED, finite
 from zkv.cli.render import cell_text, note, print_json, show_table
 from zkv.errors import StartError
 
@@ -125,8 +125,7 @@ def _report(verdict: "RunVerdict", folder: Path, *, as_json: bool) -> None:
 
 
 def _check_options(coordinators: int, address: str, keep: Path | None, *, yes: bool) -> None:
-    """Raise BadParameter for invalid options, or StartError without matplotlib, so that no run fails at its end."""
-    require_matplotlib()
+    """Raise BadParameter for invalid options, so that no run fails at its end."""
     if coordinators % 2 == 0:
         raise typer.BadParameter(f"--coordinators must be 1, 3 or 5, not {coordinators}")
     if address and not yes:
@@ -225,7 +224,7 @@ def _show(verdict: "RunVerdict") -> None:
     }
     for name, value in facts.items():
         print(f"{name:<34}{cell_text(value)}")
-    print(f"{'timeline':<34}{verdict.timeline}")
+    print(f"{'timeline':<34}{verdict.timeline or 'not drawn; it needs `pip install matplotlib`'}")
     for failure in verdict.failures:
         print(f"FAILED: {failure}")
     print(

@@ -8,6 +8,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from importlib.util import find_spec
 from pathlib import Path
 from random import Random
 
@@ -148,6 +149,8 @@ class _Run:
         result = verdict.judge_run(calls, run_data, shard_of)
         title = f"zkv chaos --seed {settings.seed}: {'passed' if result.passed else 'FAILED'}"
         self._end_cluster(passed=result.passed)
+        if find_spec("matplotlib") is None:
+            return msgspec.structs.replace(result, timeline="")
         timeline_plot.draw(calls, run_log.spans, began_ns, title, run_data.timeline)
         return result
 

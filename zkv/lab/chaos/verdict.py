@@ -38,7 +38,7 @@ class RunVerdict(msgspec.Struct, frozen=True, kw_only=True):
     seed: int
     seconds: float
     folder: str
-    timeline: str
+    timeline: str  # the path of the plot; "": matplotlib is not installed
     skipped: Mapping[str, str]
     operations: dict[str, dict[str, int]]
     faults: list[FaultFigures]

@@ -60,7 +60,7 @@ class Explanations:
             return [*lines, "the table was dropped: the replicas are being deleted"]
         lines += [self._placement(table, info), self._state.live.leader_text(info)]
         voters = [voter.node for voter in info.membership.voters]
-        lines += avoided_nodes(self._state, voters) + self._zone(table, voters) + self._gathering(voters)
+        lines += avoided_nodes(self._state, voters) + self._zone(table, voters) + self.gathering(voters)
         lines += [
             self._lost_replica(info, voter.node) for voter in info.membership.voters if not is_live(self._map, voter)
         ]
@@ -82,7 +82,7 @@ class Explanations:
             f"{f'zone {node.zone}' if node.zone else 'its own zone'}",
             f"it has {row['shards']} replicas, {row['leaders']} of them leaders",
         ]
-        lines += self._share(NodeId(name)) + avoided_nodes(self._state, [name]) + self._gathering([name])
+        lines += self._share(NodeId(name)) + avoided_nodes(self._state, [name]) + self.gathering([name])
         lines += [
             f"table {table} prefers {'its zone' if zone == node.zone else f'zone {zone}'} for leaders"
             for table, zone in sorted(self._state.coordinator.leader_zones.items())
@@ -101,7 +101,8 @@ class Explanations:
         where = f": {', '.join(inside)}" if inside else ", but the shard has no replica there"
         return [f"table {table.name} prefers zone {zone} for leaders{where}"]
 
-    def _gathering(self, nodes: Collection[str]) -> list[str]:
+    def gathering(self, nodes: Collection[str]) -> list[str]:
+        """Return a line for each machine of these nodes whose leaders are gathered, with the reason."""
         return [
             f"the leaders of {', '.join(one.others)} gather on {one.home}, because the nodes compete for the cores of "
             f"their machine ({one.why}); they spread after {one.spread_in_ms / 1_000:.0f} s without that, or after "
@@ -132,7 +133,7 @@ class Explanations:
             if any(table.partitioner == Partitioner.RANGE for table in self._map.tables.values()):
                 lines.append(_load_text("bytes in range tables", load.bytes, load.bytes_in_shares, load.bytes_off))
             requests = load.requests, load.requests_in_shares, load.requests_off
-            lines += [] if self._gathering([name]) else [_load_text("requests/s as leader", *requests)]
+            lines += [] if self.gathering([name]) else [_load_text("requests/s as leader", *requests)]
         if not self._map.tuning.balance:
             lines.append("the balancer is off (`zkv tune --balance on`)")
         return lines

@@ -14,6 +14,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.shard.descriptor import leader_of
 from zkv.core.shardmap.shard_map import ShardMap
+from zkv.gateway.dashboard.overview_stream import picture_of
 from zkv.ids import NodeId
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.explanations import Explanations
@@ -190,15 +191,17 @@ def test_new_coordinator_keeps_the_home_and_an_administrator_can_choose_a_leader
     assert cluster.leaders() == {home: 11, other: 1}
 
 
-def test_explain_gives_the_reason() -> None:
+def test_explain_and_console_give_the_reason() -> None:
     cluster = Machines()
     home = cluster.gather()
     cluster.ask(m.StatsRequest(1))
     answer = cluster.answers.pop()
     assert isinstance(answer, m.StatusAnswer)
     status = msgspec.msgpack.decode(answer.metrics, type=CoordinatorStatus)
-    explain = Explanations(ClusterState(ShardMap(cluster.map), {}, ["coordinator"], [], status, {}))
+    state = ClusterState(ShardMap(cluster.map), {}, ["coordinator"], [], status, {})
+    explain = Explanations(state)
     reason = f"gather on {home}, because the nodes compete for the cores of their machine (3 nodes had 1.3 cores for 9,"
+    assert [reason in line for line in picture_of(state).summary["gathered"]] == [True]
     assert reason in "\n".join(explain.node("n2"))
     assert reason in "\n".join(explain.shard(cluster.map.shards[0].shard))
 

@@ -9,6 +9,7 @@ import msgspec
 from zkv.core.shardmap.messages import TableInfo
 from zkv.gateway.http import limits
 from zkv.monitoring.cluster_state import ClusterState, Row, ring_share, short_range
+from zkv.monitoring.explanations import Explanations
 from zkv.monitoring.problems import problems
 from zkv.net import machine
 
@@ -62,6 +63,7 @@ def picture_of(state: ClusterState) -> Picture:
     summary: Row = {
         "totals": _selected(state.totals(), _TOTALS),
         "warnings": warnings,
+        "gathered": Explanations(state).gathering(state.map.nodes),
         "backup_ages_s": _backup_ages_s(state),
         "nodes": [_selected(row, _NODE) | {"conditions": _conditions(state, row)} for row in state.node_rows()],
         "coordinators": state.coordinator_rows(),

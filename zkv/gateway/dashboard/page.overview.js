@@ -17,7 +17,7 @@ const rangeText = range => range.trim() === ".." ? "all keys" : range;
 const keyCount = row => (row.keys_estimated && row.keys != null ? "~" : "") + number(row.keys);
 const stateCell = (state, conditions = []) => [[state, ...conditions].join(", "), state !== "up" || conditions.length ? "bad" : "good"];
 
-function showSummary({totals, warnings, backup_ages_s, nodes, coordinators, gateways, operators}) {
+function showSummary({totals, warnings, gathered, backup_ages_s, nodes, coordinators, gateways, operators}) {
   $("cluster").textContent = `cluster ${totals.cluster}`;
   showWarnings(warnings);
   nodes.sort((one, other) => byName(one.id, other.id));
@@ -33,6 +33,8 @@ function showSummary({totals, warnings, backup_ages_s, nodes, coordinators, gate
   $("read-p99").textContent = milliseconds(slowest("read_p99_ms"));
   $("write-p99").textContent = milliseconds(slowest("write_p99_ms"));
   showNodes(nodes);
+  $("gathered").hidden = $("ring-gathered").hidden = !gathered.length;
+  $("why-gathered").textContent = gathered.join("; ");
   showProcesses(coordinators, gateways);
   showOperators(operators);
 }

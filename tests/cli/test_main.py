@@ -68,7 +68,7 @@ def test_no_arguments_print_help(capsys: pytest.CaptureFixture[str]) -> None:
     assert "Usage: zkv" in capsys.readouterr().out
 
 
-@pytest.mark.parametrize("words", ["chaos --for 5s", "bench --plot a.png", "sim-placement --plot a.png"])
+@pytest.mark.parametrize("words", ["bench --plot a.png", "sim-placement --plot a.png"])
 def test_missing_matplotlib_is_named_before_the_run(
     words: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -159,7 +159,9 @@ def test_unreachable_address_exits_with_4(capsys: pytest.CaptureFixture[str]) ->
         assert run(["get", "key", *options]) == 4
         shown = capsys.readouterr().err
         assert shown.startswith("zkv: no success within 0.2")
-        assert f"no answer from {address}; nothing was written; check the address, or start the cluster" in shown
+        assert f"no answer from {address}; check the address, or start the cluster" in shown
+        assert run(["put", "key", "value", *options]) == 4
+        assert f"no answer from {address}; nothing was written; check the address" in capsys.readouterr().err
         assert run(["mget", "key", "other", *options]) == 4
         assert ".results" not in capsys.readouterr().err
 

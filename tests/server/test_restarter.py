@@ -94,6 +94,7 @@ def test_child_with_final_status_is_not_restarted(status: Exit, restart: Callabl
     running = restart(f"sys.exit({status.value})")
     running.wait_until(lambda: len(running.lines) == 1)
     assert f"ended with exit status {status.value}" in running.lines[0]
+    assert ("stopped on purpose" if status == Exit.OK else "fix the cause") in running.lines[0]
     assert running.process.poll() is None, "otherwise a supervisor would stop the other processes"
     assert running.stop(signal.SIGTERM) == status
     assert len(running.pids()) == 1

@@ -171,6 +171,8 @@ COMMANDS: Final = {
 SHELL_COMMANDS: Final = tuple(
     name for name, one in COMMANDS.items() if one.panel in (_KEYS, _CLUSTER) and name != "shell"
 )
+# These commands only read, so their errors do not state the effect of a write.
+_READING: Final = ("get", "mget", "scan", "watch", "status", "health", "shards", "locate", "ring", "tables", "explain")
 
 
 def app_for(command_name: str) -> typer.Typer:
@@ -234,7 +236,8 @@ def run(arguments: list[str]) -> int:
         _escape_output(command)
         status = command.main(args=arguments or ["--help"], prog_name="zkv", standalone_mode=False)
     except errors.ZkvError as error:
-        return _fail(str(error), EXIT_CODES[type(error)], arguments)
+        line = f"{error.what}; {error.advice}" if arguments and arguments[0] in _READING else str(error)
+        return _fail(line, EXIT_CODES[type(error)], arguments)
     except typer.TyperException as error:
         context = getattr(error, "ctx", None)  # of the subcommand whose arguments are wrong
         help_command = f"{context.command_path if context is not None else 'zkv'} --help"

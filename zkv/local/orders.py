@@ -103,7 +103,11 @@ def drop_orders(data: Path) -> None:
 
 def _require_up(data: Path) -> None:
     if not is_locked(data):
-        raise NotPossible(f"no `zkv up` runs in {data}", advice="start it, or give its --data or --ha")
+        advice = (
+            "start it, or give its --data or --ha; "
+            "if honcho or foreman runs the cluster, stop that first: `zkv up` continues with the same data"
+        )
+        raise NotPossible(f"no `zkv up` runs in {data}", advice=advice)
 
 
 def _write(path: Path, content: msgspec.Struct) -> None:

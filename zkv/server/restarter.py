@@ -77,7 +77,8 @@ class Restarter:
                 log.warning("%s; it stays down until `zkv up start` starts it", outcome)
                 return max(status, 0)
             if is_final:
-                log.warning("%s; not started again: fix the cause, then restart all processes", outcome)
+                advice = "fix the cause, then" if status else "it was stopped on purpose; to start it,"
+                log.warning("%s; not started again: %s restart all processes", outcome, advice)
                 self._pause(None)
                 return status
             self._command = [word for word in self._command if word not in FIRST_START_ONLY]

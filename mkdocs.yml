@@ -12,13 +12,19 @@ theme:
     - { media: "(prefers-color-scheme: light)", scheme: default }
     - { media: "(prefers-color-scheme: dark)", scheme: slate }
 
+extra_javascript: [assets/mermaid.min.js] # bin/docs fetches it
+
 plugins:
   - search:
       separator: '[\s\-,:!=\[\]()"`/.]+'
 
 markdown_extensions:
   - pymdownx.highlight
-  - pymdownx.superfences
+  - pymdownx.superfences:
+      custom_fences:
+        - name: mermaid
+          class: mermaid
+          format: !!python/name:pymdownx.superfences.fence_code_format
   - toc: { permalink: true }
 
 validation:
@@ -89,6 +95,7 @@ nav:
   - Internals:
       - internals/glossary.md
       - internals/architecture.md
+      - internals/storage.md
       - internals/redis.md
       - internals/documents.md
       - internals/cold-reads.md

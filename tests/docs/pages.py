@@ -1,7 +1,7 @@
 """The written pages of the manual, and their blocks of code.
 
-A block runs, unless it is `text` or `json`, or the line before it is `<!-- test: tests/PATH.py::NAME -->` (that test
-runs it) or `<!-- not run: REASON -->`.
+A block runs, unless it is `text`, `json` or `mermaid`, or the line before it is `<!-- test: tests/PATH.py::NAME -->`
+(that test runs it) or `<!-- not run: REASON -->`.
 """
 
 import re
@@ -32,7 +32,7 @@ class Block(NamedTuple):
 
     @property
     def runs(self) -> bool:
-        return not self.mark and self.language not in ("text", "json")
+        return not self.mark and self.language not in ("text", "json", "mermaid")
 
     def steps(self) -> list[tuple[str, str]]:
         """The commands of a `console` block, with their output."""

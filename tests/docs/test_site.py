@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -21,3 +22,5 @@ def test_site_builds_with_search_and_needs_no_network(tmp_path: Path) -> None:
     index = json.loads((tmp_path / "search/search_index.json").read_text())
     assert "reference/python.html#clientput" in {entry["location"] for entry in index["docs"]}
     assert re.findall(r'<(?:script|link|img)[^>]*"(?:https?:)?//[^>]*', (tmp_path / "index.html").read_text()) == []
+    assert '<pre class="mermaid">' in (tmp_path / "internals/architecture.html").read_text()
+    assert (tmp_path / "assets/mermaid.min.js").exists() or shutil.which("npm") is None

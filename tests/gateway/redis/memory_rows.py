@@ -12,10 +12,10 @@ from zkv.core.shardmap.table_layouts import REDIS_HEADER_BYTES, is_redis_string,
 from zkv.errors import TooLarge, ValueReplaced
 from zkv.gateway.redis.cluster.large_rows import LargeRows
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.key_listing import ALL_NAMES
-from zkv.gateway.redis.model.key_scan_cursors import Places
+from zkv.gateway.redis.model.key_names import ALL_NAMES
 from zkv.gateway.redis.model.keyspace_event_setting import EventSetting
 from zkv.gateway.redis.model.row_store import STRING_OR_ABSENT, WAS_ABSENT, Loaded, RowAddress, stored_row, version_of
+from zkv.gateway.redis.model.scan_places import Places
 from zkv.gateway.redis.protocol import limits
 from zkv.limits import BATCH_OPERATIONS_MAX
 

@@ -7,7 +7,7 @@ import pytest
 
 from zkv.gateway.redis.model import key_scan_cursors
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.key_scan_cursors import Places
+from zkv.gateway.redis.model.scan_places import Places
 from zkv.gateway.redis.protocol import limits
 
 TAGGED = [f"{{mail}}:{number}" for number in range(600)]

@@ -38,8 +38,7 @@ from zkv.gateway.redis.cluster.row_readers import LimitedReader
 from zkv.gateway.redis.cluster.small_commits import SmallCommits
 from zkv.gateway.redis.cluster.snapshot_reads import keys_of_snapshot
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.key_listing import Names
-from zkv.gateway.redis.model.key_scan_cursors import Places
+from zkv.gateway.redis.model.key_names import Names
 from zkv.gateway.redis.model.keyspace_event_setting import EventSetting
 from zkv.gateway.redis.model.row_store import (
     STRING_OR_ABSENT,
@@ -54,6 +53,7 @@ from zkv.gateway.redis.model.row_store import (
     stored_row,
     version_of,
 )
+from zkv.gateway.redis.model.scan_places import Places
 from zkv.gateway.redis.model.tables import (
     DATABASES,
     create_table,

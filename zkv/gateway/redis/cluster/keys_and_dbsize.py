@@ -8,7 +8,7 @@ from zkv.client.aio import AsyncClient
 from zkv.errors import NoSuchTable
 from zkv.gateway.redis.cluster.snapshot_reads import range_of_snapshot
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.key_listing import ALL_NAMES, Names
+from zkv.gateway.redis.model.key_names import ALL_NAMES, Names
 from zkv.gateway.redis.model.loaded_names import NAME_BYTES
 from zkv.gateway.redis.model.row_store import Rows
 from zkv.gateway.redis.model.tables import table_name

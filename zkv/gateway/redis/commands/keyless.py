@@ -11,7 +11,7 @@ from zkv.gateway.redis.commands.keys import database_number
 from zkv.gateway.redis.commands.random_members_and_scans import scan_options
 from zkv.gateway.redis.commands.registry import Context, Message, command, no_keys, reachable, wrong_arity
 from zkv.gateway.redis.commands.required_rights import ANY_USER, PUBLISH, READ, WRITE, WRITE_ALL
-from zkv.gateway.redis.model.key_listing import names_for
+from zkv.gateway.redis.model.key_names import names_for
 from zkv.gateway.redis.model.tables import DATABASES
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.patterns import compile_glob

@@ -7,7 +7,7 @@ from zkv.documents.meter import each
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.model.collection_scan_cursors import next_items
 from zkv.gateway.redis.model.collections import Collection
-from zkv.gateway.redis.model.key_listing import ListedKey
+from zkv.gateway.redis.model.key_names import ListedKey
 from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.model.tree_writes import PagedList
 from zkv.gateway.redis.protocol import limits

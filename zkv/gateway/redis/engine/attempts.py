@@ -30,13 +30,13 @@ from zkv.gateway.redis.model.collections import HashValue
 from zkv.gateway.redis.model.expired_keys import delete_expired
 from zkv.gateway.redis.model.keyspace_event_rows import key_of
 from zkv.gateway.redis.model.large_strings import LargeWrite
+from zkv.gateway.redis.model.loaded_names import MissingNames
 from zkv.gateway.redis.model.missing_rows import (
     LoadFailed,
     Missing,
     MissingContent,
     MissingDigest,
     MissingIsUpgraded,
-    MissingNames,
     MissingPage,
     OutdatedPage,
     UnrecordedExpiry,

@@ -11,7 +11,7 @@ from typing import Any, ClassVar, Final, cast
 from zkv.gateway.redis.model.hash_field_ttls import NO_TIMES, FieldTimes, earliest
 from zkv.gateway.redis.model.large_strings import LargeString, String
 from zkv.gateway.redis.model.missing_rows import UnrecordedExpiry, together
-from zkv.gateway.redis.model.row_store import PagesOfKey
+from zkv.gateway.redis.model.row_addresses import PagesOfKey
 from zkv.gateway.redis.model.tree_writes import PagedList
 
 Field = tuple[Any, ...]  # an item of a hash

@@ -4,80 +4,17 @@ That order is by hash slot, and within a slot by name. So the names with one pre
 listing skips the rest of the slot. A prefix that contains a whole hash tag needs only one slot.
 """
 
-from bisect import bisect, bisect_left
+from bisect import bisect_left
 from collections.abc import AsyncIterator, Iterable
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final
 
-from zkv.core.shardmap.partitioner import after_prefix
 from zkv.core.shardmap.table_layouts import is_same_redis_slot
 from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.key_names import ListedKey, Names
+from zkv.gateway.redis.model.row_store import Rows
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.protocol.patterns import Glob
-
-if TYPE_CHECKING:
-    from zkv.gateway.redis.model.row_store import Rows
 
 _FIRST_ROWS: Final = 32  # the rows of a search's first request; each further request asks for twice as many
-
-
-class ListedKey(NamedTuple):
-    """A key in a listing. `kind` is the name of its type, and is empty for a marker or an expired key."""
-
-    row_key: bytes
-    kind: str
-
-    @property
-    def name(self) -> bytes:
-        """The name of the key."""
-        return self.row_key[r.SLOT_BYTES + 1 :]
-
-
-class Names(NamedTuple):
-    """A set of key names: those that begin with `prefix` and belong to one of `slots`."""
-
-    prefix: bytes = b""
-    slots: range = range(r.SLOTS)
-
-    def start_in(self, slot: int) -> bytes:
-        """The lowest row key of these names in a slot."""
-        return r.metadata_prefix(r.slot_prefix(slot)) + self.prefix
-
-    def end_in(self, slot: int) -> bytes:
-        """The lowest row key above these names in a slot."""
-        return after_prefix(self.start_in(slot))
-
-    def slot_from(self, row_key: bytes) -> int | None:
-        """Return the first slot that can have one of these names at `row_key` or after it."""
-        place = bisect(self.slots, row_key, key=r.SLOT_FORMAT.__mod__)  # `slot_prefix` would be a call in each step
-        if place and row_key < self.end_in(self.slots[place - 1]):
-            place -= 1
-        return self.slots[place] if place < len(self.slots) else None
-
-    def first_from(self, row_key: bytes) -> bytes | None:
-        """Return the lowest possible row key of these names that is not below `row_key`, or None."""
-        slot = self.slot_from(row_key)
-        return None if slot is None else max(row_key, self.start_in(slot))
-
-    def within(self, slots: range) -> "Names":
-        """Restrict these names to a range of slots."""
-        return Names(self.prefix, range(max(self.slots.start, slots.start), min(self.slots.stop, slots.stop)))
-
-    def in_slot(self, slot: int) -> "Names":
-        """Restrict these names to one slot."""
-        return self.within(range(slot, slot + 1))
-
-
-ALL_NAMES: Final = Names()
-
-
-def names_for(pattern: Glob) -> Names:
-    """Return the names to list for a pattern: those with its literal prefix, in one slot if the pattern fixes that.
-
-    The caller must still match each name against the pattern.
-    """
-    names = Names(pattern.prefix[: r.KEY_BYTES_MAX])
-    has_one_slot = pattern.is_literal or r.hash_tag(pattern.prefix) is not None
-    return names.in_slot(r.slot_of(pattern.prefix)) if has_one_slot else names
 
 
 class KeyListing:
@@ -94,7 +31,7 @@ class KeyListing:
         self.listed: list[ListedKey] = []
         self._database = database
 
-    async def read(self, rows: "Rows", count: int, enough: int = 0) -> None:
+    async def read(self, rows: Rows, count: int, enough: int = 0) -> None:
         """Add `count` keys to `listed`, or as many as there are.
 
         With `enough`, it can stop earlier, once a new slot begins after that many keys.
@@ -105,14 +42,14 @@ class KeyListing:
             if 0 < enough < len(listed) and not is_same_redis_slot(listed[enough - 1].row_key, listed[-1].row_key):
                 return
 
-    async def pages(self, rows: "Rows") -> AsyncIterator[list[ListedKey]]:
+    async def pages(self, rows: Rows) -> AsyncIterator[list[ListedKey]]:
         """Yield the remaining keys in pages of growing size, without adding them to `listed`."""
         count = _FIRST_ROWS
         while self.end is not None:
             yield await self._next_page(rows, count)
             count = min(2 * count, limits.SCAN_ROWS_MAX)
 
-    async def _next_page(self, rows: "Rows", count: int, enough: int = 0) -> list[ListedKey]:
+    async def _next_page(self, rows: Rows, count: int, enough: int = 0) -> list[ListedKey]:
         assert self.end is not None
         stop, limit = self.names.end_in(self.names.slots[-1]), min(count, limits.SCAN_ROWS_MAX)
         found, position = await rows.metadata_rows(self._database, self.end, stop, limit, enough=enough)
@@ -136,7 +73,7 @@ def listed_keys(rows: Iterable[tuple[bytes, bytes]]) -> list[ListedKey]:
 
 
 async def list_keys(
-    rows: "Rows", database: int, names: Names, start: bytes, count: int, enough: int = 0
+    rows: Rows, database: int, names: Names, start: bytes, count: int, enough: int = 0
 ) -> list[ListedKey]:
     """List `count` keys from a row key on, or as many as there are. For `enough`, see `KeyListing.read`."""
     found = KeyListing(database, names, start)
@@ -144,7 +81,7 @@ async def list_keys(
     return found.listed
 
 
-async def last_row_key(rows: "Rows", database: int, names: Names, slot: int) -> bytes:
+async def last_row_key(rows: Rows, database: int, names: Names, slot: int) -> bytes:
     """Return the row key of the last key of `names` in a slot. Without such a key, return the start of the range."""
     start = names.start_in(slot)
     end: bytes | None = names.end_in(slot)

@@ -12,76 +12,27 @@ replies also grow slowly with the number of keys that were returned from the slo
 of a cursor is gone.
 """
 
-from collections import OrderedDict
 from collections.abc import Sequence
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final
 
 from zkv.core.shardmap.table_layouts import is_same_redis_slot
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.key_listing import ALL_NAMES, KeyListing, ListedKey, Names, last_row_key, list_keys
+from zkv.gateway.redis.model.key_listing import KeyListing, last_row_key, list_keys
+from zkv.gateway.redis.model.key_names import ALL_NAMES, ListedKey, Names
+from zkv.gateway.redis.model.row_store import Rows
+from zkv.gateway.redis.model.scan_places import LATEST, KeyPage, Place
 from zkv.gateway.redis.protocol import limits
 from zkv.net import machine
-
-if TYPE_CHECKING:
-    from zkv.gateway.redis.model.row_store import Rows
 
 # The least keys of a reply, by the number of setbacks; after one more, a reply has the rest of the slot.
 _LEAST_KEYS: Final = (0, 100, 1_000, 5_000)
 _DIGESTS: Final = 2**53 // (r.SLOTS * len(_LEAST_KEYS))
 _PASSED_PER_KEY: Final = 5_000  # replies grow by one key for so many keys that were returned from the slot
-_LATEST: Final = -1  # in place of a cursor: the last one of a slot
 _SAMPLED: Final = -2  # in place of a cursor: where the last sample of a slot has ended
 
 
-class Place(NamedTuple):
-    """Where a scan continues, and how large its next reply must be.
-
-    `last` is the last row key that the scan has seen in the slot; empty means unknown. `least` is the least number of
-    keys of the next reply. `passed` counts the keys that were returned from the slot, plus _PASSED_PER_KEY for each
-    cursor whose key was gone.
-    """
-
-    row_key: bytes
-    setbacks: int = 0
-    last: bytes = b""
-    least: int = 0
-    passed: int = 0
-
-
-class Places:
-    """Remembers where the recent cursors of one gateway continue. This only saves searches for their keys."""
-
-    def __init__(self) -> None:
-        self._places: OrderedDict[tuple[int, int, int], Place] = OrderedDict()
-
-    def get(self, database: int, slot: int, cursor: int) -> Place | None:
-        """Return where a cursor of SCAN continues, or None if this gateway does not remember the cursor."""
-        return self._places.get((database, slot, cursor))
-
-    def add(self, database: int, slot: int, cursor: int, place: Place) -> None:
-        """Remember where a cursor continues, and forget the oldest cursor above SCAN_PLACES_MAX."""
-        self._places[database, slot, cursor] = place
-        self._places.move_to_end((database, slot, cursor))
-        if len(self._places) > limits.SCAN_PLACES_MAX:
-            self._places.popitem(last=False)
-
-    def returned(self, database: int, page: "KeyPage") -> None:
-        """Remember the place of a cursor that a reply has returned, unless the cursor names the start of a slot."""
-        if page.cursor >= r.SLOTS:
-            self.add(database, page.cursor % r.SLOTS, page.cursor, page.following)
-            self.add(database, page.cursor % r.SLOTS, _LATEST, page.following)
-
-
-class KeyPage(NamedTuple):
-    """The keys of one reply of SCAN, its cursor, and the place at which that cursor continues."""
-
-    listed: Sequence[ListedKey]
-    cursor: int = 0
-    following: Place = Place(b"")
-
-
-async def next_keys(rows: "Rows", database: int, cursor: int, names: Names, count: int) -> KeyPage:
+async def next_keys(rows: Rows, database: int, cursor: int, names: Names, count: int) -> KeyPage:
     """Read about `count` keys from a cursor on, for one reply of SCAN."""
     place = await find_place(rows, database, cursor, names)
     listed = await list_keys(rows, database, names, place.row_key, keys_needed(place, count), _reply_keys(place, count))
@@ -136,7 +87,7 @@ def slot_place(cursor: int) -> Place | None:
     return Place(r.slot_prefix(cursor)) if cursor < r.SLOTS else None
 
 
-async def find_place(rows: "Rows", database: int, cursor: int, names: Names) -> Place:
+async def find_place(rows: Rows, database: int, cursor: int, names: Names) -> Place:
     """Return the place at which a cursor of SCAN continues, with the least size of the next reply.
 
     For an unknown cursor within a slot, it searches the slot for the cursor's key. If that key is gone, the place is
@@ -157,13 +108,13 @@ async def find_place(rows: "Rows", database: int, cursor: int, names: Names) -> 
     return Place(row_key, setbacks - 1, last, 2 * remaining)
 
 
-async def _search(rows: "Rows", database: int, names: Names, slot: int, digest: int) -> Place | None:
+async def _search(rows: Rows, database: int, names: Names, slot: int, digest: int) -> Place | None:
     """Return the place of the key with this digest in a slot, or None if the slot has no such key.
 
     The search begins at this gateway's last cursor in the slot: a scan that alternates between gateways is just beyond
     it.
     """
-    latest = rows.places.get(database, slot, _LATEST)
+    latest = rows.places.get(database, slot, LATEST)
     for start in [*([latest] if latest else []), Place(b"")]:
         async for page in KeyListing(database, names, start.row_key).pages(rows):
             if found := [one.row_key for one in page if _digest(one.row_key) == digest]:
@@ -173,7 +124,7 @@ async def _search(rows: "Rows", database: int, names: Names, slot: int, digest: 
     return None
 
 
-async def sample_keys(rows: "Rows", database: int) -> list[bytes]:
+async def sample_keys(rows: Rows, database: int) -> list[bytes]:
     """Return some keys from a random slot on, for RANDOMKEY.
 
     In a slot with many keys, each sample continues after the last one, so that each key can be picked.
@@ -190,7 +141,7 @@ async def sample_keys(rows: "Rows", database: int) -> list[bytes]:
     return [one.name for one in listed if one.kind]
 
 
-async def _read_around(rows: "Rows", database: int, names: Names, start: bytes, count: int) -> list[ListedKey]:
+async def _read_around(rows: Rows, database: int, names: Names, start: bytes, count: int) -> list[ListedKey]:
     """List `count` keys from `start` on, and wrap around to the first keys after the last."""
     listed = await list_keys(rows, database, names, start, count)
     return listed + [one for one in await list_keys(rows, database, names, b"", count - len(listed)) if one[0] < start]

@@ -7,10 +7,10 @@ from zkv.documents.meter import tick
 from zkv.gateway.redis.model.collections import Collection, Value, new
 from zkv.gateway.redis.model.database_rights import DatabaseRights
 from zkv.gateway.redis.model.key_entry import Entry
-from zkv.gateway.redis.model.key_listing import ALL_NAMES, Names
-from zkv.gateway.redis.model.key_scan_cursors import KeyPage
+from zkv.gateway.redis.model.key_names import ALL_NAMES, Names
 from zkv.gateway.redis.model.large_strings import LargeString, String
 from zkv.gateway.redis.model.rows import SLOT_BYTES
+from zkv.gateway.redis.model.scan_places import KeyPage
 from zkv.gateway.redis.model.working_set import WorkingSet
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import WRONG_TYPE, RedisError, above_limit

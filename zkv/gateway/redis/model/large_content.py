@@ -5,7 +5,7 @@ from typing import Protocol
 
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.gateway.redis.model.large_strings import LargeString, Part, Span
-from zkv.gateway.redis.model.row_store import RowAddress
+from zkv.gateway.redis.model.row_addresses import RowAddress
 
 
 class LargeContent(Protocol):

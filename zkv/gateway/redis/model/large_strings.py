@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from zkv.core.shard.large_values.messages import LargeValue
-from zkv.gateway.redis.model.row_store import RowAddress
+from zkv.gateway.redis.model.row_addresses import RowAddress
 from zkv.gateway.redis.protocol import limits
 
 HEADER_BYTES: Final = 9  # of a metadata row: the type and the time of expiry

@@ -4,19 +4,28 @@ The commands run again after each load, so loads must be few. A listing therefor
 an execution that asks for many different listings gets all names instead.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from zkv.gateway.redis.model.key_listing import ALL_NAMES, KeyListing, ListedKey, Names
-from zkv.gateway.redis.model.key_scan_cursors import KeyPage, Place, Places, find_place, sample_keys, slot_place
-from zkv.gateway.redis.model.missing_rows import MissingNames
+from zkv.gateway.redis.model.key_listing import KeyListing
+from zkv.gateway.redis.model.key_names import ALL_NAMES, ListedKey, Names
+from zkv.gateway.redis.model.key_scan_cursors import find_place, sample_keys, slot_place
 from zkv.gateway.redis.model.row_store import Rows
+from zkv.gateway.redis.model.scan_places import KeyPage, Place, Places
 from zkv.gateway.redis.protocol import limits
 
 NAME_BYTES: Final = 128  # the memory of the name of a key, besides its text
 _LISTS_MAX: Final = 16
 _GROWTH: Final = 3
+
+
+class MissingNames(Exception):
+    """A run needs names of keys. The caller awaits `load`, and then repeats the run."""
+
+    def __init__(self, load: Callable[[Rows], Awaitable[None]]) -> None:
+        super().__init__()
+        self.load = load
 
 
 class LoadedNames:

@@ -1,11 +1,11 @@
 """The exceptions by which a run of commands asks for rows, and `together`, which asks for many rows at once."""
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable, Iterable
 from typing import TypeVar
 
 from zkv.documents.meter import NotBrief
 from zkv.gateway.redis.model.large_strings import LargeString, Span
-from zkv.gateway.redis.model.row_store import RowAddress, Rows
+from zkv.gateway.redis.model.row_addresses import RowAddress
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -50,14 +50,6 @@ class LoadFailed(Missing):
     def __init__(self, error: Exception) -> None:
         super().__init__(())
         self.error = error
-
-
-class MissingNames(Exception):
-    """A run needs names of keys. The caller awaits `load`, and then repeats the run."""
-
-    def __init__(self, load: Callable[[Rows], Awaitable[None]]) -> None:
-        super().__init__()
-        self.load = load
 
 
 class MissingPage(Exception):

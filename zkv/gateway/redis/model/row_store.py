@@ -1,28 +1,21 @@
 """The interface through which the engine reads and writes rows. `cluster.cluster_rows` implements it."""
 
 from collections.abc import Container, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.gateway.redis.model.key_names import Names
 from zkv.gateway.redis.model.keyspace_event_setting import EventSetting
-
-if TYPE_CHECKING:
-    from zkv.gateway.redis.model.key_listing import Names
-    from zkv.gateway.redis.model.key_scan_cursors import Places
-    from zkv.gateway.redis.model.large_content import LargeContent
+from zkv.gateway.redis.model.large_content import LargeContent
+from zkv.gateway.redis.model.row_addresses import PagesOfKey as PagesOfKey
+from zkv.gateway.redis.model.row_addresses import RowAddress as RowAddress
+from zkv.gateway.redis.model.scan_places import Places
 
 Placed = tuple[int, AtomicOperation]  # number of the database, operation
-
-
-class RowAddress(NamedTuple):
-    """A row: the number of the database and the key of the row in its table."""
-
-    database: int
-    key: bytes
 
 
 class StoredRow(NamedTuple):
@@ -51,13 +44,6 @@ class Loaded(NamedTuple):
     size: int = 0
 
 
-class PagesOfKey(NamedTuple):
-    """Names the pages of one value, by the address of the key's metadata row and the generation of the value."""
-
-    metadata: RowAddress
-    generation: bytes
-
-
 class Rows(Protocol):
     """The tables with the rows of all databases. The methods raise ZkvError."""
 
@@ -74,11 +60,11 @@ class Rows(Protocol):
         """Whether no process of release 0.4.0 is left, which knows neither paged consumers nor ANY_STRING."""
 
     @property
-    def large(self) -> "LargeContent":
+    def large(self) -> LargeContent:
         """The interface that reads and uploads the content of large strings."""
 
     @property
-    def places(self) -> "Places":
+    def places(self) -> Places:
         """What this gateway remembers of the cursors of SCAN."""
 
     async def read_is_upgraded(self) -> None:
@@ -148,7 +134,7 @@ class Rows(Protocol):
         the row key at which the range continues, also if no row was found. It is None at the end of the range.
         """
 
-    async def names(self, database: int, names: "Names") -> list[tuple[bytes, str]]:
+    async def names(self, database: int, names: Names) -> list[tuple[bytes, str]]:
         """Return (name, type) of keys at one moment. The result has all keys of `names`, and perhaps others."""
 
     async def count(self, database: int) -> int:

@@ -23,8 +23,8 @@ from zkv.gateway.redis.model.database_rights import DatabaseRights
 from zkv.gateway.redis.model.features_after_upgrade import require_field_ttls
 from zkv.gateway.redis.model.hash_field_ttls import earliest
 from zkv.gateway.redis.model.key_entry import Entry, KeyRead, KeyState
-from zkv.gateway.redis.model.key_listing import ALL_NAMES, ListedKey, Names
-from zkv.gateway.redis.model.key_scan_cursors import KeyPage, cut_page, keys_needed
+from zkv.gateway.redis.model.key_names import ALL_NAMES, ListedKey, Names
+from zkv.gateway.redis.model.key_scan_cursors import cut_page, keys_needed
 from zkv.gateway.redis.model.keyspace_event_rows import EventLog, key_of
 from zkv.gateway.redis.model.large_elements import LeafReader, loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, LargeWrite, Span, String, stored_string
@@ -39,6 +39,7 @@ from zkv.gateway.redis.model.row_store import (
     Versions,
     version_of,
 )
+from zkv.gateway.redis.model.scan_places import KeyPage
 from zkv.gateway.redis.model.stored_pages import PageWrites, StoredPages
 from zkv.gateway.redis.model.stream_consumers import page_consumers
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE

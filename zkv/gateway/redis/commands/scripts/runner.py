@@ -16,7 +16,8 @@ from zkv.gateway.redis.commands.scripts.context import ScriptContext
 from zkv.gateway.redis.commands.scripts.pool import Job, Pool, TooMuchWaits
 from zkv.gateway.redis.commands.scripts.values import LuaValues, TooLargeForLua, one_line, reply_of
 from zkv.gateway.redis.commands.scripts.worker_handles import Worker, WorkerFailed
-from zkv.gateway.redis.model.missing_rows import Missing, MissingNames, MissingPage, OutdatedPage
+from zkv.gateway.redis.model.loaded_names import MissingNames
+from zkv.gateway.redis.model.missing_rows import Missing, MissingPage, OutdatedPage
 from zkv.gateway.redis.model.script_cache import Scripts
 from zkv.gateway.redis.model.sized_cache import SizedCache
 from zkv.gateway.redis.protocol import limits

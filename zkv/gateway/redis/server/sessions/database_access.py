@@ -9,9 +9,10 @@ from zkv.gateway.redis.engine.error_replies import error_reply
 from zkv.gateway.redis.engine.executor import Executor
 from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.engine.watched_keys import versions_to_watch
-from zkv.gateway.redis.model.key_listing import Names
-from zkv.gateway.redis.model.key_scan_cursors import KeyPage, next_keys, sample_keys
+from zkv.gateway.redis.model.key_names import Names
+from zkv.gateway.redis.model.key_scan_cursors import next_keys, sample_keys
 from zkv.gateway.redis.model.row_store import RowAddress, Rows
+from zkv.gateway.redis.model.scan_places import KeyPage
 
 T = TypeVar("T")
 _MARKERS_MAX: Final = 64  # the markers of one commit; a commit has at most so many shards

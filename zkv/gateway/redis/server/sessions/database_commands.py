@@ -3,7 +3,7 @@
 from zkv.gateway.redis.commands.keyless import check_flush_mode
 from zkv.gateway.redis.commands.random_members_and_scans import scan_options
 from zkv.gateway.redis.commands.required_rights import ANY_USER
-from zkv.gateway.redis.model.key_listing import ALL_NAMES, names_for
+from zkv.gateway.redis.model.key_names import ALL_NAMES, names_for
 from zkv.gateway.redis.model.tables import DATABASES
 from zkv.gateway.redis.protocol.patterns import compile_glob
 from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, RedisError, Reply

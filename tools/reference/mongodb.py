@@ -18,6 +18,7 @@ from zkv.documents.query.json_schema import compiler as schemas
 from zkv.documents.updates import update
 from zkv.gateway.mongo.command_table import Command
 from zkv.gateway.mongo.dispatch import COMMANDS
+from zkv.gateway.mongo.handlers import HANDLERS
 
 
 def _operators_in(*modules: ModuleType) -> set[str]:
@@ -57,7 +58,7 @@ def paragraphs() -> Iterator[str]:
     """See `pages`."""
     groups: dict[str, dict[tuple[str, ...], list[str]]] = defaultdict(lambda: defaultdict(list))
     for name, command in sorted(COMMANDS.items()):
-        groups[_TITLES[command.run.__module__.rpartition(".")[2]]][_cells(command)].append(name)
+        groups[_TITLES[HANDLERS[name].__module__.rpartition(".")[2]]][_cells(command)].append(name)
     yield "MongoDB commands and operators"
     yield (
         "The gateway has these commands, with the fields of MongoDB 7.0. The operators also work in "

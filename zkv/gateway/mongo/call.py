@@ -36,15 +36,14 @@ from zkv.gateway.access.access import Access
 from zkv.gateway.access.caller import Caller
 from zkv.gateway.access.logins import Login
 from zkv.gateway.mongo import limits
+from zkv.gateway.mongo.activity import Activity
 from zkv.gateway.mongo.command_fields import GENERIC_FIELDS, INTEGER, check_value
 from zkv.gateway.mongo.command_table import Command, Needs, check_request, find_command
-from zkv.gateway.mongo.command_table import Reply as Reply
 from zkv.gateway.mongo.cursors import Cursors
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.operation_time import ReplyTimes
 from zkv.gateway.mongo.owners_and_user_shares import Killed, Owner, Selection, memory_shares, owner_of
-from zkv.gateway.mongo.profiler import Activity
 from zkv.gateway.mongo.read_concern import no_snapshot, wants_snapshot
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.rights import Opened, Rights
@@ -56,6 +55,7 @@ from zkv.gateway.mongo.transactions import Transactions
 from zkv.net import machine
 
 T = TypeVar("T")
+Reply = dict[str, Any]
 _NO_FIELDS: Final[Mapping[str, Any]] = {}
 _SESSION_BYTES: Final = 16
 _BRIEF_BYTES: Final = 64 * 1024  # statements up to this total size are decoded without a pause

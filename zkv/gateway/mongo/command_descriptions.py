@@ -1,15 +1,13 @@
 """Describes a command for `currentOp` and the records of slow commands: briefly, and without secrets."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from bson import Code, DBRef, Regex
 
 from zkv.documents.store.layout.limits import NAMESPACE_BYTES_MAX
 from zkv.gateway.mongo import limits
-
-if TYPE_CHECKING:
-    from zkv.gateway.mongo.call import Call
+from zkv.gateway.mongo.call import Call
 
 _SECRETS: Final = frozenset(("pwd", "payload", "speculativeAuthenticate"))
 _OMITTED: Final = frozenset(("documents", "$clusterTime"))
@@ -25,7 +23,7 @@ _VALUE_BYTES: Final = 16  # what each value counts, beside its text
 _CUT: Final = "..."
 
 
-def describe(call: "Call") -> dict[str, Any]:
+def describe(call: Call) -> dict[str, Any]:
     """Return the fields that `currentOp`, the profile and the log of slow commands all show for a command."""
     described: dict[str, Any] = {
         "op": _OPERATIONS.get(call.name, "command"),
@@ -44,7 +42,7 @@ def brief(value: Any) -> Any:
     return _Copy().of(value)
 
 
-def namespace_of(call: "Call") -> str:
+def namespace_of(call: Call) -> str:
     """Return "database.collection" for a command on a collection, and else "database.$cmd"."""
     name = call.command.get("collection" if call.name == "getMore" else call.name)
     is_on_data = call.declared.is_on_data or call.name == "killCursors"

@@ -1,21 +1,17 @@
-"""The table of commands. `command` declares one: its handler, right, fields and flags."""
+"""The table of commands, with the right, fields and flags of each. `handlers.command` fills it."""
 
-from collections.abc import Awaitable, Callable
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from zkv.core.access.rules import Right
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import limits
-from zkv.gateway.mongo.command_fields import ANY, GENERIC_FIELDS, Fields, Kind, check_fields, unknown_field
+from zkv.gateway.mongo.command_fields import Fields, check_fields, unknown_field
 from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.read_concern import check_read_concern
 
-if TYPE_CHECKING:
-    from zkv.gateway.mongo.call import Call
-
-Reply = dict[str, Any]
-Handler = Callable[["Call"], Awaitable[Reply]]
+VERSION: Final = "7.0.0"  # of the MongoDB whose commands and errors the gateway has
+VERSION_ARRAY: Final = [7, 0, 0, 0]
 _NAME_CHARACTERS: Final = 100  # of an unknown command in a message
 _DUPLICATE_FIELD: Final = 40413
 
@@ -36,19 +32,14 @@ class Needs(Enum):
     ADMIN_CLUSTER = "admin on the cluster"
 
 
-_ON_DATA: Final = {Needs.WRITE: Right.WRITE, Needs.ADMIN: Right.ADMIN}
-_ON_CLUSTER: Final = {Needs.READ_CLUSTER: Right.READ, Needs.ADMIN_CLUSTER: Right.ADMIN}
-
-
 class Command(NamedTuple):
-    """One entry of the table of commands. The function `command` explains the flags.
+    """One entry of the table of commands. `handlers.command` explains the flags.
 
     `fields` has all fields that the command accepts, including its own name and the generic fields. `is_on_data` says
     whether it needs a right on collections, and `on_data` is that right. `on_cluster` is the right that it needs on the
     cluster, if any.
     """
 
-    run: Handler
     help: str
     right: Needs
     is_on_data: bool
@@ -63,50 +54,6 @@ class Command(NamedTuple):
 
 
 COMMANDS: Final[dict[str, Command]] = {}
-
-
-def command(
-    *names: str,
-    right: Needs,
-    value: Kind = ANY,
-    fields: Fields | None = None,
-    sequence: str = "",
-    takes_other_fields: bool = False,
-    is_for_admin: bool = False,
-    is_in_transactions: bool = False,
-    ends_transaction: bool = False,
-) -> Callable[[Handler], Handler]:
-    """Declare a handler as the command with these names. The first line of its docstring is the command's help.
-
-    The options are:
-
-    - `value`: the type of the command's first field. `fields`: the types of its other fields.
-    - `sequence`: the field that drivers may send as a document sequence instead of in the body.
-    - `takes_other_fields`: unknown fields are accepted.
-    - `is_for_admin`: the command runs only in the database `admin`.
-    - `is_in_transactions`: it may be part of a transaction. `ends_transaction`: it commits or aborts one.
-    """
-
-    def declare(run: Handler) -> Handler:
-        for name in names:
-            assert name not in COMMANDS
-            COMMANDS[name] = Command(
-                run,
-                (run.__doc__ or "").partition("\n")[0],
-                right,
-                right is Needs.READ or right in _ON_DATA,
-                _ON_DATA.get(right, Right.READ),
-                _ON_CLUSTER.get(right),
-                {**GENERIC_FIELDS, **(fields or {}), name: value},
-                sequence,
-                takes_other_fields,
-                is_for_admin,
-                is_in_transactions,
-                ends_transaction,
-            )
-        return run
-
-    return declare
 
 
 def find_command(name: str) -> Command:

@@ -17,9 +17,9 @@ from zkv.documents.store.operations.aggregates import NO_COLLECTION
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
 from zkv.gateway.mongo import sharding_reports
 from zkv.gateway.mongo.call import Call, Reply
-from zkv.gateway.mongo.command_table import Handler
 from zkv.gateway.mongo.commands.current_op_and_profile import operations, require_profile
 from zkv.gateway.mongo.commands.reads import first_batch
+from zkv.gateway.mongo.handlers import HANDLERS, Handler
 from zkv.gateway.mongo.local_sessions import local_sessions
 
 Source = Callable[[Call], Awaitable[list[Document]]]
@@ -35,7 +35,7 @@ def handler_of(call: Call) -> Handler:
             return _drop_profile if call.name == "drop" else partial(_on_collection, _profile)
         if call.peer.is_mongos and name in sharding_reports.CONFIG and call.database == "config":
             return partial(_on_collection, partial(sharding_reports.config_documents, name))
-    return _with_first_stage(call) if call.name == "aggregate" else call.declared.run
+    return _with_first_stage(call) if call.name == "aggregate" else HANDLERS[call.name]
 
 
 def _with_first_stage(call: Call) -> Handler:
@@ -46,7 +46,7 @@ def _with_first_stage(call: Call) -> Handler:
     if call.peer.is_mongos:
         sources |= {"$collStats": sharding_reports.collection_stats, "$shardedDataDistribution": _distribution}
     source = sources.get(next(iter(first), ""))
-    return call.declared.run if source is None else partial(_aggregate, source, 1)
+    return HANDLERS[call.name] if source is None else partial(_aggregate, source, 1)
 
 
 async def _operations(call: Call) -> list[Document]:

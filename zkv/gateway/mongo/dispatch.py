@@ -32,6 +32,7 @@ from zkv.gateway.mongo.error_replies import Repetition, error_reply
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.operation_time import Start
+from zkv.gateway.mongo.profiler import record_command
 from zkv.gateway.mongo.read_concern import wants_snapshot
 from zkv.gateway.mongo.write_concern import concern_error, wanted_replicas
 
@@ -107,7 +108,7 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
     except ZkvError as error:
         reply = error_reply(error, _repetition(request), has_time_limit=call is not None and call.allowance.is_expired)
     if call is not None:
-        gateway.activity.add(call, reply)
+        record_command(gateway.activity, call, reply)
         if call.is_repetition:  # the time of the earlier attempt's write is unknown
             reply.update(gateway.times.fields(request.name, None))
     return reply

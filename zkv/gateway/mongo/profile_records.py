@@ -1,34 +1,32 @@
 """The records of a finished command, in the form of MongoDB's `system.profile`."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from bson import Int64
 
+from zkv.gateway.mongo.call import Call
 from zkv.gateway.mongo.command_descriptions import brief, describe
 from zkv.gateway.mongo.raw_replies import RawCursor
-
-if TYPE_CHECKING:
-    from zkv.gateway.mongo.call import Call
 
 Record = dict[str, Any]
 
 _ERROR_FIELDS: Final = {"errmsg": "errMsg", "codeName": "errName", "code": "errCode"}
 
 
-def is_in_profile(call: "Call") -> bool:
+def is_in_profile(call: Call) -> bool:
     """Return whether the profiler may record the command. As in MongoDB, it records only work on collections."""
     if call.name == "killCursors":
         return bool(call.command.get("cursors"))
     return call.declared.is_on_data and call.name not in ("listCollections", "listDatabases")
 
 
-def command_record(call: "Call", reply: Mapping[str, Any]) -> Record:
+def command_record(call: Call, reply: Mapping[str, Any]) -> Record:
     """Return the profiler's record of a finished command: its description, and its counts or its error."""
     return describe(call) | (_counts(call, reply) if reply["ok"] else _error(reply))
 
 
-def statement_records(call: "Call", reply: Mapping[str, Any], whole: Record) -> list[Record]:
+def statement_records(call: Call, reply: Mapping[str, Any], whole: Record) -> list[Record]:
     """Return a record for each statement that an `update` or `delete` ran.
 
     For other commands, and for one that has failed as a whole, return `[whole]`, the record of the command. The store
@@ -50,7 +48,7 @@ def statement_records(call: "Call", reply: Mapping[str, Any], whole: Record) -> 
     ]
 
 
-def _shown(call: "Call", statement: Mapping[str, Any]) -> Record:
+def _shown(call: Call, statement: Mapping[str, Any]) -> Record:
     shown = dict(statement)
     if isinstance(shown.get("hint"), str):
         shown["hint"] = {"$hint": shown["hint"]}
@@ -63,7 +61,7 @@ def _error(error: Mapping[str, Any]) -> Record:
     return {"ok": 0.0} | {name: brief(error[field]) for field, name in _ERROR_FIELDS.items() if field in error}
 
 
-def _counts(call: "Call", reply: Mapping[str, Any]) -> Record:
+def _counts(call: Call, reply: Mapping[str, Any]) -> Record:
     cursor = reply.get("cursor")
     if isinstance(cursor, RawCursor) and call.name != "listIndexes":
         state = {"cursorid": Int64(call.cursor_id)} if call.cursor_id else {}

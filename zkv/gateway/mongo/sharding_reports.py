@@ -19,7 +19,7 @@ from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.keys import TABLE
 from zkv.gateway.mongo.call import Call
-from zkv.gateway.mongo.commands.diagnostics import VERSION
+from zkv.gateway.mongo.command_table import VERSION
 from zkv.net import machine
 
 _SIZES: Final = ("size", "storageSize", "totalIndexSize", "totalSize")

@@ -10,8 +10,9 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.operations.aggregates import NO_COLLECTION
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.command_fields import ARRAY, CURSOR, DOCUMENT, FLAG, HINT, TEXT, Fields
-from zkv.gateway.mongo.command_table import Needs, command
+from zkv.gateway.mongo.command_table import Needs
 from zkv.gateway.mongo.commands.reads import first_batch
+from zkv.gateway.mongo.handlers import command
 
 _AGGREGATE_FIELDS: Final[Fields] = {
     **dict.fromkeys(("let", "collation"), DOCUMENT),

@@ -31,8 +31,9 @@ from zkv.gateway.mongo.command_fields import (
     document_of,
     either,
 )
-from zkv.gateway.mongo.command_table import Needs, command
+from zkv.gateway.mongo.command_table import Needs
 from zkv.gateway.mongo.create_options import same_options, without_unknown_options
+from zkv.gateway.mongo.handlers import command
 from zkv.gateway.mongo.raw_replies import cursor_reply
 
 _OPTIONS: Final[Fields] = {

@@ -22,7 +22,8 @@ from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Peer, Reply
 from zkv.gateway.mongo.command_descriptions import brief, describe
 from zkv.gateway.mongo.command_fields import ANY, BOOLEAN, FLAG, INTEGER, NUMBER, TEXT, Fields, check_fields
-from zkv.gateway.mongo.command_table import COMMANDS, Needs, command
+from zkv.gateway.mongo.command_table import COMMANDS, Needs
+from zkv.gateway.mongo.handlers import command
 from zkv.gateway.mongo.owners_and_user_shares import USERS_DATABASE, Owner, owner_of
 from zkv.gateway.mongo.profiler import PROFILE_ALL
 from zkv.gateway.mongo.time_limits import Allowance, run_steps

@@ -15,12 +15,11 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import limits as store_limits
 from zkv.gateway import limits as gateway_limits
 from zkv.gateway.mongo.call import Call, Reply
-from zkv.gateway.mongo.command_table import COMMANDS, Needs, command
+from zkv.gateway.mongo.command_table import COMMANDS, VERSION, VERSION_ARRAY, Needs
 from zkv.gateway.mongo.commands.logins import MECHANISM
+from zkv.gateway.mongo.handlers import command
 from zkv.net import machine
 
-VERSION: Final = "7.0.0"  # of the MongoDB whose commands and errors the gateway has
-_VERSION_ARRAY: Final = [7, 0, 0, 0]
 _PAGE: Final = 1024 * 1024
 _OPERATIONS: Final = {"insert": "insert", "find": "query", "update": "update", "delete": "delete", "getMore": "getmore"}
 
@@ -36,7 +35,7 @@ async def build_info(call: Call) -> Reply:
     """The MongoDB version that the gateway follows, and its own."""
     return {
         "version": VERSION,
-        "versionArray": _VERSION_ARRAY,
+        "versionArray": VERSION_ARRAY,
         "gitVersion": f"zkv {zkv.__version__}",
         "modules": [],
         "javascriptEngine": "none",

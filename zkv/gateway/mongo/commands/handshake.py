@@ -10,9 +10,10 @@ from zkv.documents.store.layout import limits as store_limits
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.command_fields import ANY, DOCUMENT, FLAG, INTEGER, Fields, document_of
-from zkv.gateway.mongo.command_table import Needs, command
+from zkv.gateway.mongo.command_table import Needs
 from zkv.gateway.mongo.commands.logins import speculative
 from zkv.gateway.mongo.frames import EXHAUST_ALLOWED
+from zkv.gateway.mongo.handlers import command
 from zkv.gateway.mongo.replica_set import NAME
 from zkv.net import machine
 

@@ -12,7 +12,8 @@ from zkv.gateway.access.logins import LoginPostponed
 from zkv.gateway.mongo import roles
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.command_fields import ANY, DOCUMENT, FLAG, INTEGER, TEXT
-from zkv.gateway.mongo.command_table import Needs, command
+from zkv.gateway.mongo.command_table import Needs
+from zkv.gateway.mongo.handlers import command
 from zkv.gateway.mongo.owners_and_user_shares import USERS_DATABASE
 
 MECHANISM: Final = "SCRAM-SHA-256"

@@ -18,10 +18,11 @@ from zkv.errors import NoSuchTable
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.command_fields import ANY, DOCUMENT, FLAG, GENERIC_FIELDS, HINT, INTEGER, TEXT, Fields, array_of
-from zkv.gateway.mongo.command_table import Needs, command
+from zkv.gateway.mongo.command_table import Needs
 from zkv.gateway.mongo.commands.snapshots import on_snapshot
 from zkv.gateway.mongo.cursor_memory import with_growth
 from zkv.gateway.mongo.cursors import OpenCursor
+from zkv.gateway.mongo.handlers import command
 from zkv.gateway.mongo.raw_replies import cursor_reply
 from zkv.gateway.mongo.read_concern import no_snapshot, wants_snapshot
 from zkv.gateway.read_cache import ask_cached

@@ -13,8 +13,9 @@ from bson import Binary
 from zkv.documents.errors import Code, DocumentError
 from zkv.gateway.mongo.call import Call, Reply, session_bytes
 from zkv.gateway.mongo.command_fields import ARRAY, BYTES, INTEGER, SESSION, TEXT, array_of, document_of, either
-from zkv.gateway.mongo.command_table import Needs, command
+from zkv.gateway.mongo.command_table import Needs
 from zkv.gateway.mongo.fail_points import DATA_FIELDS
+from zkv.gateway.mongo.handlers import command
 from zkv.gateway.mongo.limits import SESSION_MINUTES
 from zkv.gateway.mongo.owners_and_user_shares import Owner, Selection
 from zkv.net import machine

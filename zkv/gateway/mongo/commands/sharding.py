@@ -7,7 +7,8 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.collection import Namespace
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.command_fields import DOCUMENT, FLAG, INTEGER, TEXT, Fields
-from zkv.gateway.mongo.command_table import Needs, command
+from zkv.gateway.mongo.command_table import Needs
+from zkv.gateway.mongo.handlers import command
 from zkv.gateway.mongo.replica_set import NAME
 from zkv.gateway.mongo.sharding_reports import nodes_as_shards
 from zkv.net import machine

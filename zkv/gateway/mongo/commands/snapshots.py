@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from zkv.core.access.rules import Right
 from zkv.documents.store.catalogue.access_rights import ALL_DOCUMENTS
 from zkv.gateway.mongo.call import Call, Reply
-from zkv.gateway.mongo.command_table import Handler
+from zkv.gateway.mongo.handlers import HANDLERS, Handler
 from zkv.gateway.mongo.read_concern import no_snapshot
 from zkv.gateway.mongo.snapshots import KeptSnapshot
 from zkv.gateway.mongo.time_limits import Allowance, run_steps
@@ -19,7 +19,7 @@ async def run_on_snapshot(call: Call, handler: Handler) -> Reply:
     """
     if call.name in ("getMore", "killCursors"):  # a cursor knows its snapshot
         return await handler(call)
-    if handler is not call.declared.run:
+    if handler is not HANDLERS[call.name]:
         raise no_snapshot("documents that the gateway computes")
     if not call.is_read:
         raise no_snapshot("$out and $merge")

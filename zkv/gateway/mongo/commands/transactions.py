@@ -11,7 +11,8 @@ from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.command_fields import DOCUMENT, Fields
-from zkv.gateway.mongo.command_table import Needs, command
+from zkv.gateway.mongo.command_table import Needs
+from zkv.gateway.mongo.handlers import HANDLERS, command
 
 _FIELDS: Final[Fields] = {"recoveryToken": DOCUMENT}
 # Drivers send it with a commit to another `mongos`. Each gateway finds the outcome by the session alone.
@@ -24,7 +25,7 @@ async def run_in_transaction(call: Call) -> Reply:
     An error of the handler aborts the transaction, and so does a reply with `writeErrors`.
     """
     if call.declared.ends_transaction:
-        return await call.declared.run(call)
+        return await HANDLERS[call.name](call)
     if not call.declared.is_in_transactions:
         what = f"Cannot run '{call.name}' in a multi-document transaction."
         raise DocumentError(what, Code.OperationNotSupportedInTransaction)
@@ -36,7 +37,7 @@ async def run_in_transaction(call: Call) -> Reply:
     has_failed = True
     try:
         call.share_rights(opened.opened)
-        reply = await call.declared.run(call)
+        reply = await HANDLERS[call.name](call)
         has_failed = "writeErrors" in reply
         if call.cursor_id and call.name != "getMore":
             opened.cursors.append(call.cursor_id)

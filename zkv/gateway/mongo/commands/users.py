@@ -16,8 +16,9 @@ from zkv.gateway.access.user_changes import await_changed_rules, changing_roles,
 from zkv.gateway.mongo import roles
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.command_fields import ARRAY, BOOLEAN, DOCUMENT, FLAG, TEXT, Fields, array_of
-from zkv.gateway.mongo.command_table import Needs, command
+from zkv.gateway.mongo.command_table import Needs
 from zkv.gateway.mongo.commands.logins import MECHANISM
+from zkv.gateway.mongo.handlers import command
 from zkv.gateway.mongo.owners_and_user_shares import USERS_DATABASE
 
 _USER_EXISTS: Final = 51003

@@ -18,7 +18,8 @@ from zkv.gateway.mongo.command_fields import (
     document_of,
     either,
 )
-from zkv.gateway.mongo.command_table import Needs, command
+from zkv.gateway.mongo.command_table import Needs
+from zkv.gateway.mongo.handlers import command
 
 _CHANGE: Final = either(DOCUMENT, ARRAY)
 _ORDERED: Final[Fields] = {"ordered": BOOLEAN, "bypassDocumentValidation": FLAG, "let": DOCUMENT}

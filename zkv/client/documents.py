@@ -31,9 +31,9 @@ from zkv.documents.methods import (
 )
 from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
 from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.joined_documents import join
 from zkv.documents.store.layout.bson_codec import Document as Document
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.transactions.joined import join
 from zkv.errors import InvalidRequest
 from zkv.net import machine
 

@@ -38,25 +38,25 @@ def _omitted_conditions() -> Iterator[Mutant]:
 
 # The conditions that are not in a shortcut method: name, file, old and new text.
 _OTHER_CONDITIONS = (
-    ("shortcut turn after a turn that left work", _TURN, "is_flushed or not node.allows_shortcut:", "is_flushed:"),
+    ("shortcut turn after a turn that left work", _TURN, "or not mode.allows_shortcut:", "or mode.has_timers:"),
     (
         "shortcut turn at the end of a flush",
         _TURN,
-        "is_flushed or not node.allows_shortcut:",
-        "not node.allows_shortcut:",
+        "is_flushed or not mode.allows_shortcut:",
+        "not mode.allows_shortcut:",
     ),
-    ("shortcut turn for the first of several frames", _TURN, "        and len(requests) == 1\n", ""),
-    ("shortcut turn for frames that are not decoded", _TURN, "        and type(requests) is list\n", ""),
-    ("turn ends early after a turn that left work", _TURN, "node.allows_shortcut and not node.has", "not node.has"),
+    ("shortcut turn for the first of several frames", _TURN, " and len(requests) == 1", ""),
+    ("shortcut turn for frames that are not decoded", _TURN, " and type(requests) is list", ""),
+    ("turn ends early after a turn that left work", _TURN, "mode.allows_shortcut and not node.has", "not node.has"),
     ("turn ends early with changes to store", _MULTIRAFT, " or turn.effects.changes)", ")"),
-    ("node allows a shortcut after background work", _TURN, '"""\n    node.allows_shortcut = False\n', '"""\n'),
+    ("node allows a shortcut after background work", _TURN, '"""\n    node.mode.forbid_shortcut()\n', '"""\n'),
     (
         "node allows a shortcut after the actions of a flush",
         _TURN,
-        "node.allows_shortcut = False  # what",
+        "mode.forbid_shortcut()  # what",
         "pass  # what",
     ),
-    ("node allows a shortcut with paused writes", _NODE, "= not self.service.has_writes_or_forwards", "= True"),
+    ("node allows a shortcut with paused writes", _NODE, "=self.service.has_writes_or_forwards", "=False"),
     ("shortcut commit after a full turn", _LEADER, "self._awaited = None\n        if paused", "if paused"),
     ("shortcut commit for a repeated reply", _LEADER, "self._awaited = None\n        peer.last", "peer.last"),
 )

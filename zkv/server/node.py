@@ -180,7 +180,7 @@ class NodeProcess:
         """Run one turn, then the background work that is due, and set how long the next turn may wait for input."""
         stopping = self._interruptions.stopping_since_ms is not None
         self._transferred = run_turn(self.node, self, self._shortcuts, stopping=stopping)
-        if not (self.node.has_timers or self._needs_turn):
+        if not (self.node.mode.has_timers or self._needs_turn):
             if self._is_busy:
                 wait_ms = self.node.next_ms() - self._now_ms
                 self._poll_ms = self._latencies.wait_ms(wait_ms) if wait_ms > 0 else 0
@@ -267,7 +267,7 @@ class NodeProcess:
         ready = self._poller.ready(self._poll_ms)
         self._turn_started_s = self._latencies.begin_turn()
         if ready == self._only_router:
-            return Received(self._receive_requests(), (), ())
+            return self._receive_requests(), (), ()
         if self.store.flusher in ready or self._loader in ready:
             self._is_busy = True
         self._is_loaded = False
@@ -280,9 +280,9 @@ class NodeProcess:
                 self.log(self._access.answer(ready))
         requests = self._receive_requests() if self.router in ready else ()
         if not has_others:
-            return Received(requests, (), ())
+            return requests, (), ()
         from_coordinator, broadcasts = self.link.drain(ready)
-        return Received(requests, self._decode_replies(from_coordinator), self._decode_broadcasts(broadcasts))
+        return requests, self._decode_replies(from_coordinator), self._decode_broadcasts(broadcasts)
 
     def _receive_requests(self) -> Iterable[tuple[bytes, ClientMessage | PeerFrame]]:
         """Receive the waiting frames. A single frame is returned in a list, which allows a shortcut turn.

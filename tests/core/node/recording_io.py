@@ -29,7 +29,7 @@ class RecordingIo:
     def receive(self) -> Received:
         self.steps.append("receive")
         self.more -= 1
-        return Received([(CLIENT, StatsRequest(1))], [], [])
+        return [(CLIENT, StatsRequest(1))], [], []
 
     def has_more(self) -> bool:
         return self.more > 0

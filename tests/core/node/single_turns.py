@@ -45,7 +45,7 @@ class TrioIo(RecordingIo):
         self.steps, self.replies, self.sent = [], [], []
         self.shortcuts.count = 0
         run_turn(self.node, self, self.shortcuts)
-        return "shortcut" if self.shortcuts.count else "timers" if self.node.has_timers else "full"
+        return "shortcut" if self.shortcuts.count else "timers" if self.node.mode.has_timers else "full"
 
     def deliver(self, message: Message) -> None:
         """The message waits for the next turn."""
@@ -54,7 +54,7 @@ class TrioIo(RecordingIo):
     def receive(self) -> Received:
         requests = [(CLIENT, codec.decode_to_node(body)) for body in self.machine.inbox]
         self.machine.inbox.clear()
-        return Received(iter(requests) if self.decodes_late else requests, (), ())
+        return iter(requests) if self.decodes_late else requests, (), ()
 
     def now_ms(self) -> int:
         return self.trio.now_ms
@@ -98,5 +98,5 @@ def at_rest(trio: Trio) -> tuple[Trio, TrioIo, TrioIo, TrioIo]:
     first, second, third = (TrioIo(trio, name) for name in names)
     assert [io.turn() for io in (first, second, third)] == ["timers"] * 3
     for io in (first, second, third):
-        io.node.allows_shortcut = True  # this store has no background work
+        io.node.mode.end_full_turn(leaves_work=False)  # this store has no background work
     return trio, first, second, third

@@ -164,7 +164,7 @@ def test_node_with_paused_writes_takes_no_shortcut() -> None:
     _, leader, _, _ = settled()
     leader.trio.ask(leader.machine.name, PauseWrites(8, SHARD, 1, 1_000, 1), PUT)
     leader.node.turn()
-    assert (leader.node.allows_shortcut, leader.node.service.is_settled) == (False, False)
+    assert (leader.node.mode.allows_shortcut, leader.node.service.is_settled) == (False, False)
 
 
 def installing(leader: TrioIo, follower: TrioIo) -> None:

@@ -48,6 +48,7 @@ from zkv.core.node.stats.shard_stats import ShardStatsCollector, shard_figures
 from zkv.core.node.transactions.status_sender import StatusSender
 from zkv.core.node.transactions.transaction_resolver import TransactionResolver
 from zkv.core.node.turn_contract import NodeConditions, Turn
+from zkv.core.node.turn_mode import TurnMode
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyRequest, UserRequest
@@ -149,9 +150,7 @@ class Node:
         self.frames = ClientFrames(self.service, self.follower, self.access, backlogged_clients)
         self._out = Turn(self.host.effects)
         self._stored_map = StoredMap(rows)
-        self.has_timers = True  # whether the present or last turn runs the timers
-        self.allows_shortcut = False  # the last turn has left nothing for the next one, and nothing has happened since
-        self._continues_turn, self._timers_at_ms = False, 0
+        self.mode = TurnMode()
         self._coordinator_spoke = True  # since the last turn, so its map or policy may be new
         self._create_maintenance()
 
@@ -206,29 +205,18 @@ class Node:
 
     # A turn ---------------------------------------------------------------------------------------------------------
 
-    def begin_without_timers(self, now_ms: int) -> bool:
-        """Begin a turn that runs no timers. Return False if they are due: the caller must then call `tick`."""
-        if not self.host.set_time_before(now_ms, self._timers_at_ms):
-            return False
-        self.has_timers = False
-        return True
-
-    def continue_turn(self) -> None:
-        """Leave this turn open for more messages: the next `tick` continues it, and it ends with the timers."""
-        self.has_timers, self._continues_turn, self._timers_at_ms = True, True, 0
-
     def tick(self, now_ms: int, conditions: NodeConditions = _NORMAL) -> None:
         """Begin a turn with timers: set the clock and run the work that is due.
 
-        After `continue_turn`, only the replicas' timers run. `now_ms` was read after the last message was received
+        In a continued turn, only the replicas' timers run. `now_ms` was read after the last message was received
         (rule 8).
         """
         self.host.tick(now_ms)
-        now_ms, self.has_timers, self.allows_shortcut = self.host.now_ms, True, False
-        if self._continues_turn:
+        now_ms = self.host.now_ms
+        self.mode.begin_with_timers(now_ms + min(_TIMERS_MS, self.host.pause_ms))
+        if self.mode.is_continued:
             self.service.reads.begin()
             return
-        self._timers_at_ms = now_ms + min(_TIMERS_MS, self.host.pause_ms)
         is_due = self.periodic_work.is_due(now_ms)
         if is_due or self.snapshot_streams.busy or self.merge_driver.is_busy:  # both share one rate limit
             self.snapshot_streams.begin(
@@ -323,10 +311,10 @@ class Node:
                 self._leader_cache.update(message.replies)
                 self.pending.answers.setdefault(ReplyRoute(_THIS_NODE, message.origin), []).extend(message.replies)
             elif isinstance(message, BulkPiece | BulkReceipt):
-                self.has_timers = True
+                self.mode.add_timers()
                 self.from_peer(self.transfers.receive(message, frame, self.host.effects, self.host.now_ms))
             else:
-                self.has_timers = True
+                self.mode.add_timers()
                 self._log(deliver(self._peer_handlers, message, frame.sender))
 
     def from_coordinator(self, message: CoordinatorMessage) -> None:
@@ -383,7 +371,7 @@ class Node:
     def has_work(self) -> bool:
         """Whether the turn must go on to `propose`: it runs or needs timers, or has writes, forwards or output."""
         service = self.service
-        if service.has_writes_or_forwards or self.host.has_work or self.has_timers:
+        if service.has_writes_or_forwards or self.host.has_work or self.mode.has_timers:
             return True
         return bool(self.pending.answers or self._out.answers) or service.needs_timers
 
@@ -398,15 +386,15 @@ class Node:
         A turn with timers also continues transactions, quotas, splits and the closing of shards. If a request waits for
         the timers, the turn becomes one with timers.
         """
-        if self.has_timers or self.service.needs_timers:
-            self.has_timers = True
+        if self.mode.has_timers or self.service.needs_timers:
+            self.mode.propose_with_timers()
             self._propose_all()
         else:
             self.service.propose()
 
     def has_only_entries(self) -> bool:
         """Whether only the replicas have output after `propose`: no timers ran, and no reply or request waits."""
-        return not (self.has_timers or self.pending.answers) and self.service.is_settled and self._out == _NOTHING
+        return not (self.mode.has_timers or self.pending.answers) and self.service.is_settled and self._out == _NOTHING
 
     def end_turn(self) -> Turn:
         """End the turn after `propose`: collect the output of the replicas and apply their committed entries.
@@ -414,16 +402,16 @@ class Node:
         Return what the process must now write, send and log.
         """
         host = self.host
-        if self.has_timers:
+        if self.mode.has_timers:
             self.derived.run(is_disk_full=self.service.disk_full)
-        effects, needed_snapshots = host.turn(has_timers=self.has_timers)
+        effects, needed_snapshots = host.turn(has_timers=self.mode.has_timers)
         if effects.delete_now or effects.delete_later:
             effects.delete_now = with_derived(effects.delete_now)
             effects.delete_later = with_derived(effects.delete_later)
         self.note_changes(effects.changes)
         for hosted, member in needed_snapshots:
             self.catch_up.streams.request(hosted, member)
-            self._timers_at_ms = 0
+            self.mode.make_timers_due()
         if host.has_changes or host.lifecycle.destroyed:
             host.has_changes = False
             self._replicas_changed(effects)
@@ -433,9 +421,9 @@ class Node:
             self._stored_map.save(self.follower.map, effects.changes, host.now_ms)
             self.access.save(effects.changes)
         out.answers = self.take_replies(effects) + out.answers
-        if self.has_timers and self._is_moving_or_waiting():
-            self._timers_at_ms = 0
-        self.allows_shortcut = not self.service.has_writes_or_forwards
+        if self.mode.has_timers and self._is_moving_or_waiting():
+            self.mode.make_timers_due()
+        self.mode.end_full_turn(leaves_work=self.service.has_writes_or_forwards)
         return out
 
     def note_changes(self, changes: WriteBatch) -> None:
@@ -461,15 +449,13 @@ class Node:
         replies = to_clients(answers, self._map_version, self.identity.node) if answers else []
         if answers or service.forwards:
             add_to_peers(effects, answers, service.forwards, self.follower.map, self.frames.users)
-        self.frames.users.clear()
         feeds = service.reads.changefeeds
         if service.needs_timers or (effects.changes and feeds.waiting and feeds.has_news(changed)):
-            self._timers_at_ms = 0
+            self.mode.make_timers_due()
         return replies
 
     def _propose_all(self) -> None:
         """Propose the entries for transactions, quotas, writes, closed shards and splits, and queue keepalives."""
-        self._continues_turn = False
         self.transactions.run()
         if self.quotas.is_active:
             self._out.coordinator += self.quotas.run()
@@ -495,8 +481,8 @@ class Node:
 
     def next_ms(self) -> int:
         """When the next turn is needed, by the clock of the process, if no message arrives and no flush ends before."""
-        if not self.has_timers:  # 1 ms early, so that the timers rarely delay a request
-            return min(self._timers_at_ms - 1, self.host.deferred_due_ms()) - self.host.clock.shift_ms
+        if not self.mode.has_timers:  # 1 ms early, so that the timers rarely delay a request
+            return min(self.mode.timers_at_ms - 1, self.host.deferred_due_ms()) - self.host.clock.shift_ms
         due_ms = min(
             self.host.next_deadline_ms(),
             self.service.next_ms(),

@@ -1,7 +1,7 @@
 """What a turn needs from its process: network, disk and clock. The server and the simulator each provide them."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
 from zkv.core.message import Message
 from zkv.core.multiraft.turn_state import EffectsStore, PeerAddress
@@ -10,16 +10,13 @@ from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol.frames import PeerFrame, PeerMessage
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 
-
-class Received(NamedTuple):
-    """All messages that a turn handles. They may be decoded while the turn iterates over them.
-
-    A field without messages is `()`. A shortcut turn for a single message needs `requests` to be a list of one.
-    """
-
-    requests: Iterable[tuple[bytes, ClientMessage | PeerFrame]]  # with the routing id of the sender
-    coordinator: Iterable[CoordinatorMessage]
-    broadcasts: Iterable[MapDelta | MapVersion | CoordinatorAddresses]
+# All messages that a turn handles: requests, the coordinator's messages, and its broadcasts. They may be decoded while
+# the turn iterates over them. A part without messages is `()`. A shortcut turn needs its single request in a list.
+Received = tuple[
+    Iterable[tuple[bytes, ClientMessage | PeerFrame]],  # with the routing id of the sender
+    Iterable[CoordinatorMessage],
+    Iterable[MapDelta | MapVersion | CoordinatorAddresses],
+]
 
 
 class NodeStore(EffectsStore, Protocol):

@@ -20,7 +20,7 @@ from zkv.core.raft.replica import Replica
 
 
 class NodeShortcuts:
-    """The shortcut turns of one node. `run_turn` tries them if `Node.allows_shortcut` and no timers are due."""
+    """The shortcut turns of one node. `run_turn` tries them if `TurnMode.allows_shortcut` and no timers are due."""
 
     def __init__(self, node: Node, io: NodeIo) -> None:
         self.count = 0
@@ -65,7 +65,6 @@ class NodeShortcuts:
         if sent is None:
             return False
         replica, peer, request = sent
-        self._node.frames.users.clear()
         self._send({(peer.node, peer.incarnation): [request]})
         self._write(replica, request, None, now_ms)
         return True

@@ -26,43 +26,46 @@ def run_turn(node: Node, io: NodeIo, shortcuts: NodeShortcuts | None = None, *, 
     now_ms = io.now_ms()  # after the last message was received (rule 8)
     requests, commands, broadcasts = received
     is_flushed = node.host.pipeline.running and io.store.flushed()
-    if stopping or commands or broadcasts or not (requests or is_flushed) or not node.begin_without_timers(now_ms):
-        node.tick(now_ms, io.conditions())
-        shortcuts = None
-    elif is_flushed or not node.allows_shortcut:
-        shortcuts = None
-    elif (
-        shortcuts is not None
-        and type(requests) is list
-        and len(requests) == 1
-        and shortcuts.handle(requests[0], now_ms)
+    mode = node.mode
+    if (
+        stopping
+        or commands
+        or broadcasts
+        or not (requests or is_flushed)
+        or not node.host.set_time_before(now_ms, mode.timers_at_ms)
     ):
-        io.replies_sent()
-        return False
-    if is_flushed and node.host.persisted():
-        node.allows_shortcut = False  # what waited for the flush can have left any effects
-    if not node.has_timers:
-        node.service.reads.begin()
-    _handle(node, io, received)
-    if node.allows_shortcut and not node.has_work:
+        node.tick(now_ms, io.conditions())
+    elif mode.has_timers:
+        mode.begin_without_timers()
+    if is_flushed or not mode.allows_shortcut:
+        shortcuts = None
+
+    is_full = transferred = False
+    if not (shortcuts and type(requests) is list and len(requests) == 1 and shortcuts.handle(requests[0], now_ms)):
+        if is_flushed and node.host.persisted():
+            mode.forbid_shortcut()  # what waited for the flush can have left any effects
+        if not mode.has_timers:
+            node.service.reads.begin()
+        _handle(node, io, received)
+        if mode.allows_shortcut and not node.has_work:
+            pass  # all replies are sent, and there is nothing to write
+        elif not stopping and io.has_more():
+            mode.continue_turn()
+        else:
+            transferred = stopping and node.drain_leaders()
+            node.propose()
+            is_full = shortcuts is None or not shortcuts.replicate(now_ms)
+    if is_full:
+        _end_turn(node, io, now_ms)
+        if io.store.flushed() and node.host.persisted():  # the flush was short: send what waited for it now
+            node.propose()
+            _end_turn(node, io, now_ms)
+
+    if not mode.is_continued:
         node.frames.users.clear()
         io.replies_sent()
-        return False
-    if not stopping and io.has_more():
-        node.continue_turn()
-        return False
-    transferred = stopping and node.drain_leaders()
-    node.propose()
-    if shortcuts is not None and shortcuts.replicate(now_ms):
-        io.replies_sent()
-        return False
-    _end_turn(node, io, now_ms)
-    if io.store.flushed() and node.host.persisted():  # the flush was short: send what waited for it now
-        node.propose()
-        _end_turn(node, io, now_ms)
-    io.replies_sent()
-    if node.has_timers or io.store.holds_back:
-        _run_background_work(node, io, now_ms)
+        if is_full and (mode.has_timers or io.store.holds_back):
+            _run_background_work(node, io, now_ms)
     return transferred
 
 
@@ -80,7 +83,7 @@ def _handle(node: Node, io: NodeIo, received: Received) -> None:
         if node.pending.answers:
             for client, reply in node.take_ready_replies():
                 io.reply(client, reply)
-    if node.has_timers:
+    if node.mode.has_timers:
         for command in commands:
             node.from_coordinator(command)
         for broadcast in broadcasts:
@@ -95,7 +98,7 @@ def _end_turn(node: Node, io: NodeIo, now_ms: int) -> None:
     """
     turn = node.end_turn()
     effects = turn.effects
-    if node.has_timers:
+    if node.mode.has_timers:
         node.transfers.tick(node.host.now_ms)
     node.transfers.route(effects.messages, effects.bulk, node.host.now_ms)
     if effects.messages:
@@ -121,7 +124,7 @@ def _run_background_work(node: Node, io: NodeIo, now_ms: int) -> None:
 
     That can leave effects in the node which only a full turn takes, so the next turn is no shortcut.
     """
-    node.allows_shortcut = False
+    node.mode.forbid_shortcut()
     io.run_background_work(now_ms)
     full, hangs = io.disk_state(now_ms)
     if full or hangs or node.service.disk_full:

@@ -27,7 +27,7 @@ class ClientFrames:
     def __init__(
         self, service: RequestService, follower: MapFollower, access: UserAccess, backlogged: Container[bytes]
     ) -> None:
-        self.users: dict[bytes, str] = {}  # of each connection with requests in this turn; the node clears it
+        self.users: dict[bytes, str] = {}  # of each connection with requests in this turn; `run_turn` clears it
         self._service = service
         self._follower = follower
         self._access = access

@@ -213,7 +213,7 @@ class SimNode(StatefulProcess):
             return False
         for node in (self.node,) if self._twin is None else (self.node, self._twin.node):
             node.host.tick(now_ms)
-            node.allows_shortcut = False
+            node.mode.forbid_shortcut()
             for message in messages:
                 if isinstance(message, PeerFrame):
                     node.from_peer(message)
@@ -251,7 +251,7 @@ class SimNode(StatefulProcess):
         for arrival in self.drain():
             by_channel.get(arrival.channel, requests).append(arrival)
         decoded = [(arrival.sender, codec.decode_to_node(arrival.body)) for arrival in requests]
-        return Received(
+        return (
             tuple(decoded) if self._has_more else decoded,  # a tuple gets no shortcut turn, which would not continue
             self._decode_replies(replies) if replies else (),
             (codec.decode_broadcast(arrival.body) for arrival in broadcasts) if broadcasts else (),

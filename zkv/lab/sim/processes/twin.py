@@ -90,7 +90,7 @@ class _Answers:
     """
 
     def __init__(self, *, flushed: bool) -> None:
-        self.received = Received((), (), ())
+        self.received: Received = ((), (), ())
         self.now_ms = 0
         self.has_more = False
         self.conditions = NodeConditions()
@@ -123,8 +123,8 @@ class NodeRecorder(_Actions):
         requests, commands, broadcasts = self._io.receive()
         own_commands, twins_commands = _twice(commands)
         own_broadcasts, twins_broadcasts = _twice(broadcasts)
-        answers.received = Received(requests, twins_commands, twins_broadcasts)
-        return Received(requests, own_commands, own_broadcasts)
+        answers.received = (requests, twins_commands, twins_broadcasts)
+        return requests, own_commands, own_broadcasts
 
     def now_ms(self) -> int:
         self.answers.now_ms = self._io.now_ms()

@@ -4,21 +4,19 @@ import pytest
 from msgspec import structs
 
 from zkv.cli.main import run
-from zkv.lab.bench.ceiling import Kind, Shape, measure, rate_of
+from zkv.lab.bench.bare_server import bare_servers, connected, decode_reply, encode
+from zkv.lab.bench.ceiling import Kind, Shape, measure
 
 pytestmark = pytest.mark.timing
 
 SHORT = Shape(outstanding=8, seconds=0.3, keys=500, value_bytes=20)
 
 
-def test_rate_quantiles_match_sorted_latencies() -> None:
-    rate = rate_of([number / 1000 for number in reversed(range(1000))], seconds=2.0)
-    assert (rate.operations, rate.ops_per_s) == (1000, 500)
-    assert (rate.p50_ms, rate.p90_ms, rate.p99_ms, rate.p999_ms) == (500.0, 900.0, 990.0, 999.0)
-
-
-def test_rate_without_replies_is_zero() -> None:
-    assert rate_of([], seconds=1.0).ops_per_s == 0
+def test_bare_server_returns_what_was_written() -> None:
+    with bare_servers(followers=2, is_durable=True) as address, connected(address) as socket:
+        for number, (value, expected) in enumerate([(None, None), (b"a", None), (b"", None), (None, b"")]):
+            socket.send(encode((number, b"key", value)))
+            assert decode_reply(socket.recv()) == (number, expected)
 
 
 @pytest.mark.parametrize("kind", list(Kind))

@@ -6,12 +6,15 @@ import sys
 
 import pytest
 
+from tools import comparison
 from zkv.errors import Unavailable
 from zkv.lab.bench.peers import stores
-from zkv.lab.bench.peers.ratios import FLOOR, OTHER, RowResult, alternating, markdown, result_of
+from zkv.lab.bench.peers.callers import Figure, Lookups
+from zkv.lab.bench.peers.ratios import FLOOR, OTHER, RowResult, markdown, result_of
 from zkv.lab.bench.peers.rows import ROWS, Build
 from zkv.lab.bench.peers.stores import StoreName
-from zkv.lab.bench.peers.zkv_side import Figure, checked_rate
+from zkv.lab.bench.peers.zkv_side import checked_rate
+from zkv.lab.bench.rounds import alternating
 
 
 def result(row: str, own: list[float], other: list[float], build: Build = Build.compiled) -> RowResult:
@@ -25,9 +28,9 @@ def test_sides_alternate() -> None:
     assert {side: [one.value for one in found] for side, found in figures.items()} == {"a": [0, 3, 4], "b": [1, 2, 5]}
 
 
-def test_ratio_is_the_median_of_the_rounds_and_more_is_faster() -> None:
-    assert result("get", [100, 400, 1_000], [50, 100, 800]).ratio == 0.5  # the medians alone would give 0.25
-    assert result("puts", [100, 400, 1_000], [50, 100, 800]).ratio == 2
+def test_ratio_is_that_of_the_medians_and_more_is_faster() -> None:
+    assert result("get", [100, 400, 1_000], [50, 100, 800]).ratio == 0.25
+    assert result("puts", [100, 400, 1_000], [50, 100, 800]).ratio == 4
 
 
 def test_longest_wait_counts() -> None:
@@ -47,12 +50,29 @@ def test_table_has_each_build_with_its_verdict() -> None:
         result("get", [150], [60], Build.interpreted),
     ]
     assert markdown(results).splitlines()[2:] == [
-        "| one caller: get | µs | 60 | 80 | 150 (0.40) | 0.35: met | 143 (0.41) | 0.42: not met |",
-        "| 64 outstanding: puts | 1/s | 20,000 |  | 9,000 (0.45) |  | 13,000 (0.65) | 0.65: met |",
+        "| one caller: get | µs | Redis: 60 | 80 | 150 (0.40) | 0.35: met | 143 (0.41) | 0.42: not met |",
+        "| 64 outstanding: puts | 1/s | Redis: 20,000 |  | 9,000 (0.45) |  | 13,000 (0.65) | 0.65: met |",
     ]
     of_manual = markdown(results, with_targets=False).splitlines()
-    assert of_manual[0] == "| load | unit | Redis | bare pyzmq | interpreted | compiled |"
-    assert of_manual[2] == "| one caller: get | µs | 60 | 80 | 150 (0.40) | 143 (0.41) |"
+    assert of_manual[0] == "| load | unit | other store | bare pyzmq | interpreted | compiled |"
+    assert of_manual[2] == "| one caller: get | µs | Redis: 60 | 80 | 150 (0.40) | 143 (0.41) |"
+
+
+def test_table_names_etcd_and_the_hits_of_the_cache() -> None:
+    rounds = [Figure(2, lookups=Lookups(10, 10)), Figure(2, lookups=Lookups(80, 0))]
+    cached = result_of("cached-get", Build.compiled, {Build.compiled: rounds, OTHER: [Figure(100)]})
+    table = markdown([cached, result("transactions", [30], [20])])
+    assert "| 2.0 (50.00), 90 % hits |" in table
+    assert "| etcd: 20 |" in table
+
+
+def test_readme_gets_the_interpreted_results() -> None:
+    measured = {"get": (306, 102), "put": (1_076, 269), "gets": (52_742, 109_237), "puts": (20_089, 45_049)}
+    results = [result(row, [own], [other], Build.interpreted) for row, (own, other) in measured.items()]
+    text = comparison.with_headline(comparison.README.read_text(), [*results, result("get", [1], [1])])
+    assert "about 3.5 times as long" in text
+    assert "| one read | 0.31 ms | 0.10 ms |" in text
+    assert "| 53,000 | 109,000 |" in text
 
 
 @pytest.mark.release
@@ -64,6 +84,7 @@ def test_each_row_is_measured() -> None:
     output = subprocess.check_output([sys.executable, "-m", "zkv", "bench", "ratios", *options])
     found = {one["row"]: one for one in json.loads(output)}
     assert set(ROWS) - set(found) == ({"transactions"} if StoreName.etcd in stores.missing() else set())
+    assert {name for name, one in found.items() if one["hit_share"]} == {"cached-get", "gateway-get", "gateway-mix"}
     for name, one in found.items():
         measured = one["figure"] > 0, one["ratio"] > 0, one["floor"] > 0
         assert measured == (True, bool(ROWS[name].other_store), ROWS[name].floor is not None), name

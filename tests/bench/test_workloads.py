@@ -10,8 +10,8 @@ from zkv.core.client.operations import key_of as key_in
 from zkv.core.client.request import KeyRequest
 from zkv.core.client.scan import ScanWindow
 from zkv.errors import InvalidRequest
-from zkv.lab.bench.plan import BATCH, Plan, Shell, Workload
-from zkv.lab.bench.workloads import Stream, key_of, zipfian
+from zkv.lab.bench.plan import BATCH, Plan, Shell, Workload, key_of
+from zkv.lab.bench.workloads import Stream, zipfian
 
 
 def requests(workload: Workload, count: int, keys: int = 1_000, part: int = 0) -> list[KeyRequest[object]]:

@@ -70,12 +70,7 @@ def table(
 
     Example: zkv bench table --short --only rates --only sustained
     """
-    effort = _effort(short=short, rounds=rounds, seconds=seconds)
-    results: list[Goal] = []
-    for group in only or list(Group):
-        with Cluster() as cluster:
-            results += _MEASURES[group](cluster, effort, note)
-    _show(results, as_json=as_json)
+    _run(only or list(Group), _effort(short=short, rounds=rounds, seconds=seconds), as_json=as_json)
 
 
 def growth(
@@ -93,9 +88,7 @@ def growth(
     Example: zkv bench growth --keys 500000 --turns 3
     """
     effort = msgspec.structs.replace(_effort(short=False, rounds=rounds, seconds=seconds), many_keys=keys)
-    with Cluster() as cluster:
-        results = list(goals.growth(cluster.address, effort, note))
-    _show(results, as_json=as_json)
+    _run([Group.growth], effort, as_json=as_json)
 
 
 def sustained(
@@ -112,9 +105,7 @@ def sustained(
     Example: zkv bench sustained --seconds 60
     """
     effort = msgspec.structs.replace(goals.FULL, sustained_s=seconds)
-    with Cluster() as cluster:
-        results = list(goals.sustained(cluster.address, effort, note))
-    _show(results, as_json=as_json)
+    _run([Group.sustained], effort, as_json=as_json)
 
 
 def _effort(*, short: bool, rounds: int | None, seconds: float | None) -> Effort:
@@ -122,7 +113,11 @@ def _effort(*, short: bool, rounds: int | None, seconds: float | None) -> Effort
     return msgspec.structs.replace(effort, rounds=rounds or effort.rounds, seconds=seconds or effort.seconds)
 
 
-def _show(results: Sequence[Goal], *, as_json: bool) -> None:
+def _run(groups: Sequence[Group], effort: Effort, *, as_json: bool) -> None:
+    results: list[Goal] = []
+    for group in groups:
+        with Cluster() as cluster:
+            results += _MEASURES[group](cluster, effort, note)
     if as_json:
         print_json([msgspec.structs.asdict(goal) | {"reached": goal.reached} for goal in results])
     else:

@@ -5,5 +5,5 @@ Begin with `load.py`. It fills a table, and runs the measurement of a plan (`pla
 latencies in `recorder.py`.
 
 `ceiling.py` measures bare pyzmq as an upper bound, `goals.py` compares results with the project's goals, and `peers`
-compares zkv with Redis and etcd. A comparison repeats all its measurements in several rounds, and takes the medians.
+compares zkv with Redis and etcd. All of them start processes by `worker.py`, and alternate by `rounds.py`.
 """

@@ -4,20 +4,24 @@ put      client -> primary -> two replicas, in memory; acknowledged when the pri
 durable  the same, but each batch is appended to a file and flushed before the acknowledgement
 get      client -> one server, a dict lookup
 
-One operation per message, one client process, closed loop. There are no elections, checksums, deduplication, routing
-or membership, so a real node is slower. The processes are in `zkv.lab.bench.ceiling_worker`.
+One operation per message, one client process, closed loop. The servers are those of `bare_server.py`.
 """
 
-import json
-import subprocess
-import sys
-import tempfile
+import time
+from contextlib import ExitStack, suppress
 from enum import StrEnum
-from typing import Self
+from itertools import cycle
 
 import msgspec
+import zmq
 
 from zkv.errors import Unavailable
+from zkv.lab.bench.bare_server import NOW, Socket, bare_servers, connected, decode_reply, encode
+from zkv.lab.bench.histogram import Histogram
+from zkv.lab.bench.plan import key_of
+
+_TIMEOUT_MS = 5_000
+_WARMUP_S = 0.3
 
 
 class Kind(StrEnum):
@@ -49,60 +53,53 @@ class Rate(msgspec.Struct, frozen=True, kw_only=True):
     p999_ms: float
 
 
-def rate_of(latencies_s: list[float], seconds: float) -> Rate:
-    """Return the rate and latency quantiles of a measurement that took `seconds`. Sorts `latencies_s` in place."""
-    latencies_s.sort()
-    count = len(latencies_s)
-
-    def quantile_ms(share: float) -> float:
-        return round(latencies_s[int(share * count)] * 1e3, 3) if count else 0.0
-
+def measure(kind: Kind, shape: Shape) -> Rate:
+    """Start the servers, and measure them from this process. Raises Unavailable if they exit or do not reply."""
+    followers, value = (0, None) if kind is Kind.get else (2, b"v" * shape.value_bytes)
+    servers = bare_servers(
+        followers=followers, is_durable=kind is Kind.durable, keys=shape.keys, value_bytes=shape.value_bytes
+    )
+    latencies = Histogram()
+    with servers as address, ExitStack() as stack:
+        sockets = [stack.enter_context(connected(address)) for _ in range(shape.clients)]
+        latencies.add(_closed_loop(sockets, shape, value))
     return Rate(
-        ops_per_s=round(count / seconds),
-        operations=count,
-        p50_ms=quantile_ms(0.5),
-        p90_ms=quantile_ms(0.9),
-        p99_ms=quantile_ms(0.99),
-        p999_ms=quantile_ms(0.999),
+        ops_per_s=round(latencies.total / shape.seconds),
+        operations=latencies.total,
+        p50_ms=latencies.quantile_ms(0.5),
+        p90_ms=latencies.quantile_ms(0.9),
+        p99_ms=latencies.quantile_ms(0.99),
+        p999_ms=latencies.quantile_ms(0.999),
     )
 
 
-class _Roles:
-    """The processes of one measurement. All are killed at the end of the block."""
+def _closed_loop(sockets: list[Socket], shape: Shape, value: bytes | None) -> list[float]:
+    """Send a request after each reply, and return the latencies after the warm-up.
 
-    def __init__(self) -> None:
-        self._started: list[subprocess.Popen[str]] = []
-
-    def start(self, role: str, *arguments: str) -> str:
-        """Start a process and return the line that it prints: a port or a result. Raises Unavailable if it exits."""
-        command = [sys.executable, "-m", "zkv.lab.bench.ceiling_worker", role, *arguments]
-        process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-        self._started.append(process)
-        assert process.stdout is not None
-        line = process.stdout.readline().strip()
-        if not line:
-            raise Unavailable(f"the {role} process of the benchmark exited without a result")
-        return line
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        for process in self._started:
-            process.kill()
-            process.wait()
-            assert process.stdout is not None
-            process.stdout.close()
+    The number of a request is the time at which it was sent, in nanoseconds.
+    """
+    keys, latencies = cycle([key_of(number) for number in range(shape.keys)]), list[float]()
+    clock, poller = time.perf_counter_ns, zmq.Poller()
+    for socket in sockets:
+        poller.register(socket, zmq.POLLIN)
+        for _ in range(shape.outstanding):
+            socket.send(encode((clock(), next(keys), value)), NOW)
+    begin = clock() + _WARMUP_S * 1e9
+    end = begin + shape.seconds * 1e9
+    while ready := poller.poll(_TIMEOUT_MS):
+        for socket, body in [(source, reply) for source, _ in ready for reply in _replies(source)]:
+            now = clock()
+            if now > end:
+                return latencies
+            if now >= begin:
+                latencies.append((now - decode_reply(body)[0]) / 1e9)
+            socket.send(encode((now, next(keys), value)), NOW)
+    raise Unavailable(f"the bare server has not replied for {_TIMEOUT_MS} ms")
 
 
-def measure(kind: Kind, shape: Shape) -> Rate:
-    """Run one measurement in separate processes. Raises Unavailable if one of them exits."""
-    with tempfile.TemporaryDirectory(prefix="zkv-ceiling-") as folder, _Roles() as roles:
-        log_folder = folder if kind is Kind.durable else ""
-        if kind is Kind.get:
-            port = roles.start("reader", json.dumps([shape.keys, shape.value_bytes]))
-        else:
-            replicas = [roles.start("replica", log_folder) for _ in range(2)]
-            port = roles.start("primary", log_folder, *replicas)
-        line = roles.start("client", port, kind, msgspec.json.encode(shape).decode())
-    return msgspec.json.decode(line, type=Rate)
+def _replies(socket: Socket) -> list[bytes]:
+    replies: list[bytes] = []
+    with suppress(zmq.Again):
+        while True:
+            replies.append(socket.recv(NOW))
+    return replies

@@ -1,13 +1,14 @@
 """Measures zkv and the ceiling in alternation, so that both see the same machine, and compares the medians."""
 
 from collections.abc import Callable
-from statistics import median
+from statistics import median, median_high
 
 import msgspec
 
 from zkv.lab.bench import ceiling
 from zkv.lab.bench.load import Result
 from zkv.lab.bench.plan import Plan, Workload
+from zkv.lab.bench.rounds import alternating
 
 _READS = (Workload.b, Workload.c, Workload.get, Workload.mget, Workload.scan)
 
@@ -27,11 +28,6 @@ def shape_of(plan: Plan) -> ceiling.Shape:
     )
 
 
-def median_result(results: list[Result]) -> Result:
-    """Return the result with the median throughput."""
-    return sorted(results, key=lambda result: result.ops_per_s)[len(results) // 2]
-
-
 def in_rounds(measure: Callable[[], Result], plan: Plan, rounds: int) -> tuple[Result, dict[str, object]]:
     """Measure bare pyzmq (the ceiling) and zkv once in each round, and return zkv's median result.
 
@@ -39,12 +35,16 @@ def in_rounds(measure: Callable[[], Result], plan: Plan, rounds: int) -> tuple[R
     """
     kind, shape = ceiling_of(plan.workload), shape_of(plan)
     results: list[Result] = []
-    ceilings: list[int] = []
-    for _ in range(rounds):
-        ceilings.append(ceiling.measure(kind, shape).ops_per_s)
+
+    def own_rate() -> int:
         results.append(measure())
-    top, rates = median(ceilings), [result.ops_per_s for result in results]
-    return median_result(results), {
+        return results[-1].ops_per_s
+
+    ceilings, rates = alternating(
+        {"bare": lambda: ceiling.measure(kind, shape).ops_per_s, "zkv": own_rate}, rounds
+    ).values()
+    top = median(ceilings)
+    return results[rates.index(median_high(rates))], {
         "ceiling": kind.value,
         "ceiling_ops_per_s": round(top),
         "share": round(median(rates) / top, 3),

@@ -5,7 +5,7 @@ baseline.
 """
 
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from functools import partial
 from statistics import median
 
 import msgspec
@@ -14,6 +14,7 @@ from zkv.lab.bench import ceiling
 from zkv.lab.bench.compare import shape_of
 from zkv.lab.bench.load import LoadedTable, loaded_table, run_load
 from zkv.lab.bench.plan import Plan, Shell, Workload
+from zkv.lab.bench.rounds import alternating
 
 Report = Callable[[str], None]  # prints a line of progress
 
@@ -74,21 +75,6 @@ def share_of(figure: str, measured: list[float], over: list[float], wanted: floa
     return Goal(figure=figure, measured=round(value), over=round(baseline), share=share, wanted=wanted)
 
 
-class Rates:
-    """The measured throughputs by name, with one value for each round."""
-
-    def __init__(self) -> None:
-        self._values: dict[str, list[float]] = {}
-
-    def add(self, name: str, rate: float) -> None:
-        """Add the value of one round."""
-        self._values.setdefault(name, []).append(rate)
-
-    def of(self, name: str) -> list[float]:
-        """Return the values of all rounds."""
-        return self._values[name]
-
-
 _SIZES = (1, 64, 256)
 _RATE_GOALS = (
     ("put, 1 outstanding / ceiling `durable`", "put 1", "durable 1", 0.75),
@@ -110,30 +96,30 @@ SCAN_ROWS_WANTED = 300_000
 
 def rates(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
     """Measure the throughput of each kind of request and its baseline in rounds, and yield a goal for each."""
-    values = Rates()
     plan = _puts(effort)
     with loaded_table(addresses, plan) as hashed, loaded_table(addresses, _of(plan, Workload.scan)) as ranged:
-        for number in range(1, effort.rounds + 1):
-            report(f"rates, round {number} of {effort.rounds}")
-            _one_round(plan, hashed, ranged, values)
+        report(f"rates: {effort.rounds} rounds")
+        values = alternating(dict(_rate_sides(plan, hashed, ranged)), effort.rounds)
     for figure, measured, over, wanted in _RATE_GOALS:
-        yield share_of(figure, values.of(measured), values.of(over), wanted)
-    scanned = round(median(values.of("scan")))
+        yield share_of(figure, values[measured], values[over], wanted)
+    scanned = round(median(values["scan"]))
     yield Goal(figure="scan of 100 rows, 8 outstanding, rows/s", measured=scanned, wanted=SCAN_ROWS_WANTED)
 
 
-def _one_round(plan: Plan, hashed: LoadedTable, ranged: LoadedTable, values: Rates) -> None:
+def _rate_sides(plan: Plan, hashed: LoadedTable, ranged: LoadedTable) -> Iterator[tuple[str, Callable[[], float]]]:
+    def bare(kind: ceiling.Kind, size: int) -> float:
+        return ceiling.measure(kind, shape_of(_of(plan, Workload.put, outstanding=size))).ops_per_s
+
     for size in _SIZES:
-        shape = shape_of(_of(plan, Workload.put, outstanding=size))
-        values.add(f"durable {size}", ceiling.measure(ceiling.Kind.durable, shape).ops_per_s)
-        values.add(f"put {size}", _rate(hashed, _of(plan, Workload.put, outstanding=size)))
-        values.add(f"get-ceiling {size}", ceiling.measure(ceiling.Kind.get, shape).ops_per_s)
-        values.add(f"get {size}", _rate(hashed, _of(plan, Workload.get, outstanding=size)))
+        yield f"durable {size}", partial(bare, ceiling.Kind.durable, size)
+        yield f"put {size}", _rate(hashed, _of(plan, Workload.put, outstanding=size))
+        yield f"get-ceiling {size}", partial(bare, ceiling.Kind.get, size)
+        yield f"get {size}", _rate(hashed, _of(plan, Workload.get, outstanding=size))
     for workload in (Workload.put, Workload.get):
         for shell in (Shell.aio, Shell.sync, Shell.bound):
-            values.add(f"{workload} {shell}", _rate(hashed, _of(plan, workload, shell=shell)))
+            yield f"{workload} {shell}", _rate(hashed, _of(plan, workload, shell=shell))
     for workload, table in ((Workload.mput, hashed), (Workload.mget, hashed), (Workload.scan, ranged)):
-        values.add(workload, _rate(table, _of(plan, workload, outstanding=8)))
+        yield workload, _rate(table, _of(plan, workload, outstanding=8))
 
 
 def growth(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
@@ -202,13 +188,10 @@ def _in_rounds(figure: str, addresses: str, plan: Plan, baseline: Plan, wanted: 
 
     Each plan keeps its table for all rounds. `wanted` is the least ratio that reaches the goal.
     """
-    measured: list[float] = []
-    over: list[float] = []
-    with ExitStack() as stack:
-        tables = [stack.enter_context(loaded_table(addresses, each)) for each in (plan, baseline)]
-        for _ in range(effort.rounds):
-            measured.append(_rate(tables[0], plan))
-            over.append(_rate(tables[1], baseline))
+    with loaded_table(addresses, plan) as table, loaded_table(addresses, baseline) as other:
+        measured, over = alternating(
+            {"plan": _rate(table, plan), "baseline": _rate(other, baseline)}, effort.rounds
+        ).values()
     return share_of(figure, measured, over, wanted)
 
 
@@ -217,8 +200,8 @@ def _puts(effort: Effort, **changes: object) -> Plan:
     return msgspec.structs.replace(plan, **changes)
 
 
-def _rate(table: LoadedTable, plan: Plan) -> float:
-    return table.measure(plan).ops_per_s
+def _rate(table: LoadedTable, plan: Plan) -> Callable[[], float]:
+    return lambda: table.measure(plan).ops_per_s
 
 
 def _of(plan: Plan, workload: Workload, **changes: object) -> Plan:

@@ -1,24 +1,21 @@
 """The load of `zkv bench`: creates and fills a table, and runs load processes while this process takes samples."""
 
 import os
-import subprocess
-import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Self
 
 import msgspec
 
 from zkv.client.callback_client import CallbackClient
 from zkv.client.client import Client
 from zkv.core.client import operations
-from zkv.errors import Unavailable, ZkvError
+from zkv.errors import ZkvError
 from zkv.lab.bench.histogram import Histogram
-from zkv.lab.bench.plan import BATCH, Outcome, Plan, Second, Task, Workload
-from zkv.lab.bench.resource_usage import Sample, Usage, sample, usage
-from zkv.lab.bench.workloads import key_of
+from zkv.lab.bench.plan import BATCH, Plan, Second, Task, Workload, key_of
+from zkv.lab.bench.resource_usage import Usage, sample, usage
+from zkv.lab.bench.worker import drive
 
 _LOAD_BATCHES = 8
 _TABLE_S = 60.0
@@ -64,16 +61,12 @@ class LoadedTable:
 
     def measure(self, plan: Plan) -> Result:
         """Run one measurement of a plan with the keys of this table. Raises Unavailable if a load process exits."""
-        with _Processes(self._addresses, self.name, plan) as processes:
-            begin = processes.begin(plan)
-            _sleep_until(begin)
-            before = sample(self._client)
-            _sleep_until(begin + plan.seconds)
-            after = sample(self._client)
-            outcomes = processes.outcomes()
-        return self._result(plan, outcomes, before, after)
-
-    def _result(self, plan: Plan, outcomes: list[Outcome], before: Sample, after: Sample) -> Result:
+        shares = [(plan.clients + later) // plan.processes for later in reversed(range(plan.processes))]
+        tasks = [
+            Task(addresses=self._addresses, table=self.name, clients=clients, part=part, plan=plan)
+            for part, clients in enumerate(shares)
+        ]
+        outcomes, (before, after) = drive("zkv.lab.bench.load_worker", tasks, plan, lambda: sample(self._client))
         latencies = Histogram()
         errors: Counter[str] = Counter()
         for outcome in outcomes:
@@ -169,62 +162,6 @@ def fill(addresses: str, table: str, plan: Plan) -> None:
         driver.drain()
     if failed:
         raise failed[0]
-
-
-class _Processes:
-    """The load processes of one measurement. All are killed at the end of the block."""
-
-    def __init__(self, addresses: str, table: str, plan: Plan) -> None:
-        self._started: list[subprocess.Popen[str]] = []
-        self._tasks = []
-        for part in range(plan.processes):
-            clients = (plan.clients + plan.processes - 1 - part) // plan.processes
-            self._tasks.append(Task(addresses=addresses, table=table, clients=clients, part=part, plan=plan))
-
-    def __enter__(self) -> Self:
-        for task in self._tasks:
-            command = [sys.executable, "-m", "zkv.lab.bench.load_worker", msgspec.json.encode(task).decode()]
-            self._started.append(
-                subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
-            )
-        return self
-
-    def begin(self, plan: Plan) -> float:
-        """Wait until all processes are ready, and send them the start and end time of the measurement.
-
-        Return the start time, which is `plan.warmup` seconds from now. The load itself begins at once.
-        """
-        for process in self._started:
-            _line(process)
-        begin = time.perf_counter() + plan.warmup
-        for process in self._started:
-            assert process.stdin is not None
-            process.stdin.write(f"[{begin},{begin + plan.seconds}]\n")
-        return begin
-
-    def outcomes(self) -> list[Outcome]:
-        """Wait for the results of all processes."""
-        return [msgspec.json.decode(_line(process), type=Outcome) for process in self._started]
-
-    def __exit__(self, *_: object) -> None:
-        for process in self._started:
-            process.kill()
-            process.wait()
-            for pipe in (process.stdin, process.stdout):
-                assert pipe is not None
-                pipe.close()
-
-
-def _line(process: subprocess.Popen[str]) -> str:
-    assert process.stdout is not None
-    line = process.stdout.readline()
-    if not line:
-        raise Unavailable("a load process exited without a result")
-    return line
-
-
-def _sleep_until(moment: float) -> None:
-    time.sleep(max(0.0, moment - time.perf_counter()))
 
 
 def _merged(timelines: list[list[Second]]) -> list[Second]:

@@ -21,12 +21,12 @@ from zkv.core.client.request import Request
 from zkv.errors import Unavailable, ZkvError
 from zkv.lab.bench.plan import Plan
 from zkv.lab.bench.recorder import LatencyRecorder
+from zkv.lab.bench.worker import start
 from zkv.lab.bench.workloads import Stream, rows_of
 from zkv.net import sockets
 from zkv.net.clock import now_ms
 
 TIMEOUT_S = 10.0
-Start = Callable[[], LatencyRecorder]  # reports that this process is ready and waits for the start and end time
 
 _BATCH_S = 0.0005  # shortest pause of an open loop; requests that are due in it are sent together
 _TICKS = 10  # the members of a fleet run their timers in so many parts, one part each _TICK_S
@@ -55,7 +55,7 @@ class LoadClient(Protocol):
         ...
 
 
-def closed_loop(addresses: str, stream: Stream, plan: Plan, start: Start) -> LatencyRecorder:
+def closed_loop(addresses: str, stream: Stream, plan: Plan) -> LatencyRecorder:
     """Run one client with `plan.outstanding` slots. Each slot sends its next request after a reply."""
     with CallbackClient(addresses, timeout_s=TIMEOUT_S) as driver:
         driver.ready()
@@ -69,7 +69,7 @@ def closed_loop(addresses: str, stream: Stream, plan: Plan, start: Start) -> Lat
     return recorder
 
 
-def open_loop(addresses: str, stream: Stream, plan: Plan, start: Start) -> LatencyRecorder:
+def open_loop(addresses: str, stream: Stream, plan: Plan) -> LatencyRecorder:
     """Run one client that sends at its share of `plan.rate`, independent of the replies."""
     with CallbackClient(addresses, timeout_s=TIMEOUT_S) as driver:
         driver.ready()
@@ -102,7 +102,7 @@ def send_at_rate(
     recorder.errors += ["unsent"] * max(0, int((end - first) / interval) - sent)
 
 
-def fleet_loop(addresses: str, stream: Stream, plan: Plan, start: Start, clients: int) -> LatencyRecorder:
+def fleet_loop(addresses: str, stream: Stream, plan: Plan, clients: int) -> LatencyRecorder:
     """Run `clients` clients in one loop, each with its own connections and `plan.outstanding` slots."""
     fleet = ClientFleet(addresses, clients)
     try:

@@ -11,6 +11,11 @@ BATCH = 100  # rows of one mput, mget or scan
 OPEN_LOOP_IN_FLIGHT = 4_096  # default of an open loop, for each process
 
 
+def key_of(number: int) -> bytes:
+    """Return the key with this number, in 16 bytes."""
+    return b"user%012d" % number
+
+
 class Workload(StrEnum):
     """The kind of requests. a, b and c are the workloads of YCSB, with Zipfian keys."""
 

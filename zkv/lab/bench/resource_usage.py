@@ -45,6 +45,11 @@ class Usage(msgspec.Struct, frozen=True, kw_only=True):
     ops_per_flush: float | None
 
 
+def cpu_s_of(*pids: int) -> float:
+    """Return the CPU seconds of these processes so far, by the clocks of Linux's `clock_getcpuclockid`."""
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+
+
 def sample(client: Client) -> Sample:
     """Ask the nodes and coordinators for their status, and return the counters of those that answer."""
     counters = {

@@ -11,7 +11,7 @@ from zkv.core.client.request import KeyRequest, Request
 from zkv.core.client.scan import Scan, ScanPage
 from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.commands import Put
-from zkv.lab.bench.plan import BATCH, Plan, Workload
+from zkv.lab.bench.plan import BATCH, Plan, Workload, key_of
 
 _STEP = 7_919  # a prime, so that every key is used before one repeats; except if the number of keys is a multiple
 _DRAWN = 1 << 17  # random keys that are drawn in advance and repeated
@@ -19,11 +19,6 @@ _ZIPF = 0.99  # the exponent of YCSB
 _READS = {Workload.a: 0.5, Workload.b: 0.95, Workload.c: 1.0}
 
 Drawn = list[tuple[bool, bytes]]  # (is a read, key)
-
-
-def key_of(number: int) -> bytes:
-    """Return the key with this number, in 16 bytes."""
-    return b"user%012d" % number
 
 
 def zipfian(count: int, samples: int, rng: Random) -> list[int]:

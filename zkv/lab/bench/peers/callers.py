@@ -3,12 +3,10 @@
 Each checks the results of its calls, so a store that returns wrong values or errors gets no figure.
 """
 
-import gc
 import sys
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
-from functools import partial
 from itertools import cycle
 from random import Random
 from statistics import median
@@ -17,9 +15,9 @@ from typing import Final, NamedTuple, Self
 import msgspec
 
 import zkv
-from zkv.lab.bench.peers import bare_sockets
+from zkv.lab.bench.bare_server import connected, decode_reply, encode
 from zkv.lab.bench.peers.rows import Calls, Operation, Via
-from zkv.lab.bench.peers.worker import Worker, answer
+from zkv.lab.bench.worker import Worker, answer, begin_together, start
 
 VALUE: Final = b"v" * 100
 _KEYS: Final = 1_000
@@ -38,11 +36,34 @@ class Job(msgspec.Struct, frozen=True):
     part: int
 
 
+class Lookups(NamedTuple):
+    """The keys that a read cache has returned, and those that it has left to the cluster."""
+
+    hits: int = 0
+    misses: int = 0
+
+    def since(self, before: "Lookups") -> "Lookups":
+        """Return the increase of both counts."""
+        return Lookups(self.hits - before.hits, self.misses - before.misses)
+
+
 class Timing(msgspec.Struct, frozen=True):
-    """The result of one caller process: the number of its calls, and their median latency."""
+    """The result of one caller process: the number of its calls, their median latency, and the use of its cache."""
 
     calls: int
     median_s: float
+    lookups: Lookups
+
+
+class Figure(msgspec.Struct, frozen=True):
+    """The result of a round, in the unit of its row.
+
+    `leader_nodes` is the number of nodes that lead shards of the native table after the round.
+    """
+
+    value: float
+    leader_nodes: int = 0
+    lookups: Lookups = Lookups()
 
 
 class Callers:
@@ -52,8 +73,13 @@ class Callers:
         self._stack = ExitStack()
         self._workers: list[Worker] = []
 
-    def measure(self, calls: Calls, address: str, seconds: float, table: str = "") -> float:
-        """Run the calls for `seconds`. Return the median latency in µs for one process, else the calls per second."""
+    def measure(
+        self, calls: Calls, address: str, seconds: float, table: str = "", gateway: Callable[[], Lookups] = Lookups
+    ) -> Figure:
+        """Run the calls for `seconds`. Return the median latency in µs for one process, else the calls per second.
+
+        `gateway` returns the counts of the cache at `address`. The lookups include those of the warm-up.
+        """
         while len(self._workers) < calls.processes:
             self._workers.append(self._stack.enter_context(Worker(__name__)))
         workers = self._workers[: calls.processes]
@@ -61,11 +87,12 @@ class Callers:
             worker.send(Job(calls, address, table, part))
         for worker in workers:
             worker.receive(str)
-        begin = time.perf_counter() + _WARMUP_S
-        for worker in workers:
-            worker.send((begin, begin + seconds))
+        before = gateway()
+        begin_together(workers, _WARMUP_S, seconds)
         timings = [worker.receive(Timing) for worker in workers]
-        return timings[0].median_s * 1e6 if calls.processes == 1 else sum(timing.calls for timing in timings) / seconds
+        lookups = timings[0].lookups if calls.via is Via.cache else gateway().since(before)
+        value = timings[0].median_s * 1e6 if calls.processes == 1 else sum(timing.calls for timing in timings) / seconds
+        return Figure(value, lookups=lookups)
 
     def __enter__(self) -> Self:
         return self
@@ -78,6 +105,7 @@ class _Connection(NamedTuple):
     get: Callable[[bytes], object]
     put: Callable[[bytes], object]
     increment: Callable[[bytes], object]
+    lookups: Callable[[], Lookups] = Lookups
 
 
 def _connect(job: Job, stack: ExitStack) -> _Connection:
@@ -88,16 +116,16 @@ def _connect(job: Job, stack: ExitStack) -> _Connection:
             lambda key: client.get(key, table=table),
             lambda key: client.put(key, VALUE, table=table),
             lambda key: client.increment(key, table=table),
+            lambda: Lookups(client.cache_statistics().hits, client.cache_statistics().misses),
         )
     if via is Via.bare:
-        socket = stack.enter_context(bare_sockets.connected(job.address))
+        socket = stack.enter_context(connected(job.address))
 
-        def ask(kind: bytes, key: bytes) -> bytes:
-            socket.send(kind + key + VALUE)
-            return socket.recv()[-len(VALUE) :]
+        def ask(key: bytes, value: bytes | None = VALUE) -> tuple[int, bytes | None]:
+            socket.send(encode((0, key, value)))
+            return decode_reply(socket.recv())
 
-        write = partial(ask, bare_sockets.WRITE)
-        return _Connection(partial(ask, bare_sockets.READ), write, write)
+        return _Connection(lambda key: ask(key, None)[1], ask, ask)
     import redis  # an optional extra
 
     server = stack.enter_context(redis.Redis.from_url(f"redis://{job.address}", protocol=2))
@@ -137,10 +165,9 @@ def _prepare(job: Job, connection: _Connection) -> list[tuple[Callable[[bytes], 
 
 def _run(job: Job, connection: _Connection) -> Timing:
     drawn = _prepare(job, connection)
-    gc.collect()
-    answer("ready")
-    begin, end = msgspec.json.decode(sys.stdin.readline(), type=tuple[float, float])
-    clock, get, latencies = time.perf_counter, connection.get, list[float]()
+    before, recorder = connection.lookups(), start()
+    begin, end = recorder.begin, recorder.end
+    clock, get, latencies = time.perf_counter, connection.get, recorder.latencies
     for call, key in cycle(drawn):
         sent_at = clock()
         result = call(key)
@@ -151,7 +178,7 @@ def _run(job: Job, connection: _Connection) -> Timing:
             latencies.append(now - sent_at)
         if now > end:
             break
-    return Timing(len(latencies), median(latencies))
+    return Timing(len(latencies), median(latencies), connection.lookups().since(before))
 
 
 def main() -> None:

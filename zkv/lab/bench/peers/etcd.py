@@ -1,27 +1,24 @@
 """Three etcd nodes on this machine, and a load on them: asyncio channels of grpcio with hand-encoded requests."""
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from zkv.lab.bench.load_worker import start
-from zkv.lab.bench.peers.store_process import PeerStore, StoreProcesses
-from zkv.lab.bench.plan import Outcome, Plan, Workload
-from zkv.lab.bench.recorder import LatencyRecorder
-from zkv.lab.bench.workloads import Stream, key_of
+from zkv.lab.bench.clients import in_tasks
+from zkv.lab.bench.peers.store_process import PeerStore, PeerTask, StoreProcesses
+from zkv.lab.bench.plan import Outcome, Plan, Workload, key_of
+from zkv.lab.bench.worker import answer, argument
+from zkv.lab.bench.workloads import Stream
 
 _PROMISES: Final = "linearizable; acknowledged after a majority has flushed; not sharded"
-_POLL_S: Final = 0.01
 _FILL: Final = 100  # rows of one transaction; etcd allows 128 operations
 
 
 @contextmanager
 def etcd_nodes() -> Iterator[PeerStore]:
     """Run three etcd nodes on loopback during the block, and yield the store for measurements."""
-    nodes = StoreProcesses("etcd", 6)
-    try:
+    with StoreProcesses("etcd", 6) as nodes:
         clients, peers = nodes.ports[:3], nodes.ports[3:]
         cluster = ",".join(f"n{number}=http://127.0.0.1:{port}" for number, port in enumerate(peers))
         for number, (client, peer) in enumerate(zip(clients, peers, strict=True)):
@@ -32,37 +29,27 @@ def etcd_nodes() -> Iterator[PeerStore]:
             command += ["--initial-advertise-peer-urls", f"http://127.0.0.1:{peer}"]
             command += ["--initial-cluster", cluster, "--initial-cluster-state", "new", "--log-level", "error"]
             nodes.start(command)
-        yield PeerStore("etcd", "etcd", _PROMISES, nodes, [f"127.0.0.1:{port}" for port in clients])
-    finally:
-        nodes.stop()
+        yield PeerStore("etcd", __name__, _PROMISES, nodes, [f"127.0.0.1:{port}" for port in clients])
 
 
-async def load(addresses: list[str], plan: Plan) -> Outcome:
+async def load(task: PeerTask) -> Outcome:
     """Fill etcd with the plan's keys, run the workload in `plan.outstanding` tasks, and return the statistics.
 
     The tasks are spread over the nodes, with one gRPC channel to each node.
     """
     import grpc.aio  # an optional extra
 
+    addresses, plan = task.addresses, task.plan
     channels = [grpc.aio.insecure_channel(address) for address in addresses]
     calls = [Calls(channel.unary_unary, plan) for channel in channels]
     keys = [key_of(number) for number in range(plan.keys)]
     for first in range(0, plan.keys, _FILL):
         await calls[0].transaction(keys[first : first + _FILL])
-    recorder = start()
-    slots = [
-        asyncio.create_task(_slot(calls[number % len(calls)].next, recorder, grpc.aio.AioRpcError))
-        for number in range(plan.outstanding)
-    ]
-    while (now := time.perf_counter()) < recorder.end:
-        recorder.update(now)
-        await asyncio.sleep(_POLL_S)
-    recorder.stop(now)
-    outcome = recorder.outcome()
-    await asyncio.gather(*slots)
+    slots = [calls[number % len(calls)].next for number in range(plan.outstanding)]
+    recorder = await in_tasks(slots, plan, grpc.aio.AioRpcError)
     for channel in channels:
         await channel.close()
-    return outcome
+    return recorder.outcome()
 
 
 class Calls:
@@ -89,17 +76,6 @@ class Calls:
         return self._txn(b"".join(field(2, put) for put in puts), wait_for_ready=True)  # TxnRequest.success
 
 
-async def _slot(call: Callable[[], Awaitable[bytes]], recorder: LatencyRecorder, failure: type[Exception]) -> None:
-    clock = time.perf_counter
-    while (sent_at := clock()) < recorder.end:
-        try:
-            await call()
-        except failure as error:
-            recorder.errors.append(type(error).__name__)
-            continue
-        recorder.latencies.append(clock() - sent_at)
-
-
 def field(number: int, content: bytes) -> bytes:
     """Encode a field of bytes, or a nested message, as protobuf."""
     return bytes([number << 3 | 2]) + _varint(len(content)) + content
@@ -112,3 +88,7 @@ def _varint(number: int) -> bytes:
         number >>= 7
     parts.append(number)
     return bytes(parts)
+
+
+if __name__ == "__main__":
+    answer(asyncio.run(load(argument(PeerTask))))

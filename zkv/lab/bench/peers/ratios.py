@@ -10,19 +10,21 @@ from typing import Final
 
 import msgspec
 
+from zkv.lab.bench.bare_server import bare_servers
 from zkv.lab.bench.peers import zkv_side
-from zkv.lab.bench.peers.bare_sockets import bare_servers
-from zkv.lab.bench.peers.callers import Callers
+from zkv.lab.bench.peers.callers import Callers, Figure
 from zkv.lab.bench.peers.etcd import etcd_nodes
 from zkv.lab.bench.peers.redis_cluster import redis_primary
 from zkv.lab.bench.peers.rows import ROWS, Build, Calls, Pipelined, Row, Unit
 from zkv.lab.bench.peers.store_process import PeerStore
-from zkv.lab.bench.peers.worker import Worker
 from zkv.lab.bench.peers.zkv_builds import build_process
-from zkv.lab.bench.peers.zkv_side import Figure, Round, checked_rate
+from zkv.lab.bench.peers.zkv_side import Round, checked_rate
+from zkv.lab.bench.rounds import alternating
+from zkv.lab.bench.worker import Worker
 
 OTHER: Final = "other"
 FLOOR: Final = "floor"
+_STORE_LABELS: Final = {"redis": "Redis: ", "etcd": "etcd: ", "": ""}
 
 
 class RowResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -30,7 +32,8 @@ class RowResult(msgspec.Struct, frozen=True, kw_only=True):
 
     `figure` is zkv's result, `other` that of the other store, and `floor` that of bare sockets. Each is the median of
     the rounds, or 0 if it was not measured; for a wait, `figure` is the maximum. `ratio` is zkv's speed as a multiple
-    of the other store's, as the median of the ratios of the rounds. `turns` has zkv's result in each round.
+    of the other store's, by these medians. `turns` has zkv's result in each round. `hit_share` is the share of the
+    reads of all rounds that zkv's read cache has answered, or None if the load reads through no cache.
     """
 
     row: str
@@ -44,23 +47,17 @@ class RowResult(msgspec.Struct, frozen=True, kw_only=True):
     is_met: bool | None  # None: there is no target
     turns: list[float]
     leader_nodes: list[int]
-
-
-def alternating(sides: Mapping[str, Callable[[], Figure]], rounds: int) -> dict[str, list[Figure]]:
-    """Call each side's measurement once a round, and return the figures by side. Every second round is reversed."""
-    figures: dict[str, list[Figure]] = {name: [] for name in sides}
-    for number in range(rounds):
-        for name in list(sides)[:: -1 if number % 2 else 1]:
-            figures[name].append(sides[name]())
-    return figures
+    hit_share: float | None = None
 
 
 def result_of(name: str, build: Build, figures: Mapping[str, list[Figure]]) -> RowResult:
     """Return the result of the row `name` for one build. `figures` has the value of each round, by side."""
     row = ROWS[name]
     own, other, floor = ([figure.value for figure in figures.get(side, [])] for side in (build, OTHER, FLOOR))
-    ratios = [a / b if row.unit is Unit.rate else b / a for a, b in zip(own, other, strict=False)]
-    ratio, target = median(ratios or [0.0]), row.target(build)
+    ratio, target = 0.0, row.target(build)
+    if other:
+        ratio = median(own) / median(other) if row.unit is Unit.rate else median(other) / median(own)
+    lookups = sum(sum(figure.lookups) for figure in figures[build])
     is_wait = row.unit is Unit.wait
     return RowResult(
         row=name,
@@ -74,6 +71,7 @@ def result_of(name: str, build: Build, figures: Mapping[str, list[Figure]]) -> R
         is_met=(max(own) <= target if is_wait else ratio >= target) if target else None,
         turns=own,
         leader_nodes=[figure.leader_nodes for figure in figures[build]],
+        hit_share=sum(figure.lookups.hits for figure in figures[build]) / lookups if lookups else None,
     )
 
 
@@ -126,7 +124,7 @@ class _Others:
         return sides
 
     def _call(self, calls: Calls, address: str) -> Figure:
-        return Figure(self._callers.measure(calls, address, self._seconds))
+        return self._callers.measure(calls, address, self._seconds)
 
     def _load(self, load: Pipelined, store: PeerStore) -> Figure:
         result = store.measure(load.plan(self._seconds))
@@ -142,7 +140,7 @@ class _Others:
 
     @cached_property
     def _bare(self) -> str:
-        return self._stack.enter_context(bare_servers())
+        return self._stack.enter_context(bare_servers(followers=1, is_durable=True))
 
 
 def markdown(results: Sequence[RowResult], *, with_targets: bool = True) -> str:
@@ -152,14 +150,21 @@ def markdown(results: Sequence[RowResult], *, with_targets: bool = True) -> str:
     """
     builds = [build for build in Build if any(result.build is build for result in results)]
     width = 2 if with_targets else 1  # the columns of one build
-    columns = ["load", "unit", "Redis", "bare pyzmq", *(word for build in builds for word in (build, "target")[:width])]
+    columns = [
+        "load",
+        "unit",
+        "other store",
+        "bare pyzmq",
+        *(word for build in builds for word in (build, "target")[:width]),
+    ]
     lines = [columns, ["---"] * len(columns)]
     for name, row in ROWS.items():
         found = [result for result in results if result.row == name]
         if found:
             by_build = {result.build: result for result in found}
             cells = [cell for build in builds for cell in _cells(by_build.get(build))[:width]]
-            lines.append([row.title, row.unit, _number(found[-1].other), _number(found[-1].floor), *cells])
+            other = _STORE_LABELS[row.other_store] + _number(found[-1].other)
+            lines.append([row.title, row.unit, other, _number(found[-1].floor), *cells])
     return "".join(f"| {' | '.join(line)} |\n" for line in lines)
 
 
@@ -168,8 +173,11 @@ def _cells(result: RowResult | None) -> tuple[str, str]:
         return "", ""
     ratio = f" ({math.floor(result.ratio * 100 + 1e-9) / 100:.2f})" if result.ratio else ""  # a miss never rounds up
     verdict = "" if result.is_met is None else f"{result.target:g}: {'met' if result.is_met else 'not met'}"
-    return _number(result.figure) + ratio, verdict
+    hits = "" if result.hit_share is None else f", {100 * result.hit_share:.0f} % hits"
+    return _number(result.figure) + ratio + hits, verdict
 
 
 def _number(value: float) -> str:
-    return "" if not value else f"{value:.1f}" if value < 10 else f"{value:,.0f}"
+    if not value:
+        return ""
+    return f"{value:.1f}" if value < 10 else f"{value:,.0f}"

@@ -1,21 +1,20 @@
 """Redis Cluster on this machine, and a load on it: pipelines of redis-py with hiredis."""
 
-import threading
 import time
 from bisect import bisect_right
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from zkv.lab.bench.load_worker import start
-from zkv.lab.bench.peers.store_process import PeerStore, StoreProcesses
-from zkv.lab.bench.plan import Outcome, Plan
+from zkv.lab.bench.clients import in_threads
+from zkv.lab.bench.peers.store_process import PeerStore, PeerTask, StoreProcesses
+from zkv.lab.bench.plan import Outcome, Plan, key_of
 from zkv.lab.bench.recorder import LatencyRecorder
-from zkv.lab.bench.workloads import Stream, key_of
+from zkv.lab.bench.worker import answer, argument
+from zkv.lab.bench.workloads import Stream
 
 _ASYNCHRONOUS: Final = "asynchronous replication: a failover can lose acknowledged writes"
 _SLOTS: Final = 16_384
-_POLL_S: Final = 0.01
 _FILL: Final = 500
 
 
@@ -26,8 +25,7 @@ def redis_nodes(name: str, *, always: bool, primaries: int, replicas: int) -> It
     With `always`, each server flushes each write before it acknowledges it. Otherwise the data is only in memory.
     """
     count = primaries * (1 + replicas)
-    nodes = StoreProcesses("redis", 2 * count)
-    try:
+    with StoreProcesses("redis", 2 * count) as nodes:
         ports, buses = nodes.ports[:count], nodes.ports[count:]
         for port, bus in zip(ports, buses, strict=True):
             nodes.start([*_server(nodes, port, always=always), "--cluster-enabled", "yes", "--cluster-port", str(bus)])
@@ -40,24 +38,19 @@ def redis_nodes(name: str, *, always: bool, primaries: int, replicas: int) -> It
             _replicate(nodes, primary, ports[primaries + number :: primaries])
         nodes.wait(lambda: all("cluster_state:ok" in _ask(port, "cluster", "info") for port in ports))
         promises = ("flushed on one node; " if always else "in memory; ") + _ASYNCHRONOUS
-        yield PeerStore(name, "redis", promises, nodes, [f"127.0.0.1:{port}" for port in ports[:primaries]])
-    finally:
-        nodes.stop()
+        yield PeerStore(name, __name__, promises, nodes, [f"127.0.0.1:{port}" for port in ports[:primaries]])
 
 
 @contextmanager
 def redis_primary() -> Iterator[PeerStore]:
     """Run a primary with two replicas, without cluster mode. Each of them flushes each write."""
-    nodes = StoreProcesses("redis", 3)
-    try:
+    with StoreProcesses("redis", 3) as nodes:
         primary = nodes.ports[0]
         for port in nodes.ports:
             replication = [] if port == primary else ["--replicaof", "127.0.0.1", str(primary)]
             nodes.start([*_server(nodes, port, always=True), "--repl-diskless-sync-delay", "0", *replication])
         nodes.wait(lambda: _ask(primary, "info", "replication").count("online") == 2)
-        yield PeerStore("redis", "redis", f"flushed on one node; {_ASYNCHRONOUS}", nodes, [f"127.0.0.1:{primary}"])
-    finally:
-        nodes.stop()
+        yield PeerStore("redis", __name__, f"flushed on one node; {_ASYNCHRONOUS}", nodes, [f"127.0.0.1:{primary}"])
 
 
 def _server(nodes: StoreProcesses, port: int, *, always: bool) -> list[str]:
@@ -74,28 +67,19 @@ def _replicate(nodes: StoreProcesses, primary: int, replicas: list[int]) -> None
     nodes.wait(lambda: f"connected_slaves:{len(replicas)}" in _ask(primary, "info", "replication"))
 
 
-def load(addresses: list[str], plan: Plan) -> Outcome:
-    """Fill the Redis primaries at `addresses` with the plan's keys, run its workload, and return the statistics.
+def load(task: PeerTask) -> Outcome:
+    """Fill the Redis primaries with the plan's keys, run its workload, and return the statistics.
 
     Each primary gets an equal share of the requests in flight, as pipelines from a thread of its own. Each command
     counts with the latency of its pipeline. A client for each primary is faster than the cluster client of redis-py.
     """
+    addresses, plan = task.addresses, task.plan
     keys = _keys_by_primary(plan, len(addresses))
     shares = [(plan.outstanding + later) // len(addresses) for later in reversed(range(len(addresses)))]
     loads = [
         _PrimaryLoad(address, own, plan, share) for address, own, share in zip(addresses, keys, shares, strict=True)
     ]
-    recorder = start()
-    threads = [threading.Thread(target=primary.run, args=(recorder,)) for primary in loads if primary.share]
-    for thread in threads:
-        thread.start()
-    while (now := time.perf_counter()) < recorder.end:
-        recorder.update(now)
-        time.sleep(_POLL_S)
-    recorder.stop(now)
-    for thread in threads:
-        thread.join()
-    return recorder.outcome()
+    return in_threads([primary.run for primary in loads if primary.share]).outcome()
 
 
 class _PrimaryLoad:
@@ -162,3 +146,7 @@ def _ask(port: int, *words: str) -> str:
     if answer is True:
         return "PONG" if words == ("ping",) else "OK"
     return str(answer) if not isinstance(answer, dict) else "\n".join(f"{key}:{value}" for key, value in answer.items())
+
+
+if __name__ == "__main__":
+    answer(load(argument(PeerTask)))

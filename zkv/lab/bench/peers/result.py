@@ -1,10 +1,12 @@
 """The result of one store under one load, and the median of several rounds."""
 
+from functools import partial
 from typing import Protocol
 
 import msgspec
 
 from zkv.lab.bench.plan import Plan
+from zkv.lab.bench.rounds import alternating
 
 
 class PeerResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,8 +48,5 @@ def median_of(results: list[PeerResult]) -> PeerResult:
 
 def in_rounds(stores: list[Store], plan: Plan, rounds: int) -> list[PeerResult]:
     """Measure all stores in each round, every second round in reverse order. Returns the median of each store."""
-    results: dict[str, list[PeerResult]] = {store.name: [] for store in stores}
-    for number in range(rounds):
-        for store in stores if number % 2 == 0 else reversed(stores):
-            results[store.name].append(store.measure(plan))
+    results = alternating({store.name: partial(store.measure, plan) for store in stores}, rounds)
     return [median_of(found) for found in results.values()]

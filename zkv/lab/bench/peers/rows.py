@@ -88,7 +88,9 @@ class Row:
     @property
     def in_flight(self) -> int:
         """The number of requests that this row's load has in flight, in all its processes together."""
-        return self.own.processes if isinstance(self.own, Calls) else OUTSTANDING if self.unit is Unit.rate else 1
+        if isinstance(self.own, Calls):
+            return self.own.processes
+        return OUTSTANDING if self.unit is Unit.rate else 1
 
     @property
     def unit(self) -> Unit:

@@ -1,21 +1,22 @@
 """The processes of another store on this machine, and a measurement of it in a load process of its own."""
 
-import os
 import shutil
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, Self
 
 import msgspec
 
 from zkv.errors import Unavailable
 from zkv.lab.bench.histogram import Histogram
 from zkv.lab.bench.peers.result import PeerResult
-from zkv.lab.bench.plan import Outcome, Plan
+from zkv.lab.bench.plan import Plan
+from zkv.lab.bench.resource_usage import cpu_s_of
+from zkv.lab.bench.worker import drive
 from zkv.testing.ports import ClaimedPorts
 
 _START_S: Final = 30.0
@@ -25,7 +26,6 @@ _POLL_S: Final = 0.05
 class PeerTask(msgspec.Struct, frozen=True, kw_only=True):
     """The input of a load process for etcd or Redis. `addresses` are those of the servers that take requests."""
 
-    protocol: str
     addresses: list[str]
     plan: Plan
 
@@ -56,9 +56,12 @@ class StoreProcesses:
 
     def cpu_s(self) -> float:
         """Return the CPU seconds of all processes so far."""
-        return sum(cpu_s_of(process.pid) for process in self._started)
+        return cpu_s_of(*(process.pid for process in self._started))
 
-    def stop(self) -> None:
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
         """Kill the processes and delete their directory."""
         for process in self._started:
             process.kill()
@@ -67,43 +70,21 @@ class StoreProcesses:
         shutil.rmtree(self.folder, ignore_errors=True)
 
 
+@dataclass(frozen=True)
 class PeerStore:
-    """A running store. `protocol` selects the client of the load process."""
+    """A running store. `module` is that of its load process."""
 
-    def __init__(
-        self, name: str, protocol: str, promises: str, processes: StoreProcesses, addresses: list[str]
-    ) -> None:
-        self.name = name
-        self._protocol = protocol
-        self._promises = promises
-        self._processes = processes
-        self.addresses = addresses
+    name: str
+    module: str
+    promises: str
+    processes: StoreProcesses
+    addresses: list[str]
 
     def measure(self, plan: Plan) -> PeerResult:
         """Run one measurement in a separate load process. Raises Unavailable if it exits."""
-        task = PeerTask(protocol=self._protocol, addresses=self.addresses, plan=plan)
-        command = [sys.executable, "-m", "zkv.lab.bench.peers.load_worker", msgspec.json.encode(task).decode()]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1) as process:
-            try:
-                return self._measured(process, plan)
-            finally:
-                process.kill()
-
-    def _measured(self, process: subprocess.Popen[str], plan: Plan) -> PeerResult:
-        assert process.stdin is not None
-        assert process.stdout is not None
-        if process.stdout.readline().strip() != "ready":
-            raise Unavailable(f"the load process of {self.name} exited without a result")
-        begin = time.perf_counter() + plan.warmup
-        process.stdin.write(f"[{begin},{begin + plan.seconds}]\n")
-        time.sleep(plan.warmup)
-        before, at = self._processes.cpu_s(), time.perf_counter()
-        time.sleep(plan.seconds)
-        cpu = (self._processes.cpu_s() - before) / (time.perf_counter() - at)
-        line = process.stdout.readline()
-        if not line:
-            raise Unavailable(f"the load process of {self.name} exited without a result")
-        outcome = msgspec.json.decode(line, type=Outcome)
+        task = PeerTask(addresses=self.addresses, plan=plan)
+        (outcome,), (before_s, after_s) = drive(self.module, [task], plan, self.processes.cpu_s)
+        cpu = (after_s - before_s) / plan.seconds
         rate, load_cpu = outcome.rows / outcome.seconds, outcome.cpu_s / outcome.seconds
         latencies = Histogram(outcome.latencies)
         return PeerResult(
@@ -117,11 +98,5 @@ class PeerStore:
             cpu_us_per_op=round((load_cpu + cpu) * 1e6 / rate, 1) if rate else 0.0,
             load_cpu_us_per_op=round(load_cpu * 1e6 / rate, 1) if rate else 0.0,
             errors=outcome.errors,
-            promises=self._promises,
+            promises=self.promises,
         )
-
-
-def cpu_s_of(pid: int) -> float:
-    """Return the CPU seconds of a process with all its threads, from /proc."""
-    after_name = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(after_name[11]) + int(after_name[12])) / os.sysconf("SC_CLK_TCK")

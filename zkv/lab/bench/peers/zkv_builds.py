@@ -22,11 +22,12 @@ import zkv
 from zkv.core.raft import replica
 from zkv.lab.bench.load import LoadedTable, loaded_table
 from zkv.lab.bench.peers.result import PeerResult
-from zkv.lab.bench.peers.worker import Worker, answer
 from zkv.lab.bench.plan import Plan
+from zkv.lab.bench.worker import Worker, answer
 from zkv.testing.cluster import Cluster
 
 _PROMISES: Final = "linearizable; acknowledged after a majority has flushed"
+_END_S: Final = 30.0  # for a process to stop its cluster
 _PACKAGE: Final = Path(zkv.__file__).parent
 
 
@@ -59,7 +60,7 @@ def build_process(module: str, argument: object, *, interpreted: bool) -> Iterat
         if interpreted and is_compiled():
             shutil.copytree(_PACKAGE, Path(folder, "zkv"), ignore=shutil.ignore_patterns(f"*{EXTENSION_SUFFIXES[-1]}"))
             environment |= {"PYTHONPATH": folder, "PYTHONSAFEPATH": "1"}
-        with Worker(module, argument, environment) as process:
+        with Worker(module, argument, environment, _END_S) as process:
             process.receive(str)
             yield process
 

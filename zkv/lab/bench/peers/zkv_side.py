@@ -13,16 +13,16 @@ import msgspec
 
 from zkv.errors import Unavailable
 from zkv.lab.bench.load import LoadedTable, loaded_table
-from zkv.lab.bench.peers.callers import VALUE, Callers
-from zkv.lab.bench.peers.rows import ROWS, Calls, Pipelined, Row, Via
-from zkv.lab.bench.peers.worker import answer
+from zkv.lab.bench.peers.callers import VALUE, Callers, Figure, Lookups
+from zkv.lab.bench.peers.rows import ROWS, Calls, Operation, Pipelined, Row, Via
 from zkv.lab.bench.plan import Plan, Workload
+from zkv.lab.bench.worker import answer
 from zkv.testing.cluster import Cluster
 from zkv.testing.gateway import HOST, Gateway
 
 _WARMUP_STEP_S: Final = 1.5
 _CACHING_S: Final = 10.0  # a shard that has hibernated refuses the cache's first request for a lease
-_HITS: Final = re.compile(rb"^zkv_gateway_cache_hits_total\S* [1-9]", re.MULTILINE)
+_LOOKUPS: Final = re.compile(r"^zkv_gateway_cache_(hits|misses)_total\S* (\S+)", re.MULTILINE)
 
 
 class Round(msgspec.Struct, frozen=True):
@@ -36,16 +36,6 @@ class Round(msgspec.Struct, frozen=True):
     warmup_s: float = 0.0
 
 
-class Figure(msgspec.Struct, frozen=True):
-    """The result of a round, in the unit of its row.
-
-    `leader_nodes` is the number of nodes that lead shards of the native table after the round.
-    """
-
-    value: float
-    leader_nodes: int = 0
-
-
 class _Side:
     def __init__(self, cluster: Cluster, table: LoadedTable, callers: Callers) -> None:
         self._cluster = cluster
@@ -56,16 +46,18 @@ class _Side:
         row, end = ROWS[request.row], time.monotonic() + request.warmup_s
         while time.monotonic() < end and len(self._table.leaders()) > 1:
             self._measure(row, _WARMUP_STEP_S)
-        return Figure(self._measure(row, request.seconds), len(self._table.leaders()))
+        return msgspec.structs.replace(self._measure(row, request.seconds), leader_nodes=len(self._table.leaders()))
 
-    def _measure(self, row: Row, seconds: float) -> float:
+    def _measure(self, row: Row, seconds: float) -> Figure:
         load = row.own
         if isinstance(load, Pipelined):
             result = self._table.measure(load.plan(seconds))
-            return checked_rate("zkv", result.ops_per_s, result.errors)
+            return Figure(checked_rate("zkv", result.ops_per_s, result.errors))
         if not isinstance(load, Calls):
-            return self._wait_after_kill()
+            return Figure(self._wait_after_kill())
         address = self._cluster.redis_url.removeprefix("redis://") if load.via is Via.resp else self._cluster.address
+        if load.via is Via.resp and load.operation in (Operation.get, Operation.mix):
+            return self._callers.measure(load, address, seconds, gateway=partial(_lookups, self._cluster.gateway()))
         return self._callers.measure(load, address, seconds, self._table.name)
 
     def _wait_after_kill(self) -> float:
@@ -88,6 +80,13 @@ class _Side:
             return (time.perf_counter() - killed_at) * 1e3
 
 
+def _lookups(gateway: Gateway) -> Lookups:
+    with closing(HTTPConnection(HOST, gateway.http_port, timeout=30)) as connection:
+        connection.request("GET", "/metrics")
+        metrics = connection.getresponse().read().decode()
+    return Lookups(**{name: int(float(count)) for name, count in _LOOKUPS.findall(metrics)})
+
+
 def _read_until_cached(read: Callable[[], object], gateway: Gateway) -> None:
     """Read a key until the gateway's metrics show a cache hit.
 
@@ -96,10 +95,7 @@ def _read_until_cached(read: Callable[[], object], gateway: Gateway) -> None:
     end = time.monotonic() + _CACHING_S
     while time.monotonic() < end:
         read()
-        with closing(HTTPConnection(HOST, gateway.http_port, timeout=30)) as connection:
-            connection.request("GET", "/metrics")
-            has_hits = _HITS.search(connection.getresponse().read()) is not None
-        if has_hits:
+        if _lookups(gateway).hits:
             read()  # the metrics can take longer than a lease
             return
     raise Unavailable(f"the gateway has not cached a key within {_CACHING_S:g} s")

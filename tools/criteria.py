@@ -33,3 +33,10 @@ class Criteria:
     def _check(self, what: str, found: str, *, holds: bool) -> None:
         self._missed += not holds
         self.log(f"{'holds ' if holds else 'MISSED'}  {what}: {found}")
+
+
+def report(targets: dict[str, bool]) -> int:
+    """Print whether each target holds, and return the exit status: 1 if one does not."""
+    for text, holds in targets.items():
+        print(f"{'holds ' if holds else 'MISSED'}  {text}", flush=True)
+    return 0 if all(targets.values()) else 1

@@ -7,7 +7,6 @@ counts. Quick operations are repeated. The results of both servers must be equal
 import argparse
 import os
 import sys
-import time
 from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta
 from random import Random
@@ -19,13 +18,13 @@ from pymongo.collection import Collection
 
 from tests.differential import real_servers
 from tools.criteria import Criteria
+from zkv.lab.bench.resource_usage import cpu_s_of
 from zkv.testing import Cluster
 
 Documents = Collection[dict[str, Any]]
 
 _BATCH = 1_000
 _CITIES = 2_000
-_PROCESS_CLOCK = 2  # of Linux: the CPU time of all threads of a process
 
 
 class Row(NamedTuple):
@@ -42,15 +41,11 @@ class Server(NamedTuple):
     collection: Documents
     pids: Sequence[int]
 
-    def cpu_s(self) -> list[float]:
-        """The CPU time that each process has used."""
-        return [time.clock_gettime(~pid << 3 | _PROCESS_CLOCK) for pid in self.pids]
-
     def measure(self, row: Row) -> tuple[list[object], list[float]]:
         """The results, and the CPU milliseconds of each process for one repetition."""
-        before = self.cpu_s()
+        before = [cpu_s_of(pid) for pid in self.pids]
         results = [row.run(self.collection, number) for number in range(row.repetitions)]
-        used = zip(before, self.cpu_s(), strict=True)
+        used = zip(before, map(cpu_s_of, self.pids), strict=True)
         return results, [1_000 * (end - start) / row.repetitions for start, end in used]
 
 

@@ -22,7 +22,7 @@ import redis
 
 import zkv
 from tools.criteria import Criteria
-from tools.growth.usage import disk_bytes, usage_by_pid
+from tools.growth.usage import disk_bytes, total_cpu_s, usage_by_pid
 from zkv.testing import Cluster
 
 _PERIODS = 6
@@ -90,14 +90,14 @@ def rounds(cluster: Cluster) -> Generator[None, None, None]:
 def measure(cluster: Cluster, work: Iterator[None], seconds: float, rate: int) -> dict[str, float]:
     """Work for one period. Return the mean memory and disk space of all processes, and their CPU time for a round."""
     memory, disk, end = [], [], time.monotonic() + seconds
-    before = sum(usage.cpu_s for usage in usage_by_pid(cluster).values())
+    before = total_cpu_s(cluster)
     while (began := time.monotonic()) < end:
         for _ in range(rate):
             next(work)
         memory.append(sum(usage.memory_bytes for usage in usage_by_pid(cluster).values()))
         disk.append(disk_bytes(cluster.data))
         time.sleep(max(0, began + 1 - time.monotonic()))
-    cpu_s = sum(usage.cpu_s for usage in usage_by_pid(cluster).values()) - before
+    cpu_s = total_cpu_s(cluster) - before
     return {
         "MB of memory": mean(memory) / 1e6,
         "MB of disk": mean(disk) / 1e6,

@@ -19,7 +19,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tools.criteria import Criteria
-from tools.growth.usage import usage_by_pid
+from tools.growth.usage import total_cpu_s
 from zkv.testing import Cluster
 
 _RATIO_MAX = 1.5
@@ -92,7 +92,7 @@ def cpu_s_per_key(cluster: Cluster, name: str, count: int) -> float:
     urls = [gateway.redis_url + _TIMEOUT for gateway in cluster.gateways]
     database, other = [redis.Redis.from_url(url, retry=Retry(NoBackoff(), 0)) for url in urls]
     work = _CASES[name][0](urls[0], database, count)
-    before_s, written_s, refused = _cpu_s(cluster), [time.monotonic()], 0
+    before_s, written_s, refused = total_cpu_s(cluster), [time.monotonic()], 0
     with ThreadPoolExecutor(1) as pool:
         running = pool.submit(work.run)
         while not wait([running], 0.05).done:
@@ -103,14 +103,10 @@ def cpu_s_per_key(cluster: Cluster, name: str, count: int) -> float:
                 refused += 1
     assert running.result() >= count, running.result()
     written_s.append(time.monotonic())
-    used_s, gap_s = _cpu_s(cluster) - before_s, max([after - before for before, after in pairwise(written_s)])
+    used_s, gap_s = total_cpu_s(cluster) - before_s, max([after - before for before, after in pairwise(written_s)])
     print(f"{name}, {count} keys: {written_s[-1] - written_s[0]:.1f} s, CPU {used_s:.1f} s", end="; ")
     print(f"the writer had a gap of {gap_s:.1f} s and {refused} errors", flush=True)
     return used_s / count
-
-
-def _cpu_s(cluster: Cluster) -> float:
-    return sum(usage.cpu_s for usage in usage_by_pid(cluster).values())
 
 
 def main() -> int:

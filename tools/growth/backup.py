@@ -15,7 +15,9 @@ from random import Random
 from tempfile import TemporaryDirectory
 
 import zkv
-from tools.growth.usage import usage_of
+from tools.criteria import report
+from tools.growth.driving import command_line
+from tools.growth.usage import total_cpu_s, usage_of
 from zkv.testing import Cluster
 
 _TABLE, _COPY = "saved", "restored"
@@ -48,9 +50,8 @@ def checksum(client: zkv.Client, table: str) -> int:
 
 def measure(cluster: Cluster, name: str, *arguments: str) -> dict[str, bool]:
     """Run the command `zkv NAME`, print its times, and return its target for memory."""
-    nodes = [cluster.pid(process) for process in cluster.running() if process.startswith("node")]
-    command = [sys.executable, "-m", "zkv", name, *arguments, "--address", cluster.address]
-    began_s, nodes_before_s = time.monotonic(), sum(usage_of(pid).cpu_s for pid in nodes)
+    command = command_line(cluster, name, *arguments)
+    began_s, nodes_before_s = time.monotonic(), total_cpu_s(cluster, "node")
     command_s = memory_mb = 0.0
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
         while process.poll() is None:
@@ -60,7 +61,7 @@ def measure(cluster: Cluster, name: str, *arguments: str) -> dict[str, bool]:
             time.sleep(_SAMPLE_S)
     if process.returncode:
         raise subprocess.CalledProcessError(process.returncode, command)
-    took_s, nodes_s = time.monotonic() - began_s, sum(usage_of(pid).cpu_s for pid in nodes) - nodes_before_s
+    took_s, nodes_s = time.monotonic() - began_s, total_cpu_s(cluster, "node") - nodes_before_s
     print(f"{name}: {took_s:.1f} s; CPU time {command_s:.1f} s in the command, {nodes_s:.1f} s in the nodes")
     return {f"peak memory of the {name} {memory_mb:.0f} MB": memory_mb < _MEMORY_MB_MAX}
 
@@ -79,9 +80,7 @@ def main() -> int:
         print(f"{options.rows} rows in a file of {file.stat().st_size / 10**6:.0f} MB")
         targets |= measure(cluster, "restore", str(file), "--table", _TABLE, "--as", _COPY)
         targets["the restored rows are those that were written"] = checksum(client, _COPY) == written
-    for text, is_met in targets.items():
-        print(f"{'met' if is_met else 'MISSED':7}{text}")
-    return 0 if all(targets.values()) else 1
+    return report(targets)
 
 
 if __name__ == "__main__":

@@ -20,6 +20,7 @@ from pymongo.collection import Collection
 from pymongo.errors import BulkWriteError, DuplicateKeyError, PyMongoError
 
 import zkv
+from tools.criteria import report
 from zkv.client.documents import environment, run
 from zkv.core.client import admin
 from zkv.documents.store.document_store import DocumentStore
@@ -154,9 +155,7 @@ def main() -> int:
                 f"validate: {checked['nrecords']} documents, errors {checked['errors']}": checked["valid"],
                 "a duplicate is refused": _refuses_duplicate(users),
             }
-    for figure, is_met in targets.items():
-        print(f"{figure}: {'met' if is_met else 'NOT MET'}")
-    return 0 if all(targets.values()) else 1
+    return report(targets)
 
 
 if __name__ == "__main__":

@@ -8,7 +8,6 @@ import argparse
 import mmap
 import os
 import sys
-import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -18,6 +17,8 @@ from random import Random
 from typing import TypeVar
 
 import zkv
+from tools.criteria import report
+from tools.growth.driving import repeating
 from zkv.cli.main import run
 from zkv.core.client import admin
 from zkv.errors import ZkvError
@@ -42,7 +43,6 @@ class Load:
     def __init__(self, client: zkv.Client, rows: int, value_bytes: int) -> None:
         self.rows = rows
         self.reads = self.writes = self.wrong = self.failed = 0
-        self.stop = threading.Event()
         self._client = client
         self._value_bytes = value_bytes
         self._versions: dict[int, list[int]] = {}
@@ -69,19 +69,18 @@ class Load:
             if found.get(b"%d" % row) not in [self.value(row, one) for one in self._versions.get(row, [0])]:
                 self.wrong += 1
 
-    def run(self) -> None:
-        """Read and write until `stop` is set."""
-        random, version = Random(1), 0
-        while not self.stop.wait(_PAUSE_S):
-            row, version = random.randrange(0, self.rows, _WRITTEN_EVERY), version + 1
-            try:
-                self._versions.setdefault(row, [0]).append(version)
-                self._client.put(b"%d" % row, self.value(row, version), table=_TABLE)
-                self._versions[row] = [version]
-                self.writes += 1
-                self.check([row, *random.sample(range(self.rows), 4)])
-            except ZkvError:
-                self.failed += 1
+    def step(self, version: int) -> None:
+        """Write this version of a random row, and check that row and four others."""
+        random = Random(version)
+        row = random.randrange(0, self.rows, _WRITTEN_EVERY)
+        try:
+            self._versions.setdefault(row, [0]).append(version)
+            self._client.put(b"%d" % row, self.value(row, version), table=_TABLE)
+            self._versions[row] = [version]
+            self.writes += 1
+            self.check([row, *random.sample(range(self.rows), 4)])
+        except ZkvError:
+            self.failed += 1
 
 
 def flip(directory: Path, needle: bytes) -> bool:
@@ -152,7 +151,7 @@ def main() -> int:
     parser.add_argument("--engine", choices=["auto", "rocksdb", "sqlite"], default="auto")
     options, random = parser.parse_args(), Random(2)
     engines = {node: ["--engine", options.engine] for node in _NODES}
-    with Cluster(options=engines) as cluster, cluster.client(timeout_s=30) as client, ThreadPoolExecutor(1) as pool:
+    with Cluster(options=engines) as cluster, cluster.client(timeout_s=30) as client:
         client.create_table(_TABLE)
         load = Load(client, options.mb * 10**6 // options.value_bytes, options.value_bytes)
         load.all_rows(load.fill)
@@ -161,12 +160,8 @@ def main() -> int:
             cluster.terminate(node)
             cluster.start(node)
         cluster.wait_until_whole()
-        running = pool.submit(load.run)
-        try:
+        with repeating(load.step, _PAUSE_S):
             passed = sum(run_round(cluster, client, load, _NODES[one % 3], random) for one in range(options.rounds))
-        finally:
-            load.stop.set()
-        running.result()
         load.all_rows(load.check)
         targets = {
             f"`zkv verify` has passed after {passed} of {options.rounds} repairs": passed == options.rounds,
@@ -174,9 +169,7 @@ def main() -> int:
             f"{load.failed} requests have failed, beside {load.writes} writes": not load.failed,
             f"{len(cluster.died())} processes have ended": not cluster.died(),
         }
-    for text, is_met in targets.items():
-        print(f"{'met' if is_met else 'MISSED':7}{text}")
-    return 0 if all(targets.values()) else 1
+    return report(targets)
 
 
 if __name__ == "__main__":

@@ -5,7 +5,7 @@ seconds, so it would do worse at its own speed. Its `maxmemory` is adjusted unti
 """
 
 import argparse
-import subprocess
+import os
 import sys
 from random import Random
 from statistics import mean
@@ -13,9 +13,10 @@ from typing import Any
 
 from redis import Redis
 
+from tests.differential import real_servers
+from tools.criteria import report
 from zkv.gateway.redis.model.rows import SLOT_BYTES, metadata_key
 from zkv.testing import Cluster
-from zkv.testing.ports import ClaimedPorts
 
 _VALUE = bytes(1_000)
 _ROW_BYTES = 1_040
@@ -37,8 +38,8 @@ def read(server: Any, names: list[int]) -> float:
     return 1 - len(missing) / len(names)
 
 
-def compare(gateways: list[Any], redis: Any, keys: int) -> bool:
-    """Run the load, print the results of its last two thirds, and return whether the target is met."""
+def compare(gateways: list[Any], redis: Any, keys: int) -> int:
+    """Run the load, print the results of its last two thirds, and return the exit code."""
     gateways[0].config_set("maxmemory", keys // 10 * _ROW_BYTES, "maxmemory-policy", "allkeys-lru")
     redis.config_set("maxmemory-policy", "allkeys-lru")
     names = Random(1).choices(range(keys), [1 / (rank + 1) for rank in range(keys)], k=2 * keys)
@@ -51,11 +52,9 @@ def compare(gateways: list[Any], redis: Any, keys: int) -> bool:
             redis.config_set("maxmemory", redis.info("memory")["used_memory"] + room)
         rounds.append((*[read(server, names[turn * _BATCH : (turn + 1) * _BATCH]) for server in servers], *sizes))
     own, other, own_keys, other_keys = map(mean, zip(*rounds[len(rounds) // 3 :], strict=True))
-    is_met = bool(own >= other - _POINTS)
     print(f"evicted keys: zkv {gateways[0].info()['evicted_keys']}, Redis {redis.info()['evicted_keys']}")
     rates = f"zkv {own:.1%} with {own_keys:.0f} keys, Redis {other:.1%} with {other_keys:.0f}"
-    print(f"{'met' if is_met else 'MISSED':7}hit rates: {rates}")
-    return is_met
+    return report({f"hit rates: {rates}": own >= other - _POINTS})
 
 
 def main() -> int:
@@ -66,16 +65,15 @@ def main() -> int:
     parser.add_argument("--cache", help="size of the read cache of each gateway; default: none")
     options = parser.parse_args()
     caches = {name: ["--cache", options.cache] for name in ("gateway1", "gateway2") if options.cache}
-    with ClaimedPorts(1) as claimed:
-        words = [options.redis_server, "--bind", "127.0.0.1", "--port", str(claimed.ports[0]), "--save", ""]
-        with subprocess.Popen(words, stdout=subprocess.DEVNULL) as process:
-            try:
-                with Cluster(gateways=2, options=caches) as cluster, cluster.client() as client:
-                    client.create_table("redis-0", "range", delimiter=b"/", splits=_SPLITS)
-                    gateways = [Redis.from_url(gateway.redis_url) for gateway in cluster.gateways]
-                    return 0 if compare(gateways, Redis("127.0.0.1", claimed.ports[0]), options.keys) else 1
-            finally:
-                process.terminate()
+    os.environ[real_servers.VARIABLES["redis-server"]] = options.redis_server
+    with (
+        real_servers.redis_server() as port,
+        Cluster(gateways=2, options=caches) as cluster,
+        cluster.client() as client,
+    ):
+        client.create_table("redis-0", "range", delimiter=b"/", splits=_SPLITS)
+        gateways = [Redis.from_url(gateway.redis_url) for gateway in cluster.gateways]
+        return compare(gateways, Redis("127.0.0.1", port), options.keys)
 
 
 if __name__ == "__main__":

@@ -7,13 +7,14 @@ refused, and each acknowledged write must be there at the end.
 
 import argparse
 import sys
-import threading
 import time
 from collections import Counter
 from collections.abc import Iterable
 from random import Random
 
 import zkv
+from tools.criteria import report
+from tools.growth.driving import repeating
 from zkv.core.client.admin import set_gathering
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.partitioner import HASH_SLOTS
@@ -29,35 +30,32 @@ _POLL_S = 0.5
 _QUIET_S = 5.0  # without an operator; longer than the coordinator waits after a node has joined
 
 
-class Load(threading.Thread):
-    """Overwrites and reads random rows at a fixed rate. `rounds`: the last acknowledged write of each row."""
+class Load:
+    """Overwrites and reads random rows. `rounds`: the last acknowledged write of each row."""
 
     def __init__(self, client: zkv.Client, options: argparse.Namespace) -> None:
-        super().__init__(daemon=True)
         self.rounds = [0] * options.rows
         self.requests = self.refused = self.wrong = 0
-        self.ended = threading.Event()
         self._client, self._options = client, options
 
     def write(self, rows: Iterable[int], number: int) -> None:
         """Write these rows in the round with this number."""
         self._client.mput({b"row%d" % row: self._value(number) for row in rows})
 
-    def run(self) -> None:
-        """Send requests until `ended` is set."""
-        rng, number = Random(1), 0
-        while not self.ended.wait(2 * _BATCH / self._options.rate):
-            written, read = (rng.sample(range(len(self.rounds)), _BATCH) for _ in range(2))
-            number, self.requests = number + 1, self.requests + 2 * _BATCH
-            try:
-                self.write(written, number)
-                for row in written:
-                    self.rounds[row] = number
-                values = self._client.mget([b"row%d" % row for row in read])
-                self.wrong += sum(values.get(b"row%d" % row) != self._value(self.rounds[row]) for row in read)
-            except zkv.ZkvError as error:
-                print(f"refused: {error}")
-                self.refused += 1
+    def step(self, number: int) -> None:
+        """Write one batch in the round with this number, and check another one."""
+        rng = Random(number)
+        written, read = (rng.sample(range(len(self.rounds)), _BATCH) for _ in range(2))
+        self.requests += 2 * _BATCH
+        try:
+            self.write(written, number)
+            for row in written:
+                self.rounds[row] = number
+            values = self._client.mget([b"row%d" % row for row in read])
+            self.wrong += sum(values.get(b"row%d" % row) != self._value(self.rounds[row]) for row in read)
+        except zkv.ZkvError as error:
+            print(f"refused: {error}")
+            self.refused += 1
 
     def lost(self) -> int:
         """Return the number of rows that a scan does not show once, with their last write."""
@@ -107,8 +105,8 @@ def settle(client: zkv.Client, nodes: int, within_s: float) -> tuple[ClusterStat
         time.sleep(_POLL_S)
 
 
-def join(cluster: Cluster, client: zkv.Client, before: int, nodes: int, within_s: float) -> bool:
-    """Add nodes, print the figures of this step, and return whether its targets are met."""
+def join(cluster: Cluster, client: zkv.Client, before: int, nodes: int, within_s: float) -> int:
+    """Add nodes, print the figures of this step, and return 1 if a target is missed."""
     began = time.monotonic()
     cluster.start(*(f"node{number}" for number in range(before + 1, nodes + 1)))
     state, copied = settle(client, nodes, within_s)
@@ -116,18 +114,12 @@ def join(cluster: Cluster, client: zkv.Client, before: int, nodes: int, within_s
     off = max((abs(size * nodes / sum(sizes.values()) - 1) for size in sizes.values()), default=1.0)
     moved = copied / (_FIRST_NODES * HASH_SLOTS * (nodes - before) / nodes)
     print(f"{before} to {nodes} nodes: {len(state.map.shards)} shards after {time.monotonic() - began:.0f} s")
-    return all(
-        [
-            _report(f"{len(led)} nodes lead, {min(led.values())} to {max(led.values())} shards", len(led) == nodes),
-            _report(f"bytes of a node at most {off:.1%} from the fair share", off <= _TOLERANCE),
-            _report(f"copied {moved:.2f} times the share of the new nodes", moved <= _MOVED_MAX),
-        ]
-    )
-
-
-def _report(figure: str, is_met: bool) -> bool:
-    print(f"  {figure}: {'met' if is_met else 'NOT MET'}", flush=True)
-    return is_met
+    targets = {
+        f"{len(led)} nodes lead, {min(led.values())} to {max(led.values())} shards": len(led) == nodes,
+        f"bytes of a node at most {off:.1%} from the fair share": off <= _TOLERANCE,
+        f"copied {moved:.2f} times the share of the new nodes": moved <= _MOVED_MAX,
+    }
+    return report(targets)
 
 
 def main() -> int:
@@ -144,15 +136,13 @@ def main() -> int:
         load = Load(client, options)
         for first in range(0, options.rows, 1_000):
             load.write(range(first, min(first + 1_000, options.rows)), 0)
-        load.start()
         steps = zip([_FIRST_NODES, *options.nodes], options.nodes, strict=False)
-        results = [join(cluster, watcher, before, nodes, options.within_s) for before, nodes in steps]
-        load.ended.set()
-        load.join()
+        with repeating(load.step, 2 * _BATCH / options.rate):
+            results = [join(cluster, watcher, before, nodes, options.within_s) for before, nodes in steps]
         lost = load.lost()
     print(f"{load.requests:,} operations")
     figure = f"{load.refused} requests refused, {load.wrong} wrong reads, {lost} rows lost"
-    return 0 if all([*results, _report(figure, not (load.refused or load.wrong or lost))]) else 1
+    return max([*results, report({figure: not (load.refused or load.wrong or lost)})])
 
 
 if __name__ == "__main__":

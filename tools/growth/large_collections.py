@@ -8,21 +8,25 @@ import argparse
 import random
 import socket
 import sys
-import time
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from itertools import islice
 from statistics import median
 from typing import Any
 
 import hiredis
 
+from tools.criteria import Criteria
 from tools.growth.ttl_keys import connect
+from tools.growth.usage import total_cpu_s
+from zkv.lab.bench.rounds import alternating
 from zkv.testing import Cluster
 
 _SMALL = 1_000
 _RATIO_MAX = 3.0
 _FILLED_TOGETHER = 5_000
 _TURNS = 3
+_ROLES = ("node", "gateway")
 
 Words = Any  # a tuple of texts and numbers; the stubs of hiredis allow only one word
 
@@ -67,19 +71,13 @@ def filling(size: int) -> Iterator[Sequence[Words]]:
         yield [("XADD", f"stream:{size}", one + 1, "n", one) for one in some]
 
 
-def cpu_s(cluster: Cluster) -> float:
-    """The CPU time of all threads of the gateway and the nodes, on Linux."""
-    pids = [cluster.pid(name) for name in cluster.names if name.startswith(("node", "gateway"))]
-    return sum([time.clock_gettime(~pid << 3 | 2) for pid in pids])  # the CPU clock of a process
-
-
 def cost_s(cluster: Cluster, connection: socket.socket, name: str, size: int, count: int) -> float:
     """The CPU time of one command."""
     commands = [COMMANDS[name](size, random.randrange(size)) for _ in range(count)]
-    before_s = cpu_s(cluster)
+    before_s = total_cpu_s(cluster, _ROLES)
     for words in commands:
         send(connection, [words])
-    return (cpu_s(cluster) - before_s) / count
+    return (total_cpu_s(cluster, _ROLES) - before_s) / count
 
 
 def main() -> int:
@@ -89,20 +87,16 @@ def main() -> int:
     parser.add_argument("--commands", type=int, default=300, help="of each kind and size in one turn")
     parser.add_argument("--nodes", type=int, default=3)
     options = parser.parse_args()
-    sizes, ratios = (_SMALL, options.elements), []
+    sizes, criteria = (_SMALL, options.elements), Criteria()
     with Cluster(nodes=options.nodes, gateways=1) as cluster, connect(cluster, 120) as connection:
         for pipeline in (one for size in sizes for one in filling(size)):
             send(connection, pipeline)
-        print(f"filled in {cpu_s(cluster):.0f} s of CPU time", flush=True)
+        print(f"filled in {total_cpu_s(cluster, _ROLES):.0f} s of CPU time", flush=True)
         for name in COMMANDS:
-            turns = [
-                [cost_s(cluster, connection, name, size, options.commands) for size in sizes] for _ in range(_TURNS)
-            ]
-            small_s, large_s = map(median, zip(*turns, strict=True))
-            ratios.append(large_s / small_s)
-            verdict = "met" if ratios[-1] <= _RATIO_MAX else "MISSED"
-            print(f"{verdict:7}{name:10}{small_s * 1e3:6.2f} ms, {large_s * 1e3:6.2f} ms: {ratios[-1]:.2f}", flush=True)
-    return 0 if max(ratios) <= _RATIO_MAX else 1
+            small, large = (partial(cost_s, cluster, connection, name, size, options.commands) for size in sizes)
+            small_s, large_s = map(median, alternating({"small": small, "large": large}, _TURNS).values())
+            criteria.at_most(f"{name}, {large_s * 1e3:.2f} over {small_s * 1e3:.2f} ms", large_s / small_s, _RATIO_MAX)
+    return criteria.status()
 
 
 if __name__ == "__main__":

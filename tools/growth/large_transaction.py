@@ -12,6 +12,7 @@ import time
 from multiprocessing.connection import Connection
 
 import zkv
+from tools.criteria import report
 from zkv.core.client.admin import change_settings
 from zkv.testing import Cluster
 
@@ -121,9 +122,7 @@ def main() -> int:
         cluster.wait_until_whole()
         committed_s, targets = undisturbed(cluster, client, options)
         targets |= with_kill(cluster, client, options, _KILL_AT * committed_s)
-    for text, is_met in targets.items():
-        print(f"{'met' if is_met else 'MISSED':7}{text}")
-    return 0 if all(targets.values()) else 1
+    return report(targets)
 
 
 if __name__ == "__main__":

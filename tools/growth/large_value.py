@@ -2,20 +2,22 @@
 
 The first write and its read must cause no election, and must not delay the gets. Then the leader's node is killed amid
 a second write, and a writer amid a third one: the key must have one whole value. Each writer and the other client are
-processes of their own.
+processes of their own. Linux only.
 """
 
 import argparse
 import multiprocessing
-import resource
+import os
 import sys
 import time
 from concurrent.futures import ProcessPoolExecutor
 from multiprocessing.synchronize import Event
-from pathlib import Path
 from random import Random
 
 import zkv
+from tools.criteria import report
+from tools.growth.large_transaction import terms
+from tools.growth.usage import usage_of
 from zkv.core.client.admin import change_settings
 from zkv.testing import Cluster
 
@@ -30,14 +32,6 @@ _SPAWN = multiprocessing.get_context("spawn")
 def blocks_of(seed: int) -> bytes:
     """Block N of a value is the MiB from offset N on. It cannot be compressed."""
     return Random(seed).randbytes(_MIB + 512)
-
-
-def peak_mb() -> float:
-    """The peak memory of this process. On Linux, `ru_maxrss` would include that of its parent."""
-    status = Path("/proc/self/status")
-    if not status.exists():
-        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 10**6
-    return int(status.read_text().partition("VmHWM:")[2].split()[0]) * 1024 / 10**6
 
 
 def write(address: str, seed: int, mib: int, half: Event | None = None, *, stops: bool = False) -> str:
@@ -71,20 +65,13 @@ def write_and_read(address: str, mib: int) -> tuple[float, float, bool, float]:
     write(address, 1, mib)
     written_s = time.monotonic()
     is_equal = stored_seed(address, mib) == 1
-    return written_s - began_s, time.monotonic() - written_s, is_equal, peak_mb()
-
-
-def terms(client: zkv.Client) -> dict[int, int]:
-    """The term of each shard of the table."""
-    shard_map = client.shard_map()
-    table = next(one.table for one in shard_map.tables if one.name == _TABLE)
-    return {info.shard: info.term for info in shard_map.shards if info.table == table}
+    return written_s - began_s, time.monotonic() - written_s, is_equal, usage_of(os.getpid()).peak_bytes / 1e6
 
 
 def without_faults(cluster: Cluster, client: zkv.Client, mib: int) -> dict[str, bool]:
     """Write and read the value in another process, and get a row of the same shard meanwhile."""
     with ProcessPoolExecutor(1, _SPAWN) as pool:
-        pool.submit(peak_mb).result()
+        pool.submit(os.getpid).result()
         before, delays_ms = terms(client), list[float]()
         work = pool.submit(write_and_read, cluster.address, mib)
         while not work.done():
@@ -94,7 +81,7 @@ def without_faults(cluster: Cluster, client: zkv.Client, mib: int) -> dict[str, 
             time.sleep(0.005)
         write_s, read_s, is_equal, memory_mb = work.result()
     after = terms(client)
-    elections = sum([after[shard] - term for shard, term in before.items()])
+    elections = sum([after.get(shard, term) - term for shard, term in before.items()])
     p99_ms = sorted(delays_ms)[int(0.99 * len(delays_ms))]
     print(f"{mib} MiB: written at {mib / write_s:.1f} MiB/s, read at {mib / read_s:.1f} MiB/s")
     return {
@@ -138,9 +125,7 @@ def main() -> int:
         cluster.wait_until_whole()
         client.ask(change_settings(balance=False)).result()
         targets = without_faults(cluster, client, options.mib) | with_faults(cluster, options.mib)
-    for text, is_met in targets.items():
-        print(f"{'met' if is_met else 'MISSED':7}{text}")
-    return 0 if all(targets.values()) else 1
+    return report(targets)
 
 
 if __name__ == "__main__":

@@ -15,7 +15,6 @@ import random
 import shutil
 import subprocess
 import sys
-import threading
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable
@@ -24,7 +23,8 @@ from pathlib import Path
 from typing import Any
 
 import zkv
-from tools.growth.usage import Usage, disk_bytes, usage_by_pid
+from tools.growth.driving import command_line, repeating
+from tools.growth.usage import Usage, disk_bytes, total_cpu_s, usage_by_pid
 from zkv.testing import Cluster
 
 _STEPS = "empty,load,settle,idle,gets,puts,kill,absence,restart,join,backup,restore"
@@ -108,9 +108,9 @@ class Life:
         """Only the probe runs. Before the load, this shows what the probe costs."""
         cores, seconds = [], 20 * self._scale
         for _ in range(4):
-            before = self._cpu_s()
+            before = total_cpu_s(self._cluster, "node")
             time.sleep(seconds)
-            cores.append(round((self._cpu_s() - before) / seconds, 2))
+            cores.append(round((total_cpu_s(self._cluster, "node") - before) / seconds, 2))
         return {"cores_beside_the_probe": cores}
 
     empty = idle
@@ -143,15 +143,10 @@ class Life:
 
     def absence(self) -> Result:
         """A node is down while 200 MB are written. Then 200 rows a second are written until it has caught up."""
-        stop = threading.Event()
         with self._cluster.client(timeout_s=30) as client:
 
             def write(count: int) -> None:
                 client.mput({key(n): value(n) for n in random.sample(range(self._rows), count)})
-
-            def keep_writing() -> None:
-                while not stop.wait(0.5):
-                    write(100)
 
             self._cluster.terminate("node3")
             began = time.time()
@@ -159,11 +154,8 @@ class Life:
                 write(2_000)
             result = {"writes_s": round(time.time() - began)}
             self._cluster.start("node3")
-            writer = threading.Thread(target=keep_writing, daemon=True)
-            writer.start()
-            result |= self._catch_up()
-            stop.set()
-            writer.join()
+            with repeating(lambda _: write(100), 0.5):
+                result |= self._catch_up()
         return result | {"it_received_MB": self._figure("received_bytes")[self._cluster.pid("node3")] >> 20}
 
     def restart(self) -> Result:
@@ -232,15 +224,12 @@ class Life:
         with self._cluster.client(timeout_s=30) as client:
             return Counter(voter.node for shard in client.shard_map().shards for voter in shard.membership.voters)
 
-    def _cpu_s(self) -> float:
-        return sum(usage.cpu_s for usage in usage_by_pid(self._cluster, "node").values())
-
     def _size_mb(self, name: str) -> int:
         return disk_bytes(self._cluster.folder_of(name)) >> 20
 
 
 def _command(cluster: Cluster, *words: object) -> None:
-    line = [sys.executable, "-m", "zkv", *map(str, words), "--address", cluster.address]
+    line = command_line(cluster, *words)
     done = subprocess.run(line, capture_output=True, text=True, timeout=2 * _WAIT_S, check=False)
     assert not done.returncode, f"zkv {words[0]}: {done.stdout}{done.stderr}"
 

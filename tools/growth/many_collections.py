@@ -16,6 +16,7 @@ from pymongo.collection import Collection
 
 from tools.criteria import Criteria
 from zkv.gateway.mongo.limits import HOUSEKEEPING_S
+from zkv.lab.bench.resource_usage import cpu_s_of
 from zkv.testing import Cluster
 
 _PROCESSES = ("gateway1", "node1", "coordinator")
@@ -27,8 +28,8 @@ _LATE_S_MAX = 60  # MongoDB's interval
 
 
 def _cpu_ms(cluster: Cluster) -> dict[str, float]:
-    """Return the CPU time of each process so far, from the clocks of `clock_getcpuclockid`."""
-    return {name: 1_000 * time.clock_gettime(~cluster.pid(name) << 3 | 2) for name in _PROCESSES}
+    """Return the CPU time of each process so far."""
+    return {name: 1_000 * cpu_s_of(cluster.pid(name)) for name in _PROCESSES}
 
 
 def _create(cluster: Cluster, collection: Collection[Any]) -> dict[str, float]:

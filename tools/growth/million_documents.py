@@ -9,10 +9,8 @@ import argparse
 import os
 import signal
 import sys
-import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from itertools import count
 from math import inf
@@ -28,6 +26,8 @@ from pymongo.errors import PyMongoError
 
 from tests.differential import real_servers
 from tools.criteria import Criteria
+from tools.growth.driving import repeating
+from zkv.lab.bench.resource_usage import cpu_s_of
 from zkv.testing import Cluster
 from zkv.testing.cluster import Place
 
@@ -90,8 +90,8 @@ class Server:
             self._pids = [self.cluster.pid("gateway1"), self.cluster.pid("node1")]
 
     def cpu_s(self) -> float:
-        """Return the CPU time so far, from the clocks of `clock_getcpuclockid`. The ticks of /proc are too coarse."""
-        return sum(time.clock_gettime(~pid << 3 | 2) for pid in self._pids)
+        """Return the CPU time so far."""
+        return cpu_s_of(*self._pids)
 
     def settle(self) -> None:
         """Wait until background work has ended, for a limited time."""
@@ -174,7 +174,7 @@ class Shop:
             before = len(added)
             assert before <= self._orders.count_documents({"customer": 0}) - _MATCHES <= len(added) + 1
 
-        with _writers(write):
+        with repeating(lambda _: write(), _WRITER_PAUSE_S):
             return self._server.median_cost(read, 20)
 
     def skip(self) -> float:
@@ -227,7 +227,10 @@ class Shop:
 
     def index(self) -> float:
         """Build an index beside two writers that change its field. The time includes that of the writes."""
-        with _writers(self._update_one, self._update_one):
+        with (
+            repeating(lambda _: self._update_one(), _WRITER_PAUSE_S),
+            repeating(lambda _: self._update_one(), _WRITER_PAUSE_S),
+        ):
             cost = self._server.cost(lambda: self._orders.create_index("total"))
         assert self._orders.count_documents({"total": {"$gte": 0}}, hint="total_1") == self._size
         return cost
@@ -271,26 +274,6 @@ class Shop:
             "total": random.randrange(100_000),
             "text": random.randbytes(450).hex(),
         }
-
-
-@contextmanager
-def _writers(*writes: Callable[[], None]) -> Iterator[None]:
-    """Repeat each write in a thread of its own during the block."""
-    done = threading.Event()
-
-    def repeat(write: Callable[[], None]) -> None:
-        while not done.wait(_WRITER_PAUSE_S):
-            write()
-
-    pool = ThreadPoolExecutor(len(writes))
-    running = [pool.submit(repeat, write) for write in writes]
-    try:
-        yield
-    finally:
-        done.set()
-        pool.shutdown(wait=False)
-    for writer in running:
-        writer.result()
 
 
 def is_mongod(name: str) -> bool:

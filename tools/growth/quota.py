@@ -11,6 +11,7 @@ from collections import deque
 from random import Random
 
 import zkv
+from tools.criteria import report
 from zkv.testing import Cluster
 
 _TABLE = "cache"
@@ -70,9 +71,7 @@ def main() -> int:
         f"keys and values at the end {scanned / quota:.1%}": abs(scanned / quota - 1) <= _TOLERANCE,
         f"{refused} refused writes": not refused,
     }
-    for text, is_met in targets.items():
-        print(f"{'met' if is_met else 'MISSED':7}{text}")
-    return 0 if all(targets.values()) else 1
+    return report(targets)
 
 
 if __name__ == "__main__":

@@ -5,22 +5,21 @@ export. Redis's own digests of both servers must be equal too. Then the comparis
 """
 
 import argparse
-import json
 import resource
-import signal
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
 
 from tests.moving.redis_servers import redis_server
+from tools.criteria import report
+from tools.growth.driving import command_line, follow_import, repeating, verify_import
 from zkv.moving.redis.connection import Connection, Words
 from zkv.testing import Cluster
 
@@ -68,18 +67,15 @@ def fill(redis: Connection, count: int) -> None:
     redis.ask_all([("FUNCTION", "LOAD", _LIBRARY)], 0)
 
 
-def write(redis: Connection, count: int, per_s: int, stop: threading.Event) -> int:
-    """Write until `stop` is set. Returns the number of rounds, each with about ten writes."""
-    random, rounds = Random(1), 0
-    while not stop.wait(10 / per_s):
-        rounds += 1
-        first, stream = random.randrange(count), f"key:{random.randrange(count // _CYCLE) * _CYCLE + 18}"
-        changes: list[Words] = [*commands(count + rounds), *commands(random.randrange(count)), ("INCR", "rounds")]
-        changes += [("DEL", f"key:{first}"), ("RENAME", f"key:{first + 1}", f"renamed:{rounds % 50}")]
-        changes += [("EXPIRE", f"key:{first + 2}", 90_000), ("PERSIST", f"key:{first + 3}")]
-        changes += [("XREADGROUP", "GROUP", "workers", "second", "STREAMS", stream, ">")]
-        redis.ask_all([*changes, ("MOVE", f"key:{first + 4}", 3)], 0)
-    return rounds
+def write(redis: Connection, count: int, rounds: int) -> None:
+    """Make the round of about ten writes that has this number."""
+    random = Random(rounds)
+    first, stream = random.randrange(count), f"key:{random.randrange(count // _CYCLE) * _CYCLE + 18}"
+    changes: list[Words] = [*commands(count + rounds), *commands(random.randrange(count)), ("INCR", "rounds")]
+    changes += [("DEL", f"key:{first}"), ("RENAME", f"key:{first + 1}", f"renamed:{rounds % 50}")]
+    changes += [("EXPIRE", f"key:{first + 2}", 90_000), ("PERSIST", f"key:{first + 3}")]
+    changes += [("XREADGROUP", "GROUP", "workers", "second", "STREAMS", stream, ">")]
+    redis.ask_all([*changes, ("MOVE", f"key:{first + 4}", 3)], 0)
 
 
 def main() -> int:
@@ -91,31 +87,25 @@ def main() -> int:
     parser.add_argument("--nodes", type=int, default=1)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder, Cluster(nodes=options.nodes) as cluster:
-        targets = _move(Path(folder), cluster.address, options)
+        targets = _move(Path(folder), cluster, options)
     print(f"all processes: {_cpu_s() + time.process_time():.1f} s of CPU")
-    for text, is_met in targets.items():
-        print(f"{'met' if is_met else 'MISSED':7}{text}")
-    return 0 if all(targets.values()) else 1
+    return report(targets)
 
 
-def _move(folder: Path, address: str, options: argparse.Namespace) -> dict[str, bool]:
-    def zkv(*words: str) -> list[str]:
-        return [sys.executable, "-m", "zkv", *words, "--address", address]
-
+def _move(folder: Path, cluster: Cluster, options: argparse.Namespace) -> dict[str, bool]:
     def verified(server: Connection) -> dict[str, Any]:
         with _measured("verify"):
-            command = zkv("import", "--from", f"redis://{server}", "--verify", "--json")
-            result = subprocess.run(command, stdout=subprocess.PIPE, timeout=_WAIT_S, check=False)
-        return dict(json.loads(result.stdout), code=result.returncode)
+            return verify_import(cluster, f"redis://{server}")
 
     with redis_server(options.redis_server, folder / "source") as source:
         fill(source, options.keys)
-        with _measured("import"):
-            moved = _follow(zkv("import", "--from", f"redis://{source}", "--follow", "--json"), source, options)
+        writer = partial(write, source, options.keys)
+        with _measured("import"), closing(source), repeating(writer, 10 / options.writes_per_s) as stop_writer:
+            moved = follow_import(cluster, f"redis://{source}", stop_writer)
         there, digest = verified(source), source.ask("DEBUG", "DIGEST")
     (folder / "back").mkdir()
     with _measured("export"):
-        subprocess.run(zkv("export", str(folder / "back" / "dump.rdb")), timeout=_WAIT_S, check=True)
+        subprocess.run(command_line(cluster, "export", folder / "back" / "dump.rdb"), timeout=_WAIT_S, check=True)
     with redis_server(options.redis_server, folder / "back") as back:
         has_digest = back.ask("DEBUG", "DIGEST") == digest
         back.ask("SET", "rounds", "planted")
@@ -129,30 +119,6 @@ def _move(folder: Path, address: str, options: argparse.Namespace) -> dict[str, 
         f"export: {again['compared']:,} keys compared, only the planted difference": again["differences"] == planted
         and again["code"] == 1,
     }
-
-
-def _follow(command: list[str], source: Connection, options: argparse.Namespace) -> Any:
-    """Switch as a user does. Returns the report."""
-    stop = threading.Event()
-    previous = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job would pass on SIG_IGN
-    with (
-        subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process,
-        ThreadPoolExecutor(1) as pool,
-        closing(source),
-    ):
-        signal.signal(signal.SIGINT, previous)
-        writer = pool.submit(write, source, options.keys, options.writes_per_s, stop)
-        try:
-            for line in process.stderr or ():
-                print(line, end="", file=sys.stderr)
-                if line.startswith("caught up"):
-                    stop.set()
-                    print(f"{writer.result():,} rounds of the writer")
-                    process.send_signal(signal.SIGINT)
-            return json.loads("".join(process.stdout or ()))
-        finally:
-            stop.set()
-            process.kill()
 
 
 def _cpu_s() -> float:

@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from tools.criteria import report
 from zkv.core.protocol.messages import StatsRequest, StatusAnswer
 from zkv.gateway.redis.model.tables import table_name
 from zkv.net.direct_request import ask_directly
@@ -145,9 +146,7 @@ def main() -> int:
         f"memory of a node {memory:.2f}, at most {_MEMORY_MAX}": memory <= _MEMORY_MAX,
         f"{left} rows are left {deleted_s:.0f} s after the expiry": left == 0,
     }
-    for text, is_met in targets.items():
-        print(f"{'met' if is_met else 'MISSED':7}{text}")
-    return 0 if all(targets.values()) else 1
+    return report(targets)
 
 
 if __name__ == "__main__":

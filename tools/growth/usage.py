@@ -5,6 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from zkv.lab.bench.resource_usage import cpu_s_of
 from zkv.testing import Cluster
 
 
@@ -20,17 +21,20 @@ class Usage(NamedTuple):
 def usage_of(pid: int) -> Usage:
     """Return the usage of a running process."""
     process = Path(f"/proc/{pid}")
-    times = (process / "stat").read_text().rsplit(")")[-1].split()
     lines = ((process / "io").read_text() + (process / "status").read_text()).splitlines()
     fields = {words[0]: words[1] for words in map(str.split, lines) if len(words) > 1}
-    cpu_s = (int(times[11]) + int(times[12])) / os.sysconf("SC_CLK_TCK")
-    return Usage(cpu_s, int(fields["wchar:"]), int(fields["VmRSS:"]) * 1024, int(fields["VmHWM:"]) * 1024)
+    return Usage(cpu_s_of(pid), int(fields["wchar:"]), int(fields["VmRSS:"]) * 1024, int(fields["VmHWM:"]) * 1024)
 
 
 def usage_by_pid(cluster: Cluster, role: str = "") -> dict[int, Usage]:
     """Return the usage of each running process whose name begins with `role`."""
     pids = [cluster.pid(name) for name in cluster.running() if name.startswith(role)]
     return {pid: usage_of(pid) for pid in pids}
+
+
+def total_cpu_s(cluster: Cluster, roles: str | tuple[str, ...] = "") -> float:
+    """Return the CPU time so far of the running processes whose names begin with one of `roles`."""
+    return cpu_s_of(*(cluster.pid(name) for name in cluster.running() if name.startswith(roles)))
 
 
 def disk_bytes(directory: Path) -> int:

@@ -61,9 +61,7 @@ ENTRY_POINTS = {
     "zkv.__main__",
     "zkv.server.restarter",
     "zkv.gateway.redis.commands.scripts.worker_main",
-    "zkv.lab.bench.ceiling_worker",
     "zkv.lab.bench.load_worker",
-    "zkv.lab.bench.peers.load_worker",
     "zkv.testing.fixtures",
 }
 

@@ -84,7 +84,8 @@ def test_each_row_is_measured() -> None:
     output = subprocess.check_output([sys.executable, "-m", "zkv", "bench", "ratios", *options])
     found = {one["row"]: one for one in json.loads(output)}
     assert set(ROWS) - set(found) == ({"transactions"} if StoreName.etcd in stores.missing() else set())
-    assert {name for name, one in found.items() if one["hit_share"]} == {"cached-get", "gateway-get", "gateway-mix"}
+    cached = {name for name, one in found.items() if one["hit_share"] is not None}
+    assert cached == {"cached-get", "gateway-get", "gateway-mix"}
     for name, one in found.items():
         measured = one["figure"] > 0, one["ratio"] > 0, one["floor"] > 0
         assert measured == (True, bool(ROWS[name].other_store), ROWS[name].floor is not None), name

@@ -178,8 +178,9 @@ class NodeProcess:
 
     def turn(self) -> None:
         """Run one turn, then the background work that is due, and set how long the next turn may wait for input."""
-        stopping = self._interruptions.stopping_since_ms is not None
-        self._transferred = run_turn(self.node, self, self._shortcuts, stopping=stopping)
+        self._transferred = run_turn(
+            self.node, self, self._shortcuts, stopping=self._interruptions.stopping_since_ms is not None
+        )
         if not (self.node.mode.has_timers or self._needs_turn):
             if self._is_busy:
                 wait_ms = self.node.next_ms() - self._now_ms

@@ -386,11 +386,18 @@ class Node:
         A turn with timers also continues transactions, quotas, splits and the closing of shards. If a request waits for
         the timers, the turn becomes one with timers.
         """
-        if self.mode.has_timers or self.service.needs_timers:
-            self.mode.propose_with_timers()
-            self._propose_all()
-        else:
+        if not (self.mode.has_timers or self.service.needs_timers):
             self.service.propose()
+            return
+        self.mode.propose_with_timers()
+        self.transactions.run()
+        if self.quotas.is_active:
+            self._out.coordinator += self.quotas.run()
+        self.service.propose()
+        self._out.coordinator += self._shard_closer.run()
+        if self._split_proposer.new or self._split_proposer.waiting:
+            self._out.events += self._split_proposer.propose()
+        self._heartbeats.run()
 
     def has_only_entries(self) -> bool:
         """Whether only the replicas have output after `propose`: no timers ran, and no reply or request waits."""
@@ -421,7 +428,12 @@ class Node:
             self._stored_map.save(self.follower.map, effects.changes, host.now_ms)
             self.access.save(effects.changes)
         out.answers = self.take_replies(effects) + out.answers
-        if self.mode.has_timers and self._is_moving_or_waiting():
+        if self.mode.has_timers and (
+            self.snapshot_streams.busy
+            or self.merge_driver.is_busy
+            or self._split_proposer.waiting
+            or self.transactions.is_waiting
+        ):
             self.mode.make_timers_due()
         self.mode.end_full_turn(leaves_work=self.service.has_writes_or_forwards)
         return out
@@ -453,22 +465,6 @@ class Node:
         if service.needs_timers or (effects.changes and feeds.waiting and feeds.has_news(changed)):
             self.mode.make_timers_due()
         return replies
-
-    def _propose_all(self) -> None:
-        """Propose the entries for transactions, quotas, writes, closed shards and splits, and queue keepalives."""
-        self.transactions.run()
-        if self.quotas.is_active:
-            self._out.coordinator += self.quotas.run()
-        self.service.propose()
-        self._out.coordinator += self._shard_closer.run()
-        if self._split_proposer.new or self._split_proposer.waiting:
-            self._out.events += self._split_proposer.propose()
-        self._heartbeats.run()
-
-    def _is_moving_or_waiting(self) -> bool:
-        """Whether a snapshot, merge, split or transaction waits for the next turn with timers."""
-        is_moving = self.snapshot_streams.busy or self.merge_driver.is_busy or bool(self._split_proposer.waiting)
-        return is_moving or self.transactions.is_waiting
 
     def _replicas_changed(self, effects: Effects) -> None:
         """Update the quotas and the reports for the coordinator after replicas have changed.

@@ -62,7 +62,8 @@ def run_turn(node: Node, io: NodeIo, shortcuts: NodeShortcuts | None = None, *, 
             _end_turn(node, io, now_ms)
 
     if not mode.is_continued:
-        node.frames.users.clear()
+        if node.frames.users:
+            node.frames.users.clear()
         io.replies_sent()
         if is_full and (mode.has_timers or io.store.holds_back):
             _run_background_work(node, io, now_ms)

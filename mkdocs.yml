@@ -38,7 +38,11 @@ nav:
       - start/getting-started.md
       - start/interfaces.md
       - start/course.md
+      - start/course-questions.md
+      - start/course-code.md
       - start/course.es.md
+      - start/course-questions.es.md
+      - start/course-code.es.md
       - start/tour.md
       - start/tour.es.md
   - Guides:

@@ -1,4 +1,4 @@
-"""Runs the guide to the course in the current directory: `python -m tests.docs.course_runner PAGE`.
+"""Runs the guide to the course in the current directory: `python -m tests.docs.course_runner PAGE...`.
 
 The commands run as printed, on the default ports of a private network.
 """
@@ -57,11 +57,11 @@ def run_steps(steps: list[tuple[str, str]]) -> list[str]:
     return wrong
 
 
-def main(page: Path) -> int:
+def main(pages: list[Path]) -> int:
     if reason := isolation.enter():
         sys.stdout.write(reason)
         return NO_NETWORK
-    start, *blocks = blocks_of(page)
+    start, *blocks = (block for page in pages for block in blocks_of(page))
     assert {block.language for block in blocks} == {"console"}
     with Path("up.log").open("w") as log, subprocess.Popen(start.code.split(), stdout=log, stderr=log) as up:
         try:
@@ -73,4 +73,4 @@ def main(page: Path) -> int:
 
 
 if __name__ == "__main__":
-    raise SystemExit(main(Path(sys.argv[1])))
+    raise SystemExit(main([Path(name) for name in sys.argv[1:]]))

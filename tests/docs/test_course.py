@@ -15,28 +15,42 @@ from pathlib import Path
 import pytest
 
 from tests.docs.course_runner import LESSON, NO_NETWORK, is_shown, program_of_lesson
-from tests.docs.pages import ROOT, blocks_of, prose_of
+from tests.docs.pages import ROOT, blocks_of, name_of, prose_of
 from zkv.cli.main import run
 from zkv.lab.tour.ring_model import ModelRing, node_names, token_of
 from zkv.local.process_reaper import ProcessReaper
 
-ENGLISH, SPANISH = ROOT / "docs/start/course.md", ROOT / "docs/start/course.es.md"
+EXPERIMENTS, QUESTIONS, CODE = (ROOT / f"docs/start/course{part}.md" for part in ("", "-questions", "-code"))
 _RUN_S_MAX = 900
 
 
-def test_both_languages_have_the_same_commands_outputs_and_sections() -> None:
+@pytest.mark.parametrize("english", [EXPERIMENTS, QUESTIONS, CODE], ids=name_of)
+def test_both_languages_have_the_same_commands_outputs_and_sections(english: Path) -> None:
     def outline(page: Path) -> list[object]:
         headings_and_pictures = re.findall(r"^(#+) |^!\[.*\]\((.*)\)", prose_of(page), re.MULTILINE)
         return [*headings_and_pictures, *(block._replace(line=0) for block in blocks_of(page))]
 
-    assert outline(SPANISH) == outline(ENGLISH)
+    assert outline(english.with_suffix(".es.md")) == outline(english)
+
+
+def test_each_experiment_asks_for_a_prediction() -> None:
+    for page in CODE.parent.glob("course*.md"):
+        before = re.findall(r"(.*)\n\n<!--.*\n```console", page.read_text())
+        assert before
+        assert [line for line in before if not line.startswith(("**Predict:**", "**Predice:**"))] == []
+
+
+def test_map_names_files_that_exist() -> None:
+    english, spanish = (re.findall(r"`(zkv/\S+)`", page.read_text()) for page in (CODE, CODE.with_suffix(".es.md")))
+    assert english == spanish != []
+    assert [name for name in english if not (ROOT / name).is_file()] == []
 
 
 def test_models_print_and_draw_what_the_guide_shows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    steps = [step for block in blocks_of(ENGLISH) for step in block.steps()]
+    steps = [step for block in blocks_of(QUESTIONS) for step in block.steps()]
     models = [step for step in steps if step[0].startswith(("zkv course join", "zkv course vnodes"))]
     assert len(models) == 2
     for command, shown in models:
@@ -72,7 +86,8 @@ def test_guide_runs(tmp_path: Path) -> None:
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
         "PYTHONPATH": os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(ROOT)])),
     }
-    words, reaper = [sys.executable, "-m", "tests.docs.course_runner", str(ENGLISH)], ProcessReaper(None)
+    words = [sys.executable, "-m", "tests.docs.course_runner", str(EXPERIMENTS), str(QUESTIONS)]
+    reaper = ProcessReaper(None)
     try:  # pytest shows the output
         status = subprocess.call(words, cwd=tmp_path, env=environment, process_group=reaper.group, timeout=_RUN_S_MAX)
     finally:

@@ -7,4 +7,5 @@ The store does not depend on them: only `zkv.cli` imports this package.
 - `loads` has the Redis and MongoDB clients that both of them run, and `checkers` judges the recorded histories.
 - `bench` measures throughput and latency, also beside Redis and etcd.
 - `tour` demonstrates a cluster under load, with plots.
+- `course` tests the servers that a student writes for the course.
 """

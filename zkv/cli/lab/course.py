@@ -1,5 +1,6 @@
 """`zkv course`: experiments for the course "Datos y particionamiento"."""
 
+import re
 from collections import Counter
 from pathlib import Path
 from typing import Annotated, Literal
@@ -12,6 +13,9 @@ from zkv.cli.render import bar, show_rows
 from zkv.core.shard.descriptor import leader_of
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import InvalidRequest
+from zkv.lab.course.ring import RingCheck
+from zkv.lab.course.shards import ShardCheck
+from zkv.lab.course.steps import Outcome, run_steps
 from zkv.lab.tour import placement_stats, plots
 from zkv.lab.tour.ring_model import ModelRing, key_tokens, moved_by_method, node_names
 from zkv.lab.tour.svg import COLOURS
@@ -23,6 +27,7 @@ _KEYS = 10_000
 _VIRTUAL_NODES = (1, 10, 100, 1_000)
 _VIRTUAL_NODES_MAX = 10_000
 _BAR = 20
+_PORT_MAX = 65_535
 
 KeysOption = Annotated[int, typer.Option("--keys", metavar="N", min=1, max=1_000_000, help="Number of keys.")]
 
@@ -123,6 +128,53 @@ def join(
         {"hashing": name, **moved._asdict(), "moved_%": round(100 * sum(moved) / keys)} for name, moved in moves.items()
     ]
     _show(rows, [sum(moved) for moved in moves.values()], as_json=as_json)
+
+
+@app.command()
+def check(
+    program: Annotated[
+        Literal["shards", "ring"],
+        typer.Argument(metavar="[PROGRAM]", help="`shards` is the exercise, and `ring` is consistent hashing."),
+    ] = "shards",
+    nodes: Annotated[str, typer.Option(metavar="PORT,...", help="Ports of all your nodes.")] = "5001,5002,5003",
+    coordinator: Annotated[
+        int, typer.Option(metavar="PORT", min=1, max=_PORT_MAX, help="Port of your coordinator, for `shards`.")
+    ] = 5010,
+    timeout: o.TimeoutOption = o.TIMEOUT_S,
+    as_json: o.JsonOption = False,
+) -> None:
+    """Test your own servers of the course step by step, and explain the first failure.
+
+    The command connects only to these ports of 127.0.0.1. It overwrites keys, moves rows, and removes and adds a node.
+    docs/start/course-code.md states the routes. The exit code is 0 only if all steps pass.
+
+    Example: zkv course check shards --nodes 5001,5002 --coordinator 5010
+    """
+    ports = _ports_in(nodes)
+    if program == "shards" and coordinator in ports:
+        raise InvalidRequest(f"port {coordinator} is in both --nodes and --coordinator; each server needs its own")
+    checker = RingCheck(ports, timeout) if program == "ring" else ShardCheck(coordinator, ports, timeout)
+    outcomes: list[Outcome] = []
+    for outcome in run_steps(checker.steps()):
+        outcomes.append(outcome)
+        if not as_json:
+            lines = filter(None, [outcome.step, outcome.seen, outcome.advice])
+            print(f"{outcome.result:<9}" + f"\n{'':<11}".join(lines), flush=True)
+    has_passed = outcomes[-1].result == "ok"
+    if as_json:
+        show_rows([outcome._asdict() for outcome in outcomes], as_json=True)
+    else:
+        print("PASSED" if has_passed else "FAILED: fix that step, restart all your servers, and check again")
+    if not has_passed:
+        raise typer.Exit(o.FAILED)
+
+
+def _ports_in(text: str) -> list[int]:
+    words = text.split(",")
+    ports = [int(word) for word in words if re.fullmatch(r" *[0-9]{1,5} *", word) and 0 < int(word) <= _PORT_MAX]
+    if len(set(ports)) < max(len(words), 2):
+        raise InvalidRequest(f"--nodes needs two or more different ports without a host, as in 5001,5002, not {text!r}")
+    return ports
 
 
 def _show(rows: list[Row], sizes: list[float], *, as_json: bool) -> None:

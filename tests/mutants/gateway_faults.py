@@ -94,7 +94,7 @@ FAULTS = (
         "gateway keeps its first view of the Redis Cluster",
         "69",
         "clients do not learn of a gateway that has started later",
-        (Edit(_REDIS + "server/topology/members.py", ', keep_running("redis", self._follow)]', "]"),),
+        (Edit(_REDIS + "server/topology/members.py", "self._presence.run(lambda:", "(lambda:"),),
         include=("redis failover", "quiet"),
     ),
     Mutant(

@@ -1,6 +1,5 @@
 """Reports this gateway to its cluster, so that `zkv status` and the metrics notice when it fails."""
 
-import asyncio
 import logging
 import re
 import socket
@@ -18,7 +17,6 @@ from zkv.client.runners import run_async
 from zkv.core.cluster_clock import ClusterClock
 from zkv.errors import ConditionFailed, NoSuchTable, StartError, ZkvError
 from zkv.gateway.access.access import Access
-from zkv.gateway.background import keep_running
 from zkv.gateway.listeners import ANY_ADDRESS
 from zkv.gateway.presence import LEAVE_S, Presence, Renewal
 from zkv.gateway.request_metrics import METRICS
@@ -67,10 +65,9 @@ class Reporter:
         self._access = access
         self._began_s = machine.monotonic_s()
         renewal = Renewal(gateways.KEPT_S, gateways.REPORT_S, gateways.REPORT_S)
-        self._presence = Presence(client, lambda: {self._key: msgspec.json.encode(self.report()).decode()}, renewal)
+        self._presence = Presence(client, "status", lambda: {self._key: msgspec.json.encode(self.report())}, renewal)
         self.clock: ClusterClock | None = None
         self._may_replace = False
-        self._task: asyncio.Task[None] | None = None
 
     def report(self) -> GatewayReport:
         """Build a report of this gateway's current state, such as uptime and memory, without writing it."""
@@ -94,18 +91,16 @@ class Reporter:
     def start(self) -> None:
         """Register this reporter in REPORTERS, and start the task that writes the report until `stop`."""
         REPORTERS[self._client] = self
-        self._task = keep_running("status", self._run)
+        self._presence.run(self._run)
 
     async def stop(self) -> None:
         """End the periodic reports, and write a last one that marks the gateway as stopped.
 
         The row stays, so that the next start under this name replaces no other gateway. A failure is only logged.
         """
-        if self._task is None:
+        if REPORTERS.pop(self._client, None) is None:
             return
-        del REPORTERS[self._client]
-        self._task.cancel()
-        await asyncio.gather(self._task, return_exceptions=True)
+        await self._presence.stop()
         last = msgspec.json.encode(msgspec.structs.replace(self.report(), is_stopped=True))
         try:
             await self._client.put(self._key, last, table=TABLE, ttl_s=gateways.KEPT_S, timeout_s=LEAVE_S)
@@ -120,7 +115,7 @@ class Reporter:
                 self._may_replace = await self._client.get_entry(self._key, table=TABLE) is None
             await self._presence.announce()
             await self._replace()
-        await self._presence.keep("status", self._after_renewal)
+        await self._presence.keep(self._after_renewal)
 
     async def _after_renewal(self) -> None:
         report_left_out_lines()

@@ -6,8 +6,9 @@ from typing import Any
 import pytest
 
 from tests.gateway.simulated import two_gateways
-from zkv.core.client.request import AdminRequest
+from zkv.core.client.request import WRITE, AdminRequest, AtomicRequest
 from zkv.core.client.scan import VersionedRow
+from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.errors import NoSuchTable, Timeout
 from zkv.gateway.mongo import replica_set
 from zkv.gateway.mongo.replica_set import ReplicaSet, Topology, topology_of
@@ -75,6 +76,10 @@ class LateCluster:
             raise Timeout("the shard has no leader")
 
     async def ask(self, request: object, **_: Any) -> None:
+        if isinstance(request, AtomicRequest) and request.kind == WRITE:
+            if isinstance(put := request.items[-1], PutWithTtl):
+                await self.put(put.key, put.value.decode())
+            return
         self._count()
         if not isinstance(request, AdminRequest):
             await asyncio.Event().wait()

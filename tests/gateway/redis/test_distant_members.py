@@ -18,7 +18,8 @@ def test_membership_has_no_gap() -> None:
     with two_gateways() as simulation:
         world, gateway, address = simulation.world, simulation.gateways[0], Address("gateway", 1)
         simulation.cluster.network.shape(HostLink(300))
-        members, samples = Members(gateway.client, "far", {address: address}, limits.CLUSTER_NODE_TTL_S, id), []
+        members, samples = Members(gateway.client, "far", limits.CLUSTER_NODE_TTL_S), []
+        members.add(address, address, id)
 
         async def watch() -> None:
             await members.start()

@@ -8,6 +8,7 @@ import pytest
 from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
 from zkv.core.access.rules import Right
+from zkv.core.client.request import WAIT
 from zkv.errors import StartError
 from zkv.gateway.listeners import parse_announced
 from zkv.gateway.redis.cluster.pubsub import Channels
@@ -190,7 +191,12 @@ def test_addresses_that_clients_cannot_use_are_refused():
 
 def test_the_rights_of_redis_clients_do_not_cover_the_addresses(loop):
     """Otherwise a user that may publish could send the others, with their passwords, to an address of its choice."""
-    client = AsyncMock(scan=MagicMock(), ask=lambda *_, **__: loop.create_future())  # no change arrives
+
+    async def ask(request, **_):
+        if request.kind == WAIT:  # no change arrives
+            await loop.create_future()
+
+    client = AsyncMock(scan=MagicMock(), ask=AsyncMock(side_effect=ask))
     plain, *others = [Listener("a", port) for port in (1, 2, 3)]
     listeners = Listeners(client, [plain, *others], Roles(others[:1], others[1:]))
 
@@ -200,4 +206,5 @@ def test_the_rights_of_redis_clients_do_not_cover_the_addresses(loop):
 
     loop.run_until_complete(join_and_leave())
     [table] = {call.kwargs["table"] for call in client.method_calls if "table" in call.kwargs}
+    assert {call.args[0].table for call in client.ask.call_args_list} == {table}
     assert not table.startswith("redis")

@@ -23,8 +23,6 @@ from bson import ObjectId
 from zkv.client.aio import AsyncClient
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.scan import VersionedRow
-from zkv.core.client.transactions.change_waits import wait_for_range
-from zkv.core.client.transactions.transaction import scan_range
 from zkv.documents.store.layout.keys import (
     GATEWAY_LIST,
     GATEWAY_MARK,
@@ -34,8 +32,7 @@ from zkv.documents.store.layout.keys import (
     TABLE,
 )
 from zkv.documents.store.layout.requests import create_table
-from zkv.errors import ConditionFailed, TableExists, Timeout, ZkvError
-from zkv.gateway.background import keep_running
+from zkv.errors import ConditionFailed, TableExists, ZkvError
 from zkv.gateway.presence import LEAVE_S, Presence, Renewal
 from zkv.net import machine
 
@@ -45,7 +42,6 @@ _NUMBER_IN_KEY: Final = re.compile(GATEWAY_MARK + b"([0-9a-f]{16})$")
 _TTL_S: Final = 6.0  # of the rows that show a running gateway
 _RENEWAL_S: Final = _TTL_S / 3
 _LISTING: Final = Renewal(ttl_s=180.0, every_s=60.0, timeout_s=10.0)
-_WATCH_S: Final = 60.0
 _RETRY_S: Final = 0.5
 
 log = logging.getLogger("zkv")
@@ -112,19 +108,17 @@ class ReplicaSet:
         self.on_join: Callable[[set[int]], None] | None = None
         name = GATEWAY_MARK + b"%016x" % self.number
         rows = {GATEWAY_MEMBERS + name: addresses, GATEWAY_ROUTERS + name: routers}
-        values = {key: " ".join(some) for key, some in rows.items() if some}
+        values = {key: " ".join(some).encode() for key, some in rows.items() if some}
         self._own_keys = {_PRIMARY, *rows}
-        self._presence = Presence(client, lambda: values, Renewal(_TTL_S, _RENEWAL_S, _RENEWAL_S), TABLE)
+        self._presence = Presence(client, "mongo", lambda: values, Renewal(_TTL_S, _RENEWAL_S, _RENEWAL_S), TABLE)
         self._list_prefix = GATEWAY_LIST
-        self._listing = Presence(client, self._list_rows, _LISTING, TABLE)
-        self._election = 0  # of this gateway's own row as the primary; 0: it has none
+        self._listing = Presence(client, "mongo", self._list_rows, _LISTING, TABLE)
         self._changed = asyncio.Event()
-        self._tasks: list[asyncio.Task[None]] = []
 
     @property
     def is_primary(self) -> bool:
         """Whether this process holds the primary's row. Another gateway can announce the same address."""
-        return bool(self._election)
+        return _PRIMARY in self._presence.claims
 
     async def start(self) -> None:
         """Join the replica set, and follow its changes until `stop`.
@@ -137,7 +131,7 @@ class ReplicaSet:
             if not is_temporary(error):
                 raise
             log.warning("mongo: waiting for the cluster: %s", error.what)
-            self._tasks.append(keep_running("mongo", self._join_later))
+            self._presence.run(self._join_later)
 
     async def _join_later(self) -> None:
         while True:
@@ -145,8 +139,8 @@ class ReplicaSet:
             with suppress(ZkvError):
                 return await self._join()
 
-    def _list_rows(self) -> dict[bytes, str]:
-        return {self._list_prefix + address.encode(): "" for address in self._addresses}
+    def _list_rows(self) -> dict[bytes, bytes]:
+        return {self._list_prefix + address.encode(): b"" for address in self._addresses}
 
     async def _join(self) -> None:
         with suppress(TableExists):
@@ -155,22 +149,20 @@ class ReplicaSet:
         self._list_prefix = GATEWAY_LIST + f"{(await self._client.shard_map()).cluster}/".encode()
         await self._presence.announce()
         await self._listing.announce()
-        rows = await self._read()
+        rows = await self._presence.read(GATEWAYS)
         topology = topology_of(rows, self._addresses, self._list_prefix)
         if topology.primary in self._addresses:  # the row is left from a process that crashed at this address
             await self._take_over(topology.election)
-            rows = await self._read()
+            rows = await self._presence.read(GATEWAYS)
         await self._apply(rows)
-        self._tasks.append(keep_running("mongo", self._follow))
-        self._tasks.append(keep_running("mongo", lambda: self._presence.keep("mongo", self._renew_election)))
-        self._tasks.append(keep_running("mongo", lambda: self._listing.keep("mongo")))
+        self._presence.run(lambda: self._presence.follow(GATEWAYS, self._apply))
+        self._presence.run(self._presence.keep)
+        self._presence.run(self._listing.keep)
 
     async def stop(self) -> None:
         """Leave the set, so that another gateway becomes the primary at once."""
         self._report_change()
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._presence.stop()
         with suppress(ZkvError):  # the rows expire by themselves
             await self._resign()
             await asyncio.gather(self._listing.leave(), self._presence.leave())
@@ -184,31 +176,8 @@ class ReplicaSet:
             finally:
                 changed.cancel()
 
-    async def _follow(self) -> None:
-        """Watch the gateways' rows forever, keep `topology` current, and become the primary if there is none.
-
-        A gateway with only `mongos` addresses instead resigns as the primary once the set has a member.
-        """
-        is_failing = False  # an outage is logged once
-        while True:
-            try:
-                rows = await self._read()
-                await self._apply(rows)
-                is_failing = False
-                change = wait_for_range(TABLE, *scan_range(None, None, GATEWAYS), rows)
-                await self._client.ask(change, timeout_s=_WATCH_S)
-            except Timeout:
-                continue
-            except ZkvError as error:
-                if not is_failing:
-                    log.warning("mongo: cannot read the list of gateways: %s", error)
-                is_failing = True
-                await asyncio.sleep(_RETRY_S)
-
-    async def _read(self) -> list[VersionedRow]:
-        return [row async for row in self._client.scan(prefix=GATEWAYS, table=TABLE).with_versions()]
-
     async def _apply(self, rows: Sequence[VersionedRow]) -> None:
+        """Update `topology`, and become the primary if there is none. A mere `mongos` resigns once a member runs."""
         self.has_others = any(row.key not in self._own_keys and not row.key.startswith(GATEWAY_LIST) for row in rows)
         if self.on_join:
             numbers = {int(found[1], 16) for row in rows if (found := _NUMBER_IN_KEY.search(row.key))}
@@ -220,7 +189,7 @@ class ReplicaSet:
             await self._resign()
         elif not topology.election:
             await self._take_over(0)
-            topology = topology_of(await self._read(), self._addresses, self._list_prefix)
+            topology = topology_of(await self._presence.read(GATEWAYS), self._addresses, self._list_prefix)
         self.set_topology(topology)
 
     def set_topology(self, topology: Topology) -> None:
@@ -241,20 +210,10 @@ class ReplicaSet:
         """Become the primary if the primary's row still has this version. Version 0 requires that there is no row."""
         address = self._addresses[0] if self._addresses else ""
         with suppress(ConditionFailed):  # another gateway was first
-            self._election = await self._client.put(_PRIMARY, address, table=TABLE, if_version=version, ttl_s=_TTL_S)
+            election = await self._client.put(_PRIMARY, address, table=TABLE, if_version=version, ttl_s=_TTL_S)
+            self._presence.claims[_PRIMARY] = election
 
     async def _resign(self) -> None:
-        election, self._election = self._election, 0
-        if election:
+        if election := self._presence.claims.pop(_PRIMARY, 0):
             with suppress(ConditionFailed):  # the row has expired
                 await self._client.delete(_PRIMARY, table=TABLE, if_version=election, timeout_s=LEAVE_S)
-
-    async def _renew_election(self) -> None:
-        election = self._election
-        if not election:
-            return
-        try:
-            await self._client.expire(_PRIMARY, _TTL_S, table=TABLE, if_version=election, timeout_s=_RENEWAL_S)
-        except ConditionFailed:
-            if self._election == election:
-                self._election = 0  # `_follow` has seen the new primary, or will

@@ -1,7 +1,7 @@
 """The mode of each Redis address of a gateway, and its membership among the other gateways."""
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
@@ -11,7 +11,7 @@ from zkv.gateway.listeners import ANY_ADDRESS
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.topology.cluster_slots import ClusterMode
 from zkv.gateway.redis.server.topology.members import Members
-from zkv.gateway.redis.server.topology.modes import STANDALONE, Address, ByShardMode, Membership, Mode
+from zkv.gateway.redis.server.topology.modes import STANDALONE, Address, ByShardMode, Mode
 from zkv.gateway.redis.server.topology.sentinel_mode import SentinelMode
 from zkv.gateway.service import Listener
 from zkv.net import machine
@@ -41,10 +41,10 @@ class Listeners:
     """
 
     def __init__(self, client: AsyncClient, listeners: Sequence[Listener], roles: Roles) -> None:
-        self._client = client
         self._roles = roles
         self._modes: dict[Listener, Mode] = dict.fromkeys(roles.writes_by_shard, ByShardMode())
-        self._members: list[Members] = []
+        self._nodes = Members(client, ClusterMode.name, limits.CLUSTER_NODE_TTL_S)
+        self._sentinels = Members(client, SentinelMode.name, limits.SENTINEL_TTL_S)
         plain = [one for one in listeners if one not in roles.cluster and one not in roles.sentinels]
         if roles.sentinels and not plain:
             raise StartError("a Sentinel has no address to name as the master", advice="give --redis, too")
@@ -59,15 +59,15 @@ class Listeners:
 
     async def start(self) -> None:
         """Announce each Sentinel and cluster address of this gateway, and follow those of the other gateways."""
-        for members in self._members:
-            await members.start()
+        await self._nodes.start()
+        await self._sentinels.start()
 
     async def stop(self) -> None:
         """Publish a switch to another master, if there is one, at each Sentinel. Withdraw the announced addresses."""
         for mode in self._modes.values():
             if isinstance(mode, SentinelMode):
                 mode.hand_over()
-        await asyncio.gather(*[members.stop() for members in self._members])
+        await asyncio.gather(self._nodes.stop(), self._sentinels.stop())
 
     def _address(self, listener: Listener) -> Address:
         host, port = self._roles.announced.get(listener.port, listener)
@@ -78,14 +78,10 @@ class Listeners:
 
     def _add_cluster_node(self, listener: Listener) -> None:
         address = self._address(listener)
-        mode = self._modes[listener] = ClusterMode(address, lambda: members.is_current(), lambda: machine.monotonic_s())
-        members = self._join(mode, {address: address}, limits.CLUSTER_NODE_TTL_S, mode.set_membership)
+        mode = self._modes[listener] = ClusterMode(address, self._nodes.is_current, lambda: machine.monotonic_s())
+        self._nodes.add(address, address, mode.set_membership)
 
     def _add_sentinel(self, listener: Listener, master: Address) -> None:
         address, names = self._address(listener), self._roles.master_names
-        mode = self._modes[listener] = SentinelMode(address, master, names, lambda: members.is_current())
-        members = self._join(mode, {address: master}, limits.SENTINEL_TTL_S, mode.set_membership)
-
-    def _join(self, mode: Mode, own: Membership, ttl_s: float, on_membership: Callable[[Membership], None]) -> Members:
-        self._members.append(Members(self._client, mode.name, own, ttl_s, on_membership))
-        return self._members[-1]
+        mode = self._modes[listener] = SentinelMode(address, master, names, self._sentinels.is_current)
+        self._sentinels.add(address, master, mode.set_membership)

@@ -1,45 +1,29 @@
 """The gateways that serve in one mode. Each has a row with a TTL, and follows those of the others."""
 
-import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final
 
 from zkv.client.aio import AsyncClient
-from zkv.core.client.transactions.change_waits import wait_for_range
-from zkv.core.client.transactions.transaction import scan_range
-from zkv.errors import Timeout, ZkvError
-from zkv.gateway.background import keep_running
+from zkv.core.client.scan import VersionedRow
+from zkv.errors import ZkvError
 from zkv.gateway.presence import Presence, Renewal
 from zkv.gateway.redis.server.topology.modes import Address, Membership
-from zkv.gateway.service import SETTINGS_TABLE
-
-_WATCH_S: Final = 30.0
-_RETRY_S: Final = 0.2
 
 
 class Members:
-    """Keeps this gateway's membership rows alive, and follows the rows of the other gateways in the same mode.
+    """Keeps this gateway's membership rows alive, and follows the rows of the other gateways in the same mode."""
 
-    `own` maps each address of this gateway in the mode to the address at which it serves data. `on_membership` gets the
-    list of all members after each read.
-    """
-
-    def __init__(
-        self,
-        client: AsyncClient,
-        mode: str,
-        own: Mapping[Address, Address],
-        ttl_s: float,
-        on_membership: Callable[[Membership], None],
-    ) -> None:
-        self._client = client
+    def __init__(self, client: AsyncClient, mode: str, ttl_s: float) -> None:
         self._prefix = f"{mode}/".encode()
-        self._rows = {self._prefix + str(address).encode(): str(data) for address, data in own.items()}
-        self._presence = Presence(client, lambda: self._rows, Renewal(ttl_s, ttl_s / 4, ttl_s))
-        self._on_membership = on_membership
+        self._rows: dict[bytes, bytes] = {}
+        self._presence = Presence(client, "redis", self._rows.copy, Renewal(ttl_s, ttl_s / 4, ttl_s))
+        self._observers: list[Callable[[Membership], None]] = []
         self._is_listed = False
-        self._tasks: list[asyncio.Task[None]] = []
+
+    def add(self, address: Address, data: Address, on_membership: Callable[[Membership], None]) -> None:
+        """Add an address that serves its data at `data`. `on_membership` gets all members after each read."""
+        self._rows[self._prefix + str(address).encode()] = str(data).encode()
+        self._observers.append(on_membership)
 
     def is_current(self) -> bool:
         """Whether this gateway reaches the cluster, and found its own rows in the last list of members."""
@@ -50,33 +34,22 @@ class Members:
 
         If the cluster does not answer, those tasks join later.
         """
+        if not self._rows:
+            return
         with suppress(ZkvError):
             await self._presence.announce()
-            await self._read()
-        self._tasks = [keep_running("redis", lambda: self._presence.keep("redis")), keep_running("redis", self._follow)]
+            await self._apply(await self._presence.read(self._prefix))
+        self._presence.run(self._presence.keep)
+        self._presence.run(lambda: self._presence.follow(self._prefix, self._apply))
 
     async def stop(self) -> None:
         """End the tasks, and delete this gateway's rows, so that the others need not wait for their TTL."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._presence.stop()
         await self._presence.leave()
 
-    async def _follow(self) -> None:
-        while True:
-            try:
-                await self._read(waits=True)
-            except Timeout:
-                continue
-            except ZkvError:  # the renewal logs it
-                await asyncio.sleep(_RETRY_S)
-
-    async def _read(self, *, waits: bool = False) -> None:
-        rows = [row async for row in self._client.scan(prefix=self._prefix, table=SETTINGS_TABLE).with_versions()]
-        found = {row.key: row.value.decode() for row in rows}
+    async def _apply(self, rows: Sequence[VersionedRow]) -> None:
+        found = {row.key: row.value for row in rows}
         self._is_listed = self._rows.keys() <= found.keys()
-        named = {key.removeprefix(self._prefix).decode(): data for key, data in (found | self._rows).items()}
-        self._on_membership({Address.parse(name): Address.parse(named[name]) for name in sorted(named)})
-        if waits:
-            change = wait_for_range(SETTINGS_TABLE, *scan_range(None, None, self._prefix), rows)
-            await self._client.ask(change, timeout_s=_WATCH_S)
+        named = {key.removeprefix(self._prefix).decode(): data.decode() for key, data in (found | self._rows).items()}
+        for observer in self._observers:
+            observer({Address.parse(name): Address.parse(named[name]) for name in sorted(named)})

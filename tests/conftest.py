@@ -63,12 +63,6 @@ def _skipped_if_compiled() -> Generator[None, None, None]:
 
 
 @pytest.fixture
-def protocol_4(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The processes in memory speak protocol 4, so they accept peers of protocol 3."""
-    monkeypatch.setattr(versions, "PROTOCOL_VERSION", 4)
-
-
-@pytest.fixture
 def protocol_5(monkeypatch: pytest.MonkeyPatch) -> None:
     """The processes in memory speak protocol 5, so they accept peers of protocol 4."""
     monkeypatch.setattr(versions, "PROTOCOL_VERSION", 5)

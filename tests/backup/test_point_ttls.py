@@ -1,12 +1,12 @@
 """A row of a point has the TTL that it had left, whatever has happened to the clock of its shard (rule 70)."""
 
 import zlib
-from unittest.mock import patch
 
 import msgspec
 import pytest
 
 from tests.backup.simulated import Backup, put, whole_shards
+from tests.backup.without_clocks import without_clocks
 from tests.core.client.large_commits import TABLE
 from zkv.backup.points.ages import Age
 from zkv.backup.points.merging import checked_segment
@@ -14,7 +14,6 @@ from zkv.backup.points.segment import MAGIC, Point
 from zkv.core.client import admin
 from zkv.core.client import operations as op
 from zkv.core.client.queues.rows import QueueRows
-from zkv.core.protocol import features, versions
 
 
 def stop_all_nodes(backup: Backup, seconds: int) -> None:
@@ -40,7 +39,7 @@ def exact_point(backup: Backup, *keys: bytes) -> Point:
 
 def point_of_release_3(backup: Backup) -> Point:
     """Take a point without clocks, and store it in format 1, whose positions have five fields."""
-    with patch.object(features, "POINT_CLOCKS", features.Feature(versions.PROTOCOL_VERSION + 1, "")):
+    with without_clocks:
         point = backup.point()
     tables = [(table, [shard[:5] for shard in shards]) for table, shards in point.tables]
     data = msgspec.msgpack.encode((point.name, point.cluster, point.base_ms, point.keep_ms, tables))
@@ -120,8 +119,8 @@ def test_log_of_release_3_loses_no_row_in_an_outage_and_is_continued_exactly() -
     assert (fourth.name.parent, fourth.name.base, whole_shards(fourth)) == (third.name.id, first.name.base, 2)
 
 
-def test_points_of_nodes_of_protocol_4_lose_no_row_in_an_outage(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(versions, "PROTOCOL_VERSION", 4)
+@without_clocks
+def test_points_without_clocks_lose_no_row_in_an_outage() -> None:
     backup = Backup()
     backup.do(put("a", ttl_s=12))
     backup.point()

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.backup.simulated import Backup, put, whole_shards
+from tests.backup.without_clocks import without_clocks
 from tests.core.client.large_commits import ROWS, TABLE
 from zkv.backup.format import rows_in
 from zkv.backup.points.merging import read_point
@@ -15,8 +16,6 @@ from zkv.core.client.changefeeds.changefeed import Changefeed
 from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.snapshot_requests import PointRequest
-from zkv.core.protocol import features
-from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.errors import InvalidRequest
 from zkv.lab.sim.environment.world import MS
 from zkv.lab.sim.faults.swarm import small_limits
@@ -59,14 +58,12 @@ def test_rows_have_the_ttl_that_was_left_at_the_point(backup: Backup) -> None:
     assert set(changed) <= {b"e", b"t"}
 
 
-def test_merge_does_not_shift_the_expiry_times_in_the_changes_of_the_target(
-    backup: Backup, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@without_clocks
+def test_merge_does_not_shift_the_expiry_times_in_the_changes_of_the_target(backup: Backup) -> None:
     """After a split, the scan of the new shard also returns some changes of the other one.
 
     Only a writer of release 0.3.0 reads expiry times from the changes across a merge.
     """
-    monkeypatch.setattr(features, "POINT_CLOCKS", features.Feature(PROTOCOL_VERSION + 1, ""))
     backup.point()
     backup.do(put("a", ttl_s=100), admin.split_table(TABLE, "b"))
     backup.pass_s(8)

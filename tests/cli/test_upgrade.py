@@ -9,24 +9,21 @@ from types import SimpleNamespace
 import pytest
 
 import zkv
-from tests.core.coordinator.fake_cluster import FakeCluster, serving_cluster
+from tests.core.coordinator.fake_cluster import serving_cluster
 from tests.monitoring.clusters import NODES, answers_of, gateway, state_with
 from zkv.cli import options
 from zkv.cli.cluster import status, upgrade_command
 from zkv.cli.main import run
-from zkv.core.protocol.features import ENABLED_BY_FINISH
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.gateways import Gateway, GatewayReport
-from zkv.monitoring.problems import all_missing
 from zkv.monitoring.upgrade_release_checks import reminder
 
 
 class Scene:
-    """A cluster of this release whose upgrade is not finished. The commands of `run` talk to it."""
+    """A cluster of this release. The commands of `run` talk to it."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
         self.fake = serving_cluster(*NODES)
-        self.fake.state.is_upgraded = False
         self.releases: dict[str, str] = {}
         self.dead: list[str] = []
         self.gateways: list[Gateway] | None = []
@@ -56,20 +53,10 @@ def scene(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -
     return Scene(monkeypatch, capsys)
 
 
-def test_status_reminds_until_the_upgrade_is_finished(scene: Scene) -> None:
-    code, output = scene.run("status", "--check")
-    assert (code, output.count("zkv upgrade finish"), all_missing(scene.state())) == (0, 1, [])
+def test_cluster_of_this_release_passes_the_check(scene: Scene) -> None:
     code, output = scene.run("upgrade", "finish")
-    assert (code, "- a view\n" in output, "no way back" in output) == (0, True, True)
-    assert "upgrade" not in scene.run("status")[1]
-    code, output = scene.run("upgrade", "finish")
-    assert (code, "nothing was changed" in output, "no way back" in output) == (0, True, False)
-
-
-def test_json_lists_what_was_enabled(scene: Scene) -> None:
-    assert "zkv upgrade finish" in json.loads(scene.run("status", "--json")[1])["upgrade"]
-    for enabled in ([feature.text for feature in ENABLED_BY_FINISH], []):
-        assert json.loads(scene.run("upgrade", "finish", "--json")[1]) == {"finished": True, "enabled": enabled}
+    assert (code, "The upgrade is finished" in output) == (0, True)
+    assert json.loads(scene.run("upgrade", "finish", "--json")[1]) == {"finished": True, "enabled": []}
     assert json.loads(scene.run("status", "--json")[1])["upgrade"] is None
 
 
@@ -78,10 +65,8 @@ def test_older_processes_are_named(scene: Scene) -> None:
     scene.gateways = [gateway("g1", 120), Gateway(GatewayReport("g2", zkv.__version__, {}))]
     older = "upgrade node n2 (0.3.0), coordinator c3 (0.3.0), gateway g1 (0.3.0)"
     code, output = scene.run("upgrade", "finish")
-    assert (code, older in output, "gateways forget" in output, scene.fake.state.is_upgraded) == (1, True, True, False)
+    assert (code, older in output, "gateways forget" in output) == (1, True, True)
     mixed = f"the releases are mixed: {older} to {zkv.__version__}"
-    assert reminder(scene.state()) == f"{mixed}, then run `zkv upgrade finish`"
-    scene.fake.state.is_upgraded = True
     assert reminder(scene.state()) == mixed
 
 
@@ -98,17 +83,9 @@ def test_unknown_release_is_refused(scene: Scene, change: Callable[[Scene], None
     scene.fake.state.protocol = 5  # as the last release has recorded it
     change(scene)
     code, output = scene.run("upgrade", "finish")
-    assert (code, reason in output, scene.fake.state.is_upgraded) == (options.UNAVAILABLE, True, False)
+    assert (code, reason in output) == (options.UNAVAILABLE, True)
 
 
 def test_node_that_failed_after_its_upgrade_is_no_obstacle(scene: Scene) -> None:
     scene.dead.append("n2")
-    assert (scene.run("upgrade", "finish")[0], scene.fake.state.is_upgraded) == (0, True)
-
-
-def test_new_cluster_has_no_reminder_before_or_after_its_first_table() -> None:
-    empty = FakeCluster()
-    empty.run(500)
-    for fake in (empty, serving_cluster(*NODES)):
-        assert reminder(state_with(fake, answers_of(fake))) is None
-    assert not empty.state.is_upgraded
+    assert scene.run("upgrade", "finish")[0] == 0

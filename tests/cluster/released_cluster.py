@@ -36,10 +36,10 @@ def extract_release(commit: str, directory: Path) -> Path:
 class ReleasedCluster(Cluster):
     """A cluster whose processes in `old` run the release in the directory `code`."""
 
-    def __init__(self, code: Path, gateways: int = len(GATEWAYS)) -> None:
+    def __init__(self, code: Path, gateways: int = len(GATEWAYS), coordinators: int = 1) -> None:
         self.code = code
         self.old = {"coordinator", "node1", "node2", "node3", *GATEWAYS}
-        super().__init__(nodes=3, gateways=gateways)
+        super().__init__(nodes=3, gateways=gateways, coordinators=coordinators)
 
     def command(self, name: str) -> list[str]:
         """The command line of the process."""

@@ -2,10 +2,8 @@
 
 import json
 import subprocess
-import sys
 from contextlib import ExitStack
 from itertools import islice
-from pathlib import Path
 
 import pymongo
 import pytest
@@ -13,7 +11,7 @@ import redis
 
 import zkv
 from tests.cluster.backup_follower import Follower
-from tests.cluster.released_cluster import GATEWAYS, Load, ReleasedCluster, cluster, extract_release
+from tests.cluster.released_cluster import GATEWAYS, Load, ReleasedCluster, cluster
 from tests.cluster.waits import wait_until
 from zkv.cli.main import run
 from zkv.client.transaction import Transaction
@@ -109,25 +107,6 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster, capsys: p
     command = cluster.released("get", "grace", "--address", cluster.address)
     found = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (found.returncode, found.stdout) == (0, f"{transfers.done}\n"), "a client of the last release works"
-
-
-def test_release_0_2_refuses_a_piped_backup_with_a_large_value_before_it_writes(
-    tmp_path: Path, request: pytest.FixtureRequest
-) -> None:
-    """In a pipe, the version at the start of the backup stays 1."""
-    code, path = extract_release("2a8a7f40", tmp_path), tmp_path / "piped.zkv"
-    with Cluster(nodes=1) as source, source.client(timeout_s=30) as client:
-        client.create_table("files")
-        client.mput({"a": "small", "b": LARGE}, table="files")
-        command = [sys.executable, "-m", "zkv", "backup", "-", "--address", source.address]
-        path.write_bytes(subprocess.run(command, capture_output=True, check=True).stdout)
-    request.getfixturevalue("protocol_4")
-    with ReleasedCluster(code, gateways=0) as cluster, cluster.client(timeout_s=30) as client:
-        command = cluster.released("restore", str(path), "--replace", "--address", cluster.address)
-        found = subprocess.run(command, capture_output=True, text=True, check=False)
-        assert found.returncode
-        assert "the backup is damaged" in found.stderr
-        assert "files" not in [table.name for table in client.shard_map().tables]
 
 
 def test_continuous_backup_and_changefeed_run_while_the_nodes_are_upgraded(cluster: ReleasedCluster) -> None:

@@ -136,14 +136,3 @@ def test_the_gateway_uses_imported_keys_and_renamed_ones_are_exported(cluster, i
         assert redis.rename("b", "e")  # to a higher one
     keys, _ = exported(cluster, tmp_path / "back.rdb", 4)
     assert {key: one.content.lists[0] for key, one in keys.items()} == dict.fromkeys((b"e", b"f"), jobs.lists[0])
-
-
-def test_field_ttls_are_refused_before_any_write_while_older_gateways_can_exist(imported, tmp_path, monkeypatch):
-    monkeypatch.setattr(file_move, "BATCH_KEYS", 1)
-    monkeypatch.setattr(target.Target, "allows_field_ttls", False)
-    records = [Record(9, b"first", b"v"), Record(9, b"h", Items(HashValue, [[(b"f", b"v", LATER_MS)]]))]
-    path = saved(tmp_path / "dump.rdb", records)
-    code, report = imported(path)
-    assert (code != 0, report["copied"], "zkv upgrade finish" in report["unsupported"][0]) == (True, 0, True)
-    assert imported(path, "--skip-unsupported")[1]["copied"] == 1
-    assert imported(path, "--skip-unsupported", "--verify")[0] == 0

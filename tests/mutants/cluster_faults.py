@@ -268,14 +268,14 @@ FAULTS = (
         elastic=True,
     ),
     Mutant(
-        "split proposed while a replica runs an older version",
+        "new operation proposed while a replica runs an older version",
         "16",
         "a node of the older version stops at an unknown log entry",
         (
             Edit(
-                "zkv/core/node/split_proposer.py",
-                "split_reject_reason(info, command.split) or self._unsupported(info, hosted.replica.id)",
-                "split_reject_reason(info, command.split)",
+                "zkv/core/node/write_admission.py",
+                "if CheckFirstByte in map(type, group.operations):",
+                "if False:",
             ),
         ),
         seeds=0,

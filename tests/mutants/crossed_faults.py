@@ -12,8 +12,8 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/coordinator/admin/drops.py",
-                "        if any(0 < protocol < features.CLOSED_SHARDS.since for protocol in protocols):",
-                "        if True:",
+                "changeset.close_table(table)",
+                "self._begin_deletion(changeset, table)",
             ),
         ),
         seeds=300,

@@ -15,7 +15,6 @@ from redis import Redis
 
 from tests.released.stored import AFTER_THE_CURSOR, command, connected, describe, redis_keys
 from tests.released.surface import missing, surface
-from zkv.gateway.redis.model.rows import metadata_key
 from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
 
@@ -114,14 +113,9 @@ def test_redis_collections_of_format_3_become_trees_that_a_backup_restores(tmp_p
     extract(ARCHIVES[3], tmp_path)
     with Cluster(nodes=3, data=tmp_path / "data", secure=True) as cluster:
         with connected(cluster) as clients:
-            expected = change_collections(clients.databases[0])  # in the form of 0.2.0
-            assert "run `zkv upgrade finish`" in command(cluster, "status")
-            assert "There is no way back" in command(cluster, "upgrade", "finish")
-            assert "zkv upgrade finish" not in command(cluster, "status")
-            database, head = clients.databases[1], metadata_key(b"probe")
-            while b"\x95" not in (clients.native.get(head, table="redis-3") or b"")[9:22]:  # a list of five: a tree
-                database.pipeline().delete("probe").rpush("probe", *["x" * 3000] * 2).execute()
-            database.delete("probe")
+            expected = change_collections(clients.databases[0])
+            assert "The upgrade is finished" in command(cluster, "upgrade", "finish")
+            database = clients.databases[1]
             assert change_collections(database) == expected
         command(cluster, "backup", str(tmp_path / "trees.zkv"))
     with Cluster(nodes=1, secure=True) as cluster:

@@ -175,7 +175,7 @@ def add_statuses(
         if status is None:
             continue
         role, version = status.get("role", "node"), status.get("version", "unknown")
-        meaning = "Always 1. The version of a process before 0.3.0 is unknown."
+        meaning = "Always 1. The label has the release of the process."
         metrics.add("zkv_version_info", "gauge", meaning, 1, process=process, role=role, version=version)
         for key, name, kind, meaning in FIELDS:
             if isinstance(status.get(key), int | float):

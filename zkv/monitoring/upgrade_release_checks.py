@@ -10,25 +10,13 @@ from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.gateways import TABLE, read_gateways
 
 
-def is_outstanding(state: ClusterState) -> bool:
-    """Whether `zkv upgrade finish` is still needed: the leading coordinator reports that `is_upgraded` is not set.
-
-    A new cluster sets the switch together with its first table, so before that table nothing is outstanding.
-    """
-    return state.coordinator.tuning.get("spreads") is False and state.coordinator.tables_made > 0
-
-
 def reminder(state: ClusterState) -> str | None:
-    """Return a line of advice if the releases are mixed or `zkv upgrade finish` is still needed, and otherwise None.
-
-    Neither case makes the cluster unhealthy.
-    """
+    """Return a line of advice if the releases are mixed, and otherwise None. The cluster is healthy even so."""
     releases = _releases(state)
     newest = max(releases.values(), key=_number, default="")
     if older := _older(releases, newest):
-        finish = ", then run `zkv upgrade finish`" if is_outstanding(state) else ""
-        return f"the releases are mixed: upgrade {older} to {newest}{finish}"
-    return "not finished, so some features are off: run `zkv upgrade finish`" if is_outstanding(state) else None
+        return f"the releases are mixed: upgrade {older} to {newest}"
+    return None
 
 
 def require_release(state: ClusterState, release: str) -> None:

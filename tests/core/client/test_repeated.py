@@ -144,9 +144,9 @@ def test_rows_that_change_while_they_are_read_ahead_are_read_again(site: Site) -
     assert site.do(second.get(TABLE, b"g/1", check=True)) == b"new"
 
 
-def test_node_of_protocol_4_gets_no_request(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_of_unknown_version_gets_no_request(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     for endpoint in site.client.router.endpoints.by_address.values():
-        monkeypatch.setattr(endpoint, "protocol", 4)
+        monkeypatch.setattr(endpoint, "protocol", 0)
     buffer, reservation = second_attempt(site, buying(b"h/stock"))
     assert (reservation.is_held, reservation.shards) == (False, {})
     assert site.do(outcome(buffer)) == "committed"

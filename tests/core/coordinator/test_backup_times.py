@@ -19,15 +19,3 @@ def test_time_of_each_kind_is_stored_and_replaces_a_later_one() -> None:
         cluster.ask(request)
         assert isinstance(cluster.answer_to(request.id), m.AdminOk)
     assert CoordinatorState.load(cluster.rows).backups == cluster.state.backups == {"full": 100, "partial": 200}
-
-
-def test_time_is_refused_beside_a_coordinator_of_unknown_version() -> None:
-    cluster = serving()
-    cluster.state.version_floor = None
-    cluster.coordinator.requests.set_protocols(lambda: {"coordinator old": 0})
-    cluster.ask(RecordBackup(1, "full", 900))
-    cluster.run_until(lambda: cluster.answer_to(1) is not None)
-    refusal = cluster.answer_to(1)
-    assert isinstance(refusal, m.AdminError)
-    assert "the version of coordinator old is unknown" in refusal.what
-    assert cluster.state.backups == {}

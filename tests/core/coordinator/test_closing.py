@@ -55,7 +55,9 @@ def use_stated_protocols(cluster: FakeCluster, **coordinators: int) -> None:
     """As the leading coordinator does it. `coordinators`: what the other ones have stated."""
     others = {f"coordinator {name}": protocol for name, protocol in coordinators.items()}
     connections = cluster.coordinator.liveness.connections
-    cluster.coordinator.requests.set_protocols(lambda: stated_protocols(cluster.state, connections, {}, "c1") | others)
+    cluster.coordinator.requests.cluster_protocol.stated = lambda: (
+        stated_protocols(cluster.state, connections, {}, "c1") | others
+    )
 
 
 def test_the_drop_waits_for_a_commit_record_however_long_and_names_it() -> None:
@@ -212,49 +214,26 @@ def test_the_protocol_of_a_node_that_is_down_is_known_after_a_restart_of_the_coo
     assert group.is_closed
 
 
-@pytest.mark.usefixtures("protocol_5")
-def test_a_shard_with_an_older_member_gets_no_entry_that_it_cannot_apply() -> None:
-    cluster = FakeCluster("n1", "n2")
-    use_stated_protocols(cluster)
-    cluster.run_until(lambda: cluster.state.protocol == 5)
-    cluster.join("n3", protocol=4)
-    cluster.run_until(lambda: cluster.serves("default"))
-    with_tables(cluster)
+def test_a_shard_is_not_closed_while_the_version_of_a_member_is_unknown() -> None:
+    cluster = with_tables(serving_cluster(*NODES))
     cluster.kill("n3")
     cluster.start_coordinator()
+    cluster.state.protocol = 0  # as release 0.4.0 records it beside a node of protocol 4
     use_stated_protocols(cluster)
     cluster.run(2_000)
     assert "(the version of n3 is unknown)" in drop(cluster).what
+    assert [name for name in NODES if cluster.orders_to(name, m.CloseShard)] == []
     cluster.restart("n3")
     cluster.run_until(lambda: not cluster.shards_of("staging"))
-    assert [name for name in NODES if cluster.orders_to(name, m.CloseShard)] == []
-    assert deletions(cluster) == {m.DropShard}
 
 
-@pytest.mark.parametrize("stated", [4, 0])
-def test_no_command_has_fields_that_another_coordinator_may_not_know(stated: int) -> None:
+def test_no_command_has_fields_that_another_coordinator_may_not_know() -> None:
     cluster = FakeCluster(*NODES)
-    use_stated_protocols(cluster, c2=stated)
+    use_stated_protocols(cluster, c2=0)
     cluster.run_until(lambda: cluster.serves("default"))
     answer = drop(with_tables(cluster))
-    if stated:
-        assert (type(answer), deletions(cluster)) == (m.AdminOk, {m.DropShard})
-    else:
-        assert (answer.effect, "the version of coordinator c2 is unknown" in answer.what) == (EFFECT_NONE, True)
+    assert (answer.effect, "the version of coordinator c2 is unknown" in answer.what) == (EFFECT_NONE, True)
     assert max(len(msgspec.msgpack.decode(encode_command(command))) for command in cluster.commands) <= 23
-    assert cluster.state.protocol_needed <= 4
-
-
-@pytest.mark.usefixtures("protocol_5")
-def test_a_state_that_has_recorded_a_drop_needs_protocol_5_for_good() -> None:
-    cluster = FakeCluster("n1", "n2")
-    cluster.join("n3", protocol=4)
-    cluster.run_until(lambda: cluster.serves("default"))
-    assert cluster.state.protocol_needed == 4
-    drop(with_tables(cluster))
-    assert (cluster.state.closed_tables, cluster.state.protocol, cluster.state.protocol_needed) == ((), 0, 5)
-    cluster.start_coordinator()
-    assert cluster.state.protocol_needed == 5
 
 
 def test_the_replicas_of_a_table_are_repaired_while_its_drop_waits() -> None:

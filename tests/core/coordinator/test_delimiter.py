@@ -125,7 +125,7 @@ def test_unsuitable_table_with_delimiter_is_refused(request_: m.CreateTable, rea
 
 def test_delimiter_does_not_wait_for_a_process_that_is_down() -> None:
     cluster = serving_cluster()
-    cluster.coordinator.requests.set_protocols(lambda: {"node n1": 4, "node n2": 0, "coordinator c2": 0})
+    cluster.coordinator.requests.cluster_protocol.stated = lambda: {"node n1": 4, "node n2": 0, "coordinator c2": 0}
     cluster.ask(create(2, "shop", nonce=NONCE, partitioner=RANGE))
     cluster.run_until(lambda: cluster.answer_to(2) is not None)
     assert isinstance(cluster.answer_to(2), m.AdminOk)

@@ -9,7 +9,6 @@ from tests.core.coordinator.lost_map import lose_map
 from zkv import limits
 from zkv.core.coordinator.admin import drops, first_versions
 from zkv.core.coordinator.admin.first_versions import UNKNOWN_VERSIONS
-from zkv.core.coordinator.state.state import encode_command
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.drops import ForceDrop
@@ -191,21 +190,6 @@ def test_creation_that_is_retried_during_a_drop_continues_the_versions() -> None
         cluster.coordinator.receive(CLIENT, create(next(NUMBERS), "t", nonce=1))
         cluster.turn()
     assert {info.range_version for info in cluster.shards_of("t")} == {701}
-
-
-def test_version_floor_waits_for_the_version_of_each_coordinator() -> None:
-    cluster = FakeCluster("n1", "n2", "n3")
-    protocols = {"coordinator c2": 0}
-    cluster.coordinator.requests.set_protocols(lambda: protocols)
-    cluster.run_until(lambda: cluster.serves("default"))
-    first_version(cluster)
-    assert {encode_command(command)[:3] for command in cluster.commands} == {b"\xdc\0\x12"}, "18 fields, as in 0.2.0"
-    protocols["coordinator c2"] = 4
-    cluster.run(500)
-    drop(cluster)
-    protocols["coordinator c2"] = 0  # it is down, and a new leader does not know its version
-    assert cluster.state.version_floor is not None
-    assert first_version(cluster) > 1
 
 
 def test_drop_by_id_spares_another_table() -> None:

@@ -204,19 +204,3 @@ def test_explain_and_console_give_the_reason() -> None:
     assert [reason in line for line in picture_of(state).summary["gathered"]] == [True]
     assert reason in "\n".join(explain.node("n2"))
     assert reason in "\n".join(explain.shard(cluster.map.shards[0].shard))
-
-
-def test_leaders_stay_spread_and_the_setting_is_refused_beside_a_coordinator_of_unknown_version() -> None:
-    cluster, protocols = Machines(), {"coordinator old": 0}
-    cluster.state.version_floor = None
-    cluster.coordinator.requests.set_protocols(lambda: protocols)
-    cluster.load(BUSY, 5_000)
-    cluster.ask(SetGathering(1, is_on=False))
-    cluster.run_until(lambda: cluster.answer_to(1) is not None)
-    refusal = cluster.answer_to(1)
-    assert isinstance(refusal, m.AdminError)
-    assert "the version of coordinator old is unknown" in refusal.what
-    assert (len(cluster.leaders()), cluster.state.gathers) == (3, True)
-    protocols["coordinator old"] = 4
-    cluster.load(BUSY, 5_000)
-    assert len(cluster.leaders()) == 1

@@ -15,7 +15,6 @@ from zkv.core.protocol.quotas import (
     ShardUse,
     TableUse,
     UpgradedUseReply,
-    UseReply,
     UseReport,
     WhenFull,
 )
@@ -86,8 +85,7 @@ def test_a_node_of_another_cluster_gets_no_quotas_and_its_sizes_do_not_count() -
     assert cluster.coordinator.table_sizes.quotas()[0][1] == 9_000
 
 
-@pytest.mark.usefixtures("protocol_5")
-def test_a_reply_says_whether_all_nodes_are_upgraded() -> None:
+def test_a_reply_says_that_all_nodes_are_upgraded() -> None:
     cluster = with_table()
     set_quota(cluster, "shop", 5_000)
 
@@ -96,12 +94,6 @@ def test_a_reply_says_whether_all_nodes_are_upgraded() -> None:
         return type(codec.decode_from_coordinator(codec.encode(reply)))
 
     assert reply_type() is UpgradedUseReply
-    cluster.join("old", protocol=4)
-    cluster.run_until(lambda: "old" in cluster.state.map.nodes)
-    assert reply_type() is UseReply
-    cluster.kill("old")
-    cluster.start_coordinator()
-    assert reply_type() is UseReply
 
 
 def test_what_cannot_have_a_quota_is_refused() -> None:
@@ -117,15 +109,6 @@ def test_the_first_quota_is_accepted_while_the_version_of_a_node_is_unknown() ->
     cluster.kill("n1")
     cluster.start_coordinator()
     assert isinstance(set_quota(cluster, "shop", 5), m.AdminOk)
-
-
-def test_the_first_quota_needs_a_version_floor() -> None:
-    cluster = with_table()
-    cluster.state.version_floor = None
-    cluster.coordinator.requests.set_protocols(lambda: {"coordinator old": 0})
-    refusal = set_quota(cluster, "shop", 5)
-    assert (refusal.error, "coordinator old is unknown" in refusal.what) == ("NotPossible", True)
-    assert not cluster.state.quotas.version
 
 
 def test_no_row_counts_twice_after_a_change_of_leader_or_a_split() -> None:

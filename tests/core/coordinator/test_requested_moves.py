@@ -221,13 +221,3 @@ def test_lagging_voter_gets_no_leadership() -> None:
     assert isinstance(reply, m.AdminError)
     assert reply.error == "Timeout"
     assert reply.what.startswith(f"{target} does not lead shard {info.shard} yet")
-
-
-def test_coordinator_of_unknown_version_prevents_moves() -> None:
-    cluster = settled_cluster()
-    info = ordered(cluster)
-    cluster.coordinator.requests.moves.protocols = lambda: {"coordinator c2": 0, "node n1": 0}
-    assert move(cluster, info, nodes_of(info)[0], free_node(info)) is None, "the version may still arrive"
-    cluster.run_until(lambda: cluster.answer_to(70) is not None)
-    reason = refusal(cluster.answer_to(70))
-    assert reason.startswith("a move to a named node needs protocol 4 everywhere, and the version of coordinator c2 is")

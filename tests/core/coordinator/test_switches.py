@@ -166,5 +166,5 @@ def test_only_a_restore_gets_the_name_of_a_staged_table(cluster: FakeCluster) ->
 def test_only_a_stated_old_protocol_makes_a_restore_drop_first(cluster: FakeCluster, stated: int, error: str) -> None:
     cluster.join("n4", protocol=5)
     cluster.run_until(lambda: cluster.state.protocol == 5)
-    cluster.coordinator.requests.set_protocols(lambda: {"node n4": stated})
+    cluster.coordinator.requests.cluster_protocol.stated = lambda: {"node n4": stated}
     assert reply(cluster, RenewStaging(0, Staged(1, "orders").name)).error == error

@@ -107,14 +107,6 @@ def test_third_password_another_salt_and_an_unknown_user_are_refused(cluster: Fa
     ]
 
 
-def test_second_password_waits_for_the_versions_of_all_nodes(cluster: FakeCluster) -> None:
-    cluster.coordinator.requests.set_protocols(lambda: {"node a": 4, "node d": 0})
-    _, refused = change(cluster, ANN, ADD)
-    assert isinstance(refused, m.AdminError)
-    assert refused.what.startswith("a second password needs protocol 4 everywhere, and the version of node d is")
-    assert rules_of(cluster).verifiers("ann") == (OLD,)
-
-
 def test_copy_without_secrets_suffices_to_add_a_password_and_a_backup_restores_both(cluster: FakeCluster) -> None:
     change(cluster, ANN)
     (public,) = without_secrets(cluster.state.access).users

@@ -5,12 +5,11 @@ from itertools import count
 import pytest
 
 from tests.core.node.three_nodes import NAMES, RIGHT, SHARD, Trio
-from zkv.core.node.write_admission import unsupported_reason
 from zkv.core.shard.changefeed.messages import Changes, ReadChanges
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.commands import MAJORITY, Delete, Operation, Put, Reason, Rejected, WriteGroup, Written
 from zkv.core.shard.request_groups import GroupReply
-from zkv.ids import ClientId, NodeId, ShardId
+from zkv.ids import ClientId, ShardId
 
 KEEP_MS = 20_000
 CLIENT = ClientId(b"\0\0\0\0\0\x09" + b"a" * 10)
@@ -132,13 +131,6 @@ def test_new_feed_includes_writes_that_were_sent_after_its_request(feed: Feed) -
     start = feed.trio.answers[leader][-1]
     assert isinstance(start, Changes)
     assert feed.changes(start.position).changes == ((b"a", 1, b"1"),)
-
-
-def test_changefeed_waits_until_the_version_of_every_member_is_known(feed: Feed) -> None:
-    info, request = feed.trio.info, feed.request(b"")
-    reason = unsupported_reason(request, info, NodeId("n1"), lambda node: 0 if node == "n3" else 4)
-    assert reason.startswith("n3 has not stated protocol 4")
-    assert unsupported_reason(request, info, NodeId("n1"), lambda _: 4) == ""
 
 
 def test_longest_retention_that_is_still_needed_applies(feed: Feed) -> None:

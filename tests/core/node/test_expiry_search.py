@@ -16,8 +16,10 @@ from zkv.core.node import shard_clocks
 from zkv.core.node.expiry.expiry_heap import ExpiryHeap
 from zkv.core.node.stats.exact_count import ExactCount
 from zkv.core.protocol.messages import TransferLeader
+from zkv.core.raft.messages import EntryKind
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Page, Put, ScanGroup, Written
+from zkv.core.shard.expiry.records import AdvanceClock, encode
 from zkv.core.shard.key_layout import Row
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
@@ -91,11 +93,14 @@ def test_wait_ends_on_time_and_not_at_a_renewal(condition: CheckVersion | CheckR
     assert len(stored_keys(trio)) > 100, "the search has not reached the row"
 
 
-@pytest.mark.interpreted  # compiled code does not see a replaced constant
+@pytest.mark.interpreted  # compiled code does not see a replaced method
 def test_stored_old_records_expire_and_move_into_the_rows(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(shard_clocks, "OLDEST_PROTOCOL", 99)  # the log gets the entries of release 0.2.0
+    def propose_as_release_2(clocks, hosted, machine, clock_ms):
+        return clocks._host.activate(hosted).propose(EntryKind.ADVANCE_CLOCK, encode(AdvanceClock(clock_ms)))
+
+    monkeypatch.setattr(shard_clocks.ShardClocks, "_propose", propose_as_release_2)
     trio = Trio()
     leader = trio.leader()
     old = trio.others(leader)[0]

@@ -245,7 +245,7 @@ def test_wait_for_a_range_ignores_pieces() -> None:
     assert trio.result(waiting) is True
 
 
-def test_old_reads_get_too_large_and_old_members_prevent_pieces() -> None:
+def test_old_reads_get_too_large() -> None:
     trio = Trio()
     leader = trio.leader()
 
@@ -257,8 +257,6 @@ def test_old_reads_get_too_large_and_old_members_prevent_pieces() -> None:
         assert type(results(write(first, operation))[0]) is int
     scan = ScanGroup(9, SHARD, 1, 500, False, b"", b"", b"", 10, False)
     assert {reply.reason for reply in trio.answer(leader, read(b"a", b"k"), scan)} == {Reason.TOO_LARGE}
-    trio.machines[leader].node.service._protocol_of = lambda node: 0
-    assert "protocol 4" in write(4, PutPiece(b"k", 8, 0, b"ab")).detail
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ from msgspec import structs
 from tests.core.node.quotas import Limited
 from tests.core.node.redis_writes import redis_on
 from tests.core.node.three_nodes import SHARD
+from tests.gateway.redis.flat_lists import store_flat_lists
 from zkv.core.node.stats.replica_counts import counts_of
 from zkv.core.protocol.quotas import WhenFull
 from zkv.core.shard.atomic_batch import PutPiece
@@ -76,7 +77,7 @@ def test_an_abandoned_upload_does_not_count():
     assert not trio.is_refused(Put(b"new", b""))
 
 
-@pytest.mark.parametrize("is_upgraded", [False, True])
+@pytest.mark.parametrize("is_flat", [False, True])
 @pytest.mark.parametrize(
     "commands",
     [
@@ -88,10 +89,12 @@ def test_an_abandoned_upload_does_not_count():
     ],
     ids=lambda commands: commands[0][0],
 )
-def test_a_head_row_records_the_size_of_its_pages(loop, commands, is_upgraded):
+def test_a_head_row_records_the_size_of_its_pages(loop, monkeypatch, commands, is_flat):
     trio = Limited(10**9, WhenFull.REFUSE, "redis-0")
     redis, rows = redis_on(trio, loop)
-    trio.write, rows.is_upgraded = lambda *_: None, is_upgraded
+    trio.write = lambda *_: None
+    if is_flat:
+        store_flat_lists(monkeypatch)
     for command in commands:
         redis(*command)
     stored = {address.key: row.value for address, row in rows.rows.items()}

@@ -18,7 +18,6 @@ from zkv.core.shard.read_views.messages import (
     PAUSE_MS,
     PAUSE_MS_MAX,
     ChangesAndClockPinned,
-    ChangesPinned,
     PauseWrites,
     PinChangesAndClock,
     PinnedPage,
@@ -212,18 +211,13 @@ def test_follower_refuses_a_pause(trio: Trio) -> None:
     assert reply.reason is Reason.NOT_LEADER
 
 
-@pytest.mark.parametrize(("protocol", "kind"), [(4, ChangesPinned), (5, ChangesAndClockPinned)])
-@pytest.mark.usefixtures("protocol_5")
-def test_forwarded_point_asks_for_the_clock_only_if_the_leader_knows_that(
-    trio: Trio, protocol: int, kind: type[ChangesPinned]
-) -> None:
+def test_forwarded_point_gets_the_clock(trio: Trio) -> None:
     leader = trio.leader()
-    trio.machines[leader].protocol = protocol
     request = PinChangesAndClock(800, SHARD, 1, 5_000, SNAPSHOT, 60_000, (), False)
-    trio.answer(leader, request.without_clock())  # the shard begins to keep its changes
+    trio.answer(leader, request)  # the shard begins to keep its changes
     trio.pass_ms(1_000)
     (reply,) = trio.answer(trio.others(leader)[0], request)
-    assert type(reply) is kind
+    assert type(reply) is ChangesAndClockPinned
 
 
 @pytest.mark.parametrize("overlaps", [True, False])

@@ -1,16 +1,17 @@
 """Protocol versions that are one apart work together. Others are refused."""
 
-import msgspec
 import pytest
 
+from tests.core.node.requests import ME
 from tests.core.node.three_nodes import SHARD, Trio
+from tests.core.shard.atomic_groups import atomic_group
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import PeerFrame
 from zkv.core.protocol.versions import PROTOCOL_VERSION
-from zkv.core.raft.messages import EntryKind, Member, Membership, VoteRequest
-from zkv.core.shard.merge.entries import Merge
-from zkv.core.shard.split import Split
-from zkv.ids import NodeId, ReplicaId, ShardId
+from zkv.core.raft.messages import VoteRequest
+from zkv.core.shard.atomic_batch import ANY_VERSION, CheckFirstByte
+from zkv.core.shard.commands import MAJORITY, Put, Written
+from zkv.ids import NodeId, ReplicaId
 
 LATER = 1_000  # a term
 
@@ -46,54 +47,12 @@ def test_coordinator_one_version_apart_is_accepted(ahead: int, stopped: bool) ->
     )
 
 
-@pytest.mark.parametrize(("stated", "proposed"), [(3, False), (4, True)])
-def test_split_waits_until_all_nodes_report_support(stated: int, proposed: bool) -> None:
+@pytest.mark.parametrize("stated", [0, 5, 6])
+def test_only_a_new_operation_waits_for_the_versions_of_all_members(stated: int) -> None:
     trio = Trio()
-    leader = trio.machines[trio.leader()]
-    hosted = leader.node.host.hosted[SHARD]
-    other = next(name for name in trio.machines if name != leader.name)
-    trio.pass_ms(100)  # until all replicas are caught up
-    leader.node.from_peer(PeerFrame(77, NodeId(other), leader.incarnation, (), protocol=stated))
-    members = tuple(
-        Member(ReplicaId(own.replica + 10), own.node, own.incarnation) for own in trio.info.membership.voters
-    )
-    split = Split(b"m", 1, 1, ShardId(2), Membership(1, members))
-    leader.node.from_coordinator(m.SplitShard(SHARD, split))
-    leader.node.turn()
-    turn = leader.node.turn()
-    assert hosted.replica.has_pending_range_change is proposed
-    refusal = f": {other} has not reported support for splits"
-    assert turn.events[-1] == "shard 1: split, new shard 2" + ("" if proposed else refusal)
-
-
-@pytest.mark.parametrize(("stated", "proposed"), [(3, False), (4, True)])
-def test_merge_waits_until_all_nodes_report_support(stated: int, *, proposed: bool) -> None:
-    """Also the nodes with a replica of the source only: an older version cannot handle the freeze entry."""
-    logged, events = asked_to_merge({"n9": stated})
-    assert logged == ([EntryKind.ABSORB] if proposed else [])
-    refusal = "shard 1: merge of shard 2: n9 has not reported support for merges"
-    assert (refusal in events) is not proposed
-
-
-def test_node_without_merge_support_is_logged_by_name_order() -> None:
-    _, events = asked_to_merge({f"n{number}": 1 for number in range(9, 3, -1)})
-    assert [event.split()[6] for event in events if "has not reported" in event] == ["n4"]
-
-
-def asked_to_merge(stated: dict[str, int]) -> tuple[list[int], list[str]]:
-    """Order a merge with a source on nodes with these versions. Returns the kinds of new entries, and the log lines."""
-    trio = Trio()
-    leader = trio.machines[trio.leader()]
-    machine = leader.node.host.hosted[SHARD].machine
-    assert machine is not None
-    machine.descriptor = msgspec.structs.replace(machine.descriptor, end=b"m")
-    trio.pass_ms(100)
-    for name, version in stated.items():
-        leader.node.from_peer(PeerFrame(77, NodeId(name), leader.incarnation, (), protocol=version))
-    members = Membership(1, tuple(Member(ReplicaId(30 + at), NodeId(name), 1) for at, name in enumerate(stated)))
-    leader.node.from_coordinator(m.MergeShard(Merge(5, SHARD, ShardId(2), b"m", b"", 1, 1, 1, members, 100, 1)))
-    turn = leader.node.turn()
-    logged = [entry.kind for item in (turn.effects.log.items if turn.effects.log else ()) for entry in item.entries]
-    turn = leader.node.turn()
-    leader.node.tick(trio.now_ms)
-    return logged, turn.events + leader.node.turn().events
+    leader = trio.leader()
+    trio.machines[leader].node.service._protocol_of = lambda node: stated
+    put, check = Put(b"k", b"s"), CheckFirstByte(b"k", ANY_VERSION, b"s", or_absent=True)
+    for first, operations, is_written in ((1, (put,), True), (2, (check, put), stated == 6)):
+        group = atomic_group(first, SHARD, 1, 500, ME, first, 1, MAJORITY, False, operations)
+        assert isinstance(trio.answer(leader, group)[0], Written) is is_written

@@ -7,9 +7,9 @@ TABLE = [value for value in vars(features).values() if isinstance(value, feature
 
 
 def test_each_accepted_peer_has_the_features_of_the_oldest_protocol() -> None:
-    assert next(filter(is_compatible, range(PROTOCOL_VERSION + 1))) >= features.OLDEST_PROTOCOL
+    assert next(filter(is_compatible, range(PROTOCOL_VERSION + 1))) == features.OLDEST_PROTOCOL
 
 
 def test_each_feature_has_a_known_protocol_and_its_own_text() -> None:
-    assert all(features.OLDEST_PROTOCOL <= feature.since <= PROTOCOL_VERSION for feature in TABLE)
+    assert all(features.OLDEST_PROTOCOL < feature.since <= PROTOCOL_VERSION for feature in TABLE)
     assert len({feature.text for feature in TABLE}) == len(TABLE)

@@ -90,7 +90,6 @@ class MemoryStore:
         self.ttls: dict[bytes, int] = {}  # the times to live; none of them passes
         self.has_table = False
         self.reads_directly = True  # False: its snapshots are those of protocol 5
-        self.is_upgraded = True  # False: an upgraded cluster before `zkv upgrade finish`
         self.version = 0
         self.requests = 0
         self.writes: list[tuple[object, ...]] = []  # the operations of each atomic batch
@@ -171,7 +170,7 @@ class MemoryStore:
     def administer(self, command: object) -> Any:
         """The coordinator's answer."""
         if isinstance(command, SpreadRequest):
-            return SpreadAnswer(0, self.is_upgraded)
+            return SpreadAnswer(0, True)
         if command is None:
             return SimpleNamespace(nodes=(), tables=(SimpleNamespace(table=1, name=TABLE),), shards=())
         self.has_table = True

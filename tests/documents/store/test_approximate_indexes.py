@@ -23,7 +23,7 @@ from tests.documents.store.stepping import (
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.index_library_versions import _numbers
 from zkv.documents.store.layout.collection import Index, Namespace
-from zkv.documents.store.layout.keys import GATEWAY_MARK, GATEWAY_MEMBERS, GATEWAY_ROUTERS
+from zkv.documents.store.layout.keys import GATEWAY_MEMBERS
 from zkv.documents.store.planning.min_max import Bounds
 from zkv.gateway.mongo.create_options import same_options
 
@@ -149,21 +149,6 @@ def test_bounds_with_strings_are_refused_until_the_rebuild() -> None:
         ids(shop, USERS, {}, hint=bounds)
     keep_house(shop)
     assert ids(shop, USERS, {}, hint=bounds) == [0]
-
-
-@pytest.mark.parametrize("kind", [GATEWAY_MEMBERS, GATEWAY_ROUTERS])
-def test_indexes_stay_approximate_beside_an_older_gateway(kind: bytes) -> None:
-    shop, older, current = upgraded(USERS), kind + b"5f00", kind + GATEWAY_MARK + b"5f00"
-    for key in (older, current):
-        shop.memory.store(key, (1, b"127.0.0.1:1"))
-    shop.run(shop.client.create_collection(WORDS, {"collation": CASELESS}))
-    shop.run(shop.client.create_indexes(WORDS, [{"key": {"a": 1}}]))
-    keep_house(shop)
-    assert (len(approximate(shop, USERS)), approximate(shop, WORDS)) == (3, ["_id_", "a_1"])
-    assert "no gateway of zkv 0.3.0" in shop.run(shop.client.validate(WORDS))["warnings"][0]
-    shop.memory.store(older, None)
-    keep_house(shop)
-    assert approximate(shop, USERS) == approximate(shop, WORDS) == []
 
 
 def test_older_gateway_with_icu_takes_a_rebuilt_index_for_a_newer_one() -> None:

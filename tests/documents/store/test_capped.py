@@ -145,10 +145,3 @@ def test_change_streams_get_the_removals() -> None:
     events = map(bson.decode, shop.run(stream.next_batch(10, wait_ms=1)))
     found = [(one["operationType"], one["documentKey"]["_id"]) for one in events]
     assert found == [("insert", 1), ("insert", 2), ("delete", 1)]
-
-
-def test_gateways_of_the_last_release_never_meet_a_capped_collection() -> None:
-    shop = Shop()
-    shop.memory.is_upgraded = False
-    with pytest.raises(DocumentError, match="zkv upgrade finish"):
-        shop.run(shop.client.create_collection(USERS, {"capped": True, "size": 100}))

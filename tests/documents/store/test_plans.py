@@ -13,6 +13,7 @@ from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter, compile_sort
 from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Index
 
 LONG = ["z" * 2_500 + end for end in "dacb"]
 KEYS = [{"a": 1, "c": 1}, {"b": 1, "c": 1}, {"d": -1, "c": 1, "_id": 1}, {"c": -1}, {"b": 1, "d": 1, "c": -1}]
@@ -64,9 +65,15 @@ def test_an_array_is_sorted_by_an_element_that_the_filter_excludes() -> None:
     assert ids_of(shop.find({"a": 1, "at": {"$gt": 3}}, sort={"at": 1})) == [2, 1]
 
 
-def test_beside_older_gateways_any_field_can_have_an_array() -> None:
+def store_no_array_places(monkeypatch: pytest.MonkeyPatch) -> None:
+    """New indexes are stored as release 0.2.0 has done it."""
+    replace = Index._replace
+    monkeypatch.setattr(Index, "_replace", lambda index, **fields: replace(index, **fields | {"array_places": None}))
+
+
+def test_in_an_old_index_any_field_can_have_an_array(monkeypatch: pytest.MonkeyPatch) -> None:
     shop = Shop()
-    shop.memory.is_upgraded = False
+    store_no_array_places(monkeypatch)
     shop.run(shop.client.create_indexes(USERS, [{"key": {"tags": 1, "at": 1}}]))
     shop.insert({"tags": [1, 2], "at": 1})
     assert "SORT" not in explained(shop, filter={"tags": 1}, sort={"at": 1})[0]
@@ -109,7 +116,8 @@ def test_unions_and_merges_find_what_the_filter_selects(
     monkeypatch.setattr(limits, "FIRST_PAGE_ROWS", 3)
     monkeypatch.setattr(limits, "MERGE_PAGE_ROWS", 1)
     source, shop = random.Random(arrays), Shop()
-    shop.memory.is_upgraded = not is_old
+    if is_old:
+        store_no_array_places(monkeypatch)
     documents = [random_document(source, number, arrays) for number in range(50)]
     shop.run(shop.client.create_collection(USERS, is_sharded=is_sharded))
     shop.insert(*documents[:25])

@@ -157,14 +157,6 @@ def test_a_restored_collection_has_its_root_at_all_versions(shop: Shop) -> None:
     assert kinds([event for _ in range(20) for event in events(shop, stream)]) == [("update", 2)]
 
 
-def test_nothing_is_spread_while_a_gateway_of_the_last_release_can_run(shop: Shop) -> None:
-    shop.memory.is_upgraded = False
-    with pytest.raises(DocumentError, match="zkv upgrade finish"):
-        shop.run(shop.client.shard_collection(USERS, {"mail": 1}))
-    assert not shop.memory.cuts
-    assert not shop.run(shop.client.collection_stats(USERS))["sharded"]
-
-
 def test_a_transaction_does_not_miss_half_of_a_commit_in_a_unique_index() -> None:
     shop = Shop()
     shop.run(shop.client.create_collection(USERS, is_sharded=True))

@@ -125,12 +125,6 @@ def test_views_have_a_greatest_depth(shop: Secured, monkeypatch: pytest.MonkeyPa
     assert shop.run("admin", aggregate("secrets", {"$unionWith": "joining"}))["code"] == Code.ViewDepthLimitExceeded
 
 
-def test_an_upgraded_cluster_has_views_only_after_its_switch(shop: Secured) -> None:
-    shop.memory.is_upgraded = False
-    assert shop.run("admin", {"create": "second", "viewOn": "secrets"})["code"] == Code.IllegalOperation
-    assert shop.ok("admin", {"count": "public"})["n"] == 2
-
-
 def test_a_change_stream_goes_on_after_a_view_has_replaced_a_collection(shop: Secured) -> None:
     shop.insert("shop.c", {"_id": 0})
     cursor = shop.ok("browser", {**aggregate("", {"$changeStream": {}}), "aggregate": 1})["cursor"]["id"]

@@ -72,7 +72,7 @@ class MemoryRows:
         self.expires_at = {}
         self.now_ms = 0
         self.version = 0
-        self.is_upgraded = self.has_protocol_6 = True
+        self.has_protocol_6 = True
         self.events = EventSetting()
         self.quota = Quota("redis-0")
         self.commits = self.loads = self.snapshots = self.listed = 0
@@ -84,9 +84,6 @@ class MemoryRows:
     async def between(self):
         """Tests replace it, to let other clients write."""
         await asyncio.sleep(0)
-
-    async def read_is_upgraded(self):
-        """Tests set `is_upgraded`."""
 
     async def load(self, addresses):
         self.loads += 1

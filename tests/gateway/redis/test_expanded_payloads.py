@@ -10,7 +10,7 @@ from zkv.limits import BATCH_BYTES_MAX
 
 def test_shared_field_counts_for_each_entry(monkeypatch: pytest.MonkeyPatch) -> None:
     entries = BATCH_BYTES_MAX // 10_000
-    monkeypatch.setattr(dump, "collection_of", lambda items, may_index: len(items.lists[0]))
-    assert dump.load_value(stream_with_shared_field(entries, 10_000), 0, may_index=True) == entries
+    monkeypatch.setattr(dump, "collection_of", lambda items: len(items.lists[0]))
+    assert dump.load_value(stream_with_shared_field(entries, 10_000), 0) == entries
     with pytest.raises(RedisError, match=f"the value.*{BATCH_BYTES_MAX}"):
-        dump.load_value(stream_with_shared_field(entries + 1, 10_000), 0, may_index=True)
+        dump.load_value(stream_with_shared_field(entries + 1, 10_000), 0)

@@ -168,30 +168,6 @@ def test_the_pages_of_the_expiry_times_can_be_in_pieces(redis, monkeypatch):
     assert redis("HEXPIRE", "h", 100, *named(["a" * 200, "b" * 200])) == [1, 1]
 
 
-def test_no_field_gets_a_ttl_while_older_gateways_can_exist(redis, rows, loop):
-    redis("HSETEX", "g", "EX", 100, "FIELDS", 1, "a", 1)
-    payload = redis("DUMP", "g")
-    rows.is_upgraded = False
-    assert redis("HSETEX", "h", "KEEPTTL", "FIELDS", 1, "a", 1) == 1
-    stored = rows.rows[HEAD]
-    for command in ("HEXPIRE h 5 FIELDS 1 a", "HGETEX h EX 5 FIELDS 1 a", "HSETEX h EX 5 FIELDS 1 a 2"):
-        assert "zkv upgrade finish" in redis(*command.split())
-    assert b"zkv upgrade finish" in loop.run_until_complete(
-        redis.session.handle([b"RESTORE", b"h", b"0", payload, b"REPLACE"])
-    )
-    assert rows.rows[HEAD] == stored
-    assert stored.value.endswith(b"\x91\x92\x01\x91\x92\xc4\x01a\xc4\x011\xc0")  # one list, as in 0.2.0
-
-
-def test_a_gateway_that_has_just_started_asks_whether_ttls_are_allowed(redis, rows, monkeypatch):
-    async def read_is_upgraded():
-        rows.is_upgraded = True
-
-    rows.is_upgraded = False
-    monkeypatch.setattr(rows, "read_is_upgraded", read_is_upgraded)
-    assert redis("HSETEX", "h", "EX", 5, "FIELDS", 1, "a", 1) == 1
-
-
 @pytest.mark.usefixtures("expired")
 def test_one_event_tells_of_expired_fields(redis, rows):
     rows.events.learn(parse_flags("EA"), inf)

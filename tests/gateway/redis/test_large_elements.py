@@ -142,12 +142,8 @@ def test_a_job_above_the_memory_of_an_execution_is_queued_moved_and_taken(tmp_pa
 @pytest.mark.parametrize(
     "words", [("SADD", "k", JOB), ("ZADD", "k", 1, JOB), ("HSET", "k", JOB, 1)], ids=lambda w: w[0]
 )
-def test_a_large_member_needs_a_tree_and_is_refused_before_its_upload(loop, words):
+def test_a_large_member_is_added_once(loop, words):
     rows = MemoryRows()
-    rows.is_upgraded = False
-    assert "larger than 1000000 bytes" in str(client_of(rows, loop)(*words))
-    assert not rows.large.uploaded_bytes
-    rows.is_upgraded = True
     assert [client_of(rows, loop)(*words) for _ in range(2)] == [1, 0]
 
 

@@ -6,10 +6,12 @@ from itertools import count, product
 import msgspec
 import pytest
 
+from tests.gateway.redis.flat_lists import store_flat_lists
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import SortedSet, new
 from zkv.gateway.redis.model.garbage_pages import Garbage
 from zkv.gateway.redis.model.row_store import RowAddress
+from zkv.gateway.redis.model.tree_writes import PagedList
 from zkv.gateway.redis.protocol import limits
 
 
@@ -129,8 +131,11 @@ def test_a_collection_equals_its_model(redis, remote, rows, loop, monkeypatch, c
     """At first it is stored as release 0.2.0 does."""
     monkeypatch.setattr(limits, "PIECE_BYTES", 100 if seed % 2 else 10_000)
     rng, model, key, depths = random.Random(seed), kind(), "key", []
+    settle = PagedList.settle
+    store_flat_lists(monkeypatch)
     for step in range(100):
-        rows.is_upgraded = 25 <= step < 90
+        if step == 25:
+            monkeypatch.setattr(PagedList, "settle", settle)
         client = rng.choice([redis, remote])
         read, expected = change(rng, client, key, model)
         if step % 5 == 4:
@@ -190,15 +195,6 @@ def test_pending_entries_are_the_same_with_and_without_their_list_by_consumer(re
         depths.append(check_rows(rows, loop, "indexed"))
     assert [len(stored_lists(rows, key)) for key in ("plain", "indexed")] == [2, 3]
     assert max(depths) >= 2
-
-
-def test_a_stream_has_no_third_list_beside_gateways_of_the_last_release(redis, rows, monkeypatch):
-    monkeypatch.setattr(limits, "INDEXED_PENDING_MIN", 1)
-    rows.is_upgraded = False
-    redis("XADD", "stream", 1, "f", "v")
-    redis("XGROUP", "CREATE", "stream", "group", 0)
-    redis("XREADGROUP", "GROUP", "group", "ada", "STREAMS", "stream", ">")
-    assert len(stored_lists(rows, "stream")) == 2
 
 
 def test_the_lag_of_a_group_that_the_last_release_has_counted_from_0_is_corrected(redis):

@@ -171,19 +171,19 @@ def set_scrub(bytes_per_s: int | None, every_s: int | None) -> AdminRequest[None
 
 
 def finish_upgrade() -> AdminRequest[None]:
-    """State that no gateway or document client of release 0.2.0 uses the cluster any more. This cannot be undone."""
+    """Let a coordinator of protocol 5 enable all features. A later one has done that by itself."""
     return AdminRequest(AllowSpreading(0))
 
 
 def spreading(name: str = "") -> AdminRequest[SpreadAnswer]:
-    """Read whether the upgrade is finished, and the sizes of the shards of the table `name`."""
+    """Read whether key groups may be cut, and the sizes of the shards of the table `name`."""
     return AdminRequest(SpreadRequest(0, name))
 
 
 def cut_group(name: str, at: Bytes) -> AdminRequest[None]:
     """Split a shard at the key `at`, even inside a key group. That key group can then be split like other keys.
 
-    The cluster must allow it; see `finish_upgrade`.
+    A coordinator of protocol 5 can refuse it; see `finish_upgrade`.
     """
     return AdminRequest(CutGroup(0, _table_name(name), key_bytes(at)))
 

@@ -23,7 +23,6 @@ from zkv.core.protocol.access_messages import (
     WholePolicyRequest,
 )
 from zkv.core.protocol.coordinator_group import NotLeader
-from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
@@ -37,7 +36,6 @@ from zkv.ids import TableId
 
 _NEEDS: Final[dict[type, features.Feature]] = {  # commands that older coordinators lack
     SetLeaderZone: features.LEADER_ZONES,
-    ForceDrop: features.FORCED_DROPS,
     SetElectionTime: features.ELECTION_TIME,
     SetScrub: features.SCRUB_SETTINGS,
     StageTable: features.STAGED_TABLES,

@@ -137,9 +137,8 @@ class Coordinator:
             gauges=self.figures,
         )
         self.driver.search.is_over = new_cluster
-        self.driver.requests.set_protocols(
-            lambda: stated_protocols(self.state, self.driver.liveness.connections, self.peers.known, me)
-        )
+        protocol = self.driver.requests.cluster_protocol
+        protocol.stated = lambda: stated_protocols(self.state, self.driver.liveness.connections, self.peers.known, me)
         self._gauges = gauges
         self._me = me
         self._incarnation = incarnation

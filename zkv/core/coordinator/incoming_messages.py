@@ -25,12 +25,11 @@ ChangeMessage = (
     | SetScrub
     | SetElectionTime
     | RecordBackup
-    | AllowSpreading
     | RenewStaging
     | SwitchTables
 )
 PendingMessage = TableMessage | ForceDrop | ChangeMessage | PolicyChange | MoveReplica | MoveLeadership | SetQuota
-AdminMessage = PendingMessage | m.PlanRequest | m.RecoverShard
+AdminMessage = PendingMessage | m.PlanRequest | m.RecoverShard | AllowSpreading
 NodeStatistics = m.ShardStatsReport | m.UnreachablePeers | UseReport | CpuReport | SpeedReport
 NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | ClosedShards | NodeStatistics
 RecoveryMessage = m.MapAnswer | m.RecoverMap | PolicyAnswer | KnownQuotas

@@ -58,9 +58,10 @@ from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.leaders import SpeedReport
 from zkv.core.protocol.quotas import KnownQuotas, QuotaAnswer, QuotaRequest, UseReport
-from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
+from zkv.core.protocol.spreading import AllowSpreading, SpreadAnswer, SpreadRequest
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
+from zkv.core.shard.recovery import COUNTER_STEP
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.ids import NodeId
 
@@ -387,7 +388,7 @@ class PlacementDriver:
                 self._outbox.append((source, QuotaAnswer(message.id, self.table_sizes.quotas())))
             case SpreadRequest():
                 sizes = self.split_scheduler.sizes_of(message.name, self.state)
-                self._outbox.append((source, SpreadAnswer(message.id, self.state.is_upgraded, sizes)))
+                self._outbox.append((source, SpreadAnswer(message.id, True, sizes)))
             case UseReport() | ClosedShards() if not self.liveness.is_registered(source):
                 pass  # these lead to deletions, and the shards of another cluster have the same ids; nodes repeat them
             case UseReport():
@@ -445,6 +446,8 @@ class PlacementDriver:
         match message:
             case m.RecoverShard():
                 self._outbox += recovery_messages(source, message, self.state.map, self.liveness.connections)
+            case AllowSpreading():
+                reply = m.AdminOk(message.id, self.state.map.version)
             case m.PlanRequest():
                 self._outbox += self._plans.submit(source, message.id, partial(self._plan, message))
             case _:
@@ -504,9 +507,7 @@ class PlacementDriver:
         self.merge_timeouts.apply_to(changeset, self.liveness.now_ms)
         self.requests.nodes.apply_to(changeset)
         eligibility = self._eligibility(changeset)
-        update_creating_shards(
-            changeset, self.state.map, eligibility, self.reports.has, self.first_versions.lost_versions()
-        )
+        update_creating_shards(changeset, self.state.map, eligibility, self.reports.has, COUNTER_STEP)
         self.replica_scheduler.schedule(changeset, eligibility)
         self.requests.users.apply_to(changeset)
         self.requests.moves.apply_to(changeset)
@@ -523,7 +524,7 @@ class PlacementDriver:
         self.requests.leader_zones.apply_to(changeset)
         self.requests.gathering.apply_to(changeset)
         self.requests.node_settings.apply_to(changeset)
-        self.requests.upgrade.apply_to(changeset)
+        changeset.allow_spreading()
         self.requests.backups.apply_to(changeset)
         return changeset.command()
 
@@ -548,7 +549,7 @@ class PlacementDriver:
         is_merge_due = self.merge_scheduler.check(state, self.split_scheduler.latest, now_ms)
         if self.replica_scheduler.update_nodes(state.map.nodes, state.map.tuning.grace_ms) or is_merge_due:
             return True
-        if self.requests or self.first_versions.can_begin or self._current_addresses() != self.state.coordinators:
+        if self.requests or self._current_addresses() != self.state.coordinators:
             return True
         if self.requests.switches.has_expired(now_ms):
             return True

@@ -101,7 +101,7 @@ def coordinator_stats(
         structs.asdict(shard_map.tuning)
         | state.thresholds._asdict()
         | {"scrub_bytes_per_s": scrub.bytes_per_s, "scrub_every_s": scrub.every_s, "election_ms": state.election_ms}
-        | {"gathers": state.gathers, "spreads": state.is_upgraded, "early_split_bytes": state.early_size}
+        | {"gathers": state.gathers, "spreads": True, "early_split_bytes": state.early_size}
     )
     return {
         "role": "coordinator",

@@ -162,7 +162,6 @@ class Node:
             self.host,
             self.identity.node,
             lambda: self.follower.map,
-            self.links.protocol_of,
             self.snapshot_streams.pace,
             self.service.clocks,
         )

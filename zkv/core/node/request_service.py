@@ -124,7 +124,7 @@ class RequestService:
         self.disk_full = False
         self.forwards: dict[NodeId, dict[bytes, list[Group]]] = {}
         self.read_views = ReadViews(host, me, pending.answer, lambda: self.disk_full)
-        self.clocks = ShardClocks(host, pending.answer, self.read_views, protocol_of)
+        self.clocks = ShardClocks(host, pending.answer, self.read_views)
         self.grants = GrantService(host, pending, self.clocks, self._resume)
         self.reads = ReadService(host, pending, self.clocks, self.grants, follower)
         self.bulk = BulkWrites(host, self.grants, self._serve, pending.answer)

@@ -9,21 +9,19 @@ from collections.abc import Callable, Container
 from typing import NamedTuple
 
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
-from zkv.core.node.expiry.due_rows import LOCKED_MS
 from zkv.core.node.expiry.expiry_search import ExpirySearch
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.refusals import reject_reason
-from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
 from zkv.core.shard.atomic_batch import AtomicGroup, sets_ttls
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
-from zkv.core.shard.expiry.records import AdvanceClock, Expire, encode
+from zkv.core.shard.expiry.records import Expire, encode
 from zkv.core.shard.expiry.visibility import NEVER_MS
 from zkv.core.shard.request_groups import GroupReply, ReadingGroup, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.ids import NodeId, ShardId
+from zkv.ids import ShardId
 
 _OBSERVE_MS = 1_000  # between two checks of all replicas
 _ADVANCE_MS = 10_000  # a clock moves at least this often, so that a restart loses little time
@@ -68,11 +66,9 @@ class ShardClocks:
         host: MultiRaft[ShardStateMachine],
         reply: Callable[[ReplyRoute, GroupReply], None],
         paused: Container[ShardId],
-        protocol_of: Callable[[NodeId], int],
     ) -> None:
-        """The clocks of `paused` shards do not move. `protocol_of`: the version that another node has stated."""
+        """The clocks of `paused` shards do not move."""
         self.search = ExpirySearch(host)
-        self._protocol_of = protocol_of
         self._setting_ttls: set[ShardId] = set()  # shards with a write of this turn that gives a row a TTL
         self._host = host
         self._reply = reply
@@ -147,19 +143,7 @@ class ShardClocks:
 
     def before_merged_rows(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
         """Propose the present clock before the target of a merge absorbs expiry times. False: it cannot now."""
-        return self.can_store_in_rows(hosted, machine) and self._advance(hosted, machine, must_log=True)
-
-    def can_store_in_rows(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
-        """Whether the shard may get Expire entries, which make it store expiry times in its rows (rule 16).
-
-        A shard whose data comes from release 0.2.0, or that never had a TTL, gets its first one only when the version
-        of each member is known. Until then, AdvanceClock entries expire its stored old records.
-        """
-        members = hosted.replica.membership
-        return machine.expirations.in_rows or all(
-            member.replica == hosted.replica.id or self._protocol_of(member.node) >= OLDEST_PROTOCOL
-            for member in (*members.voters, *members.learners)
-        )
+        return self._advance(hosted, machine, must_log=True)
 
     def awaited(self, hosted: Hosted, machine: ShardStateMachine, key: bytes, expires_at: int, until_ms: int) -> None:
         """Schedule the prompt deletion of a row that a request waits for, if it expires before the wait ends.
@@ -297,8 +281,6 @@ class ShardClocks:
         It also names the rows that are due, so that constant writes do not delay their deletion.
         """
         replica = self._host.activate(hosted)
-        if not self.can_store_in_rows(hosted, machine):
-            return replica.propose(EntryKind.ADVANCE_CLOCK, encode(AdvanceClock(clock_ms)))
         due = self.search.of(hosted, machine)
         keys = due.take(clock_ms)
         entry = replica.propose(EntryKind.EXPIRE, encode(Expire(clock_ms, clock_ms, keys)))
@@ -322,11 +304,8 @@ class ShardClocks:
         """Return the ms until the shard needs an entry that advances its clock; 0 or less: it needs one now."""
         expirations, clock_ms = machine.expirations, self.clock_ms(hosted, machine)
         idle_ms, left_ms = self._host.now_ms - self._readings[hosted.shard].at_ms, NEVER_MS
-        if (old := expirations.old.earliest()) is not None:
-            if self.can_store_in_rows(hosted, machine):
-                return 0  # each entry converts some old records
-            is_locked = old[0] <= expirations.clock_ms  # otherwise the row would be deleted
-            return min(LOCKED_MS - idle_ms if is_locked else old[0] - clock_ms, _ADVANCE_MS - idle_ms)
+        if expirations.old.earliest() is not None:
+            return 0  # each entry converts some old records
         if expirations.is_running:
             early_ms = self._readings[hosted.shard].at_ms % _OBSERVE_MS  # so that idle shards share turns and flushes
             left_ms = min(expirations.highest_ms - clock_ms, _ADVANCE_MS - early_ms - idle_ms)

@@ -10,14 +10,12 @@ from typing import Final
 from zkv import limits
 from zkv.core.multiraft.link_monitor import LinkMonitor
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
-from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.messages import SplitShard
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
-from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.split import encode, split_reject_reason
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.ids import ReplicaId, ShardId
+from zkv.ids import ShardId
 
 SPLIT_WAIT_MS: Final = 250  # then the split is dropped and writes continue; the coordinator sends the command again
 _POSTPONED_MS: Final = 1_500  # the coordinator repeats a command within this time
@@ -96,14 +94,8 @@ class SplitProposer:
             return "the shard takes part in a merge"
         if hosted.machine.uploads.is_divided_by(command.split.at):
             return "the split key lies between a large value and its pieces"
-        reason = split_reject_reason(info, command.split) or self._unsupported(info, hosted.replica.id)
+        reason = split_reject_reason(info, command.split)
         if not reason and hosted.machine.transactions.size > limits.SPLIT_PREPARED_BYTES:
             self._postponed[command.shard] = self._host.now_ms + _POSTPONED_MS
             return "it waits for large transactions"  # their records would be divided in one long turn
         return reason or self._host.activate(hosted).split_reject_reason() or ""
-
-    def _unsupported(self, info: ShardDescriptor, own: ReplicaId) -> str:
-        for voter in info.membership.voters:
-            if voter.replica != own and self._links.protocol_of(voter.node) < OLDEST_PROTOCOL:
-                return f"{voter.node} has not reported support for splits"
-        return ""

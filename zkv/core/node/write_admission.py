@@ -16,14 +16,12 @@ from zkv.core.shard.atomic_batch import (
     ExtendTtl,
     PartGroup,
 )
-from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import ALL, MAJORITY, WriteGroup, invalid_write_level
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.garbage_scan import ScanGarbage
-from zkv.core.shard.grants.reservations import CompareAgeClock, RenewReservation, ReservationRequest
-from zkv.core.shard.key_reads import WithoutValues
+from zkv.core.shard.grants.reservations import CompareAgeClock, RenewReservation
 from zkv.core.shard.optional_operations import in_plain_form
-from zkv.core.shard.read_views.messages import PinChangesAndClock, ReadPinned, ScanPinned
+from zkv.core.shard.read_views.messages import ReadPinned, ScanPinned
 from zkv.core.shard.read_views.spares import SpareGroup
 from zkv.core.shard.request_groups import Group, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -91,19 +89,14 @@ def locks_reject_reason(
 
 
 def unsupported_reason(group: Group, descriptor: ShardDescriptor, me: NodeId, protocol_of: ProtocolOf) -> str:
-    """Return why atomic batches or a changefeed read must wait for a member's protocol version (rule 16).
-
-    Return "" if all other members have stated a supported one, and for all other request groups.
-    """
-    if not isinstance(group, AtomicGroup | ReadChanges):
+    """Return why a member's protocol version does not allow these atomic batches (rule 16), or an empty text."""
+    if not isinstance(group, AtomicGroup):
         return ""
     for member in (*descriptor.membership.voters, *descriptor.membership.learners):
         if member.node == me or protocol_of(member.node) >= features.FIRST_BYTE_CHECKS.since:
             continue
-        if protocol_of(member.node) < OLDEST_PROTOCOL:
-            return features.not_stated(member.node)
-        if isinstance(group, AtomicGroup) and CheckFirstByte in map(type, group.operations):
-            return f"{features.FIRST_BYTE_CHECKS.text} needs protocol 6: upgrade {member.node}"
+        if CheckFirstByte in map(type, group.operations):
+            return f"{features.FIRST_BYTE_CHECKS.text} needs protocol 6: start or upgrade {member.node}"
     return ""
 
 
@@ -113,26 +106,22 @@ def protocol_needed(group: Group) -> int:
         return features.SPARE_PINS.since
     if isinstance(group, ReadPinned | ScanPinned):
         return features.DIRECT_READS.since
-    if type(group) is PinChangesAndClock:
-        return features.POINT_CLOCKS.since
     if type(group) is CompareAgeClock:
         return features.AGE_CLOCKS.since
-    if isinstance(group, ReservationRequest):
-        return (features.RENEWED_RESERVATIONS if type(group) is RenewReservation else features.RESERVATIONS).since
+    if type(group) is RenewReservation:
+        return features.RENEWED_RESERVATIONS.since
     if type(group) is WaitInLine:
         return features.LINES.since
     if type(group) is ScanGarbage:
         return features.GARBAGE_SCANS.since
-    return features.KEYS_ONLY.since if isinstance(group, WithoutValues) else OLDEST_PROTOCOL
+    return OLDEST_PROTOCOL
 
 
 def understood_by(protocol: int, group: Group) -> Group:
     """Return an earlier form of the request group if a node of this protocol needs one. 0: it has stated none."""
     if isinstance(group, AtomicGroup) and protocol < features.OPTIONAL_OPERATIONS.since:
         return in_plain_form(group)
-    if type(group) is PinChangesAndClock and 0 < protocol < protocol_needed(group):
-        return group.without_clock()
-    if isinstance(group, WithoutValues) and 0 < protocol < protocol_needed(group):
+    if type(group) is ScanGarbage and 0 < protocol < protocol_needed(group):
         return group.with_values()
     if type(group) is WaitInLine and 0 < protocol < protocol_needed(group):
         return group.without_line()

@@ -1,4 +1,4 @@
-"""Messages about spreading: key groups that are cut, and stored forms that release 0.2.0 cannot use. Protocol 4."""
+"""Messages about spreading: key groups that are cut."""
 
 from zkv.core.message import Message
 from zkv.core.protocol.messages import SplitTable
@@ -6,16 +6,13 @@ from zkv.ids import ShardId
 
 
 class AllowSpreading(Message, tag=180, frozen=True, gc=False):
-    """Client to coordinator: mark the upgrade as finished, which enables `features.ENABLED_BY_FINISH`.
-
-    The sender states that no gateway or document client of release 0.2.0 uses the cluster any more.
-    """
+    """Client to coordinator: set `SpreadAnswer.is_on`. A coordinator of this release only confirms it."""
 
     id: int
 
 
 class SpreadRequest(Message, tag=181, frozen=True, gc=False):
-    """Client to coordinator: ask whether the upgrade is finished, and for the shard sizes of the table `name`.
+    """Client to coordinator: ask whether key groups may be cut, and for the shard sizes of the table `name`.
 
     With an empty `name`, the SpreadAnswer has no sizes.
     """
@@ -36,9 +33,9 @@ class ShardSize(Message, frozen=True, gc=False):
 
 
 class SpreadAnswer(Message, tag=182, frozen=True, gc=False):
-    """Reply to SpreadRequest. `is_on` says that the upgrade is finished, so that key groups may be cut.
+    """Reply to SpreadRequest. `is_on` says that key groups may be cut.
 
-    It never becomes False again. `shards` has the table's shards whose leader has reported a size.
+    Only protocol 5 can say False. `shards` has the table's shards whose leader has reported a size.
     """
 
     id: int

@@ -1,9 +1,6 @@
 """The requests for the keys of a Redis database without their values. Protocol version 5."""
 
-from msgspec.structs import astuple
-
 from zkv.core.shard.commands import Count
-from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.large_values.read_groups import ReadHeaders, ScanHeaders
 
 
@@ -12,25 +9,14 @@ class ScanKeys(ScanHeaders, tag=44, frozen=True, gc=False):
 
     Once the page has `enough` rows, it ends with the first row of a further hash slot; 0: it is as long as `limit`.
 
-    An older node gets an ordinary scan in its place. So the client must also accept other rows, and whole values.
+    A node of unknown version gets an ordinary scan. So the client must also accept other rows, and whole values.
     """
 
     enough: Count = 0
-
-    def with_values(self) -> ScanHeaders:
-        """The same scan for a node of protocol 4."""
-        return ScanHeaders(*astuple(self)[:-1])
 
 
 class ReadKeys(ReadHeaders, tag=45, frozen=True, gc=False):
     """As ReadHeaders, but the metadata row of a string ends after its type and its time of expiry.
 
-    An older node gets an ordinary read in its place. So the client must also accept whole strings.
+    A node of unknown version gets an ordinary read in its place. So the client must also accept whole strings.
     """
-
-    def with_values(self) -> ReadHeaders:
-        """The same read for a node of protocol 4."""
-        return ReadHeaders(*astuple(self))
-
-
-WithoutValues = ScanKeys | ReadKeys | ScanGarbage

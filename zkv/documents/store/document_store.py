@@ -390,7 +390,7 @@ class DocumentStore:
         """Ask the coordinator for the first cut of each bucket that has outgrown its shard.
 
         Capped collections are skipped. A collection without bucket roots gets them first.
-        If the cluster's upgrade is not finished, or that collection has lost its name, it is skipped too.
+        If the coordinator allows no cuts, or that collection has lost its name, it is skipped too.
         """
         yield from cut_requests.cut_oversized(self._state)
 

@@ -8,7 +8,7 @@ from random import Random
 from typing import Final
 
 from zkv.lab.checkers.cleared_list import Span
-from zkv.lab.loads.driver import Driver, ErrorReply, RedisConnection, Unanswered
+from zkv.lab.loads.driver import Driver, RedisConnection, Unanswered
 from zkv.lab.loads.load import PATIENT_S, Scale, Step
 from zkv.lab.loads.redis_load import RedisLoad, success_of
 
@@ -47,8 +47,6 @@ class Events(RedisLoad):
     async def _write(self) -> None:
         if not self._is_set:
             [reply] = await self.pipeline([("CONFIG", "SET", "notify-keyspace-events", "Klx")])
-            if isinstance(reply, ErrorReply) and "zkv upgrade finish" in reply.text:
-                raise Unanswered(reply.text, "none")
             self._is_set = success_of(reply, "CONFIG SET") is not None
         key = self.unique()
         write = self._writes[key] = Span(self.driver.now_ns())

@@ -2,18 +2,14 @@
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import suppress
 from random import Random
-from typing import Any, Final
+from typing import Final
 
-from zkv.core.client import admin
-from zkv.errors import ZkvError
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.features_after_upgrade import NO_FIELD_TTLS
 from zkv.gateway.redis.model.tables import table_name
-from zkv.lab.loads.driver import Driver, ErrorReply, Unanswered
+from zkv.lab.loads.driver import Driver, Unanswered
 from zkv.lab.loads.load import Scale, Step, expect, persist
-from zkv.lab.loads.redis_load import RedisLoad, success_of
+from zkv.lab.loads.redis_load import RedisLoad
 
 _FIELDS: Final = [f"field:{number}" for number in range(40)]
 _TTL_MS: Final = 200
@@ -54,19 +50,6 @@ class Fields(RedisLoad):
         except Unanswered:
             self._begin()
             raise
-
-    async def call(self, *words: str | int) -> Any:
-        """Send a command that must not fail, and return its reply.
-
-        A recovery of the shard map can switch TTLs of fields off again. If the reply says so, this method finishes the
-        cluster's upgrade, as the error advises, and raises Unanswered.
-        """
-        reply = (await self.pipeline([words]))[0]
-        if isinstance(reply, ErrorReply) and reply.text.endswith(NO_FIELD_TTLS):
-            with suppress(ZkvError):
-                await self.driver.client.ask(admin.finish_upgrade())
-            raise Unanswered(reply.text, "none")
-        return success_of(reply, words)
 
     def _some(self) -> list[str]:
         return self.rng.sample(_FIELDS, self.rng.choice((1, 5, 25, len(_FIELDS))))

@@ -50,7 +50,7 @@ class Copier:
 
     def note_unsupported(self, records: Iterable[Record]) -> None:
         """Remember the unsupported keys among these records for `report_unsupported`."""
-        for database, key, content, _ in map(self._target.checked, records):
+        for database, key, content, _ in records:
             if isinstance(content, str) and (name := hash((database, key))) not in self._seen:
                 self._seen.add(name)
                 self._counts[content] += 1
@@ -75,7 +75,6 @@ class Copier:
         A record without content deletes its key, and is not counted. With `deletes_unsupported`, an older copy of a key
         that is now unsupported is deleted too.
         """
-        records = [*map(self._target.checked, records)]
         refused = [one for one in records if isinstance(one.content, str)]
         storable = [one for one in records if not isinstance(one.content, str) and has_place(one.database, one.key)]
         refused += self._target.write(storable)
@@ -108,7 +107,7 @@ class Copier:
         report, skips = self._run.report, self._run.options.skips_unsupported
         copies = self._target.read(database, [one.key for one in records if has_place(database, one.key)])
         by_key, now_ms = {one.key: one for one in copies}, r.now_ms()
-        for record in map(self._target.checked, records):
+        for record in records:
             copy = by_key.get(record.key) or record._replace(content=None)
             if not isinstance(record.content, str):
                 found = difference(record, copy, now_ms, inexact_ms)

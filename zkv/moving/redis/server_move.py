@@ -67,12 +67,10 @@ class ServerMove:
         """
         sizes = self._source.sizes()
         self._run.report.total = sum(sizes.values())
-        refuses_hashes = not self._target.allows_field_ttls and self._source.has_field_ttls()
-        plain = _PLAIN_TYPES[:-1] if refuses_hashes else _PLAIN_TYPES
         for database in sizes:
             for keys in self._source.keys(database):
                 typed = zip(keys, self._source.types(database, keys), strict=True)
-                doubtful = [key for key, kind in typed if kind not in plain or not has_place(database, key)]
+                doubtful = [key for key, kind in typed if kind not in _PLAIN_TYPES or not has_place(database, key)]
                 for dumps in self._dumps(database, doubtful):
                     self._copier.note_unsupported([_record(database, one) for one in dumps])
         self._copier.report_unsupported()

@@ -21,7 +21,6 @@ _REDIRECTIONS_MAX: Final = 8
 _ROUND_S: Final = 0.1  # between two questions for changes, at least
 _SILENT_S: Final = 1.0  # a shorter wait for a replica is not mentioned
 _DATABASE: Final = re.compile(r"^db(\d+):keys=(\d+)", re.MULTILINE)
-_FIELD_TTLS: Final = re.compile(r"(subexpiry|keys_with_volatile_items)=[1-9]")
 _FIELD: Final = re.compile(r"^(\w+):(\S*)", re.MULTILINE)
 
 
@@ -174,10 +173,6 @@ class Source:
         for address in self._primaries:
             sizes += {int(one): int(keys) for one, keys in _DATABASE.findall(self._info(address, "keyspace"))}
         return {one: keys for one, keys in sorted(sizes.items()) if self.only_database in (None, one)}
-
-    def has_field_ttls(self) -> bool:
-        """Whether a field of some hash has a TTL."""
-        return any(_FIELD_TTLS.search(self._info(address, "keyspace")) for address in self._primaries)
 
     def functions(self) -> list[bytes]:
         """Return the FUNCTION DUMP payload of each primary, or an empty list for Redis 6 and earlier."""

@@ -12,7 +12,6 @@ import hiredis
 
 from zkv.client.aio import AsyncClient, connect_async
 from zkv.client.client import Client
-from zkv.core.client import admin
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.errors import NotPossible, Overloaded, Timeout, Unavailable
@@ -24,12 +23,11 @@ from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import HashValue, ListValue, StreamValue, Value
 from zkv.gateway.redis.model.dump import load_functions
-from zkv.gateway.redis.model.features_after_upgrade import NO_FIELD_TTLS
 from zkv.gateway.redis.model.keys import Keys
 from zkv.gateway.redis.model.large_elements import with_large_elements
 from zkv.gateway.redis.model.large_strings import stored_string
 from zkv.gateway.redis.model.pages import item_bytes
-from zkv.gateway.redis.model.rdb.contents import Content, Items, collection_of, has_field_ttls, stored_lists
+from zkv.gateway.redis.model.rdb.contents import Content, Items, collection_of, stored_lists
 from zkv.gateway.redis.model.rdb.files import Record
 from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
 from zkv.gateway.redis.model.row_store import Placed, RowAddress, Versions
@@ -90,7 +88,6 @@ class Target:
         self._loop = asyncio.new_event_loop()
         self._async: AsyncClient = self._wait(connect_async(address, timeout_s=timeout_s))
         self._rows = ClusterRows(self._async) if state is None else _LockedRows(self._async, state)
-        self._rows.is_upgraded = client.ask(admin.spreading()).result().is_on
         self._sweeper = Sweeper(self._async, self._rows)
         self._server = RedisServer(self._rows, 0, Channels(), new_worker=WorkerProcess)
         self._session = self._server.new_session(Wire(lambda _: None, lambda: True, lambda: None, "import"))
@@ -125,16 +122,6 @@ class Target:
                 if self._loop.time() > until_s:
                     raise
             await asyncio.sleep(_PAUSE_S)
-
-    @property
-    def allows_field_ttls(self) -> bool:
-        """Whether fields may have TTLs, which needs a cluster without gateways of release 0.2.0."""
-        return self._rows.is_upgraded
-
-    def checked(self, record: Record) -> Record:
-        """Return the record. If it has field TTLs and the cluster allows none, a refusal text replaces its content."""
-        is_refused = not self.allows_field_ttls and has_field_ttls(record.content)
-        return record._replace(content=NO_FIELD_TTLS) if is_refused else record
 
     def read(self, database: int, keys: Sequence[bytes]) -> list[Record]:
         """Read whole keys from zkv, and return a Record for each. That of an absent key has no content."""
@@ -241,7 +228,7 @@ class Target:
         commit = partial(self._commit, [(database, unfinished.key), (database, key)])
         await commit(partial(_replace_all, [unfinished]))
         try:
-            for part, items in enumerate(stored_lists(content, may_index=self._rows.is_upgraded)):
+            for part, items in enumerate(stored_lists(content)):
                 start = 0
                 for some, _ in _groups(items, item_bytes, len(items)):
                     await commit(partial(_append, unfinished, content, part, start, some))
@@ -303,7 +290,7 @@ async def _pieces(string: bytes) -> AsyncIterator[bytes]:
 def _replace_all(records: Sequence[Record], working_set: WorkingSet) -> None:
     for record in records:
         content = cast(Content | None, record.content)
-        value = collection_of(content, may_index=working_set.is_upgraded) if isinstance(content, Items) else content
+        value = collection_of(content) if isinstance(content, Items) else content
         _replace(working_set, record, value)
 
 

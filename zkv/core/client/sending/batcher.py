@@ -215,7 +215,7 @@ class Batcher:
             attempt.cached_read = self._holder.read(lease, info.range_version, attempt.id, budget_ms, keys)
             if attempt.cached_read is not None:
                 return attempt.cached_read
-        if level == ONLY_KEYS and protocol >= features.KEYS_ONLY.since:
+        if level == ONLY_KEYS and protocol >= OLDEST_PROTOCOL:
             return ReadKeys(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
         kind_of_read = GetWithTtl if level & WITH_TTL else ReadGroup
         return kind_of_read(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
@@ -256,7 +256,7 @@ class Batcher:
         low, high = bounds(window, partitioner)
         head = (attempt.id, info.shard, info.range_version, budget_ms, stale)
         rows = (low, high, window.prefix, rows_asked(window, partitioner), window.reverse)
-        if window.only_keys and self._endpoints.by_address[attempt.address].protocol >= features.KEYS_ONLY.since:
+        if window.only_keys and self._endpoints.by_address[attempt.address].protocol >= OLDEST_PROTOCOL:
             return ScanKeys(*head, *rows, window.enough)
         if (
             window.garbage_at_ms

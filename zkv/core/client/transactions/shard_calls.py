@@ -20,7 +20,6 @@ from zkv.core.shard.read_views.messages import (
     ONLY_PAGES,
     DirectRead,
     PauseWrites,
-    PinChangesAndClock,
     PinnedGroup,
     ReadPinned,
     ScanPinned,
@@ -186,8 +185,6 @@ class ShardCalls:
         if isinstance(group, DirectRead) and protocol < features.DIRECT_READS.since:
             self._end(call, ONLY_PAGES)
             return
-        if isinstance(group, PinChangesAndClock) and protocol < features.POINT_CLOCKS.since:
-            group = group.without_clock()
         if call.lost:
             call.detail = f"no reply from {target.address}"
         self._sent[number] = call

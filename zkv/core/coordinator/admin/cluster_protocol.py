@@ -7,16 +7,15 @@ process never goes back, because the older release refuses its data directory.
 
 from collections.abc import Callable, Collection, Mapping
 
-from zkv.core.coordinator.admin.stated_protocols import of_coordinators
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.protocol import features, versions
+from zkv.core.protocol import versions
 from zkv.ids import NodeId
 
 
 class ClusterProtocol:
-    """Records in `CoordinatorState.protocol` the oldest protocol of all nodes and coordinators, from protocol 5 on.
+    """Records in `CoordinatorState.protocol` the oldest protocol of all nodes and coordinators.
 
     `stated` returns the protocol of each process, see `stated_protocols`.
     """
@@ -44,11 +43,11 @@ class ClusterProtocol:
 
         One that has stated none gets the protocol that is recorded for the whole cluster, or 0 if none is recorded.
         """
-        return {name: stated or self._state.protocol for name, stated in of_coordinators(self.stated()).items()}
+        stated = self.stated()
+        return {name: stated[name] or self._state.protocol for name in stated if name.startswith("coordinator ")}
 
     def _wanted(self, nodes: Collection[NodeId]) -> int:
-        if not nodes or any(protocol < features.CLUSTER_PROTOCOL.since for protocol in self.of_coordinators().values()):
+        if not nodes or not all(self.of_coordinators().values()):
             return self._state.protocol
         oldest = min([self._liveness.protocol_of(node, self._state.protocol) for node in nodes])
-        oldest = min([oldest, versions.PROTOCOL_VERSION, *self.of_coordinators().values()])
-        return oldest if oldest >= features.CLUSTER_PROTOCOL.since else 0
+        return min([oldest, versions.PROTOCOL_VERSION, *self.of_coordinators().values()])

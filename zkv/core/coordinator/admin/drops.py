@@ -16,7 +16,6 @@ from zkv.core.coordinator.operators.closing import TableClosings
 from zkv.core.coordinator.operators.drop import TableDrops
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import DROPPED_SETTINGS_MAX, CoordinatorState
-from zkv.core.protocol import features
 from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.messages import AdminError, AdminOk, DropTable, DropTableById
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE, EFFECT_UNKNOWN
@@ -81,14 +80,8 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
         return {name: reason for name, reason in reasons.items() if reason}
 
     def _begin(self, changeset: Changeset, table: TableId) -> None:
-        """Begin to close the table's shards. Do nothing yet while the protocol of a coordinator is unknown.
-
-        A coordinator of protocol 4 could not read that step, so beside one the drop begins with the deletion.
-        """
-        protocols = self._protocol.of_coordinators().values()
-        if any(0 < protocol < features.CLOSED_SHARDS.since for protocol in protocols):
-            self._begin_deletion(changeset, table)
-        elif all(protocols):
+        """Begin to close the table's shards. Do nothing yet while the protocol of a coordinator is unknown."""
+        if all(self._protocol.of_coordinators().values()):
             changeset.close_table(table)
 
     def _begin_deletion(self, changeset: Changeset, table: TableId) -> None:
@@ -169,7 +162,7 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
         """
         protocols = self._protocol.of_coordinators()
         unknown = sorted(name for name, protocol in protocols.items() if not protocol)
-        if unknown and not any(0 < protocol < features.CLOSED_SHARDS.since for protocol in protocols.values()):
+        if unknown:
             what = f"table {table.name} cannot be dropped while the version of {', '.join(unknown)} is unknown"
             effect = EFFECT_UNKNOWN if pending.plan else EFFECT_NONE
             return AdminError(pending.request.id, "Unavailable", f"{what}: start or remove it first", effect)

@@ -1,23 +1,21 @@
 """Chooses the first row version of a new table: above all versions of earlier tables with its name (rule 37).
 
 The replicated state has one number, the version floor: no dropped table has given a version above it. It exists from
-the moment at which all coordinators have stated a protocol that can read it. A shard begins to count at the range
-version that it is created with, so all its replicas agree on the first version, also after a recovery of the map.
+the moment at which the map has a node. A shard begins to count at the range version that it is created with,
+so all its replicas agree on the first version, also after a recovery of the map.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final
 
-from zkv.core.coordinator.admin.stated_protocols import of_coordinators
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.state import DROPPED_SETTINGS_MAX, IDS_PER_RECOVERY, CoordinatorState
-from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.messages import CreateTable, NodeHeartbeat, ReplicaDeleted, VersionedDeletion, VersionedHeartbeat
 from zkv.core.protocol.staging import StageTable
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.recovery import COUNTER_STEP, UNKNOWN_VERSIONS
+from zkv.core.shard.recovery import UNKNOWN_VERSIONS
 from zkv.core.shardmap.messages import NodeInfo
 from zkv.core.staged_names import final_name
 from zkv.ids import NodeId, TableId
@@ -41,13 +39,9 @@ def highest_first_version(shard_map: IndexedMap, name: str, *, besides: int = 0)
 
 
 class FirstVersions:
-    """Keeps the version floor above the row versions of dropped tables, and starts new tables above it.
-
-    `protocols` returns the protocol version of each process, see `stated_protocols`.
-    """
+    """Keeps the version floor above the row versions of dropped tables, and starts new tables above it."""
 
     def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
-        self.protocols: Callable[[], Mapping[str, int]] = dict
         self._state = state
         self._liveness = liveness
         self._reported = 0  # the highest version of a deleted replica
@@ -63,19 +57,12 @@ class FirstVersions:
         if isinstance(message, NodeHeartbeat) and message.node in self._liveness.connections:
             self._has_reported.add(message.node)
 
-    @property
-    def can_begin(self) -> bool:
-        """Whether the state has no version floor yet, and all coordinators could read one."""
-        if self._state.version_floor is not None:
-            return False
-        return all(protocol >= OLDEST_PROTOCOL for protocol in of_coordinators(self.protocols()).values())
-
     def begin(self, changeset: Changeset) -> None:
-        """Add the version floor to a state without one, if possible. Versions of earlier drops are unknown.
+        """Add the version floor to a state without one, once it has a node. Versions of earlier drops are unknown.
 
         The floor of a lost map may have skipped versions too, so each recovery begins far above the one before.
         """
-        if self.can_begin and changeset.nodes():
+        if changeset.version_floor is None and changeset.nodes():
             had_drops = self._was_recovered or bool(self._state.dropped_tables())
             lost_floor = self._state.counters.table // IDS_PER_RECOVERY * _VERSIONS_PER_ID_BLOCK
             changeset.put_version_floor(max(self._reported, lost_floor) + UNKNOWN_VERSIONS if had_drops else 0)
@@ -108,10 +95,6 @@ class FirstVersions:
             others = highest_first_version(self._state.map, final_name(request.name))
             return max(highest, others, request.highest_version) + STAGING_GAP
         return highest + 1
-
-    def lost_versions(self) -> int:
-        """How many versions to skip for a shard that is lost during its creation. 0: the state has no floor yet."""
-        return COUNTER_STEP if self._state.version_floor is not None else 0
 
     @property
     def _was_recovered(self) -> bool:

@@ -1,10 +1,9 @@
 """Requests to move one replica of a shard, or its leadership, to a named node."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
-from zkv.core.coordinator.admin.stated_protocols import all_support, of_coordinators, unsupported_reason
 from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.schedulers.leaders import LeaderScheduler
 from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler
@@ -18,7 +17,6 @@ from zkv.core.coordinator.schedulers.requested_moves import (
 )
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.protocol import features
 from zkv.core.protocol.messages import AdminError, AdminOk, MoveLeadership, MoveReplica, TransferLeader
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.ids import NodeId
@@ -28,10 +26,7 @@ LEADERSHIP_WAIT_MS: Final = 3_000
 
 
 class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
-    """Pending requests to move one replica of a shard, or its leadership, to a named node.
-
-    A replica move is refused while `protocols` lacks the version of a coordinator, see `features.MOVES`.
-    """
+    """Pending requests to move one replica of a shard, or its leadership, to a named node."""
 
     limit = 100
     kind = "move requests"
@@ -47,13 +42,12 @@ class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
         self._replica_scheduler = replica_scheduler
         self._leader_scheduler = leader_scheduler
         self._eligibility = eligibility
-        self.protocols: Callable[[], Mapping[str, int]] = dict  # by process, see `stated_protocols`
 
     def apply_to(self, changeset: Changeset) -> None:
         """Plan the requested replica moves that are possible, and pin their shards against balancing."""
         for pending in self._pending.values():
             request = pending.request
-            if not isinstance(request, MoveReplica) or not self._is_supported():
+            if not isinstance(request, MoveReplica):
                 continue
             if is_planned(changeset, request) or move_reject_reason(self._eligibility(changeset), request):
                 continue
@@ -73,15 +67,12 @@ class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
             if isinstance(request, MoveLeadership) and leader is not None and target is not None and leader != target:
                 yield leader.node, TransferLeader(request.shard, target.replica)
 
-    def _is_supported(self) -> bool:
-        return all_support(of_coordinators(self.protocols()), features.MOVES)
-
     def _result(self, pending: PendingRequest[MoveReplica | MoveLeadership], now_ms: int) -> AdminReply | None:
         request, waited_ms = pending.request, now_ms - pending.since_ms
         if self._is_done(request):
             self._pin_leader(request, now_ms)
             return AdminOk(request.id, self._state.map.version)
-        reason = self._reject_reason(request, waited_ms)
+        reason = self._reject_reason(request)
         if reason:
             return AdminError(request.id, "NotPossible", reason, EFFECT_UNKNOWN if pending.plan else EFFECT_NONE)
         if isinstance(request, MoveReplica):
@@ -106,11 +97,8 @@ class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
         leader = info.leader_member() if info is not None else None
         return leader is not None and leader.node == request.target
 
-    def _reject_reason(self, request: MoveReplica | MoveLeadership, waited_ms: int) -> str:
+    def _reject_reason(self, request: MoveReplica | MoveLeadership) -> str:
         eligibility = self._eligibility(Changeset(self._state))
         if isinstance(request, MoveLeadership):
             return leadership_reject_reason(eligibility, request)
-        reason = move_reject_reason(eligibility, request)
-        if reason or self._is_supported():
-            return reason
-        return unsupported_reason(of_coordinators(self.protocols()), waited_ms, features.MOVES)
+        return move_reject_reason(eligibility, request)

@@ -1,15 +1,12 @@
 """Requests that change quotas."""
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection
 
 from msgspec import structs
 
 from zkv import limits
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
-from zkv.core.coordinator.admin.stated_protocols import all_support, of_coordinators, unsupported_reason
 from zkv.core.coordinator.state.changeset import Changeset
-from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.protocol import features
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.protocol.quotas import Quota, SetQuota, WhenFull
 from zkv.core.shard.commands import EFFECT_NONE
@@ -17,14 +14,10 @@ from zkv.core.shardmap.table_layouts import is_redis_database, never_evicted
 
 
 class QuotaRequests(PendingRequests[SetQuota]):
-    """Pending changes of quotas. `protocols`: the protocol version of each process, see `stated_protocols`."""
+    """Pending changes of quotas."""
 
     limit = 100
     kind = "changes of quotas"
-
-    def __init__(self, state: CoordinatorState) -> None:
-        super().__init__(state)
-        self.protocols: Callable[[], Mapping[str, int]] = dict
 
     def apply_to(self, changeset: Changeset, removed: Collection[str]) -> None:
         """Write the quotas of the oldest pending request, if it is allowed, and remove the quotas of dropped tables.
@@ -34,7 +27,7 @@ class QuotaRequests(PendingRequests[SetQuota]):
         """
         quotas = {quota.name: quota for quota in self._state.quotas.tables}
         request = next((pending.request for pending in self._pending.values()), None)
-        if request is not None and self._is_supported() and self._refusal(request) is None:
+        if request is not None and self._refusal(request) is None:
             quotas = self._changed(request)
         before = self._state.map.tables
         kept = [one for one in changeset.tables() if one.table in before] if quotas else []
@@ -55,13 +48,6 @@ class QuotaRequests(PendingRequests[SetQuota]):
                 quotas[name] = quota
         return quotas
 
-    def _is_supported(self) -> bool:
-        """Whether quotas can be stored. The first one needs a version floor, which shows that coordinators read it.
-
-        Each node that can register has quotas, so a node that is down does not matter.
-        """
-        return bool(self._state.quotas.version) or self._state.version_floor is not None
-
     def _refusal(self, request: SetQuota) -> AdminError | None:
         for name in request.names:
             table = self._state.map.table(name)
@@ -81,8 +67,4 @@ class QuotaRequests(PendingRequests[SetQuota]):
             return refusal
         if set(self._changed(request).values()) == set(self._state.quotas.tables):
             return AdminOk(request.id, self._state.map.version)
-        protocols = of_coordinators(self.protocols())
-        if self._is_supported() or all_support(protocols, features.QUOTAS):
-            return None
-        reason = unsupported_reason(protocols, now_ms - pending.since_ms, features.QUOTAS)
-        return AdminError(request.id, "NotPossible", reason, EFFECT_NONE) if reason else None
+        return None

@@ -1,6 +1,6 @@
 """All administrative requests that wait for the committed state, by kind."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any
 
 from zkv.core.coordinator.admin.backups import BackupRequests
@@ -19,7 +19,6 @@ from zkv.core.coordinator.admin.quotas import QuotaRequests
 from zkv.core.coordinator.admin.splits import SplitRequests
 from zkv.core.coordinator.admin.switches import SwitchRequests
 from zkv.core.coordinator.admin.tables import TableRequests
-from zkv.core.coordinator.admin.upgraded_flag import UpgradeRequests
 from zkv.core.coordinator.admin.users import UserRequests
 from zkv.core.coordinator.incoming_messages import PendingMessage
 from zkv.core.coordinator.nodes.liveness import Liveness
@@ -40,7 +39,6 @@ from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import SetQuota
 from zkv.core.protocol.scrubbing import SetScrub
-from zkv.core.protocol.spreading import AllowSpreading
 from zkv.core.protocol.staging import RenewStaging, SwitchTables
 from zkv.core.raft.ready import Rng
 
@@ -74,7 +72,6 @@ class AdminRequests:
         self.leader_zones = LeaderZoneRequests(state)
         self.gathering = GatheringRequests(state)
         self.node_settings = NodeSettingRequests(state)
-        self.upgrade = UpgradeRequests(state)
         self.backups = BackupRequests(state)
         self._all: tuple[PendingRequests[Any], ...] = (
             self.tables,
@@ -90,18 +87,11 @@ class AdminRequests:
             self.leader_zones,
             self.gathering,
             self.node_settings,
-            self.upgrade,
             self.backups,
         )
 
     def __len__(self) -> int:
         return sum(len(requests) for requests in self._all)
-
-    def set_protocols(self, protocols: Callable[[], Mapping[str, int]]) -> None:
-        """Give each kind of request the function that returns the protocol of each process (`stated_protocols`)."""
-        self.tables.first_versions.protocols = self.moves.protocols = protocols
-        self.quotas.protocols = self.gathering.protocols = self.upgrade.protocols = self.backups.protocols = protocols
-        self.users.protocols = self.cluster_protocol.stated = protocols
 
     def submit(self, source: bytes, message: PendingMessage, now_ms: int) -> m.AdminError | None:
         """Keep a request until its reply is due. Return an error if there are too many."""
@@ -128,8 +118,6 @@ class AdminRequests:
                 return self.node_settings.submit(source, message, now_ms)
             case RecordBackup():
                 return self.backups.submit(source, message, now_ms)
-            case AllowSpreading():
-                return self.upgrade.submit(source, message, now_ms)
             case ChangeCoordinators():
                 return self.coordinators.submit(source, message, now_ms)
             case PutUser() | AddPassword() | RetirePassword() | RemoveUser() | ChangeGrant():

@@ -9,7 +9,6 @@ from zkv.core.coordinator.operators.split import plan_split
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.state import CoordinatorState, SplitMergeThresholds
-from zkv.core.protocol import features
 from zkv.core.protocol.messages import AdminError, AdminOk, SetSplitThresholds, SplitTable
 from zkv.core.protocol.spreading import CutGroup
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
@@ -114,7 +113,7 @@ def _reject_reason(state: CoordinatorState, request: SplitTable, table: TableInf
     if is_being_dropped(state, table.table):
         return f"table {table.name} is being dropped"
     if isinstance(request, CutGroup):
-        return "" if state.is_upgraded else features.unfinished_upgrade(features.CUT_KEY_GROUPS)
+        return ""
     return _group_reject_reason(shard_map, table, at)
 
 

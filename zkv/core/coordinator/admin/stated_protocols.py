@@ -9,7 +9,6 @@ from typing import Final
 
 from zkv.core.coordinator.nodes.liveness import NodeConnection
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.protocol import features
 from zkv.core.protocol.coordinator_group import CoordinatorHello
 from zkv.ids import NodeId
 
@@ -25,23 +24,3 @@ def stated_protocols(
         if name != me:
             protocols[f"coordinator {name}"] = others[name].protocol if name in others else 0
     return protocols
-
-
-def of_coordinators(protocols: Mapping[str, int]) -> dict[str, int]:
-    """Return the versions of the coordinators among the `stated_protocols`."""
-    return {name: protocol for name, protocol in protocols.items() if name.startswith("coordinator ")}
-
-
-def all_support(protocols: Mapping[str, int], feature: features.Feature) -> bool:
-    """Whether each of these processes has stated a protocol with the feature."""
-    return all(protocol >= feature.since for protocol in protocols.values())
-
-
-def unsupported_reason(protocols: Mapping[str, int], waited_ms: int, feature: features.Feature) -> str:
-    """Return the refusal of a request for the feature, which names the processes with an unknown version.
-
-    Empty: the request has waited for less than STATED_MS, and goes on waiting. The caller has checked that
-    `all_support` is False.
-    """
-    unknown = sorted(name for name, protocol in protocols.items() if not protocol)
-    return features.unknown_version(feature, unknown) if waited_ms >= STATED_MS else ""

@@ -1,6 +1,6 @@
 """Requests to change users, roles and grants."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
@@ -8,10 +8,8 @@ import msgspec
 from zkv.core.access.changes import excess, find_user, grants_of, put_grant, put_user, remove_grant, remove_user
 from zkv.core.access.rules import AccessPolicy, Grant, TwoPasswords, User
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
-from zkv.core.coordinator.admin.stated_protocols import all_support, unsupported_reason
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.protocol import features
 from zkv.core.protocol.access_messages import (
     AddPassword,
     ChangeGrant,
@@ -37,7 +35,6 @@ class UserRequests(PendingRequests[PolicyChange]):
     """Pending changes of the access policy. `has_keys`: all connections of this cluster have proved a key.
 
     The reply to a change follows when all connected nodes have adopted it, or after PUBLISH_MS.
-    `protocols`: the protocol version of each process, see `stated_protocols`.
     """
 
     limit = 100
@@ -47,7 +44,6 @@ class UserRequests(PendingRequests[PolicyChange]):
         super().__init__(state)
         self.has_keys = False
         self.is_published: Callable[[int], bool] = lambda version: True
-        self.protocols: Callable[[], Mapping[str, int]] = dict
         self._rng = rng
 
     def apply_to(self, changeset: Changeset) -> None:
@@ -57,7 +53,7 @@ class UserRequests(PendingRequests[PolicyChange]):
         """
         for pending in self._pending.values():
             policy = changeset.access
-            if self._reject_reason(policy, pending.request) or not self._is_supported(pending.request):
+            if self._reject_reason(policy, pending.request):
                 continue
             changed = changed_policy(policy, pending.request)
             if changed != policy and not excess(changed):
@@ -76,22 +72,9 @@ class UserRequests(PendingRequests[PolicyChange]):
             reason = excess(changed)
         if reason:
             return AdminError(request.id, "InvalidRequest", reason, EFFECT_NONE)
-        if not self._is_supported(request):
-            reason = unsupported_reason(self.protocols(), waited_ms, features.TWO_PASSWORDS)
-            return AdminError(request.id, "NotPossible", reason, EFFECT_NONE) if reason else None
         if waited_ms >= WAIT_MS:
             return AdminError(request.id, "Timeout", "the change is not committed yet", EFFECT_UNKNOWN)
         return None
-
-    def _is_supported(self, request: PolicyChange) -> bool:
-        """Whether the cluster can store the change. Only a second password may have to wait.
-
-        It needs a version floor in the state, and each process must have stated a protocol with that feature.
-        """
-        if not isinstance(request, AddPassword):
-            return True
-        are_new = all_support(self.protocols(), features.TWO_PASSWORDS)
-        return are_new and self._state.version_floor is not None
 
     def _reject_reason(self, policy: AccessPolicy, request: PolicyChange) -> str:
         """Why the request is impossible, or ""."""

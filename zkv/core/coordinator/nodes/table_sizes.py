@@ -10,7 +10,6 @@ from typing import Final, NamedTuple
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.message import Message
-from zkv.core.protocol import features
 from zkv.core.protocol.quotas import (
     SLOWED_ABOVE,
     CountingUseReport,
@@ -87,8 +86,6 @@ class TableSizes:
         if self._evicting[0] != quotas.version:
             self._evicting = (quotas.version, {quota.name: quota.max_bytes for quota in quotas.tables if quota.evicts})
         uses = tuple(map(self._use, tables))
-        if self._has_legacy_nodes():
-            return UseReply(report.number, None, uses)
         if not ages_ms:
             return UpgradedUseReply(report.number, None, uses)
         weights = [(table, float(self._weights[table])) for table in tables if self._shares_by_age(table)]
@@ -152,14 +149,6 @@ class TableSizes:
             if quota.max_bytes
         }
         return {"quotas": rows}
-
-    def _has_legacy_nodes(self) -> bool:
-        """Whether a node may have a protocol from before `features.PAGES_IN_QUOTAS`.
-
-        Nodes cannot know this themselves, because those that share no shard send each other nothing.
-        """
-        protocols = [connection.protocol for connection in self._liveness.connections.values()]
-        return min([self._state.protocol, *protocols]) < features.PAGES_IN_QUOTAS.since
 
     def _forget_unlimited(self) -> None:
         """Forget the sizes of tables that have lost their limit.

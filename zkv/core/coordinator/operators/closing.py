@@ -19,7 +19,6 @@ from msgspec import structs
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.operators.recovery import is_lost, needs_recovery
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.protocol import features
 from zkv.core.protocol.drops import AWAITED_MAX, ClosedShard, ClosedShards
 from zkv.core.protocol.messages import CloseShard
 from zkv.core.raft.messages import Member
@@ -105,7 +104,7 @@ class TableClosings:
 
     def can_close(self, info: ShardDescriptor) -> bool:
         """Whether each member of the shard is known to understand the CLOSE entry (rule 16)."""
-        return all(protocol >= features.CLOSED_SHARDS.since for protocol in self._protocols(info).values())
+        return all(self._protocols(info).values())
 
     def wait_reason(self, table: TableId) -> str:
         """Return a text that says why the first few awaited shards hold up the table's drop. Empty: none does."""
@@ -114,14 +113,7 @@ class TableClosings:
         return "; ".join(reasons + (["further shards wait too"] if next(awaited, None) else []))
 
     def _awaited_of(self, table: TableId) -> Iterator[ShardDescriptor]:
-        """Yield the table's shards that the drop still waits for.
-
-        A shard with a member of protocol 4 is left out, because it cannot be closed. Its replicas are deleted as that
-        release does it.
-        """
-        for info in self._awaited_by_table()[table].values():
-            if not any(0 < protocol < features.CLOSED_SHARDS.since for protocol in self._protocols(info).values()):
-                yield info
+        return iter(self._awaited_by_table()[table].values())
 
     def _awaited_by_table(self) -> dict[TableId, dict[ShardId, ShardDescriptor]]:
         """Return the shards that may still have or get commit records, for each table that is being closed."""

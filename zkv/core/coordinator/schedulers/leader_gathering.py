@@ -87,7 +87,7 @@ class Gathering:
     def is_on(self) -> bool:
         """Whether leaders may gather: gathering and balancing are on, and all coordinators can store the setting."""
         state = self._state
-        return state.gathers and state.map.tuning.balance and state.version_floor is not None
+        return state.gathers and state.map.tuning.balance
 
     def clear(self) -> None:
         """Forget all reports and decisions."""

@@ -67,7 +67,7 @@ class Changeset:
         self._scrub: ScrubSettings | None = None
         self._gathers: bool | None = None
         self._leader_zones: dict[str, str] | None = None
-        self._is_upgraded: bool | None = None
+        self._spreads: bool | None = None
         self._backups: BackupTimes | None = None
         self._access: AccessPolicy | None = None
         self._version_floor: int | None = None
@@ -184,11 +184,6 @@ class Changeset:
     def tuning(self) -> ClusterSettings:
         """The cluster settings with pending changes."""
         return self._tuning or self._state.map.tuning
-
-    @property
-    def never_had_tables(self) -> bool:
-        """Whether the committed state never had a table: the cluster is new. Pending tables do not count."""
-        return self._state.counters.table == 1
 
     def has_table(self, name: str) -> bool:
         """Whether a table of that name exists or is pending."""
@@ -325,9 +320,10 @@ class Changeset:
         times = self._state.backups | {kind: time_s}
         self._backups = times if times != self._state.backups else None
 
-    def mark_upgraded(self) -> None:
-        """Allow cuts of key groups, and stored forms that release 0.2.0 cannot use."""
-        self._is_upgraded = None if self._state.is_upgraded else True
+    def allow_spreading(self) -> None:
+        """Store the flag without which a leader of protocol 5 turns features off, once the map has a node."""
+        if not self._state.spreads and self.nodes():
+            self._spreads = True
 
     def put_quotas(self, quotas: Iterable[Quota]) -> None:
         """Replace all quotas. They get the version of this command."""
@@ -422,7 +418,7 @@ class Changeset:
             election=self._election,
             gathers=self._gathers,
             leader_zones=self._leader_zones,
-            spreads=self._is_upgraded,
+            spreads=self._spreads,
             backups=self._backups,
             version_floor=self._version_floor,
             protocol=self._protocol if self._protocol != self._state.protocol else None,

@@ -138,7 +138,7 @@ class MapCommand(Message, frozen=True, gc=False):
     version_floor: int | None = None
     quotas: Quotas | None = None
     gathers: bool | None = None
-    spreads: bool | None = None  # sets `CoordinatorState.is_upgraded`
+    spreads: bool | None = None
     backups: BackupTimes | None = None
     protocol: int | None = None
     closed_tables: tuple[TableId, ...] | None = None
@@ -221,12 +221,11 @@ class CoordinatorState:
         self.gathers = True  # see `schedulers.leader_gathering`
         self.scrub: ScrubSettings | None = None  # None: an operator has never set them
         self.election: ElectionSetting | None = None  # likewise
-        self.is_upgraded = False  # see `admin.upgrade`
+        self.spreads = False  # see `Changeset.allow_spreading`
         self.backups: BackupTimes = {}
         self.version_floor: int | None = None  # see `first_versions`
         self.protocol = 0  # see `admin.cluster_protocol`
         self.closed_tables: tuple[TableId, ...] = ()  # in the map, and dropped through `operators.closing`
-        self._has_rows_of_protocol_5 = False  # the last two fields have been written; their rows are never deleted
 
     @classmethod
     def load(cls, rows: KvReader) -> "CoordinatorState":
@@ -263,15 +262,13 @@ class CoordinatorState:
                 case b"ch":
                     state.election = msgspec.msgpack.decode(value, type=ElectionSetting)
                 case b"cr":
-                    state.is_upgraded = True
+                    state.spreads = True
                 case b"cz":
                     state.backups = _backups.decode(value)
                 case b"cf":
                     state.protocol = value[0]
-                    state._has_rows_of_protocol_5 = True
                 case b"cd":
                     state.closed_tables = _closed_tables.decode(value)
-                    state._has_rows_of_protocol_5 = True
                 case b"cv":
                     state.version_floor = int.from_bytes(value, "big")
                 case b"ct":
@@ -354,7 +351,7 @@ class CoordinatorState:
         self.election = command.election or self.election
         self.scrub = command.scrub or self.scrub
         self.backups = command.backups or self.backups
-        self.is_upgraded = self.is_upgraded or bool(command.spreads)
+        self.spreads = self.spreads or bool(command.spreads)
         if command.leader_zones is not None:
             self.leader_zones = command.leader_zones
         if command.gathers is not None:
@@ -365,7 +362,6 @@ class CoordinatorState:
             self.protocol = command.protocol
         if command.closed_tables is not None:
             self.closed_tables = command.closed_tables
-        self._has_rows_of_protocol_5 |= command.protocol is not None or command.closed_tables is not None
         return True
 
     @property
@@ -375,7 +371,7 @@ class CoordinatorState:
             return features.SCRUB_SETTINGS.since
         if self.leader_zones is not None:
             return features.LEADER_ZONES.since
-        return features.CLUSTER_PROTOCOL.since if self._has_rows_of_protocol_5 else OLDEST_PROTOCOL
+        return OLDEST_PROTOCOL
 
     @property
     def election_ms(self) -> int:

@@ -34,23 +34,19 @@ _TURN_MS: Final = 5
 
 
 class MergeDriver:
-    """Advances all merges of one node, and routes their messages.
-
-    `protocol_of` returns the protocol version that another node has stated (rule 16).
-    """
+    """Advances all merges of one node, and routes their messages."""
 
     def __init__(
         self,
         host: MultiRaft[ShardStateMachine],
         me: NodeId,
         shard_map: Callable[[], ShardMap | None],
-        protocol_of: Callable[[NodeId], int],
         pace: RateLimiter,
         clocks: ShardClocks,
     ) -> None:
         self._host = host
         self._peers = MergePeers(host, me, shard_map, self.receive)
-        self._target = MergeTarget(host, self._peers, protocol_of, clocks)
+        self._target = MergeTarget(host, self._peers, clocks)
         self._source = MergeSource(host, self._peers, pace, self._target.outcome)
         self._active: set[ShardId] = set()
         self._scan_at_ms = 0

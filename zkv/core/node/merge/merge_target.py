@@ -1,13 +1,11 @@
 """The target of a merge: its leader copies the source's rows through its own log and decides the outcome (rule 23)."""
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.merge.merge_peers import MergePeers
 from zkv.core.node.shard_clocks import ShardClocks
-from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.messages import MergeShard
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.raft.replica import Role
@@ -25,7 +23,7 @@ from zkv.core.shard.merge.entries import (
 )
 from zkv.core.shard.merge.messages import FetchMergeChunk, MergeChunkReply, MergeOutcomeRequest, MergeRejected
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.ids import NodeId, ShardId
+from zkv.ids import ShardId
 
 RETRY_MS: Final = 200  # an unanswered request is sent again
 MERGE_STALL_MS: Final = 10_000  # a merge without progress for so long is aborted
@@ -50,17 +48,10 @@ class _Progress:
 class MergeTarget:
     """The merges into shards that this node leads."""
 
-    def __init__(
-        self,
-        host: MultiRaft[ShardStateMachine],
-        peers: MergePeers,
-        protocol_of: Callable[[NodeId], int],
-        clocks: ShardClocks,
-    ) -> None:
+    def __init__(self, host: MultiRaft[ShardStateMachine], peers: MergePeers, clocks: ShardClocks) -> None:
         self._clocks = clocks
         self._host = host
         self._peers = peers
-        self._protocol_of = protocol_of
         self._merges: dict[ShardId, _Progress] = {}
         self._logged: dict[ShardId, str] = {}  # the last line, so that it is logged once
 
@@ -80,7 +71,6 @@ class MergeTarget:
                 self._finish(hosted, merge, committed=False, reason="the coordinator has canceled it")
         elif copying is None or is_other_merge:
             reason = target_reject_reason(machine.descriptor, machine.merging.state, merge) or _disk_full(hosted)
-            reason = reason or self._unsupported(hosted, merge)
             if reason:
                 self._log(merge, reason)
             elif not replica.has_pending_range_change and not self._is_proposed(hosted):
@@ -124,8 +114,6 @@ class MergeTarget:
             progress.progress_ms = self._host.now_ms
             return
         if has_expiry_times(chunk.rows) and not self._clocks.before_merged_rows(hosted, hosted.machine):
-            if not self._clocks.can_store_in_rows(hosted, hosted.machine):
-                progress.reject_reason = "a node of the target is not upgraded yet"
             return
         entry = MergeChunk(chunk.number, chunk.after, chunk.rows, chunk.last, chunk.counter, chunk.floor)
         self._propose(hosted, copying.merge, EntryKind.ABSORB, encode(entry))
@@ -175,14 +163,6 @@ class MergeTarget:
         return (
             progress is not None and progress.term == hosted.replica.term and progress.proposed > hosted.replica.applied
         )
-
-    def _unsupported(self, hosted: Shard, merge: Merge) -> str:
-        """Why a node with a replica of this merge does not support merges (rule 16), or ""."""
-        members = (*hosted.replica.membership.voters, *hosted.replica.membership.learners, *merge.members.voters)
-        for node in sorted({member.node for member in members} - {self._peers.me}):
-            if self._protocol_of(node) < OLDEST_PROTOCOL:
-                return f"{node} has not reported support for merges"
-        return ""
 
     def _log(self, merge: Merge, what: str) -> None:
         line = f"shard {merge.target}: merge of shard {merge.source}: {what}"

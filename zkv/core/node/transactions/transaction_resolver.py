@@ -106,7 +106,7 @@ class TransactionResolver:
     def delays_legacy_drop(self, replica: ReplicaId) -> bool:
         """Whether a replica must stay for now, because it has commit records and its shard was not closed.
 
-        A shard cannot be closed while a member or a coordinator speaks protocol 4 (rule 38). Its other replicas then
+        A coordinator of protocol 5 closes no shard beside a process of protocol 4 (rule 38). The other replicas then
         delete themselves, and the records cannot end without a majority. So this wait must be limited.
         """
         hosted = self._host.lifecycle.replica(replica)

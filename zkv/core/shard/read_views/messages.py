@@ -75,12 +75,6 @@ class PinChangesAndClock(PinChanges, tag=43, frozen=True, gc=False):
 
     has_clock: bool
 
-    def without_clock(self) -> PinChanges:
-        """The request for a node of protocol 4."""
-        return PinChanges(
-            self.id, self.shard, self.range_version, self.budget_ms, self.snapshot, self.keep_ms, self.since
-        )
-
 
 class PinnedRequest(Message, frozen=True, gc=False):
     """A request to the node that has pinned the rows of a shard. This can be a former leader."""

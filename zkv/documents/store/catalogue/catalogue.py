@@ -185,16 +185,11 @@ class Catalogue:
         self._collections.pop(namespace, None)
 
     def create(
-        self,
-        namespace: Namespace,
-        options: Mapping[str, Any] | None = None,
-        *,
-        is_sharded: bool = False,
-        is_approximate: bool = False,
+        self, namespace: Namespace, options: Mapping[str, Any] | None = None, *, is_sharded: bool = False
     ) -> Steps[bool]:
-        """Create a collection, or return False if the name is taken. For `is_approximate`, see `id_index`."""
+        """Create a collection, or return False if the name is taken."""
         check_new_name(namespace)
-        indexes = id_index(options or {}, 1, is_approximate=is_approximate)
+        indexes = id_index(options or {}, 1, is_approximate=False)
         return (yield from self._create(self._new(namespace, options or {}, indexes, is_sharded=is_sharded)))
 
     def create_temporary(self, namespace: Namespace, like: Collection | None) -> Steps[None]:

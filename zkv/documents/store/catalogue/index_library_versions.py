@@ -33,31 +33,18 @@ def own_library(index: Index) -> str:
     return f"ICU {icu.version()}" if collation.of_icu else table.VERSION
 
 
-def needs_table(index: Index) -> bool:
-    """Whether the entries depend on the built-in table, which gateways of release 0.3.0 lack."""
-    return index.library == table.VERSION
-
-
-def for_legacy_gateways(index: Index) -> Index:
-    """Return the definition of an index that is being created, in a form that release 0.3.0 can maintain.
-
-    If the index needs the built-in collation table, it gets approximate keys instead. Any other index is unchanged.
-    """
-    return index._replace(library="") if needs_table(index) else index
-
-
 def id_index(options: Mapping[str, Any], number: int, *, is_approximate: bool) -> list[Index]:
     """Define the unique index of `_id` that a new collection needs if it has a default collation.
 
-    Returns an empty list for any other collection. With `is_approximate`, the index is in a form that gateways of
-    release 0.3.0 can maintain: see `for_legacy_gateways`. Raises DocumentError.
+    Returns an empty list for any other collection. With `is_approximate`, a built-in collation gets approximate keys,
+    as the copy of a collection with such keys needs. Raises DocumentError.
     """
     if parse_collation(options.get("collation")) is None:
         return []
     own = {"key": {"_id": 1}, "unique": True, "collation": options["collation"]}
     index = Index(number, ID_INDEX, (("_id", False),), own)
     index = index._replace(library=own_library(index))
-    return [for_legacy_gateways(index) if is_approximate else index]
+    return [index._replace(library="") if is_approximate and index.library == table.VERSION else index]
 
 
 def is_readable(index: Index) -> bool:
@@ -92,11 +79,7 @@ def warning_of(index: Index) -> str:
 
 def _remedy(index: Index) -> str:
     if is_outdated(index):
-        return (
-            "it is rebuilt when no gateway of zkv 0.3.0 runs"
-            if index.is_approximate
-            else "repeat the write when it is rebuilt"
-        )
+        return "a MongoDB gateway rebuilds it" if index.is_approximate else "repeat the write when it is rebuilt"
     if not index.failed_renewal:
         return "install ICU" if index.is_approximate else "install that version"
     if index.is_approximate:

@@ -15,7 +15,6 @@ from contextlib import suppress
 from itertools import product
 from typing import Any, Final
 
-from zkv.core.protocol import features
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import Code, DocumentError
@@ -24,11 +23,8 @@ from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.garbage import delete_some
 from zkv.documents.store.catalogue.index_library_versions import (
     OtherLibrary,
-    for_legacy_gateways,
     is_readable,
-    needs_table,
 )
-from zkv.documents.store.catalogue.legacy_gateways import has_legacy_gateway
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.backfill import Backfill, CannotBuild, progress_key
 from zkv.documents.store.index_builds.build_leases import BuildLease, OtherBuilder
@@ -36,11 +32,10 @@ from zkv.documents.store.indexes.specs import is_related, new_indexes
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, Namespace
-from zkv.documents.store.layout.features_after_upgrade import is_upgraded, require_upgraded
 from zkv.documents.store.layout.keys import CATALOGUE_FAILURES, CATALOGUE_GARBAGE, index_number_bytes
 from zkv.documents.store.layout.requests import Steps, unfinished
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
-from zkv.errors import NoSuchTable, Timeout, Unavailable
+from zkv.errors import NoSuchTable
 
 _FAILURE_BYTES_MAX: Final = 16 * 1024
 _RENEWAL_ERROR_CHARACTERS: Final = 300
@@ -76,11 +71,8 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
             what = f"one command creates at most {limits.SHARDED_INDEXES_MAX} indexes of a sharded collection"
             raise DocumentError(what, Code.CannotCreateIndex)
         if collection.is_sharded and not collection.has_roots and any(index.is_unique for index in added):
-            yield from require_upgraded(features.SHARDED_UNIQUE_INDEXES)
             yield from state.catalogue.add_roots(collection)  # each write will span buckets
             continue
-        if any(map(needs_table, added)) and (yield from has_legacy_gateway(state)):
-            added = list(map(for_legacy_gateways, added))
         if (yield from begin_build(state, collection, added)):
             break
     return reply | ({"createdCollectionAutomatically": True} if is_new else {})
@@ -91,7 +83,7 @@ def begin_build(state: StoreState, collection: Collection, added: Sequence[Index
 
     Raises DocumentError if the build fails, or if another client drops its indexes.
     """
-    places = () if (yield from _keeps_array_places(state)) else None
+    places = None if state.is_in_transaction else ()
     added = [index._replace(has_progress_rows=True, array_places=None if index.kind else places) for index in added]
     indexes = (*collection.indexes, *added)
     rows = [Put(progress_key(prefix, added[0].build), b"") for prefix in collection.prefixes]
@@ -101,13 +93,6 @@ def begin_build(state: StoreState, collection: Collection, added: Sequence[Index
     build = _Build(state, collection._replace(indexes=indexes), added[0].build)
     yield from unfinished(build.complete(), "a gateway finishes the build; repeat the command to wait for it")
     return True
-
-
-def _keeps_array_places(state: StoreState) -> Steps[bool]:
-    """Whether all writers maintain `Index.array_places`. In doubt this is False: an index works without them."""
-    with suppress(Timeout, Unavailable):
-        return not state.is_in_transaction and (yield from is_upgraded())
-    return False
 
 
 def finish_builds(state: StoreState, collection: Collection) -> Steps[None]:

@@ -10,7 +10,6 @@ library, or after a `collMod`.
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.index_library_versions import failure_of, is_outdated, own_library
-from zkv.documents.store.catalogue.legacy_gateways import has_legacy_gateway
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds.builds import begin_build
 from zkv.documents.store.layout import limits
@@ -24,17 +23,13 @@ def outdated(collection: Collection) -> list[Index]:
 
 
 def renew(state: StoreState, collection: Collection) -> Steps[None]:
-    """Rebuild the outdated indexes, one at a time. Raises DocumentError if one fails, as for duplicate keys.
-
-    An approximate index stays while a gateway runs that could not maintain the new one.
-    """
+    """Rebuild the outdated indexes, one at a time. Raises DocumentError if one fails, as for duplicate keys."""
     for number in [index.number for index in outdated(collection)]:
         current = yield from state.catalogue.follow(collection)
         old = current.index_numbered(number) if current is not None else None
         if current is None or old is None or old not in outdated(current):
             continue
-        if not (old.is_approximate and (yield from has_legacy_gateway(state))):
-            yield from _replace(state, current, old)
+        yield from _replace(state, current, old)
 
 
 def _replace(state: StoreState, collection: Collection, old: Index) -> Steps[None]:

@@ -45,8 +45,7 @@ class Index(NamedTuple):
     - `kind`: a name of `KINDS`, such as "text". It is empty for an ordinary index.
     - `library`: the version of Snowball, ICU or the collation table that the entries depend on, if any.
     - `array_places`: the positions in `fields` at which the entries of one document can differ; None means any
-      position. A gateway of release 0.2.0 would not maintain them, so an index has them only if `is_upgraded` held
-      at its creation.
+      position. An index of release 0.2.0, or one that a transaction has created, has None.
     - `failed_renewal`: after a failed rebuild with a newer library, that library and the error. Otherwise it is empty.
     """
 

@@ -3,12 +3,10 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
-from zkv.core.protocol import features
 from zkv.documents.collation import parse_collation
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.capped.options import cap_changes, refuse_in_transaction, with_checked_cap
 from zkv.documents.store.catalogue.garbage import delete_some
-from zkv.documents.store.catalogue.legacy_gateways import has_legacy_gateway
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.validators import IMAGES, OPTIONS, check_options
 from zkv.documents.store.catalogue.view import View
@@ -16,7 +14,6 @@ from zkv.documents.store.changes.collection_event_notes import modification_note
 from zkv.documents.store.indexes.option_changes import modified_indexes
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.features_after_upgrade import require_upgraded
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.views import definitions as views
 
@@ -38,17 +35,13 @@ def create_collection(
     check_options("create", options)
     collation = parse_collation(options.get("collation"))
     if collation is not None:
-        yield from require_upgraded(features.DEFAULT_COLLATIONS)
         options = {**options, "collation": collation.document(options["collation"]["locale"])}
     options = with_checked_cap(options)
     if options.get("capped"):
         if is_sharded:
             raise DocumentError("can't shard a capped collection", Code.InvalidOptions)
         refuse_in_transaction(state)
-        yield from require_upgraded(features.CAPPED_COLLECTIONS)
-    is_approximate = collation is not None and (yield from has_legacy_gateway(state))
-    creation = state.catalogue.create(namespace, options, is_sharded=is_sharded, is_approximate=is_approximate)
-    if not (yield from creation):
+    if not (yield from state.catalogue.create(namespace, options, is_sharded=is_sharded)):
         raise DocumentError(f"Collection {namespace} already exists.", Code.NamespaceExists)
 
 

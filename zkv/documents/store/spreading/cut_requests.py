@@ -18,7 +18,6 @@ from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.buckets import BUCKETS
 from zkv.documents.store.layout.collection import Collection
-from zkv.documents.store.layout.features_after_upgrade import is_upgraded
 from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, DOCUMENT, SLASH, TABLE, is_in_root
 from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
@@ -67,10 +66,9 @@ def spread_at_once(collection: Collection) -> Steps[None]:
 def cut_collection(catalogue: Catalogue, listed: Collection, keys: list[bytes]) -> Steps[None]:
     """Give the collection its bucket roots if it has none, and then cut its buckets at these keys.
 
-    Nothing happens if the collection is capped. One without roots is also left alone if the upgrade is not finished, or
-    if it has lost its name meanwhile.
+    Nothing happens if the collection is capped. One without roots is also left alone if it has lost its name.
     """
-    if not can_be_cut(listed) or not (listed.has_roots or (yield from is_upgraded())):
+    if not can_be_cut(listed):
         return
     for _ in attempts() if not listed.has_roots else ():
         collection = yield from catalogue.without_view(listed.namespace)

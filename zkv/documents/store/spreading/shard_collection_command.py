@@ -3,13 +3,11 @@
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
-from zkv.core.protocol import features
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import create_indexes
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.collection import HASHED_ID, ID_INDEX, Collection, Index, Namespace
-from zkv.documents.store.layout.features_after_upgrade import require_upgraded
+from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.spreading.cut_requests import can_be_cut, spread_at_once
 
@@ -64,8 +62,6 @@ def _shard(state: StoreState, collection: Collection, key: ShardKey) -> Steps[No
     if empty is None and not _has_index(collection, key):
         what = "Please create an index that starts with the proposed shard key before sharding the collection"
         raise DocumentError(what, Code.InvalidOptions)
-    if empty is None or key.pattern != HASHED_ID or any(index.is_unique for index in collection.indexes):
-        yield from require_upgraded(features.SHARD_KEYS)
     keyed = collection._replace(declared_key=dict(key.pattern), is_shard_key_unique=key.is_unique)
     yield from state.catalogue.add_roots(keyed) if empty is None else state.catalogue.add_buckets(keyed, empty)
 

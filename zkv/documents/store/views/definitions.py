@@ -4,7 +4,6 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from zkv.core.access.rules import Right
-from zkv.core.protocol import features
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.documents.aggregation.pipeline import compile_pipeline
@@ -19,7 +18,6 @@ from zkv.documents.store.changes.descriptions import DROP
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.buckets import bucket_prefixes
 from zkv.documents.store.layout.collection import Collection, Namespace, encode_name_row
-from zkv.documents.store.layout.features_after_upgrade import require_upgraded
 from zkv.documents.store.layout.keys import former_key, name_key
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retention_times import SESSION_TTL_MS
@@ -31,8 +29,7 @@ DEFINITION: Final = (VIEW_ON, "pipeline")
 def create_view(state: StoreState, namespace: Namespace, options: Mapping[str, Any]) -> Steps[None]:
     """Store a new view with the `viewOn`, `pipeline` and `collation` of `options`.
 
-    Raises DocumentError if the name is taken, if the definition is invalid, in a transaction, and during an unfinished
-    upgrade.
+    Raises DocumentError if the name is taken, if the definition is invalid, and in a transaction.
     """
     check_new_name(namespace)
     if state.is_in_transaction:
@@ -44,7 +41,6 @@ def create_view(state: StoreState, namespace: Namespace, options: Mapping[str, A
     collation = {"collation": options["collation"]} if options.get("collation") else {}
     view = View(namespace, {VIEW_ON: options[VIEW_ON], "pipeline": options.get("pipeline") or [], **collation})
     yield from _check(state, view)
-    yield from require_upgraded(features.VIEWS)
     if not (yield from _store(state, view)):
         raise DocumentError(f"Collection {namespace} already exists.", Code.NamespaceExists)
 

@@ -60,7 +60,6 @@ from zkv.gateway.redis.model.tables import (
     create_used,
     has_table,
     scan_metadata,
-    scan_pages,
     table_name,
     unused_checks,
 )
@@ -90,28 +89,20 @@ class ClusterRows:
         self._conditions = conditions
         self._absent = AbsentRows(lambda addresses: self._commit(_checks(dict.fromkeys(addresses, 0)), []))
         self._small = SmallCommits()
-        self.is_upgraded = False
         self.has_protocol_6 = False
-        self.events = EventSetting(lambda: self.is_upgraded)
+        self.events = EventSetting()
         self._first_changes = FirstChanges(client, self.events)
         self.large = LargeRows(client, self._first_changes)
         self.places = Places()
         self.to_sweep: dict[PagesOfKey, int] = {}
 
     async def await_upgraded(self) -> None:
-        """Poll the cluster until `is_upgraded` is set, and then until `has_protocol_6` is."""
+        """Poll the cluster until `has_protocol_6` is set."""
         while not self.has_protocol_6:
             with suppress(ZkvError):
-                await self.read_is_upgraded()
-                if self.is_upgraded:
-                    steps = all_have_reached((await self._client.shard_map()).cluster, "0.5.0", protocol=6)
-                    self.has_protocol_6 = await run_async(self._client.ask, steps)
+                steps = all_have_reached((await self._client.shard_map()).cluster, "0.5.0", protocol=6)
+                self.has_protocol_6 = await run_async(self._client.ask, steps)
             await asyncio.sleep(0 if self.has_protocol_6 else limits.UPGRADE_POLL_S)
-
-    async def read_is_upgraded(self) -> None:
-        """Ask the cluster once whether its upgrade is finished, and if so set `is_upgraded`."""
-        if (await self._client.ask(admin.spreading(), timeout_s=limits.REQUEST_S)).is_on:
-            self.is_upgraded = True
 
     # Reads -----------------------------------------------------------------------------------------------------------
 
@@ -243,22 +234,11 @@ class ClusterRows:
         return [database for database in range(DATABASES) if table_name(database) in names]
 
     async def key_counts(self, database: int) -> KeyCounts:
-        """Add up the counts of a database's keys that the leaders of its shards keep; all 0 without a table.
-
-        While nodes of release 0.2.0 can exist, it scans all rows instead.
-        """
-        table, total = table_name(database), KeyCounts()
-        if not self.is_upgraded:
-            async for page in scan_pages(self._client, table):
-                metadata_rows = [row for key, _, row in page.rows if r.name_of(key, row, r.now_ms())]
-                size = sum([len(key) + len(row) for key, _, row in page.rows])
-                expiring = sum([r.expiry_of(row) > 0 for row in metadata_rows])
-                total = total.plus(KeyCounts(len(metadata_rows), expiring, len(page.rows), size=size))
-            return total
+        """Add up the counts of a database's keys that the leaders of its shards keep; all 0 without a table."""
         try:
-            return await run_async(self._client.ask, count_keys(table), limits.REQUEST_S)
+            return await run_async(self._client.ask, count_keys(table_name(database)), limits.REQUEST_S)
         except NoSuchTable:
-            return total
+            return KeyCounts()
 
     async def count(self, database: int) -> int:
         """Count the keys of a database: of a small one by a read at one moment, of a large one by `key_counts`."""

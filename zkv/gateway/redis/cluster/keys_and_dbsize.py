@@ -40,11 +40,8 @@ async def dbsize(client: AsyncClient, rows: Rows, database: int) -> int:
 
 
 async def large_count(rows: Rows, database: int) -> int | None:
-    """Return the leaders' count of keys if the database has more than COUNTED_ROWS_MAX rows, or else None.
-
-    It is always None before the cluster's upgrade is finished.
-    """
-    if rows.is_upgraded and (counts := await rows.key_counts(database)).rows > limits.COUNTED_ROWS_MAX:
+    """Return the leaders' count of keys if the database has more than COUNTED_ROWS_MAX rows, or else None."""
+    if (counts := await rows.key_counts(database)).rows > limits.COUNTED_ROWS_MAX:
         return counts.keys
     return None
 

@@ -220,9 +220,6 @@ class Relay(Protocol):
     async def report(self) -> None:
         """Return when the other gateways can know all changes of the subscriptions."""
 
-    async def all_know_markers(self) -> bool:
-        """Whether all gateways can read the markers of watched keys. Those of release 0.2.0 cannot."""
-
 
 class LocalRelay:
     """The relay of a server without a cluster; see Relay."""
@@ -240,7 +237,3 @@ class LocalRelay:
 
     async def report(self) -> None:
         """Do nothing: there is no other gateway."""
-
-    async def all_know_markers(self) -> bool:
-        """Return True: there is no other gateway."""
-        return True

@@ -34,7 +34,7 @@ log = logging.getLogger("zkv")
 
 _GATEWAYS: Final = b"gateways/"
 _MESSAGES: Final = b"messages/"
-_KNOWS_MARKERS: Final = b"markers"  # in the row of a gateway; that of release 0.2.0 is empty
+_KNOWS_MARKERS: Final = b"markers"  # in the row of a gateway; without it, release 0.4.0 writes no markers
 _RETRY_S: Final = 0.5
 _KEEP_S: Final = 60.0
 _TEMPORARY: Final = (Timeout, Unavailable, Overloaded)
@@ -121,10 +121,6 @@ class Peers:
         with suppress(ZkvError, TimeoutError):
             async with asyncio.timeout(_RETRY_S):
                 await self.report()
-
-    async def all_know_markers(self) -> bool:
-        """Whether all other gateways can read the markers of watched keys. Those of release 0.2.0 cannot."""
-        return all(row == _KNOWS_MARKERS for row in await self._other_gateways())
 
     # Sending ---------------------------------------------------------------------------------------------------------
 

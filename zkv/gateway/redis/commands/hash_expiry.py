@@ -74,7 +74,6 @@ def _expiry_ms(c: Context, name: str, options: Mapping[str, bytes]) -> int:
     expires_ms = number * (1 if unit.startswith("P") else 1_000) + (0 if unit.endswith("AT") else c.fields_ms)
     if expires_ms > _EXPIRY_MS_MAX:
         raise RedisError(f"ERR invalid expire time in '{name}' command")
-    c.require_field_ttls()
     return max(expires_ms, 1)
 
 

@@ -6,7 +6,7 @@ from zkv.gateway.redis.commands.flags import ONLY_KEYS
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, first_key, two_keys
 from zkv.gateway.redis.commands.required_rights import READ, WRITE
-from zkv.gateway.redis.model.collections import Collection, HashValue
+from zkv.gateway.redis.model.collections import Collection
 from zkv.gateway.redis.model.dump import dump_value, load_value
 from zkv.gateway.redis.model.keys import Keys
 from zkv.gateway.redis.model.large_strings import LargeString
@@ -276,9 +276,7 @@ def restore(c: Context, key: bytes, ttl_ms: bytes, payload: bytes, *words: bytes
     left_ms = n.count(ttl_ms, "ERR Invalid TTL value, must be >= 0")
     if not replaces and c.find(key) is not None:
         raise RedisError("BUSYKEY Target key name already exists.")
-    value = load_value(payload, c.now_ms, may_index=c.is_upgraded)
-    if isinstance(value, HashValue) and len(value.lists) > 1:
-        c.require_field_ttls()
+    value = load_value(payload, c.now_ms)
     if value is None:
         c.delete(key)
     else:

@@ -128,7 +128,7 @@ def xgroup_destroy(c: Context, key: bytes, name: bytes) -> Reply:
         raise RedisError(_NO_KEY)
     if name not in groups_of(stream):
         return 0
-    _pending(c, stream, name).clear()
+    PendingEntries(stream, name).clear()
     Consumers(stream, name).remove_with_group()
     return 1
 
@@ -147,14 +147,10 @@ def xgroup_createconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) 
 def xgroup_delconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) -> Reply:
     """XGROUP DELCONSUMER key group consumer"""
     stream, _ = _managed_group(c, key, name)
-    pending = _pending(c, stream, name)
+    pending = PendingEntries(stream, name)
     owned = together(pending.remove, [one[1:3] for one in pending.walk(consumer=consumer)])
     Consumers(stream, name).remove(consumer)
     return len(owned)
-
-
-def _pending(c: Context, stream: StreamValue, group: bytes) -> PendingEntries:
-    return PendingEntries(stream, group, may_index=c.is_upgraded)
 
 
 @command("xreadgroup", -7, stream_keys, "Read entries as a consumer of a group", right=WRITE, flags=BLOCKS)
@@ -199,7 +195,7 @@ def _is_unseen(c: Context, consumers: Consumers, consumer: bytes) -> bool:
 
 def _deliver_new(c: Context, stream: StreamValue, name: bytes, consumer: bytes, wanted: ReadOptions) -> list[Reply]:
     """Return the next entries of a group, and move the group past them."""
-    group, pending = groups_of(stream)[name], _pending(c, stream, name)
+    group, pending = groups_of(stream)[name], PendingEntries(stream, name)
     new = entries(stream, EntryId(*group[0]).following, LAST_ID, wanted.limit)
     for ms, number, _ in new:
         _advance(stream, group, EntryId(ms, number))
@@ -221,7 +217,7 @@ def _claim_idle(
     group, idle_from_ms = groups_of(stream)[name], c.now_ms - wanted.claim_ms
     if wanted.claim_ms and len(group) > 3 and group[3] > idle_from_ms:
         return [], group[3] - idle_from_ms
-    pending, claimed = _pending(c, stream, name), list[Reply]()
+    pending, claimed = PendingEntries(stream, name), list[Reply]()
     stored = pending.first(pending.count(), first_id(stream))
     idle = ordered([(one[4], one[1:3], one[5]) for one in each(stored) if _is_idle(c, one, wanted.claim_ms)])
     start, count = 0, len(idle) if wanted.limit < 0 else wanted.limit
@@ -297,7 +293,7 @@ def _deliver_again(
     It takes at most `count`, or all if that is negative. An entry that was deleted from the stream has no fields, and
     is not counted.
     """
-    pending = _pending(c, stream, group)
+    pending = PendingEntries(stream, group)
     owned = [*islice(pending.walk(after.following, consumer), None if count < 0 else count)]
     replies: list[Reply] = []
     for one, entry in zip(owned, together(stream.lists[0].get, [one[1:3] for one in owned]), strict=True):
@@ -313,7 +309,7 @@ def xack(c: Context, key: bytes, name: bytes, *ids: bytes) -> Reply:
     stream = c.read(key, StreamValue)
     if stream is None or name not in state_of(stream)["groups"]:
         return 0
-    return sum(together(_pending(c, stream, name).remove, [parse_id(one) for one in ids]))
+    return sum(together(PendingEntries(stream, name).remove, [parse_id(one) for one in ids]))
 
 
 @command("xpending", -3, first_key, "List the entries that are not acknowledged", right=READ)
@@ -321,7 +317,7 @@ def xpending(c: Context, key: bytes, name: bytes, *words: bytes) -> Reply:
     """XPENDING key group [[IDLE ms] start end count [consumer]]"""
     if not words:
         stream, _ = _group(c, key, name)
-        pending = _pending(c, stream, name)
+        pending = PendingEntries(stream, name)
         counts = pending.counts()
         if not counts:
             return [0, None, None, NULL_ARRAY]
@@ -336,7 +332,7 @@ def xpending(c: Context, key: bytes, name: bytes, *words: bytes) -> Reply:
     stream, _ = _group(c, key, name)
     shown_entries = (
         [b"%d-%d" % one[1:3], one[3], max(c.now_ms - one[4], 0), one[5]]
-        for one in takewhile(lambda one: one[1:3] <= end, _pending(c, stream, name).walk(start, *rest[3:]))
+        for one in takewhile(lambda one: one[1:3] <= end, PendingEntries(stream, name).walk(start, *rest[3:]))
         if _is_idle(c, one, idle_ms)
     )
     return [*islice(shown_entries, count)]
@@ -351,7 +347,7 @@ def xclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes, *w
     wanted, claim = [parse_id(one) for one in words[:at]], _parse_claim(Options(words[at:]), c.now_ms)
     group[0] = max(EntryId(*group[0]), claim.last)
     claimed: list[Reply] = []
-    pending = _pending(c, stream, name)
+    pending = PendingEntries(stream, name)
     together(lambda one: (pending.get(one), stream.lists[0].get(one)), wanted)
     for one in wanted:
         old, entry = pending.get(one), stream.lists[0].get(one)
@@ -419,7 +415,7 @@ def xautoclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes
     claimed: list[Reply] = []
     deleted: list[Reply] = []
     following = b"0-0"
-    pending = _pending(c, stream, name)
+    pending = PendingEntries(stream, name)
     found = pending.first(count * _EXAMINED + 1, first)
     together(stream.lists[0].get, [one[1:3] for one in found[:count]])
     for examined, one in enumerate(found):
@@ -510,7 +506,7 @@ def _group_rows(stream: StreamValue) -> list[dict[Reply, Reply]]:
 def xinfo_consumers(c: Context, key: bytes, name: bytes) -> Reply:
     """XINFO CONSUMERS key group"""
     stream, _ = _managed_group(c, key, name, "ERR no such key")
-    owners = _pending(c, stream, name).counts()
+    owners = PendingEntries(stream, name).counts()
     return [
         {
             b"name": consumer,

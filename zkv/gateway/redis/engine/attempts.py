@@ -36,7 +36,6 @@ from zkv.gateway.redis.model.missing_rows import (
     Missing,
     MissingContent,
     MissingDigest,
-    MissingIsUpgraded,
     MissingPage,
     OutdatedPage,
     UnrecordedExpiry,
@@ -244,7 +243,6 @@ class Attempts(Generic[T]):
             self._used,
             self._snapshot_ms or now_ms(),
             self._generation,
-            is_upgraded=self._rows.is_upgraded,
             event_flags=self._rows.events.for_writes(),
         )
         working_set.has_protocol_6 = self._rows.has_protocol_6
@@ -308,7 +306,7 @@ class Attempts(Generic[T]):
     async def _want(self, working_set: WorkingSet, missing: Missing | MissingNames) -> None:
         """Provide what a run has missed, so that the next run gets further.
 
-        Missing rows are noted for the next load. Content, names of keys and the state of the upgrade are fetched now.
+        Missing rows are noted for the next load. Content and names of keys are fetched now.
         For expired fields, it commits the record of their expiry.
         """
         used = self._used
@@ -317,9 +315,6 @@ class Attempts(Generic[T]):
             await self._load_content(missing)
         elif isinstance(missing, UnrecordedExpiry):
             await self._expire_fields(working_set)
-        elif isinstance(missing, MissingIsUpgraded):
-            await self._rows.read_is_upgraded()
-            used.knows_is_upgraded = True
         elif isinstance(missing, MissingNames):
             await missing.load(self._rows)
             used.names_loaded()

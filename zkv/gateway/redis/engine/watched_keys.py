@@ -7,7 +7,6 @@ An absent key gets a marker row, so that EXEC also notices a key that was create
 from collections.abc import Sequence
 
 from zkv.core.shard.commands import Put
-from zkv.gateway.redis.cluster.pubsub import Relay
 from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.keyspace_event_rows import EventLog
@@ -18,11 +17,11 @@ from zkv.gateway.redis.protocol import limits
 
 
 async def versions_to_watch(
-    store: Rows, recent: RecentRows, relay: Relay, rights: Rights, database: int, addresses: Sequence[RowAddress]
+    store: Rows, recent: RecentRows, rights: Rights, database: int, addresses: Sequence[RowAddress]
 ) -> dict[RowAddress, int]:
     """Return the versions of the metadata rows of keys to watch, after writing a marker for each absent key.
 
-    An absent key gets the version 0 instead if the client may not write, or a gateway cannot read markers.
+    An absent key gets the version 0 instead if the client may not write.
     """
     versions = dict[RowAddress, int]()
     while addresses:
@@ -30,7 +29,7 @@ async def versions_to_watch(
         recent.loaded(rows)
         absent = {address: version_of(row) for address, row in rows.items() if _needs_marker(row, now_ms)}
         versions |= {address: 0 if address in absent else version_of(row) for address, row in rows.items()}
-        if not absent or not await relay.all_know_markers() or not rights.may_use(database):
+        if not absent or not rights.may_use(database):
             break
         marker = r.encode_marker(now_ms + int(limits.WATCH_S * 1_000))
         markers = [(one.database, Put(one.key, marker)) for one in absent]

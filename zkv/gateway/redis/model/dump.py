@@ -26,10 +26,10 @@ def dump_value(value: bytes | Collection) -> bytes:
     return _payload(b"".join([v.type_of(content), *v.encode_value(content)]), v.first_version(content))
 
 
-def load_value(payload: bytes, now_ms: int, *, may_index: bool) -> Value | None:
+def load_value(payload: bytes, now_ms: int) -> Value | None:
     """Decode a payload of RESTORE. Returns None for a hash whose fields have all expired at `now_ms`.
 
-    For `may_index`, see PendingEntries. Raises RedisError if the payload is damaged, or if zkv cannot hold its value.
+    Raises RedisError if the payload is damaged, or if zkv cannot hold its value.
     """
     with _opened(payload) as (reader, version):
         content = v.read_value(reader, reader.byte(), version)
@@ -38,7 +38,7 @@ def load_value(payload: bytes, now_ms: int, *, may_index: bool) -> Value | None:
     if isinstance(content, bytes):
         return content
     live = without_expired(content, now_ms)
-    return live and collection_of(live, may_index=may_index)
+    return live and collection_of(live)
 
 
 def load_functions(payload: bytes) -> list[bytes]:

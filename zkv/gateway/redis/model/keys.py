@@ -41,18 +41,9 @@ class Keys:
         return self._working_set
 
     @property
-    def is_upgraded(self) -> bool:
-        """Whether values may get stored forms that gateways of release 0.2.0 cannot read."""
-        return self._working_set.is_upgraded
-
-    @property
     def has_protocol_6(self) -> bool:
         """See Rows.has_protocol_6."""
         return self._working_set.has_protocol_6
-
-    def require_field_ttls(self) -> None:
-        """Raise RedisError if fields of hashes may not get TTLs, because the cluster's upgrade is not finished."""
-        self._working_set.require_field_ttls()
 
     def _entry(self, key: bytes) -> Entry:
         return self._opened().entry(self.database, key)
@@ -113,14 +104,14 @@ class Keys:
     def rename(self, key: bytes, name: bytes) -> None:
         """Move an existing key's value and expiry time to `name`, and replace any value there.
 
-        A large collection keeps its pages, also in another slot, once the cluster's upgrade is finished.
+        A large collection keeps its pages, also in another slot.
         """
         entry, target = self._entry(key), self._entry(name)
         value = entry.value
         assert value is not None
         if isinstance(value, Collection) and value.origin is not None:
             is_near = entry.address.key[:SLOT_BYTES] == target.address.key[:SLOT_BYTES]
-            if not self._working_set.is_upgraded or not (is_near or value.size > limits.RENAME_COPIED_BYTES):
+            if not (is_near or value.size > limits.RENAME_COPIED_BYTES):
                 value = value.copy()
         self._working_set.set(target, value, entry.expires_ms)
         self._working_set.delete(entry)

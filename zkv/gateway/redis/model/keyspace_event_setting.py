@@ -20,14 +20,13 @@ class EventSetting:
     `flags` is the value as it was last read, with A expanded. The copy is valid until `known_until_s`, because CONFIG
     SET waits that long before it replies. Without a valid copy, commits store all events.
 
-    `is_possible` tells whether the cluster can have the setting at all. `renewal` waits a short time for the next read.
+    `renewal` waits a short time for the next read.
     """
 
-    def __init__(self, is_possible: Callable[[], bool] = lambda: True) -> None:
+    def __init__(self) -> None:
         self.flags = ""
         self.known_until_s = inf
         self.renewal: Callable[[], Awaitable[None]] | None = None
-        self._is_possible = is_possible
         self._sent = ""
         self._shortcut_until_s = inf
 
@@ -48,9 +47,9 @@ class EventSetting:
     def for_writes(self) -> str:
         """Return the flags of the events that a commit must store; an empty text means none.
 
-        Without a valid copy of the setting, these are the flags of all events, if the cluster can have the setting.
+        Without a valid copy of the setting, these are the flags of all events.
         """
-        return self._sent if self.is_known or not (self.flags or self._is_possible()) else UNKNOWN_FLAGS
+        return self._sent if self.is_known else UNKNOWN_FLAGS
 
 
 def parse_flags(text: str) -> str | None:

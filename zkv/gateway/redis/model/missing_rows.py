@@ -40,10 +40,6 @@ class UnrecordedExpiry(Missing):
     """A field has expired by this gateway's clock. The metadata row of its hash must record that first."""
 
 
-class MissingIsUpgraded(Missing):
-    """A command needs a finished upgrade. The cluster must be asked again before the command is refused."""
-
-
 class LoadFailed(Missing):
     """The load for a paused run has raised `error`. No handler may take that as the reply of its half-done command."""
 

@@ -23,17 +23,13 @@ _FIRST: Id = (0, 0)
 
 
 class PendingEntries:
-    """The pending entries of one consumer group.
+    """The pending entries of one consumer group."""
 
-    `may_index` allows the index by consumer, which gateways of release 0.2.0 cannot read.
-    """
-
-    def __init__(self, stream: StreamValue, group: bytes, *, may_index: bool = False) -> None:
+    def __init__(self, stream: StreamValue, group: bytes) -> None:
         self._by_id: PagedList[Pending] = stream.lists[1]
         self._by_consumer: PagedList[tuple[bytes, bytes, int, int]] = stream.lists[2]
         self._stream = stream
         self._group = group
-        self._may_index = may_index
 
     def count(self) -> int:
         """Return the number of pending entries."""
@@ -84,7 +80,7 @@ class PendingEntries:
         return found
 
     def put(self, entry: Id, consumer: bytes, delivered_ms: int, deliveries: int) -> None:
-        """Add or replace a pending entry. With `may_index`, it builds the index by consumer once there are many."""
+        """Add or replace a pending entry. It builds the index by consumer once there are many."""
         old = self._by_id.put((self._group, *entry, consumer, delivered_ms, deliveries))
         if len(group := groups_of(self._stream)[self._group]) > 3:
             group[3] = min(group[3], delivered_ms)
@@ -92,7 +88,7 @@ class PendingEntries:
             self._by_consumer.put((self._group, consumer, *entry))
             if old is not None and old[3] != consumer:
                 self._by_consumer.remove((self._group, old[3], *entry))
-        elif self._may_index and limits.INDEXED_PENDING_MIN <= len(self._by_id) <= limits.INDEXED_PENDING_MAX:
+        elif limits.INDEXED_PENDING_MIN <= len(self._by_id) <= limits.INDEXED_PENDING_MAX:
             self._by_consumer.extend(by_consumer(self._by_id))
 
     def remove(self, entry: Id) -> bool:

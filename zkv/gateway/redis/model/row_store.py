@@ -52,10 +52,6 @@ class Rows(Protocol):
         """Which keyspace events the commits must store."""
 
     @property
-    def is_upgraded(self) -> bool:
-        """Whether collections may get forms that gateways of release 0.2.0 do not know."""
-
-    @property
     def has_protocol_6(self) -> bool:
         """Whether no process of release 0.4.0 is left, which knows neither paged consumers nor ANY_STRING."""
 
@@ -66,9 +62,6 @@ class Rows(Protocol):
     @property
     def places(self) -> Places:
         """What this gateway remembers of the cursors of SCAN."""
-
-    async def read_is_upgraded(self) -> None:
-        """Ask the cluster whether its upgrade is finished, and update `is_upgraded`."""
 
     async def load(self, addresses: Sequence[RowAddress]) -> Loaded:
         """Read rows. Raises RedisError if they are larger than what one execution may read."""

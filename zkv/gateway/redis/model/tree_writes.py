@@ -29,8 +29,7 @@ class PagedList(PageTree[T]):
     - items leave a leaf only for a later leaf, or together with the whole leaf, so a leaf's number can be a cursor
     - a list with a single small leaf is stored in the metadata row as a whole (`is_inline`)
 
-    Without a `root`, the list is new. `removed` has the stored pages that are no longer part of it. `needs_tree` says
-    that it is already stored as a tree, which release 0.2.0 cannot read.
+    Without a `root`, the list is new. `removed` has the stored pages that are no longer part of it.
     """
 
     def __init__(
@@ -43,7 +42,6 @@ class PagedList(PageTree[T]):
     ) -> None:
         super().__init__(root or no_children(ROOT), key, source, separator_bytes if root else limits.SEPARATOR_BYTES)
         self.next_number = next_number
-        self.needs_tree = separator_bytes > 0
         self.removed: list[PageName] = []
         self.edits = 0  # the number of changes since the list was read
 
@@ -283,25 +281,16 @@ class PagedList(PageTree[T]):
         """Return all pages that have a row, without reading any. An unread branch stands for the pages below it."""
         return [*self.removed, *_stored_below(self.root)]
 
-    def settle(self, *, is_upgraded: bool) -> None:
-        """Give the list the form in which it is stored: inline, as a tree, or in the flat form of release 0.2.0.
-
-        A flat list becomes a tree only with `is_upgraded`, when no gateway of that release uses the cluster any more.
-        """
+    def settle(self) -> None:
+        """Give the list the form in which it is stored: inline or as a tree, also if it was read as a flat list."""
         root = self.root
         while root.level > 1 and len(root.numbers) == 1:
             root = self.root = cast(Branch, self._child(root, 0))
             self.removed += [PageName(root.level, root.number)] if root.is_stored else []
-        if self.is_inline:
-            return
-        if is_upgraded and not self.separator_bytes:
+        if not self.is_inline and not self.separator_bytes:
             self.separator_bytes = limits.SEPARATOR_BYTES
             root.separators = [cut(one, self.separator_bytes) for one in root.separators]
             self._split_root()
-        elif self.separator_bytes and not (is_upgraded or self.needs_tree):  # so all its pages are new
-            self.root, self.separator_bytes = no_children(ROOT), 0
-            for leaf in [*_leaves(root)]:
-                self.root.add(len(self.root.numbers), leaf, self._key_of(leaf.items[0]))
 
     @property
     def is_inline(self) -> bool:
@@ -325,12 +314,6 @@ def _stored_below(branch: Branch) -> Iterator[PageName]:
             yield PageName(branch.level - 1, number, child is None and branch.level > 1)
         if isinstance(child, Branch):
             yield from _stored_below(child)
-
-
-def _leaves(branch: Branch) -> Iterator[Leaf]:
-    for number in branch.numbers:
-        child = branch.children[number]
-        yield from (child,) if isinstance(child, Leaf) else _leaves(child)
 
 
 def _changed_below(branch: Branch) -> Iterator[tuple[Branch, Leaf | Branch]]:

@@ -67,7 +67,6 @@ class UsedRows:
         # Fixes the time of field TTLs for later attempts; with a new time, each could need another commit or upload.
         self.fields_ms = 0
         self.has_full_disk = False  # no expiry of fields can be recorded
-        self.knows_is_upgraded = False  # see MissingIsUpgraded
         self.is_one_moment = True
         # For a page, the number of its load. For a metadata row, that of the first load that was not read before it.
         self._load_numbers: dict[RowAddress, int] = {}

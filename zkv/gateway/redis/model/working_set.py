@@ -20,7 +20,6 @@ from zkv.errors import Overloaded
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import Collection, HashValue, StreamValue, Value
 from zkv.gateway.redis.model.database_rights import DatabaseRights
-from zkv.gateway.redis.model.features_after_upgrade import require_field_ttls
 from zkv.gateway.redis.model.hash_field_ttls import earliest
 from zkv.gateway.redis.model.key_entry import Entry, KeyRead, KeyState
 from zkv.gateway.redis.model.key_names import ALL_NAMES, ListedKey, Names
@@ -64,19 +63,16 @@ class WorkingSet:
     - after a limit is exceeded, `writes` raises the error again, so a half-done command is never committed
 
     `used` has the loaded rows. A row from `used.recent` is added to `used.assumed`. `generation` is 8 random bytes, the
-    same in all attempts, from which new values get their generation. `is_upgraded` says that no gateway of release
-    0.2.0 uses the cluster. For `event_flags`, see EventSetting.for_writes.
+    same in all attempts, from which new values get their generation.
+    For `event_flags`, see EventSetting.for_writes.
     """
 
     has_protocol_6 = False  # see Rows
     _samples = 0
     _sorted_addresses: list[RowAddress] | None = None  # the entries in order, as of the last `scan`
 
-    def __init__(
-        self, used: UsedRows, now_ms: int, generation: bytes, *, is_upgraded: bool = True, event_flags: str = ""
-    ) -> None:
+    def __init__(self, used: UsedRows, now_ms: int, generation: bytes, *, event_flags: str = "") -> None:
         self.now_ms = now_ms
-        self.is_upgraded = is_upgraded
         self.events = EventLog(event_flags) if event_flags else None
         # The keys of the present command, as they were before it.
         self.watched_entries: dict[Entry, KeyState] | None = None
@@ -120,10 +116,6 @@ class WorkingSet:
     def fields_ms(self) -> int:
         """The time that counts as now for the TTLs of fields. It can be that of an earlier attempt."""
         return earliest(self._used.fields_ms, self.now_ms)
-
-    def require_field_ttls(self) -> None:
-        """Raise RedisError or MissingIsUpgraded unless the cluster's upgrade is known to be finished."""
-        require_field_ttls(is_upgraded=self.is_upgraded, has_asked=self._used.knows_is_upgraded)
 
     @property
     def key_count(self) -> int:
@@ -550,7 +542,7 @@ class WorkingSet:
         elif type(value) is StreamValue and self.has_protocol_6:
             page_consumers(value)
         for one in value.lists:
-            one.settle(is_upgraded=self.is_upgraded)
+            one.settle()
         leaves = [page for one in value.lists for _, page in one.changed_pages() if isinstance(page, Leaf)]
         sizes = [leaf.size for leaf in leaves]
         self._count(sum(sizes) - sum([leaf.unloaded_bytes for leaf in leaves]))  # they can repeat one large value

@@ -213,8 +213,7 @@ LOADED_STRINGS_BYTES = 16 * 1024 * 1024
 # values, a field with its value or an entry of a stream has this limit too.
 MEMBER_BYTES_MAX = 8_000_000
 # This limits the size of a stored script, or the consumer groups of a stream. A command that would make a larger one is
-# refused. In an upgraded cluster before `zkv upgrade finish`, it also limits the first members of all pages of a key
-# together.
+# refused.
 VALUE_BYTES_MAX = 1_000_000
 GROUP_NAME_BYTES_MAX = 4_096  # This limits the size of the name of a consumer group. A longer one is refused.
 # This limits the size of the reply of one command or transaction, with 16 bytes for each element. Above it, the command

@@ -105,7 +105,7 @@ class EventFeeds:
         self._setting.resume()
 
     async def are_possible(self) -> bool:
-        """Ask the cluster whether its upgrade is finished, which keyspace events require."""
+        """Ask the coordinator for `SpreadAnswer.is_on`. Without it, a gateway of protocol 5 can omit events."""
         return (await self._client.ask(admin.spreading(), timeout_s=limits.REQUEST_S)).is_on
 
     async def flags(self) -> str:

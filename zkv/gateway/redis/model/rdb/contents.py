@@ -66,20 +66,20 @@ def without_expired(items: Items, at_ms: int) -> Items | None:
     return Items(HashValue, [live]) if live else None
 
 
-def stored_lists(items: Items, *, may_index: bool) -> Sequence[list[Any]]:
-    """Return the items of all paged lists, including the indexes. For `may_index`, see PendingEntries."""
+def stored_lists(items: Items) -> Sequence[list[Any]]:
+    """Return the items of all paged lists, including the indexes."""
     if has_field_ttls(items):
         return [*items.lists, ordered([(one[2], one[0]) for one in each(items.lists[0]) if len(one) > 2])]
     if items.kind is not StreamValue:
         return items.lists
-    is_indexed = may_index and len(items.lists[1]) >= limits.INDEXED_PENDING_MIN
+    is_indexed = len(items.lists[1]) >= limits.INDEXED_PENDING_MIN
     return [*items.lists, by_consumer(items.lists[1]) if is_indexed else []]
 
 
-def collection_of(items: Items, *, may_index: bool) -> Collection:
-    """Build a new paged collection from `items`, sharing no list with them. For `may_index`, see PendingEntries."""
+def collection_of(items: Items) -> Collection:
+    """Build a new paged collection from `items`, sharing no list with them."""
     value: Collection = new(items.kind)
-    for part, some in enumerate(stored_lists(items, may_index=may_index)):
+    for part, some in enumerate(stored_lists(items)):
         target = value.paged_list(part)
         if some and len(some) <= _FEW_ITEMS and item_bytes(some) <= limits.PAGE_BYTES:
             target.begin_with([*some])

@@ -4,7 +4,6 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Final
 
-from zkv.core.protocol import features
 from zkv.errors import NotPossible, ZkvError
 from zkv.gateway import limits as gateway_limits
 from zkv.gateway.redis.cluster.maxmemory import BYTES, POLICY, invalid_setting
@@ -127,7 +126,7 @@ async def _change_cluster(session: Session, settings: Mapping[bytes, bytes]) -> 
     elif _EVENTS in settings and not session.rights.may_administer():
         settings = {name: value for name, value in settings.items() if name != _EVENTS}
     if flags and not await session.info.events.are_possible():
-        raise invalid_setting(_EVENTS, features.unfinished_upgrade(features.KEYSPACE_EVENTS))
+        raise invalid_setting(_EVENTS, "upgrade the coordinators first, or run `zkv tune --spread on`")
     if BYTES in settings or POLICY in settings:
         session.rights.require_admin("config|set")
         await session.info.maxmemory.change(settings)

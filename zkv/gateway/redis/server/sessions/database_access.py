@@ -72,7 +72,7 @@ class Databases:
         try:
             for start in range(0, len(addresses), _MARKERS_MAX):
                 some = addresses[start : start + _MARKERS_MAX]
-                versions |= await versions_to_watch(rows, recent, self._relay, self._rights, database, some)
+                versions |= await versions_to_watch(rows, recent, self._rights, database, some)
                 self._rights.require_read(database)
         except ZkvError as error:
             raise error_reply(error.with_effect("none")) from error  # a marker changes no key

@@ -31,6 +31,7 @@ SMALL = {
     "quota": ("--quota-mb 20 --written-mb 40", "size"),
     "redis_import": ("redis-server --keys 10000", ""),
     "rolling_restart": ("--missed-mb 10", ""),
+    "rolling_upgrade": ("--mb 20 --missed-mb 2", ""),
     "ttl_keys": ("--keys 20000", "rate of writes|memory|before their expiry"),
 }
 

@@ -15,6 +15,7 @@ import redis
 import zkv
 from tests.cluster.waits import wait_until
 from zkv.testing import Cluster
+from zkv.testing.cluster import coordinator_names
 
 LAST_RELEASE = "80474712"  # 0.4.0
 ROOT = Path(__file__).parents[2]
@@ -38,7 +39,7 @@ class ReleasedCluster(Cluster):
 
     def __init__(self, code: Path, gateways: int = len(GATEWAYS), coordinators: int = 1) -> None:
         self.code = code
-        self.old = {"coordinator", "node1", "node2", "node3", *GATEWAYS}
+        self.old = {*coordinator_names(coordinators), "node1", "node2", "node3", *GATEWAYS}
         super().__init__(nodes=3, gateways=gateways, coordinators=coordinators)
 
     def command(self, name: str) -> list[str]:

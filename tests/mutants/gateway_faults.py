@@ -413,15 +413,6 @@ FAULTS = (
         why="simulated clients write no words with equal approximate keys",
     ),
     Mutant(
-        "index is rebuilt beside an older gateway",
-        "43",
-        "a gateway of release 0.3.0 refuses writes during an upgrade",
-        (Edit(_STORE + "index_builds/rebuilds.py", "if not (old.is_approximate and", "if not (False and"),),
-        seeds=0,
-        tests=("tests/documents/store/test_approximate_indexes.py",),
-        why="simulated gateways have the same release",
-    ),
-    Mutant(
         "rows of a drop stay after its gateway has ended",
         "43",
         "the documents of a dropped collection use space for ever",

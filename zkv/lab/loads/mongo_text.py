@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from zkv.documents.store.layout.keys import GATEWAY_MEMBERS, TABLE
 from zkv.lab.loads.driver import Document
 from zkv.lab.loads.load import Step, expect, persist
 from zkv.lab.loads.mongo_indexes import allowed, validate
@@ -12,7 +11,6 @@ from zkv.lab.loads.mongo_load import MongoLoad, update
 
 _WORDS: Final = ("cake", "tea", "shop", "dog")
 _DOCUMENTS: Final = 6
-_OLDER_GATEWAY_S: Final = 2.0
 _SIMPLE: Final = {"locale": "simple"}
 
 
@@ -27,12 +25,7 @@ class Text(MongoLoad):
     name = "mongo text"
 
     async def prepare(self) -> None:
-        """Create the collection and its indexes.
-
-        Half of the runs first register an older gateway. The indexes are then approximate until its row expires.
-        """
-        if self.rng.random() < 0.5:
-            await self.driver.client.put(GATEWAY_MEMBERS + b"older", b"", table=TABLE, ttl_s=_OLDER_GATEWAY_S)
+        """Create the collection and its indexes."""
         await self.command({"create": "notes", "collation": {"locale": "en", "strength": 2}})
         text = {"key": {"body.words": "text"}, "name": "text", "collation": _SIMPLE}
         await self.command({"createIndexes": "notes", "indexes": [text, {"key": {"body.$**": 1}, "name": "all"}]})

@@ -86,7 +86,7 @@ class TableClosings:
 
     def is_finished(self, table: TableId) -> bool:
         """Whether the drop awaits no more shards of this closing table, so that its replicas may be deleted."""
-        return next(self._awaited_of(table), None) is None
+        return not self._awaited_by_table()[table]
 
     def orders(self) -> Iterator[tuple[Member, CloseShard]]:
         """Yield a CloseShard command, with its receiver, for each awaited shard that `can_close` and has not reported.
@@ -95,7 +95,8 @@ class TableClosings:
         may have commit records.
         """
         shard_map = self._state.map
-        for info in filter(self.can_close, chain.from_iterable(map(self._awaited_of, self.tables()))):
+        awaited = [shards.values() for shards in self._awaited_by_table().values()]
+        for info in filter(self.can_close, chain.from_iterable(awaited)):
             if needs_recovery(shard_map, info):
                 unknown = [voter for voter in self._voters_left(info) if voter.replica not in self._without_commits]
                 yield from [(voter, CloseShard(info.shard, has_lost_majority=True)) for voter in unknown]
@@ -108,12 +109,9 @@ class TableClosings:
 
     def wait_reason(self, table: TableId) -> str:
         """Return a text that says why the first few awaited shards hold up the table's drop. Empty: none does."""
-        awaited = self._awaited_of(table)
+        awaited = iter(self._awaited_by_table()[table].values())
         reasons = [self._shard_reason(info) for info in islice(awaited, _NAMED_MAX)]
         return "; ".join(reasons + (["further shards wait too"] if next(awaited, None) else []))
-
-    def _awaited_of(self, table: TableId) -> Iterator[ShardDescriptor]:
-        return iter(self._awaited_by_table()[table].values())
 
     def _awaited_by_table(self) -> dict[TableId, dict[ShardId, ShardDescriptor]]:
         """Return the shards that may still have or get commit records, for each table that is being closed."""

@@ -33,6 +33,11 @@ def own_library(index: Index) -> str:
     return f"ICU {icu.version()}" if collation.of_icu else table.VERSION
 
 
+def needs_table(index: Index) -> bool:
+    """Whether the entries depend on the built-in table."""
+    return index.library == table.VERSION
+
+
 def id_index(options: Mapping[str, Any], number: int, *, is_approximate: bool) -> list[Index]:
     """Define the unique index of `_id` that a new collection needs if it has a default collation.
 
@@ -44,7 +49,7 @@ def id_index(options: Mapping[str, Any], number: int, *, is_approximate: bool) -
     own = {"key": {"_id": 1}, "unique": True, "collation": options["collation"]}
     index = Index(number, ID_INDEX, (("_id", False),), own)
     index = index._replace(library=own_library(index))
-    return [index._replace(library="") if is_approximate and index.library == table.VERSION else index]
+    return [index._replace(library="") if is_approximate and needs_table(index) else index]
 
 
 def is_readable(index: Index) -> bool:

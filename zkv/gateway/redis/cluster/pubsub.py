@@ -188,7 +188,7 @@ class Channels:
         """The first words of each form of the message, with the subscribers that get it."""
         channel, by_kind = message.channel, self._subscribers
         found: list[tuple[tuple[bytes, ...], dict[Receive, None]]] = []
-        if message.is_sharded is not False and channel in by_kind["ssubscribe"]:
+        if message.is_sharded and channel in by_kind["ssubscribe"]:
             found.append(((b"smessage",), by_kind["ssubscribe"][channel]))
         if message.is_sharded:
             return found

@@ -4,8 +4,6 @@ Each value is a pair (text, messages), in one of three forms:
 - Usually the text is the name of the sender, a slash, and a digit for each message: 1 for SPUBLISH, 0 for PUBLISH.
 - A value that is too large is sent in parts. A part has no messages, and the text `name id number count base64`.
 - A report of subscribers has no messages, and its text is `#` and base64.
-
-A gateway of release 0.2.0 ignores digits and parts, and sends neither.
 """
 
 from base64 import b64decode, b64encode, urlsafe_b64decode, urlsafe_b64encode
@@ -77,6 +75,4 @@ class MessageReader:
 
 def _with_kinds(text: str, messages: Sequence[tuple[bytes, bytes]]) -> list[Message]:
     kinds = text.partition("/")[2]
-    if not kinds:
-        return [Message(*message, None) for message in messages]
     return [Message(*message, kind == "1") for message, kind in zip(messages, kinds, strict=True)]

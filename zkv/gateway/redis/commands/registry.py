@@ -26,15 +26,11 @@ KeyFinder = Callable[[Sequence[bytes]], Sequence[bytes]]  # arguments without th
 
 
 class Message(NamedTuple):
-    """A message for the subscribers of a channel.
-
-    `is_sharded` is True for SPUBLISH and False for PUBLISH. It is None for a message from a gateway of release 0.2.0,
-    which does not tell them apart.
-    """
+    """A message for the subscribers of a channel. `is_sharded` is True for SPUBLISH."""
 
     channel: bytes
     text: bytes
-    is_sharded: bool | None = False
+    is_sharded: bool = False
 
 
 class Rights(DatabaseRights, Protocol):

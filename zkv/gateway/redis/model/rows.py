@@ -339,10 +339,7 @@ def encode_in_parts(value: object) -> list[Part]:
 
 
 def _encode_list(value: PagedList[Any]) -> tuple[object, ...]:
-    """Encode a paged list for the metadata row: as its items, as a directory of leaves, or as the root of a tree.
-
-    A gateway of 0.2.0 knows only the first two forms. It fails at a tree before it uses or changes the value.
-    """
+    """Encode a paged list for the metadata row: as its items, as a directory of leaves, or as the root of a tree."""
     if value.is_inline:
         return value.next_number, [*value]
     if not value.separator_bytes:

@@ -102,7 +102,7 @@ FAULTS = (
         "target of a merge does not log its clock",
         "34",
         "a merged row expires early",
-        (Edit(_CLOCKS, " and self._advance(hosted, machine, must_log=True)", ""),),
+        (Edit(_CLOCKS, "return self._advance(hosted, machine, must_log=True)", "return True"),),
         seeds=0,
         tests=(_SEARCH,),
         why="too rare for a few seeds",

@@ -50,25 +50,19 @@ def test_a_page_with_enough_keys_ends_where_a_slot_begins(trio: Trio, limit: int
     assert len(scanned(trio, trio.leader(), limit, enough)) == count
 
 
-@pytest.mark.parametrize(("protocol", "value"), [(4, ROWS[b"0001/ha"]), (5, STRING)], ids=["4", "5"])
-@pytest.mark.usefixtures("protocol_5")
-def test_a_forwarded_scan_asks_only_for_keys_if_the_leader_knows_that(trio: Trio, protocol: int, value: bytes) -> None:
+def test_a_forwarded_scan_asks_only_for_keys(trio: Trio) -> None:
     leader = trio.leader()
-    trio.machines[leader].protocol = protocol
     trio.pass_ms(1_000)
-    assert scanned(trio, trio.others(leader)[0], 1, enough=1) == [(b"0001/ha", value)]
+    assert scanned(trio, trio.others(leader)[0], 1, enough=1) == [(b"0001/ha", STRING)]
 
 
-@pytest.mark.parametrize(("protocol", "value"), [(4, ROWS[b"0001/ha"]), (5, STRING)], ids=["4", "5"])
-@pytest.mark.usefixtures("protocol_5")
-def test_a_read_of_keys_cuts_only_strings_and_only_if_the_leader_knows_that(trio: Trio, protocol: int, value: bytes):
+def test_a_read_of_keys_cuts_only_strings(trio: Trio):
     leader, others = trio.leader(), {b"0001/hl": b"l" + bytes(50), b"0001/ps": STRING + b"a page"}
     trio.answer(leader, write(100, *[Put(key, row) for key, row in others.items()]))
-    trio.machines[leader].protocol = protocol
     trio.pass_ms(1_000)
     (reply,) = trio.answer(trio.others(leader)[0], ReadKeys(9, SHARD, 1, 500, False, (b"0001/ha", b"0001/hx", *others)))
     assert isinstance(reply, Values)
-    assert [row and unpack_row(row).value for row in reply.rows] == [value, None, *others.values()]
+    assert [row and unpack_row(row).value for row in reply.rows] == [STRING, None, *others.values()]
 
 
 @pytest.mark.parametrize("protocol", [5, 6])

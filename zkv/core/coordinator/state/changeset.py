@@ -185,6 +185,11 @@ class Changeset:
         """The cluster settings with pending changes."""
         return self._tuning or self._state.map.tuning
 
+    @property
+    def never_had_tables(self) -> bool:
+        """Whether the committed state never had a table: the cluster is new. Pending tables do not count."""
+        return self._state.counters.table == 1
+
     def has_table(self, name: str) -> bool:
         """Whether a table of that name exists or is pending."""
         return self._state.map.table(name) is not None or any(table.name == name for table in self._tables.values())

@@ -12,7 +12,6 @@ from hypothesis import HealthCheck, settings
 
 from tests.small_disk import SmallDisk
 from zkv.core.client import retry_policy
-from zkv.core.protocol import versions
 from zkv.lab.bench.peers.zkv_builds import is_compiled
 from zkv.net import sockets
 from zkv.server.process_tuning import tune_gc
@@ -60,12 +59,6 @@ def _skipped_if_compiled() -> Generator[None, None, None]:
         if is_compiled() and re.search("read-only|interpreted classes cannot inherit from compiled", str(error)):
             pytest.skip(f"needs the interpreted build: {error}")
         raise
-
-
-@pytest.fixture
-def protocol_5(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The processes in memory speak protocol 5, so they accept peers of protocol 4."""
-    monkeypatch.setattr(versions, "PROTOCOL_VERSION", 5)
 
 
 @pytest.fixture

@@ -10,7 +10,6 @@ from collections.abc import Callable
 from types import FrameType
 from typing import TYPE_CHECKING
 
-import pytest
 from msgspec import structs
 
 from zkv import limits
@@ -21,6 +20,7 @@ from zkv.core.coordinator.state.state import CoordinatorState, Counters, MapComm
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
+from zkv.core.protocol.drops import ClosedShard, ClosedShards
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import MapDelta, NodeInfo, Partitioner, TableInfo
@@ -121,10 +121,13 @@ def test_leader_change_cost_is_independent_of_shard_count() -> None:
     assert spent < 2 * SHARDS, spent
 
 
-@pytest.mark.usefixtures("protocol_5")  # the nodes then have protocol 4, and need not close their shards first
 def test_deletions_of_a_large_table_are_ordered_in_portions() -> None:
     crowd = LargeCluster()
     crowd.coordinator.receive(b"client", m.DropTable(1, "t"))
+    crowd.turn()
+    crowd.turn()
+    closed = tuple(ClosedShard(info.shard, info.table, info.start, info.end, 1, 0) for info in crowd.shards)
+    crowd.coordinator.receive(b"n0", ClosedShards(closed))
     portions: list[int] = []
     for _ in range(10):
         orders = [(source, one) for source, one in crowd.turn() if isinstance(one, m.DropShard)]

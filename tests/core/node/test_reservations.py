@@ -219,15 +219,13 @@ def test_user_that_may_only_read_reserves_no_key_for_a_write(leader: Leader) -> 
     assert users.answer(leader.trio, leader.name, reserve(2, writes=False)).is_held
 
 
-@pytest.mark.parametrize("protocol", [4, 5])
-@pytest.mark.usefixtures("protocol_5")
-def test_request_is_forwarded_only_to_a_leader_that_knows_it(leader: Leader, protocol: int) -> None:
+def test_request_is_forwarded_to_a_leader_of_protocol_5(leader: Leader) -> None:
     trio, follower = leader.trio, leader.trio.others(leader.name)[0]
-    trio.machines[leader.name].protocol = protocol
+    trio.machines[leader.name].protocol = 5
     trio.answer(leader.name, write(1, Put(b"k", b"")))
     trio.pass_ms(200)
     (reply,) = trio.answer(follower, reserve(1))
-    assert (reply.is_held, leader.figure("reservations")) == (protocol == 5, protocol == 5)
+    assert (reply.is_held, leader.figure("reservations")) == (True, 1)
 
 
 def renew(holder: int) -> RenewReservation:

@@ -1,4 +1,4 @@
-"""Collated indexes of release 0.3.0 give right results, and are rebuilt when no gateway of that release runs.
+"""Collated indexes of release 0.3.0 give right results, and are rebuilt.
 
 The file of rows is what commit 31edf707 has stored in a MemoryStore. `users` has a unique, a compound and a wildcard
 index with collations. `words` and `twins` have a default collation, and `visits` has a partial TTL index.
@@ -7,6 +7,7 @@ index with collations. `words` and `twins` have a default collation, and `visits
 import json
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -23,7 +24,6 @@ from tests.documents.store.stepping import (
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.index_library_versions import _numbers
 from zkv.documents.store.layout.collection import Index, Namespace
-from zkv.documents.store.layout.keys import GATEWAY_MEMBERS
 from zkv.documents.store.planning.min_max import Bounds
 from zkv.gateway.mongo.create_options import same_options
 
@@ -180,8 +180,8 @@ def test_output_keeps_an_exact_index_of_id_beside_an_approximate_index() -> None
     shop = upgraded()
     shop.run(shop.client.create_collection(WORDS, {"collation": CASELESS}))
     assert codes(shop, WORDS, {"_id": STORED}, {"_id": OTHER}) == []
-    shop.memory.store(GATEWAY_MEMBERS + b"5f00", (1, b"127.0.0.1:1"))
-    shop.run(shop.client.create_indexes(WORDS, [{"key": {"a": 1}}]))
+    with patch("zkv.documents.store.indexes.specs.own_library", return_value=""):  # as release 0.3.0 does
+        shop.run(shop.client.create_indexes(WORDS, [{"key": {"a": 1}}]))
     shop.run(all_of(shop.client.aggregate(WORDS, [{"$out": "words"}])))
     assert (approximate(shop, WORDS), ids(shop, WORDS, {})) == (["a_1"], [OTHER, STORED])
 

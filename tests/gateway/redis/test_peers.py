@@ -286,12 +286,6 @@ def test_publish_waits_once_in_an_outage_and_its_transaction_writes_nothing(gate
     assert (client("EXEC")[:7], waits.await_count, client("GET", "a")) == ("LOADING", 2, None)
 
 
-def test_watch_writes_no_marker_beside_a_gateway_that_cannot_read_it(gateway, table, rows):
-    table.gateways[b"gateways/released"] = b""
-    assert gateway()()("WATCH", "new") == b"OK"
-    assert rows.rows == {}
-
-
 def test_a_bug_in_sending_reaches_the_command_of_the_publisher(gateway, table, monkeypatch):
     publisher = gateway()()
     subscribed(gateway()())

@@ -61,9 +61,10 @@ class JoinedDocuments:
             reads.reservation = current
             return current
 
-        if last.checks or last.has_writes:  # the commit checks the documents, so a snapshot would not help
+        has_rows = bool(last.checks) or last.has_writes
+        if has_rows:  # the commit checks the documents, so a snapshot would not help
             history = history.with_writes(())
-        return JoinedDocuments(self._client_store, Repetition(history, reservation))
+        return JoinedDocuments(self._client_store, Repetition(history, reservation, has_rows))
 
     def check_cause(self, error: Exception) -> None:
         """Raise WriteConflict if the documents have had a conflict, and the error does not show that."""

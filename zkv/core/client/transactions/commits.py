@@ -2,7 +2,7 @@
 
 Each shard gets one atomic batch. If there are several, all but one first prepare: they lock the keys and store the
 writes. Then the commit shard gets its batch, which is the commit. It is the shard of the first key of the transaction,
-in the order of tables and partition keys. So two transactions over the same two shards have the same commit shard, and
+as `commit_order` sorts them. So two transactions over the same two shards have the same commit shard, and
 one of them always gets through. `large_commits` commits the transactions that are too large or too slow for this.
 """
 

@@ -12,6 +12,7 @@ from zkv import limits
 from zkv.core.client.operations import is_unconditional
 from zkv.core.client.request import CommitRequest
 from zkv.core.client.shard_lookup import extent
+from zkv.core.client.transactions.parts import commit_order
 from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, CheckVersion, ExtendTtl, RaiseVersion
 from zkv.core.shard.commands import Increment
@@ -90,7 +91,7 @@ def needs_parts(request: CommitRequest[object]) -> bool:
 
 
 def plan_parts(items: Items, shard_map: ShardMap | None) -> Generator[None, None, list[list[PlannedPart]]]:
-    """Cut a transaction into parts, and return a list of parts for each shard, by tables and keys.
+    """Cut a transaction into parts, and return a list of parts for each shard, sorted by `commit_order`.
 
     The generator pauses after each slice of the work. If the map changes meanwhile, `cut_by_shards` corrects the parts
     later. Raises ZkvError or UnknownShardError.
@@ -239,5 +240,5 @@ def _unit(operations: Sequence[Placed], table: TableInfo, shard_map: ShardMap) -
     return Unit(operations, start, end, info.shard)
 
 
-def _order(parts: Sequence[PlannedPart]) -> tuple[int, bytes]:
-    return parts[0].table.table, parts[0].start
+def _order(parts: Sequence[PlannedPart]) -> tuple[bool, int, bytes]:
+    return commit_order(parts[0].table.name, parts[0].table.table, parts[0].start)

@@ -136,7 +136,7 @@ class _Span:
 
 
 def find_parts(commit: Commit, shard_map: ShardMap | None) -> list[Part] | ZkvError:
-    """Cut the transaction into one part for each shard, in the order of tables and partition keys.
+    """Cut the transaction into one part for each shard, sorted by `commit_order`.
 
     If the map lacks a table or a shard, this returns a probe instead (see `probe`). If the transaction cannot be
     committed, it returns InvalidRequest or Conflict.
@@ -175,13 +175,13 @@ def find_parts(commit: Commit, shard_map: ShardMap | None) -> list[Part] | ZkvEr
         advice = "use only keys of one table that are equal up to its delimiter"
         return InvalidRequest("a transaction over several shards cannot append", advice=advice)
     parts: list[Part] = []
-    for span in sorted(spans.values(), key=_order) if len(spans) > 1 else spans.values():
+    for span in spans.values():
         operations = tuple([commit.request.items[place][1] for place in span.places])
         part = Part(commit, commit.request.items[span.places[0]][0], span.info.table, span.places, operations)
         part.start, part.end = span.start, span.end
         part.info = span.info if span.is_checked else None
         parts.append(part)
-    return parts
+    return sorted(parts, key=_order)
 
 
 def _only_part(commit: Commit, shard_map: ShardMap) -> Part | None:
@@ -208,8 +208,16 @@ def _only_part(commit: Commit, shard_map: ShardMap) -> Part | None:
     return part
 
 
-def _order(span: _Span) -> tuple[TableId, bytes]:
-    return span.info.table, span.start
+def commit_order(name: str, table: TableId, start: bytes) -> tuple[bool, TableId, bytes]:
+    """The sort key of a transaction's shards, of which the first is the commit shard.
+
+    Documents come first, because all writers of a bucket share its count, and the commit shard locks no row.
+    """
+    return name != "documents", table, start
+
+
+def _order(part: Part) -> tuple[bool, TableId, bytes]:
+    return commit_order(part.table, part.table_id, part.start)
 
 
 def probe(commit: Commit, place: int) -> list[Part]:

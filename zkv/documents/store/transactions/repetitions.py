@@ -23,7 +23,17 @@ from zkv.documents.meter import each
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.document_snapshot import DocumentSnapshot
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, TABLE, is_in_bucket, kind_of
+from zkv.documents.store.layout.keys import (
+    COPIES,
+    COUNT,
+    DESCRIPTION,
+    DOCUMENT,
+    INDEXES,
+    TABLE,
+    bucket_prefix_of,
+    is_in_bucket,
+    kind_of,
+)
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import Conflict, ZkvError
 from zkv.limits import BATCH_OPERATIONS_MAX, RESERVATION_MS
@@ -54,11 +64,13 @@ class History(NamedTuple):
 class Repetition(NamedTuple):
     """What a caller passes to begin a transaction that repeats a failed one.
 
-    `reservation` creates a new reservation, which has the age of the first attempt.
+    `reservation` creates a new reservation, which has the age of the first attempt. `has_rows`: the failed attempt has
+    also used rows or jobs.
     """
 
     history: History
     reservation: Callable[[], Reservation | None]
+    has_rows: bool = False
 
 
 class RepeatedAttempt:
@@ -76,6 +88,7 @@ class RepeatedAttempt:
         self._first_keys = documents if len(documents) > 1 else []
         self._new_reservation = repetition.reservation
         self._reservation = repetition.reservation()
+        self._has_rows = repetition.has_rows
         self._has_read = False
         self._began_ms = 0  # of the first read
         self._has_committed = False
@@ -110,7 +123,7 @@ class RepeatedAttempt:
         return answer
 
     def before_commit(self, request: CommitRequest[Any]) -> Steps[None]:
-        """Reserve all rows of a commit, and attach the reservation to the request, so that the commit can pass it.
+        """Reserve the rows of a commit, and attach the reservation to the request, so that the commit can pass it.
 
         Without that, the commit would meet the locks of other commits that are about to fail, on the counts and
         descriptions that they share, and would lose its place in the queue. After a failed commit, it needs a new
@@ -120,9 +133,12 @@ class RepeatedAttempt:
             self._state.snapshot_permits.wasted(self._now_ms())
             request.gives_way = True
             return
+        operations = [operation for _, operation in each(request.items)]
         if self._has_committed:
             yield from self._renew()
-        yield from self._reserve([operation for _, operation in each(request.items)])
+        elif self._has_rows:
+            operations = _without_shared_rows(operations)
+        yield from self._reserve(operations)
         request.reservation, self._has_committed = self._reservation, True
         # A commit that waited would make the keys rest, and mostly fail. But a large one may never get a reservation.
         request.gives_way = len(request.items) <= BATCH_OPERATIONS_MAX
@@ -194,6 +210,17 @@ class RepeatedAttempt:
 def key_of(operation: AtomicOperation) -> bytes:
     """The key of an operation of a commit. For a condition on a range, it is the start of the range."""
     return operation.start if isinstance(operation, CheckRange) else cast(PutIf, operation).key
+
+
+def _without_shared_rows(operations: list[AtomicOperation]) -> list[AtomicOperation]:
+    """If a commit uses only one bucket, leave out the rows that all writers of the bucket share.
+
+    These rows are then in the commit shard, so such commits do not lock them. A reservation of them would last while
+    the other tables prepare. It would refuse the commits of all other writers, which would then reserve them too.
+    """
+    if len({bucket_prefix_of(key_of(one)) for one in each(operations)}) > 1:
+        return operations
+    return [one for one in each(operations) if kind_of(key_of(one)) not in (COUNT, DESCRIPTION, COPIES)]
 
 
 def _is_claim(operation: AtomicOperation) -> bool:

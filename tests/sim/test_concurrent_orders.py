@@ -1,0 +1,52 @@
+"""Transactions that share only a collection and a queue do not exclude each other, on links of 40 ms."""
+
+import asyncio
+from collections import Counter
+from contextlib import closing
+from functools import partial
+
+import pytest
+
+import zkv
+from tests.growth.cluster import CountedCluster, pass_time
+from zkv.client.async_transaction import transact
+from zkv.core.client.request import CommitRequest
+from zkv.lab.links import HostLink
+
+pytestmark = pytest.mark.slow
+CALLERS = 12
+
+
+@pytest.mark.parametrize("repeated", [0, 4])
+def test_order_needs_one_commit_unless_its_own_row_changes(repeated: int) -> None:
+    commits, outdated = Counter(), set(range(repeated))
+
+    async def place_orders(client: zkv.AsyncClient) -> None:
+        orders, mail = client.documents("shop").orders, client.queue("mail")
+        await orders.insert_one({})
+        await mail.put("first")
+        await pass_time(5)
+
+        def ask(number: int, request, **options):
+            commits[number] += isinstance(request, CommitRequest)
+            return client.ask(request, **options)
+
+        async def order(number: int, txn: zkv.AsyncTransaction) -> None:
+            key = f"product{number}"
+            txn.put(key, await txn.get(key) or "sold")
+            await orders.within(txn).insert_one({"_id": number})
+            await mail.put(number, txn=txn)
+            if number in outdated:
+                outdated.remove(number)
+                await client.put(key, "changed")
+
+        async def call(number: int) -> None:
+            await pass_time(number * 0.07)
+            await transact(partial(ask, number), partial(order, number), 30)
+
+        await asyncio.gather(*map(call, range(CALLERS)))
+        assert await orders.count_documents({}) == (await mail.counts()).ready == CALLERS + 1
+
+    with closing(CountedCluster(("redis",), HostLink(40))) as cluster:
+        cluster.run(place_orders(cluster.client))
+    assert commits == {number: 1 + (number < repeated) for number in range(CALLERS)}

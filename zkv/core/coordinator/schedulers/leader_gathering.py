@@ -85,7 +85,7 @@ class Gathering:
 
     @property
     def is_on(self) -> bool:
-        """Whether leaders may gather: gathering and balancing are on, and all coordinators can store the setting."""
+        """Whether leaders may gather: gathering and balancing are on."""
         state = self._state
         return state.gathers and state.map.tuning.balance
 

@@ -1,5 +1,7 @@
 """The ceiling of bare sockets, with short measurements."""
 
+from unittest.mock import patch
+
 import pytest
 from msgspec import structs
 
@@ -34,3 +36,10 @@ def test_ceiling_supports_many_clients(kind: Kind) -> None:
 def test_ceiling_command_prints_line(capfd: pytest.CaptureFixture[str]) -> None:
     assert run(["bench", "ceiling", "--only", "get", "--outstanding", "4", "--seconds", "0.2"]) == 0
     assert capfd.readouterr().out.startswith("get         4 outstanding")
+
+
+def test_ceiling_of_writes_loads_no_rows_first() -> None:
+    """With large values, all rows would not fit in memory."""
+    with patch("zkv.lab.bench.ceiling.bare_servers", wraps=bare_servers) as servers:
+        measure(Kind.put, Shape(outstanding=1, seconds=0.01, keys=100, value_bytes=10))
+    assert not servers.call_args.kwargs.get("keys")

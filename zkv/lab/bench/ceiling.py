@@ -55,10 +55,11 @@ class Rate(msgspec.Struct, frozen=True, kw_only=True):
 
 def measure(kind: Kind, shape: Shape) -> Rate:
     """Start the servers, and measure them from this process. Raises Unavailable if they exit or do not reply."""
-    followers, value = (0, None) if kind is Kind.get else (2, b"v" * shape.value_bytes)
-    servers = bare_servers(
-        followers=followers, is_durable=kind is Kind.durable, keys=shape.keys, value_bytes=shape.value_bytes
-    )
+    if kind is Kind.get:
+        servers = bare_servers(followers=0, is_durable=False, keys=shape.keys, value_bytes=shape.value_bytes)
+    else:
+        servers = bare_servers(followers=2, is_durable=kind is Kind.durable)
+    value = None if kind is Kind.get else b"v" * shape.value_bytes
     latencies = Histogram()
     with servers as address, ExitStack() as stack:
         sockets = [stack.enter_context(connected(address)) for _ in range(shape.clients)]

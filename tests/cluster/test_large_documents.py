@@ -84,3 +84,14 @@ def test_a_full_table_refuses_a_large_document_and_returns_a_deleted_one(cluster
             shop.photos.insert_one(photo(2))
         assert shop.photos.find_one_and_delete({"_id": 1}) == photo(1)
         client.set_quota("documents", 0)
+
+
+@pytest.mark.parametrize("down", ["node3", "coordinator"])
+def test_the_first_large_transaction_works_while_a_process_is_down(down: str) -> None:
+    largest = photo(1, DOCUMENT_BYTES_MAX)
+    with Cluster(nodes=3) as cluster, cluster.client(timeout_s=30) as client:
+        photos = client.documents("shop").photos
+        photos.insert_one({"_id": 0})
+        cluster.kill(down)
+        client.transact(lambda txn: photos.within(txn).insert_one(largest))
+        assert photos.find_one({"_id": 1}) == largest

@@ -89,6 +89,9 @@ def test_documents_and_tokens_work_during_and_after_the_upgrade(cluster: Release
         new = database_at(cluster, GATEWAYS[1], stack)
         writes.put(new, 1)
         writes.put(new, 201, 10)
+        refusal = pytest.raises(pymongo.errors.OperationFailure, match=r"960 KiB .* upgrade node[23] first")
+        with refusal, new.client.start_session() as session, session.start_transaction():
+            writes.put(new, 2, session=session)
         new.dropped.drop()
         assert old.dropped.count_documents({}) == 0
         writes.check(old)

@@ -90,6 +90,7 @@ class MemoryStore:
         self.ttls: dict[bytes, int] = {}  # the times to live; none of them passes
         self.has_table = False
         self.reads_directly = True  # False: its snapshots are those of protocol 5
+        self.statuses: dict[str, Any] = {"node1": {"version": "0.5.0"}}
         self.version = 0
         self.requests = 0
         self.writes: list[tuple[object, ...]] = []  # the operations of each atomic batch
@@ -137,7 +138,7 @@ class MemoryStore:
             return batch
         self.before(request)
         if isinstance(request, AdminRequest):
-            return self.administer(request.command)
+            return self.statuses if request.all_nodes else self.administer(request.command)
         if isinstance(request, ReserveCall | ReleaseCall):
             return self.reserve(request)
         if isinstance(request, NewUploadId):

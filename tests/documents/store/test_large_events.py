@@ -6,7 +6,6 @@ import pytest
 
 from tests.documents.store.change_streams import all_events, events, kinds, watch
 from tests.documents.store.cut_memory import CutMemory
-from tests.documents.store.older_pieces import write_older_form
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.request import WATCH, KeyRequest, Request
 from zkv.core.shard.changefeed.records import position_of
@@ -22,7 +21,7 @@ DELETION = [{"q": {"_id": 1}, "limit": 1}]
 @pytest.fixture
 def shop() -> Shop:
     shop = Shop()
-    write_older_form(shop.memory)
+    shop.memory.statuses = {"node1": {"version": "0.4.0"}}
     return shop
 
 
@@ -79,7 +78,7 @@ def test_a_stream_that_resumes_behind_the_pieces_has_the_document_of_a_dropped_c
 
 def test_pieces_are_found_in_the_other_shards_of_a_bucket(shop: Shop) -> None:
     shop.memory = CutMemory()
-    write_older_form(shop.memory)
+    shop.memory.statuses = {"node1": {"version": "0.4.0"}}
     shop.memory.wait = shop.wait
     shop.insert({"_id": 0})
     shop.run(shop.client.shard_collection(USERS, {"_id": 1}))

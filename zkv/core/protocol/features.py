@@ -58,6 +58,8 @@ LEADER_ZONES: Final = Feature(6, "a preferred zone for leaders")
 
 CACHE_HITS: Final = Feature(6, "a renewal of a lease that names the hits of the read cache")
 
+LARGE_DOCUMENTS: Final = Feature(6, "a transaction that writes a document above 960 KiB")
+
 SIZE_BOUNDS: Final = Feature(6, "a lower bound of the size of a shard that is being counted")
 
 

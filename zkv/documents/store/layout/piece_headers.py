@@ -17,6 +17,11 @@ NAME_BYTES: Final = 8
 _SIZE_AT: Final = len(_MARK) + NAME_BYTES
 
 
+def header_of(name: bytes, size: int) -> bytes:
+    """Build the header for a value of `size` bytes whose pieces have this name."""
+    return _MARK + name + size.to_bytes(HEADER_BYTES - _SIZE_AT, "big")
+
+
 def as_bytes(value: StoredValue) -> bytes:
     """Return bytes unchanged. For a `LargeValue`, return a header that stands for it, without reading its content."""
     return document_header(value) if isinstance(value, LargeValue) else value

@@ -17,7 +17,7 @@ from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.database_drops import finish_database_drops
 from zkv.documents.store.operations.out_and_merge import drop_abandoned_outputs
-from zkv.documents.store.writing.pending_pieces import discard_abandoned_pieces
+from zkv.documents.store.writing.older_pieces import discard_abandoned_pieces
 from zkv.errors import ZkvError
 
 

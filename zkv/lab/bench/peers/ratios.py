@@ -96,7 +96,7 @@ def measure(
                 _take(cluster, Round(name, seconds, warmup_s))
             in_flight = row.in_flight
             sides = {str(build): partial(_take, cluster, Round(name, seconds)) for build, cluster in clusters.items()}
-            figures = alternating({**sides, **others.sides(row)}, rounds)
+            figures = alternating(sides | others.sides(row), rounds)
             yield from (result_of(name, build, figures) for build in builds)
 
 

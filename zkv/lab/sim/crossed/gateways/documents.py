@@ -63,7 +63,9 @@ class Documents(Use, MongoLoad):
         """Return the tables. That of the documents begins with one shard, which is cheaper than a gateway's eight."""
         creation = partial(admin.create_table, keys.TABLE, partitioner="range", delimiter=keys.DELIMITER)
         excluded = (matrix.EVICTION, matrix.DROP) if self.hasty_share else (matrix.EVICTION,)
-        return {keys.TABLE: Table(creation, self._borders, _QUOTAS_BYTES, excluded), ROWS: ROWS_TABLE}
+        tables = [(keys.TABLE, Table(creation, self._borders, _QUOTAS_BYTES, excluded)), (ROWS, ROWS_TABLE)]
+        self.scene.world.rng("order of tables").shuffle(tables)  # they are created in this order
+        return dict(tables)
 
     async def prepare(self) -> None:
         """Shard and index the collections, split their table, and begin the mirror."""

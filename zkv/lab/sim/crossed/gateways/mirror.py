@@ -14,14 +14,14 @@ from typing import Any, Final
 from bson import Int64
 
 from zkv.client.async_transaction import AsyncTransaction
-from zkv.documents.store.layout import keys
+from zkv.documents.store.layout import keys, limits
 from zkv.lab.loads.driver import DATABASE, Document, MongoSession, Refused, Unanswered
 from zkv.lab.loads.load import WrongReply, expect, persist
-from zkv.lab.loads.mongo_load import MongoLoad
+from zkv.lab.loads.mongo_load import MongoLoad, update
 from zkv.lab.loads.mongo_mirror import apply_event
 from zkv.lab.sim.crossed.gateways.bulk_writes import bulk_indexes, write_in_bulk
 from zkv.lab.sim.crossed.gateways.claims import claim_together
-from zkv.lab.sim.crossed.gateways.orders import ROWS, explained
+from zkv.lab.sim.crossed.gateways.orders import ROWS, cache_in_some_runs, explained
 from zkv.lab.sim.crossed.scene import Scene
 
 _IMAGES: Final = {"fullDocument": "whenAvailable", "fullDocumentBeforeChange": "whenAvailable"}
@@ -75,6 +75,8 @@ class Mirror:
             with self._unless_lost():
                 await self.begin()
             return
+        if len(_LONG) > limits.ROW_BYTES:
+            await self._load.together([self._write_large] * 2)
         chance = self._rng.random()
         if chance < 0.3:
             await self._follow(self._rng.randint(1, 12), _WAIT_MS)
@@ -118,6 +120,10 @@ class Mirror:
         except (Refused, WrongReply):
             if not self._scene.has_loss(keys.TABLE, self._since_ns):
                 raise
+
+    async def _write_large(self) -> None:
+        change = {"$set": {"long": self._load.unique() + _LONG}}
+        await self._load.write(update(self._name, {"_id": "a"}, change, upsert=True))
 
     def _updates(self) -> Document:
         """Return an update command with several statements, which often change the same document."""
@@ -166,6 +172,7 @@ class Mirror:
             txn.increment("messages", table=ROWS)
 
         with explained(self._scene, self._since_ns):
+            await cache_in_some_runs(self._scene, client.documents(DATABASE)[self._name])
             await client.transact(run)
         self._sent.add(message)
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from zkv.client.async_documents import AsyncCollection
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.core.client import admin
 from zkv.core.client.retry_policy import is_temporary
@@ -81,6 +82,7 @@ class Orders:
 
         timeout_s = self._scene.lengthened_ms(rng.choice(_TIMEOUTS_MS)) / 1_000
         with explained(self._scene, series.began_ns):
+            await cache_in_some_runs(self._scene, client.documents(_DATABASE)[series.name])
             if rng.random() < _AUDITS:
                 await client.transact(partial(self._orders, series), timeout_s=timeout_s)
                 return
@@ -98,6 +100,12 @@ class Orders:
         orders = await self._load.driver.client.documents(_DATABASE).within(txn)[series.name].distinct("_id")
         expect(int(await txn.get(series.name, table=ROWS) or 0), len(orders), "the count of the orders")
         return sorted(orders)
+
+
+async def cache_in_some_runs(scene: Scene, collection: AsyncCollection) -> None:
+    """In half of the runs, let the client cache the collection. Its transactions then do not read the catalogue."""
+    if scene.world.rng("cached collections").random() < 0.5:
+        await collection.find_one({"_id": ""})
 
 
 @contextmanager

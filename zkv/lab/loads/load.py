@@ -43,6 +43,7 @@ class Scale:
     `split_bytes`; 0 keeps the cluster's size.
 
     `may_restore` is true if no other load uses the table `documents`, and `may_flush_all` if no other load uses Redis.
+    With `has_approximate_indexes`, collated indexes begin in the form of release 0.3.0.
     """
 
     pause_s: float
@@ -51,6 +52,7 @@ class Scale:
     may_restore: bool = False
     split_bytes: int = 0
     may_flush_all: bool = False
+    has_approximate_indexes: bool = False
 
 
 class Load:

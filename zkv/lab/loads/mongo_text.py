@@ -4,7 +4,14 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from zkv.lab.loads.driver import Document
+from zkv.client.documents import environment
+from zkv.client.runners import run_async
+from zkv.core.client.steps import Steps
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
+from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.catalogue.index_library_versions import needs_table
+from zkv.documents.store.layout.collection import Namespace
+from zkv.lab.loads.driver import DATABASE, Document
 from zkv.lab.loads.load import Step, expect, persist
 from zkv.lab.loads.mongo_indexes import allowed, validate
 from zkv.lab.loads.mongo_load import MongoLoad, update
@@ -19,6 +26,15 @@ def _filters(word: str) -> list[Document]:
     return [{"$text": {"$search": f"{word}s"}}, {"body.words": word.upper()}]
 
 
+def _make_approximate() -> Steps[None]:
+    """Give the collated indexes of the empty collection the form of release 0.3.0, so that gateways rebuild them."""
+    catalogue = Catalogue(environment, ALL_RIGHTS)
+    notes = yield from catalogue.current(Namespace(DATABASE, "notes"))
+    assert notes is not None
+    indexes = [one._replace(library="") if one.is_ready and needs_table(one) else one for one in notes.indexes]
+    yield from catalogue.change_indexes(notes, indexes)
+
+
 class Text(MongoLoad):
     """Writes and searches notes. A search must return only notes with the word, each once; in the end, all of them."""
 
@@ -29,6 +45,8 @@ class Text(MongoLoad):
         await self.command({"create": "notes", "collation": {"locale": "en", "strength": 2}})
         text = {"key": {"body.words": "text"}, "name": "text", "collation": _SIMPLE}
         await self.command({"createIndexes": "notes", "indexes": [text, {"key": {"body.$**": 1}, "name": "all"}]})
+        if self.scale.has_approximate_indexes:
+            await run_async(self.driver.client.ask, _make_approximate())
 
     def steps(self) -> Sequence[Step]:
         """Return the steps of two writers and a searcher."""

@@ -51,7 +51,13 @@ class Gateways:
         split_bytes = world.rng("split size").choice([0, 1_000, 3_000])
         may_flush_all = [name for name in names if name.startswith("redis")] == ["redis flushes"]
         self._scale = Scale(
-            pause_s, padding=40, key_uses=15, may_restore=is_alone, split_bytes=split_bytes, may_flush_all=may_flush_all
+            pause_s,
+            padding=40,
+            key_uses=15,
+            may_restore=is_alone,
+            split_bytes=split_bytes,
+            may_flush_all=may_flush_all,
+            has_approximate_indexes=world.rng("approximate indexes").random() < 0.5,
         )
         self._loads = [kinds.LOADS[name](self._driver, world.rng(f"load {name}"), self._scale) for name in names]
         self._stopping = asyncio.Event()

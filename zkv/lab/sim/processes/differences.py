@@ -57,7 +57,7 @@ def _difference(one: Any, other: Any, seen: set[int]) -> str:
         seen.add(id(one))
         ones, others = fields.values(one), fields.values(other)
     elif isinstance(one, dict):
-        if list(one) != list(other):
+        if list(one) != list(other) and _difference(list(one), list(other), seen):  # a key can lack an equality too
             return f" has the keys {_shown(list(one))}, not {_shown(list(other))}"
         ones, others = list(one.values()), list(other.values())
     elif isinstance(one, _SEQUENCES) and len(one) == len(other):

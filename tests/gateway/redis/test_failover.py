@@ -153,6 +153,9 @@ def test_100_celery_workers_lose_no_task_when_a_gateway_and_a_node_are_killed(tm
         wait_until(lambda: sum(map(blocked_at, stores)), 100, log)
         spare, used = sorted(stores, key=blocked_at)
         producer = stack.enter_context(celery.Celery(broker=cluster.gateway(spare).redis_url, set_as_current=False))
+        # Celery resizes the pools of the whole process at its first use, which fails if one of them is in use.
+        pytest.importorskip("kombu.pools").reset()
+        assert producer.producer_pool is not None
         pool, began_s = stack.enter_context(ThreadPoolExecutor(8)), time.monotonic()
         sent = pool.map(lambda number: producer.send_task("record", (number,), ignore_result=True), range(JOBS))
         for share, name in ((0.2, used), (0.5, "node1")):

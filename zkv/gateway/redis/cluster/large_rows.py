@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterator, Iterable
 from hashlib import blake2b
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -19,7 +18,10 @@ from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.model.tables import create_table, has_table, table_name
 from zkv.gateway.redis.protocol import limits
 
-_PIECES_S: Final = wait_ms(int(1_000 * limits.REQUEST_S), 0, PIECES_AT_ONCE * limits.PIECE_BYTES) / 1_000
+
+def _pieces_s() -> float:
+    """The time limit of a request for pieces. It is no constant, because each simulated run sets its own limits."""
+    return wait_ms(int(1_000 * limits.REQUEST_S), 0, PIECES_AT_ONCE * limits.PIECE_BYTES) / 1_000
 
 
 class LargeRows:
@@ -33,7 +35,7 @@ class LargeRows:
         """Read a span of a large row from the cluster. Raises ValueReplaced if the row has another value now."""
         database, key = span.address
         steps = read_range(key, span.row, span.start, span.end, table=table_name(database))
-        return await run_async(self._client.ask, steps, _PIECES_S)
+        return await run_async(self._client.ask, steps, _pieces_s())
 
     async def content(self, string: LargeString) -> AsyncIterator[bytes]:
         """Yield the bytes of a string piece by piece, and read the stored pieces from the cluster."""
@@ -50,7 +52,7 @@ class LargeRows:
         if not await has_table(self._client, table):
             await create_table(self._client, table)
         upload = Upload(address.key, table=table, piece_bytes=limits.PIECE_BYTES)
-        return await upload_parts(self._client.ask, upload, _after(header, parts), _PIECES_S)
+        return await upload_parts(self._client.ask, upload, _after(header, parts), _pieces_s())
 
     async def discard(self, address: RowAddress, row: LargeValue) -> None:
         """Let the cluster delete the pieces of an upload, unless a commit has named it."""

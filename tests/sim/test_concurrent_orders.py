@@ -17,13 +17,17 @@ pytestmark = pytest.mark.slow
 CALLERS = 12
 
 
-@pytest.mark.parametrize("repeated", [0, 4])
-def test_order_needs_one_commit_unless_its_own_row_changes(repeated: int) -> None:
+@pytest.mark.parametrize(("repeated", "is_cached"), [(0, True), (4, True), (4, False)])
+def test_order_needs_one_commit_unless_its_own_row_changes(repeated: int, is_cached: bool) -> None:
     commits, outdated = Counter(), set(range(repeated))
 
     async def place_orders(client: zkv.AsyncClient) -> None:
         orders, mail = client.documents("shop").orders, client.queue("mail")
-        await orders.insert_one({})
+        if is_cached:
+            await orders.insert_one({})
+        else:
+            await client.transact(lambda txn: orders.within(txn).insert_one({}))  # it creates the collection
+            await client.transact(lambda txn: orders.within(txn).find_one({}))
         await mail.put("first")
         await pass_time(5)
 

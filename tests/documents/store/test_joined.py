@@ -20,6 +20,7 @@ from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.request import CommitRequest, Request
 from zkv.core.client.steps import Steps
+from zkv.documents.store.layout.collection import Namespace
 
 _NUMBERS = count()
 ROWS = "joined"
@@ -287,3 +288,14 @@ def test_database_raises_write_conflict_at_its_timeout(app: Application) -> None
         app.shop.transact(change, timeout_s=0.001)
     assert isinstance(raised.value, zkv.Conflict)
     assert (raised.value.code, raised.value.effect) == (112, "none")
+
+
+def test_client_caches_only_the_committed_state_of_a_collection(app: Application) -> None:
+    app.store = documents.new_store()
+    with suppress(KeyError), app.transaction() as txn:
+        app.shop.orders.within(txn).insert_one({"code": [1, 2]})  # the array changes the index row
+        app.shop.drafts.within(txn).insert_one({})
+        raise KeyError
+    cache, orders = app.store._state.catalogue, Namespace(app.name, "orders")
+    assert cache.known(orders) == app.site.do(documents.new_store()._state.catalogue.current(orders))
+    assert cache.known(Namespace(app.name, "drafts")) is None

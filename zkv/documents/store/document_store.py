@@ -4,6 +4,7 @@ One implementation therefore serves the gateways, the Python clients and the tes
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -65,6 +66,7 @@ from zkv.documents.store.transactions.repetitions import RepeatedAttempt, Repeti
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.documents.store.writing import statements
 from zkv.documents.store.writing.insert import insert
+from zkv.errors import ZkvError
 
 _EMPTY: Mapping[str, Any] = {}
 
@@ -126,6 +128,18 @@ class DocumentStore:
             return DocumentTransaction(store, state, self._state.sessions)
         repeated = RepeatedAttempt(self._state, repeats, DocumentSnapshot(store))
         return DocumentTransaction(store, state, self._state.sessions, repeated)
+
+    def refresh_cache(self, of_transaction: "DocumentStore") -> Steps[None]:
+        """Cache the collection that a transaction has just had to read, so that later ones need not read it.
+
+        The caller runs this outside the transaction. The collection is read again, because the transaction also sees
+        its own uncommitted writes. The cache is a hint, so a failure is ignored.
+        """
+        own, copy = self._state.catalogue, of_transaction._state.catalogue
+        seen, copy.last_read = copy.last_read, None
+        if seen is not None and own.known(seen.namespace) != seen:
+            with suppress(ZkvError):
+                yield from own.current(seen.namespace)
 
     def begin_snapshot(self) -> DocumentSnapshot:
         """Begin reads that all show one moment."""

@@ -35,9 +35,11 @@ class JoinedDocuments:
     def within(self, rows: TransactionBuffer, steps: Steps[T]) -> Steps[T]:
         """Run an operation. Its reads are consistent with those of other documents, but not yet with those of rows."""
         try:
-            return (yield from self._documents.within(steps))
+            result = yield from self._documents.within(steps)
         finally:
             rows.consistent = min(rows.consistent, 0 if self._documents.conflict else 1)
+        yield from self._client_store.refresh_cache(self.store)
+        return result
 
     def commit(self, request: CommitRequest[None], checks: int) -> Steps[None]:
         """Send the commit of the rows together with the conditions and writes of the documents."""

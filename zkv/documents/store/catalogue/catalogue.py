@@ -78,13 +78,14 @@ class Catalogue:
     stamps for change streams.
     """
 
-    __slots__ = ("_collections", "_environment", "_requirements", "authority", "clock")
+    __slots__ = ("_collections", "_environment", "_requirements", "authority", "clock", "last_read")
 
     def __init__(
         self, environment: Callable[[], Environment], authority: Authority, clock: Clock | None = None
     ) -> None:
         self.authority = authority
         self.clock = clock or Clock()
+        self.last_read: Collection | None = None  # the last collection that was missing or outdated in the cache
         self._environment = environment
         self._collections: dict[Namespace, Collection] = {}
         self._requirements: dict[Namespace, Requirement] = {}
@@ -145,7 +146,7 @@ class Catalogue:
         if namespace in self._requirements:
             self._requirements[namespace](found)
         if found is not None:
-            self._collections[namespace] = found
+            self._collections[namespace] = self.last_read = found
         return found
 
     def without_view(self, namespace: Namespace) -> Steps[Collection | None]:

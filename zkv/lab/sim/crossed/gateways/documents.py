@@ -224,7 +224,10 @@ class Documents(Use, MongoLoad):
         del shard
         names = rng.choice([[_SHARDED], [_PLAIN], _COLLECTIONS])
         with self._removing([self.begin(self.shared, f"{name} was dropped", emptying(name)) for name in names]):
-            await self.command({"drop": names[0]} if len(names) == 1 else {"dropDatabase": 1})
+            if len(names) == 1:
+                await self.command({"drop": names[0]})
+            else:
+                await self._mirror.drop_database()
 
     async def rename(self, shard: Shard, rng: Random) -> None:
         """Rename a random collection over another, and record that. Raises Unanswered if the source is missing."""

@@ -22,7 +22,7 @@ from zkv.lab.loads.mongo_mirror import apply_event
 from zkv.lab.sim.crossed.gateways.bulk_writes import bulk_indexes, write_in_bulk
 from zkv.lab.sim.crossed.gateways.claims import claim_together
 from zkv.lab.sim.crossed.gateways.orders import ROWS, cache_in_some_runs, explained
-from zkv.lab.sim.crossed.scene import Scene
+from zkv.lab.sim.crossed.scene import ENDLESS_NS, Scene
 
 _IMAGES: Final = {"fullDocument": "whenAvailable", "fullDocumentBeforeChange": "whenAvailable"}
 _PADDING: Final = "p" * 40  # it makes the difference of a pipeline smaller than the document
@@ -49,6 +49,7 @@ class Mirror:
         self._copy: dict[Any, Document] = {}
         self._sent: set[str] = set()
         self._received: set[str] = set()
+        self._drops_ended_ns: list[int] = []  # of the database; one without a reply can take effect at any later time
 
     @property
     def _name(self) -> str:
@@ -81,10 +82,10 @@ class Mirror:
         if chance < 0.3:
             await self._follow(self._rng.randint(1, 12), _WAIT_MS)
         elif chance < 0.45:
-            with self._unless_lost():
+            with self._unless_lost(), self._unless_dropped():
                 await claim_together(self._load, self._name)
         elif chance < 0.6:
-            with self._unless_lost():
+            with self._unless_lost(), self._unless_dropped():
                 await write_in_bulk(self._load, self._name)
         elif chance < 0.75:
             await self._load.write(self._updates())
@@ -92,6 +93,13 @@ class Mirror:
             await self._transact_with_row()
         else:
             await self._transact()
+
+    async def drop_database(self) -> None:
+        """Drop the database, which also has the mirrored collection."""
+        place = len(self._drops_ended_ns)
+        self._drops_ended_ns.append(ENDLESS_NS)
+        await self._load.command({"dropDatabase": 1})
+        self._drops_ended_ns[place] = self._scene.now_ns()
 
     async def check(self) -> None:
         """Read the remaining events. Raises WrongReply if the mirror stays different or a message has no event.
@@ -119,6 +127,16 @@ class Mirror:
             yield
         except (Refused, WrongReply):
             if not self._scene.has_loss(keys.TABLE, self._since_ns):
+                raise
+
+    @contextmanager
+    def _unless_dropped(self) -> Iterator[None]:
+        """Ignore unexpected results within the block if a drop of the database may have taken effect during it."""
+        began_ns = self._scene.now_ns()
+        try:
+            yield
+        except WrongReply:
+            if all(ended_ns < began_ns for ended_ns in self._drops_ended_ns):
                 raise
 
     async def _write_large(self) -> None:

@@ -376,7 +376,7 @@ class MultiRaft(Generic[M]):
     def discard(self, changes: WriteBatch, ranges: list[tuple[bytes, bytes]]) -> int:
         """Schedule the deletion of engine ranges that are never used again, and allocate a space in their place.
 
-        The number of the next space must be stored with `changes`. In a shortcut turn, the effects are stored later.
+        The number of the next space must be stored with `changes`. The turn must be a full one.
         """
         effects, space = self._turn.effects, self.lifecycle.new_space()
         changes[b"n"] = effects.changes[b"n"]

@@ -1,6 +1,7 @@
 """Decides which `optional_operations` a leader puts into its log, and which it replaces by their plain forms."""
 
 from zkv import limits
+from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.pending_requests import PendingWrite
 from zkv.core.node.write_admission import ProtocolOf
 from zkv.core.protocol import features
@@ -13,7 +14,11 @@ from zkv.core.shard.state_machine import ShardStateMachine
 
 
 def as_proposed(
-    write: PendingWrite, replica: Replica, machine: ShardStateMachine, protocol_of: ProtocolOf
+    write: PendingWrite,
+    host: MultiRaft[ShardStateMachine],
+    replica: Replica,
+    machine: ShardStateMachine,
+    protocol_of: ProtocolOf,
 ) -> PendingWrite:
     """Return the write for the next entry. A member that is added after that entry gets its effect by a snapshot."""
     group = write.group
@@ -24,7 +29,10 @@ def as_proposed(
     if replica.log.pending_memberships or any(one < features.OPTIONAL_OPERATIONS.since for one in protocols):
         return write._replace(group=in_plain_form(group))
     deletions = [batch for batch in group.batches if DeleteOnward in map(type, batch.operations)]
-    if not deletions or (len(deletions) == 1 and _is_worth_a_space(deletions[0], machine)):
+    if not deletions:
+        return write
+    if len(deletions) == 1 and _is_worth_a_space(deletions[0], machine):
+        host.has_changes = True  # so full turns send and commit the entry; a shortcut turn cannot delete a range
         return write
     return write._replace(group=in_plain_form(group, frozenset({DeleteOnward})))
 

@@ -527,7 +527,7 @@ class RequestService:
         if hosted is not None and machine is not None:
             for place, write in enumerate(writes):
                 if type(write.group) is not WriteGroup:
-                    writes[place] = as_proposed(write, hosted.replica, machine, self._protocol_of)
+                    writes[place] = as_proposed(write, self._host, hosted.replica, machine, self._protocol_of)
             if hosted.shard in self.grants.shards and not (writes := self.grants.shards[hosted.shard].admit(writes)):
                 return
             if self.clocks.before_writes(hosted, machine):

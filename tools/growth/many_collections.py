@@ -8,7 +8,7 @@ import argparse
 import sys
 import time
 from datetime import UTC, datetime, timedelta
-from statistics import median
+from statistics import fmean
 from typing import Any
 
 import pymongo
@@ -53,7 +53,7 @@ def _expiry_s(collections: list[Collection[Any]]) -> float:
 def _costs(cluster: Cluster, collections: list[Collection[Any]], criteria: Criteria) -> dict[str, float]:
     """Create these collections, and return the milliseconds of CPU time for one of the last and for an idle second."""
     last = [_create(cluster, collection) for collection in collections][-_FEW:]
-    costs = {f"a new collection, {name}": median(cost[name] for cost in last) for name in _PROCESSES}
+    costs = {f"a new collection, {name}": fmean(cost[name] for cost in last) for name in _PROCESSES}
     criteria.at_most(
         f"seconds until {len(collections)} expired documents are gone", _expiry_s(collections), _LATE_S_MAX
     )

@@ -188,6 +188,9 @@ FAULTS = (
         "13",
         "a replica that was created from a snapshot applies the retry of an evicted client again",
         (Edit(_SNAPSHOTS, "            floor=floor,\n", '            floor=b"\\0" * 6,\n'),),
+        seeds=0,
+        tests=("tests/core/node/test_session_cleaner.py",),
+        why="an eviction, a snapshot and a change of the leader must all precede the retry, which is rare",
     ),
     Mutant(
         "version counter missing from the snapshot",

@@ -8,7 +8,7 @@ from tests.core.node.three_nodes import CLIENT, CLUSTER, NAMES, SHARD, Trio
 from zkv import limits
 from zkv.core.client.write_sessions import ClientSessions, client_id
 from zkv.core.node.turn_contract import NodeConditions
-from zkv.core.protocol.messages import Hello
+from zkv.core.protocol.messages import Hello, TransferLeader
 from zkv.core.shard.commands import EFFECT_UNKNOWN, MAJORITY, Increment, Reason, Rejected, WriteGroup, Written
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.sessions import client_id_birth_max, packed_sessions
@@ -61,6 +61,26 @@ def test_a_retry_gets_its_result_until_the_idle_session_is_evicted(site: Site) -
         assert isinstance(again, Written)
         assert again.results == first.results
     assert site.sessions_after(2 * IDLE_MS) == 0
+    late = site.write(client, retry=True)
+    assert isinstance(late, Rejected)
+    assert (late.reason, late.effect) == (Reason.SESSION_EXPIRED, EFFECT_UNKNOWN)
+
+
+def test_replica_from_a_snapshot_rejects_the_retry_of_an_evicted_client(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "LOG_CACHE_BYTES_PER_NODE_MAX", 1)
+    leader = site.leader()
+    absent = site.machines[site.others(leader)[0]]
+    absent.paused = True
+    site.write(client := site.new_id())
+    site.pass_ms(3 * IDLE_MS, 50)
+    site.write(site.new_id())
+    absent.inbox.clear()
+    absent.paused = False
+    assert site.sessions_after(IDLE_MS // 2) == 1
+    site.machines[leader].node.from_coordinator(TransferLeader(SHARD, absent.node.host.hosted[SHARD].replica.id))
+    site.run(lambda: site.leads(absent.name))
     late = site.write(client, retry=True)
     assert isinstance(late, Rejected)
     assert (late.reason, late.effect) == (Reason.SESSION_EXPIRED, EFFECT_UNKNOWN)

@@ -18,7 +18,7 @@ from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import AppendReply, AppendRequest, LogItem
 from zkv.core.shard.atomic_batch import AtomicOperation, PutLarge, PutPiece, PutWithTtl
 from zkv.core.shard.changefeed.messages import ReadChanges
-from zkv.core.shard.commands import GetWithTtl, Put, Values, WriteGroup
+from zkv.core.shard.commands import GetWithTtl, Increment, Put, Values, WriteGroup
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.read_views.messages import PauseWrites, ResumeWrites
 from zkv.ids import NodeId, ReplicaId, ShardId
@@ -88,6 +88,12 @@ def read_with_an_old_record() -> str:
     return leader.turn(READ)
 
 
+def read_from_a_slow_disk() -> str:
+    _, leader, _, _ = settled()
+    leader.node.host.loads.inline_keys = 0
+    return leader.turn(READ)
+
+
 def read_of_a_large_value() -> str:
     return leader_after(PutPiece(b"a", 7, 0, b"ab"), PutLarge(b"a", LargeValue(7, 2, 2, b"ab"))).turn(READ)
 
@@ -108,6 +114,7 @@ READS: dict[str, Callable[[], str]] = {
     "long row": lambda: leader_after(Put(b"a", bytes(limits.SMALL_REPLY_BYTES))).turn(READ),
     "after a large row": read_after_a_large_row,
     "large value": read_of_a_large_value,
+    "slow disk": read_from_a_slow_disk,
 }
 
 
@@ -204,6 +211,15 @@ def test_append_that_takes_no_shortcut_is_acknowledged() -> None:
     assert leader.turn(PUT) == "full"
     assert (follower.turn(), [type(message) for message in follower.sent]) == ("full", [AppendReply])
     assert leader.turn() == "full"
+
+
+@pytest.mark.parametrize(("inline_keys", "kind"), [(1, "shortcut"), (0, "full")])
+def test_commit_takes_no_shortcut_if_its_rows_need_the_loader(inline_keys: int, kind: str) -> None:
+    _, leader, follower, _ = settled()
+    increment = structs.replace(PUT, operations=(Increment(b"n", 1),))
+    assert [leader.turn(increment), follower.turn()] == ["shortcut"] * 2
+    leader.node.host.loads.inline_keys = inline_keys
+    assert leader.turn() == kind
 
 
 def test_other_messages_take_no_shortcut() -> None:

@@ -28,7 +28,7 @@ def keep_coordinator_leadership_with_stalled_disk(monkeypatch: pytest.MonkeyPatc
 
 
 def transfer_leadership_to_lagging_node(monkeypatch: pytest.MonkeyPatch) -> None:
-    def send_timeout_now(leader: LeaderState, target: ReplicaId, out: Ready) -> None:
+    def send_timeout_now(leader: LeaderState, target: ReplicaId, out: Ready, now_ms: int) -> None:
         leader.transfer.sent = leader.transfer.ordered = True
         (shard, own, term), peer = leader._sender, leader.peers[target]
         out.messages.append((peer.member, TimeoutNow(shard, own, target, term, peer.match)))

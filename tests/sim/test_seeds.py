@@ -15,8 +15,6 @@ from zkv.lab.sim.plan import Plan, decode_plan, for_caches
 from zkv.lab.sim.run import SETTLE_US, simulate
 
 SLICE = (202, 203, 206, 208, 213)  # short runs that together have every kind of fault
-ELASTIC_SLICE = (27, 374, 391)
-GROUP_SLICE = range(73, 75)
 AVAILABILITY_TESTS = ("trial", "last node", "no word")
 _REGRESSION = re.compile(r"(\d+) (\{.*?\}) (.+)")
 
@@ -130,24 +128,30 @@ def test_requests_succeed_without_faults(monkeypatch: pytest.MonkeyPatch) -> Non
     assert set(report.outcomes) <= {"done", "ConditionFailed"}
 
 
+def pass_seeds_until_injected(plan: Plan) -> None:
+    """Run seeds until each fault that the plan includes has occurred. All of them must pass."""
+    missing = set(plan.include)
+    for seed in range(1, 21):
+        report = simulate(seed, plan)
+        assert report.passed, f"seed {seed}: {report.failures}"
+        missing -= set(report.faults)
+        if not missing:
+            return
+    pytest.fail(f"no seed has injected {sorted(missing)}")
+
+
 @pytest.mark.release
 def test_cluster_changes_complete() -> None:
-    injected: set[str] = set()
-    for seed in ELASTIC_SLICE:
-        report = simulate(seed, Plan(elastic=True))
-        assert report.passed, f"seed {seed}: {report.failures}"
-        injected |= set(report.faults)
-    assert injected >= set(CLUSTER_CHANGE_FAULTS)
+    """A removal gets its own seeds, because the other changes rarely leave a node to spare."""
+    others = tuple(fault for fault in CLUSTER_CHANGE_FAULTS if fault not in ("grow", "remove"))
+    pass_seeds_until_injected(Plan(elastic=True, include=("grow", *others)))
+    pass_seeds_until_injected(Plan(elastic=True, include=("grow", "remove"), without=(*others, *TIMED_FAULTS)))
 
 
 @pytest.mark.release
 def test_coordinator_group_recovers_from_faults() -> None:
-    injected: set[str] = set()
-    for seed in GROUP_SLICE:
-        report = simulate(seed, Plan(coordinators=3, elastic=seed % 3 == 0))
-        assert report.passed, f"seed {seed}: {report.failures}"
-        injected |= set(report.faults)
-    assert injected >= {*COORDINATOR_GROUP_FAULTS, "coordinator", "coordinator disk"}
+    faults = (*COORDINATOR_GROUP_FAULTS, "coordinator", "coordinator disk")
+    pass_seeds_until_injected(Plan(coordinators=3, include=faults))
 
 
 @pytest.mark.release

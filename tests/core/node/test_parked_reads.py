@@ -146,6 +146,7 @@ def test_follower_serves_its_parked_stale_read() -> None:
     assert outcome(disk.release()) == b"1"
 
 
+@pytest.mark.interpreted
 def test_parked_reads_are_bounded_and_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(parked_reads, "PARKED_KEYS_MAX", 1)
     trio, leader, disk = cold_leader()
@@ -166,6 +167,7 @@ def test_entries_wait_in_order_for_their_rows() -> None:
     assert disk.loads == [[b"k"], [b"later"]]
 
 
+@pytest.mark.interpreted
 def test_backlog_of_one_shard_does_not_stop_another(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(row_loads, "_STEP_BYTES", 1)
     monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 15_000)  # so that each write is an entry
@@ -192,6 +194,7 @@ def test_waiting_request_ends_when_rights_change(group: ReadGroup | WriteGroup) 
     assert len(trio.answers[leader]) == 1
 
 
+@pytest.mark.interpreted
 def test_leader_outlasts_a_long_turn_of_its_followers_during_bulk_writes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(row_loads, "_STEP_BYTES", 1)
     monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 15_000)
@@ -210,6 +213,7 @@ def test_leader_outlasts_a_long_turn_of_its_followers_during_bulk_writes(monkeyp
     assert replica.leader_state is None
 
 
+@pytest.mark.interpreted
 def test_entries_stop_waiting_when_they_take_too_much_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(row_loads, "_UNAPPLIED_BYTES_MAX", 1_000)
     trio, leader, _ = cold_leader()

@@ -81,6 +81,7 @@ def test_a_sample_of_only_recent_rows_is_spared(monkeypatch: pytest.MonkeyPatch)
     assert (len(left), set(used) - set(left)) == (40, set())
 
 
+@pytest.mark.interpreted
 def test_the_memory_is_bounded_and_no_row_seems_older_than_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "READ_TIME_SLOTS", 64)
     machine, end = SimpleNamespace(counter=0, descriptor=SimpleNamespace(table=1), user=bytes), 20_000

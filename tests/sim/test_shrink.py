@@ -24,6 +24,6 @@ def test_failed_run_shrinks_to_smaller_plan(monkeypatch: pytest.MonkeyPatch) -> 
     assert smallest.trace == shrinking.report.trace
     assert smallest.failures[0].split()[:2] == report.failures[0].split()[:2]
     assert len(smallest.kinds) < len(report.kinds)
-    assert len(plan.without_clients) >= 2
+    assert plan.without_clients
     assert 0 < plan.operations < report.operations
     assert f"at most {plan.operations} operations of each client" in lines

@@ -44,6 +44,7 @@ def in_first_pause(rows, action):
     rows.between = between
 
 
+@pytest.mark.interpreted
 @pytest.mark.parametrize("pop", ["LPOP", "RPOP"])
 def test_script_pauses_and_reads_ahead(redis, rows, runs, pop):
     pages = len(rows.rows)

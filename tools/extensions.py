@@ -5,6 +5,7 @@ Compiled code raises TypeError for a value that does not have its declared type.
 raises TypeError if a call has set it to None meanwhile: test a local variable.
 
 A compiled coroutine must not wait in an `except` or `finally` block: other tasks would see its exception as theirs.
+Nor must a generator yield there: its caller can clear the exception.
 Generator expressions are evaluated at once. A nested function keeps the variables that it uses until a garbage
 collection, so it must not use large ones.
 """

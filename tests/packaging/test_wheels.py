@@ -46,14 +46,16 @@ def test_no_compiled_exception_inherits_from_an_interpreted_one():
     assert {one for one in errors if one.__base__.__module__ not in {*names, "builtins"}} == set()
 
 
-def test_no_compiled_coroutine_waits_while_it_handles_an_exception():
+def test_no_compiled_coroutine_or_generator_waits_while_it_handles_an_exception():
     """mypyc leaves the exception in the state of the thread, and a `finally` block that waits raises any from there."""
-    found = []
+    found, waits = [], (ast.Await, ast.AsyncWith, ast.AsyncFor, ast.Yield, ast.YieldFrom)
     for name in all_compilable():
         text = (wheels.TREE / name).read_text()
-        tries = [one for one in ast.walk(ast.parse(text)) if isinstance(one, ast.Try)] if "async def" in text else []
+        if "async def" not in text and "yield" not in text:
+            continue
+        tries = [one for one in ast.walk(ast.parse(text)) if isinstance(one, ast.Try)]
         inside = [node for one in tries for block in (*one.handlers, *one.finalbody) for node in ast.walk(block)]
-        found += [f"{name}:{one.lineno}" for one in inside if isinstance(one, ast.Await | ast.AsyncWith | ast.AsyncFor)]
+        found += [f"{name}:{one.lineno}" for one in inside if isinstance(one, waits)]
     assert found == []
 
 

@@ -257,13 +257,15 @@ def read_cluster() -> Steps[tuple[OpenSnapshot, State]]:
     """Read the rows of all tables from one snapshot. Return the snapshot, which is closed by then, and the rows."""
     snapshot = yield from result_of(SnapshotRequest())
     state: State = {}
+    failure = None
     try:
         for table in snapshot.tables:
             state |= yield from _read_table(snapshot, table)
-    except ZkvError:
-        yield CloseRequest(snapshot.number)
-        raise
+    except ZkvError as error:
+        failure = error
     yield CloseRequest(snapshot.number)
+    if failure is not None:
+        raise failure
     return snapshot, state
 
 

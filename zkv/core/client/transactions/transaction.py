@@ -168,10 +168,13 @@ class TransactionBuffer:
             else:
                 yield from self.joined.commit(self.commit(), len(self.checks))
         except ZkvError as error:
-            self.commit_failed(error)
-            if self.needs_validation(error):
-                yield from self.validation()
-            raise
+            failure = error  # a compiled generator loses its exception if it yields in this block
+        else:
+            return
+        self.commit_failed(failure)
+        if self.needs_validation(failure):
+            yield from self.validation()
+        raise failure
 
     def leave(self, error: BaseException | None) -> Steps[None]:
         """End the transaction's block: commit if there is no `error` and the transaction has not ended.

@@ -16,7 +16,7 @@ from zkv.core.protocol.messages import DropShard, Hello
 from zkv.core.protocol.transaction_status import TransactionStatus
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import AppendReply, AppendRequest, LogItem
-from zkv.core.shard.atomic_batch import AtomicOperation, PutLarge, PutPiece, PutWithTtl
+from zkv.core.shard.atomic_batch import AtomicOperation, DeleteOnward, PutLarge, PutPiece, PutWithTtl
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Increment, Put, Values, WriteGroup
 from zkv.core.shard.large_values.messages import LargeValue
@@ -153,6 +153,15 @@ def test_write_takes_no_shortcut_beside(case: str) -> None:
     BEFORE_PUT[case](leader, follower)
     assert leader.turn(PUT) != "shortcut"
     assert AppendRequest in map(type, leader.sent)
+
+
+@pytest.mark.parametrize(("bytes_min", "is_shortcut"), [(limits.RANGE_DELETION_BYTES_MIN, True), (0, False)])
+def test_deletion_of_a_range_takes_no_shortcut(
+    monkeypatch: pytest.MonkeyPatch, bytes_min: int, is_shortcut: bool
+) -> None:
+    monkeypatch.setattr(limits, "RANGE_DELETION_BYTES_MIN", bytes_min)
+    leader = leader_after(Put(b"a1", b"1"), Put(b"a2", b"1"))
+    assert (leader.turn(batch(3, DeleteOnward(b"a1", -1, 1))) == "shortcut") == is_shortcut
 
 
 def test_writes_to_two_shards_take_no_shortcut() -> None:

@@ -53,19 +53,21 @@ def test_script_pauses_and_reads_ahead(redis, rows, runs, pop):
     assert rows.loads < pages / 2
 
 
+@pytest.mark.interpreted
 def test_transaction_pauses(redis, runs):
     redis("MULTI")
     for _ in JOBS:
         redis("LPOP", "jobs")
     assert redis("EXEC") == [job.encode() for job in JOBS]
-    assert len(runs) <= limits.RESTARTS_MAX + 2
+    assert 0 < len(runs) <= limits.RESTARTS_MAX + 2
 
 
+@pytest.mark.interpreted
 def test_chain_of_keys_needs_few_runs(redis, remote, runs):
     remote("MSET", *[word for number in range(300) for word in (number, number + 1)])
     follow = "local at = 0 while redis.call('EXISTS', at) == 1 do at = redis.call('GET', at) end return at"
     assert redis("EVAL", follow, 0) == b"300"
-    assert len(runs) < 20
+    assert 0 < len(runs) < 20
 
 
 @pytest.mark.parametrize("error", [Unavailable("no leader"), RedisError("ERR too much")])

@@ -1,5 +1,6 @@
 """Collections in trees of tiny pages against plain models, and the rows that commands on large ones use."""
 
+import inspect
 import random
 from itertools import count, product
 
@@ -144,7 +145,8 @@ def test_a_collection_equals_its_model(redis, remote, rows, loop, monkeypatch, c
         if step % 15 == 14 and model:
             old, key = key, rng.choice(["{key}", "other"]) + str(step)
             assert client("RENAME", old, key) == b"OK"
-    assert not any(depths[:5])
+    if inspect.isfunction(settle):  # compiled code ignores the replaced method, and stores trees from the start
+        assert not any(depths[:5])
     assert max(depths) >= 3
 
 

@@ -42,6 +42,7 @@ def test_commit_record_in_a_table_that_is_not_selected(backup: Backup) -> None:
     assert backup.run(snapshot_rows()) == MOVED
 
 
+@pytest.mark.slow
 def test_commit_record_in_a_table_that_is_being_dropped(backup: Backup, monkeypatch: pytest.MonkeyPatch) -> None:
     assert isinstance(backup.ask(admin.drop_table(STAGING), 7_000), Unavailable | Timeout)
     assert backup.run(snapshot_rows()) == MOVED

@@ -82,6 +82,7 @@ def test_older_object_does_not_pass_for_a_refused_upload(storage: MockS3) -> Non
 
 
 @pytest.mark.parametrize("operation", ["put", "list", "head", "get", "delete", "begin", "part", "complete"])
+@pytest.mark.slow
 def test_interruption_ends_the_wait_of_another_thread(storage: MockS3, operation: str) -> None:
     storage.lose_first(operation)
     with interrupted_when(storage.has_lost.is_set), ThreadPoolExecutor(1) as thread:

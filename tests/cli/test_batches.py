@@ -34,6 +34,7 @@ def test_commands_take_long_batches(capfd: pytest.CaptureFixture[str]) -> None:
     assert json.loads(capfd.readouterr().out) == [{"key": key, "deleted": True} for key in KEYS]
 
 
+@pytest.mark.slow
 def test_error_counts_the_keys_of_each_outcome(server: FakeServer, capfd: pytest.CaptureFixture[str]) -> None:
     server.fault = lambda address, group: REPLY_LOST if len(server.effects) >= ROUND else None
     assert run(["mput", "--timeout", "1", *PAIRS]) == 4

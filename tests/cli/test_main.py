@@ -123,6 +123,7 @@ def test_wrong_usage_prints_one_line_on_stderr(words: str, line: str, capsys: py
         ("apply plan.json", "Apply plan.json: drain n4 (replica moves: 1)?", "--yes applies the plan: drain n4"),
     ],
 )
+@pytest.mark.slow
 def test_destructive_command_needs_confirmation_or_yes(
     words: str,
     question: str,
@@ -151,6 +152,7 @@ def test_destructive_command_needs_confirmation_or_yes(
         assert question in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_unreachable_address_exits_with_4(capsys: pytest.CaptureFixture[str]) -> None:
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))  # without `listen`, connections to this port are refused

@@ -52,6 +52,7 @@ def test_single_requests_take_the_shortcut_in_one_session(server: FakeServer) ->
 
 
 @pytest.mark.parametrize("fault", [REQUEST_LOST, REPLY_LOST])
+@pytest.mark.slow
 def test_router_repeats_a_short_write_without_a_reply_once(server: FakeServer, fault: str) -> None:
     async def work(client: zkv.AsyncClient) -> None:
         server.fault = lambda address, group: None if group.retry else fault

@@ -62,6 +62,7 @@ def shortage(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.interpreted
+@pytest.mark.slow
 def test_client_recovers_from_socket_shortage(server: FakeServer, shortage: Shortage) -> None:
     with zkv.connect(server.coordinator) as client:
         with shortage:
@@ -73,6 +74,7 @@ def test_client_recovers_from_socket_shortage(server: FakeServer, shortage: Shor
 
 
 @pytest.mark.interpreted
+@pytest.mark.slow
 def test_async_client_recovers_from_socket_shortage(server: FakeServer, shortage: Shortage) -> None:
     async def work() -> None:
         async with await zkv.connect_async(server.coordinator) as client:

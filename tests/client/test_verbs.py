@@ -43,6 +43,7 @@ def test_status_is_equal_in_all_clients(adapter: ClientAdapter) -> None:
     assert adapter.call("status") == {name: {"name": name} for name in ("n1", "n2", "n3", "coordinator")}
 
 
+@pytest.mark.slow
 def test_lost_reply_is_timeout_with_unknown_effect(adapter: ClientAdapter, server: FakeServer) -> None:
     server.fault = lambda address, group: REPLY_LOST if isinstance(group, WriteGroup) else None
     adapter.call("get", "k")  # a write has no effect while its connection is still missing

@@ -19,7 +19,7 @@ from zkv.cli.main import run
 from zkv.client.transaction import Transaction
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.smoke]
+pytestmark = pytest.mark.cluster
 TABLES = ("east", "west")
 ACCOUNTS = [(table, f"{letter}/account") for table in TABLES for letter in "bhpw"]
 

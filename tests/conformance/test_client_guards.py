@@ -99,6 +99,7 @@ def usual_call_s(adapter: Adapter, server: FakeServer) -> float:
 
 
 @pytest.mark.parametrize("forget", [False, True], ids=["closes", "forgets"])
+@pytest.mark.slow
 def test_forked_child_that_drops_client_does_not_delay_parent(
     adapter: Adapter, server: FakeServer, forget: bool
 ) -> None:
@@ -221,6 +222,7 @@ def test_call_that_cannot_wait_submits_nothing(server: FakeServer, monkeypatch: 
         assert error.value.effect == "none"
 
 
+@pytest.mark.slow
 def test_blocked_io_thread_ends_calls_soon_after_deadline(server: FakeServer) -> None:
     lock, errors = threading.Lock(), list[zkv.ZkvError]()
     with zkv.connect(server.coordinator) as client:
@@ -237,6 +239,7 @@ def test_blocked_io_thread_ends_calls_soon_after_deadline(server: FakeServer) ->
     assert effects[1:] == ["none", "none"], "the first call may have reached the blocked thread"
 
 
+@pytest.mark.slow
 def test_signal_handler_can_submit_request_at_any_point(adapter: Adapter) -> None:
     handled: list[Any] = []
 

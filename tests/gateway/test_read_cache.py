@@ -48,6 +48,7 @@ def cached(simulation: Simulation, read: Callable[[], object]) -> object:
 
 
 @pytest.mark.parametrize("writer", [0, 1], ids=["same gateway", "other gateway"])
+@pytest.mark.slow
 def test_get_sees_each_write_at_once(shared: Simulation, writer: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(redis_limits, "FLUSH_ROWS_MAX", 2)
     reader, other = Redis(shared, 0), Redis(shared, writer)

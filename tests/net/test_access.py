@@ -108,6 +108,7 @@ def test_nodes_and_clients_of_the_cluster_connect(server: Server, keys: ClusterK
     assert server.lines == []
 
 
+@pytest.mark.slow
 def test_other_clients_do_not_connect(server: Server, keys: ClusterKeys, port: int) -> None:
     foreign = make_keys()[1]
     assert not reaches(server, None, port, SILENT_MS)
@@ -126,6 +127,7 @@ def test_no_client_connects_without_access_control(keys: ClusterKeys, port: int)
     server.close()
 
 
+@pytest.mark.slow
 def test_connection_follows_a_server_to_the_next_key(keys: ClusterKeys, port: int) -> None:
     """While the keys of a cluster change, its clients know both, and each server has one."""
     old, client, _ = keys

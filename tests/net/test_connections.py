@@ -58,6 +58,7 @@ def is_closed(client: socket.socket) -> bool:
         return True
 
 
+@pytest.mark.slow
 def test_connections_above_the_limit_are_closed(server: Server) -> None:
     clients = [socket.create_connection(("127.0.0.1", server.port)) for _ in range(6)]
     closed: set[socket.socket] = set()

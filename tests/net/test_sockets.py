@@ -115,6 +115,7 @@ def test_host_name_with_only_an_ipv6_address_is_bound(tmp_path: Path) -> None:
     assert (process.stdout, process.stderr) == ("True\n", "")
 
 
+@pytest.mark.slow
 def test_context_has_sockets_for_more_than_341_monitored_connections() -> None:
     raise_open_files_limit()
     with sockets.context() as context, context.socket(zmq.ROUTER) as router:

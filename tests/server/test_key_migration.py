@@ -84,6 +84,7 @@ def keys() -> ClusterKeys:
     return make_keys()
 
 
+@pytest.mark.slow
 def test_each_step_changes_what_the_process_accepts(address: str, keys: ClusterKeys, tmp_path: Path) -> None:
     process = Process(keys.node, tmp_path, address)
     assert process.take(None) == KeyStepAnswer(7, KeyStep.PLAIN, ("h:1",), ("h2",))
@@ -114,6 +115,7 @@ def test_a_start_without_keys_lets_the_next_move_begin(address: str, keys: Clust
         process.close()
 
 
+@pytest.mark.slow
 def test_a_cluster_with_users_accepts_no_connections_without_keys(
     address: str, keys: ClusterKeys, tmp_path: Path
 ) -> None:

@@ -43,6 +43,7 @@ class Site(GroupCluster):
 
 
 @pytest.mark.parametrize("event", ["nothing", "restart", "damage", "lowering", "disagreement"])
+@pytest.mark.slow
 def test_lease_ends_before_the_next_election(event: str) -> None:
     site = Site()
     site.ask(admin.change_settings(balance=False))

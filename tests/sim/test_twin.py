@@ -25,6 +25,7 @@ _EVENTS = (matrix.SPLIT, matrix.MOVE, matrix.LEADER_CHANGE, matrix.FULL_DISK)  #
     ],
     ids=", ".join,
 )
+@pytest.mark.slow
 def test_many_turns_take_a_shortcut_and_equal_to_those_of_the_twin(kinds: tuple[str, ...]) -> None:
     report = simulate(_SEED, replace(LONE, quiet=True, include=kinds))
     assert (report.result, report.failures) == ("passed", [])

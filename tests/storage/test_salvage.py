@@ -68,6 +68,7 @@ def test_damaged_indexes_and_footers_show_no_wrong_row(tmp_path: Path, kind: Kin
 
 
 @pytest.mark.parametrize("renames", range(4))
+@pytest.mark.slow
 def test_salvage_continues_after_a_crash(tmp_path: Path, kind: Kind, renames: int) -> None:
     with closing(DataDir.open(tmp_path, name="n1", role="node")) as directory:
         rows = fill(directory.rows_path, kind)

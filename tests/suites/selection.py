@@ -27,9 +27,22 @@ _UNCITED_PROMISES = (
     "tests/together/**/test_*.py",
     # These are too slow for the quick suite, but each merge needs them.
     "tests/bench/test_costs.py",
-    "tests/growth/test_*.py",
+    "tests/cli/test_batches.py",
     "tests/cli/test_commands.py",
+    "tests/cli/test_main.py",
+    "tests/client/test_async_shortcuts.py",
+    "tests/client/test_descriptor_limit.py",
+    "tests/client/test_verbs.py",
+    "tests/conformance/test_client_guards.py",
     "tests/conformance/test_clients.py",
+    "tests/documents/store/test_budget.py",
+    "tests/documents/store/test_page_decoding.py",
+    "tests/gateway/connections/test_sockets.py",
+    "tests/growth/test_*.py",
+    "tests/net/test_access.py",
+    "tests/net/test_connections.py",
+    "tests/net/test_sockets.py",
+    "tests/server/test_key_migration.py",
 )
 ONLY_IN_FULL_SUITE = frozenset(
     {

@@ -139,6 +139,7 @@ def test_hot_shards_neither_split_nor_move_until_it_is_turned_off() -> None:
 
 
 @pytest.mark.parametrize("requests", [0, 500], ids=["by count", "by requests"])
+@pytest.mark.slow
 def test_home_shares_its_leaders_with_another_machine(requests: int) -> None:
     cluster = Machines(4)
     cluster.differences, cluster.shard_requests = {"n4": {"machine": 2}}, requests

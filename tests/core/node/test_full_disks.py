@@ -203,6 +203,7 @@ ADD_ENTRY = "XADD k {number} f {item}"
         (ADD_ENTRY, "XREADGROUP GROUP g c COUNT 1 STREAMS k >, XACK k g {number}, XTRIM k MINID {number}-1"),
     ],
 )
+@pytest.mark.slow
 def test_redis_commands_empty_a_key(add, remove, monkeypatch) -> None:
     monkeypatch.setattr(redis_limits, "PAGE_BYTES", 100)
     trio = Full("redis-0", Put(b"a", b""))

@@ -45,6 +45,7 @@ def pages_of(keys):
 
 @pytest.mark.parametrize("when_full", [WhenFull.REFUSE, WhenFull.EVICT, WhenFull.EVICT_TTL])
 @pytest.mark.parametrize("commands", LEAVING_PAGES.values(), ids=LEAVING_PAGES)
+@pytest.mark.slow
 def test_live_keys_get_the_room_of_pages_that_wait_for_the_sweeper(loop, commands, when_full):
     trio = Limited(QUOTA, when_full, "redis-0")
     redis, _ = redis_on(trio, loop)

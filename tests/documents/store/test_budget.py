@@ -107,6 +107,7 @@ LONG: dict[str, Operation] = {
 
 
 @pytest.mark.parametrize("name", LONG)
+@pytest.mark.slow
 def test_long_computation_pauses_and_ends_at_its_time_limit(shop: Shop, name: str) -> None:
     with pytest.raises(Timeout):
         asyncio.run(run(shop, LONG[name], slices=8))
@@ -209,6 +210,7 @@ def little_memory(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("little_memory")
 @pytest.mark.parametrize("name", HUGE)
+@pytest.mark.slow
 def test_huge_value_is_refused_and_its_memory_is_freed(shop: Shop, name: str) -> None:
     async def code() -> int:
         try:

@@ -85,6 +85,7 @@ def random_command(rng: Random, number: int) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("seed", range(24))
+@pytest.mark.slow
 def test_results_outcomes_and_events_are_those_of_the_calls_one_by_one(seed: int) -> None:
     rng = Random(seed)
     count, commands = rng.choice((2, 6, 25)), [random_command(rng, number) for number in range(12)]

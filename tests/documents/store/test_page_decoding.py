@@ -60,6 +60,7 @@ def outcome(shop: Shop, stages: list[dict[str, Any]]) -> list[bytes] | int:
 
 @pytest.mark.parametrize("unused", [{}, UNUSED], ids=["small", "cut"])
 @pytest.mark.parametrize("name", VALUES)
+@pytest.mark.slow
 def test_results_are_those_of_whole_documents(name: str, unused: dict[str, Any]) -> None:
     shop = filled(VALUES[name], unused)
     for stages in PIPELINES:

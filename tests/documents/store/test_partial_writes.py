@@ -81,6 +81,7 @@ def test_caller_that_stops_waiting_is_not_told_that_nothing_was_written() -> Non
 
 
 @pytest.mark.parametrize("how", ["delete", "update", "update_many", "transaction"])
+@pytest.mark.slow
 def test_write_beside_the_build_of_a_unique_index_keeps_the_entries_of_others(
     how: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

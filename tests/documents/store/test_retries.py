@@ -29,6 +29,7 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("small")
 @pytest.mark.parametrize("name", WRITES)
 @pytest.mark.parametrize("is_sharded", [False, pytest.param(True, marks=pytest.mark.release)])
+@pytest.mark.slow
 def test_overlapping_attempts_have_one_effect_and_one_answer(name: str, is_sharded: bool) -> None:
     write, alone = WRITES[name], new_shop(is_sharded=is_sharded)
     Paused(alone, write(alone.client)).finish()

@@ -129,6 +129,7 @@ def test_all_reads_of_a_snapshot_show_its_moment(is_sharded: bool, is_direct: bo
 
 
 @pytest.mark.parametrize("name", READS)
+@pytest.mark.slow
 def test_read_of_a_transaction_shows_one_moment_or_a_conflict(name: str) -> None:
     for requests_before in range(1, 30, 4):
         shop = new_bank()

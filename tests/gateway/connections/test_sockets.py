@@ -105,6 +105,7 @@ async def test_writes_without_a_reply_are_run_after_their_client_has_closed(sock
 
 
 @in_its_loop
+@pytest.mark.slow
 async def test_a_slow_upload_without_a_login_gets_its_401(sockets, monkeypatch):
     """Browsers and Java send their password only after that."""
     monkeypatch.setattr(shell, "_LINGER_S", 0.1)
@@ -117,6 +118,7 @@ async def test_a_slow_upload_without_a_login_gets_its_401(sockets, monkeypatch):
 
 
 @in_its_loop
+@pytest.mark.slow
 async def test_a_slow_download_goes_on_until_its_client_stops_reading(sockets, monkeypatch):
     gateway, now_s = MemoryGateway(), [0.0]
     monkeypatch.setattr(machine, "monotonic_s", lambda: now_s[0])
@@ -143,6 +145,7 @@ async def test_a_stop_does_not_wait_for_an_idle_client(sockets):
 
 
 @in_its_loop
+@pytest.mark.slow
 async def test_a_stop_waits_until_a_long_reply_is_read(sockets):
     gateway = MemoryGateway()
     async with sockets.connected(gateway, "redis") as (client, _):

@@ -159,6 +159,7 @@ def inserted_ids(reply: Document) -> list[Any]:
 
 @pytest.mark.parametrize("old_renames", [{0}, {1}, {2}, {0, 1}, {1, 2}, {0, 1, 2}])
 @pytest.mark.parametrize("is_dropped", [False, True])
+@pytest.mark.slow
 def test_a_rename_by_release_0_2_does_not_open_earlier_changes(
     secured: Secured, old_renames: set[int], is_dropped: bool
 ) -> None:

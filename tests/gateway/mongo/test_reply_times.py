@@ -38,6 +38,7 @@ def shop(secured: Secured) -> Secured:
 
 
 @pytest.mark.parametrize(("reader", "knows_of_others"), [(0, False), (1, True), (1, False)])
+@pytest.mark.slow
 def test_a_write_in_progress_is_not_before_the_time_of_a_reply(
     shop: Secured, monkeypatch: pytest.MonkeyPatch, reader: int, knows_of_others: bool
 ) -> None:
@@ -59,6 +60,7 @@ def test_a_write_in_progress_is_not_before_the_time_of_a_reply(
 
 @pytest.mark.parametrize("kind", ["insert", "limited insert", "upsert", "findAndModify", "transaction"])
 @pytest.mark.parametrize("delay_s", [0, 3_600])
+@pytest.mark.slow
 def test_a_write_that_commits_after_its_timeout_is_not_before_the_time_of_a_read(
     shop: Secured, monkeypatch: pytest.MonkeyPatch, kind: str, delay_s: int
 ) -> None:
@@ -157,6 +159,7 @@ def test_a_stream_just_after_an_event_has_the_rest_of_its_command_in_other_bucke
         ({"renameCollection": "shop.people", "to": "shop.new", "$db": "admin"}, "new", True),
     ],
 )
+@pytest.mark.slow
 def test_a_stream_at_the_time_of_a_read_does_not_end_with_what_the_read_has_seen(
     shop: Secured, command: Document, watched: str | int, is_refused: bool
 ) -> None:
@@ -303,6 +306,7 @@ def test_a_gateway_with_the_tag_of_an_earlier_one_skips_none_of_its_writes(
 
 @pytest.mark.parametrize("gateway", [0, 1])
 @pytest.mark.parametrize("kind", ["insert", "upsert", "findAndModify", "transaction"])
+@pytest.mark.slow
 def test_no_stream_begins_at_the_time_of_a_retry_whose_write_is_earlier(shop: Secured, kind: str, gateway: int) -> None:
     session = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1)}
     commands: dict[str, Document] = {

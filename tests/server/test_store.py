@@ -8,7 +8,7 @@ import pytest
 
 from tests.polling import is_readable
 from zkv.core.multiraft.multiraft import Effects
-from zkv.core.raft.messages import HardState, LogBatch, LogItem
+from zkv.core.raft.messages import Entry, EntryKind, HardState, LogBatch, LogItem
 from zkv.core.raft.ready import EntryId
 from zkv.ids import ReplicaId
 from zkv.server.store import Store
@@ -156,6 +156,46 @@ def test_checkpoints_continue_under_constant_load(tmp_path: Path) -> None:
     reopened = Store(tmp_path / "n1", name="n1", role="node", engine="rocksdb", threaded=False)
     assert reopened.recovered.replicas.keys() == {1}
     reopened.close()
+
+
+@pytest.mark.parametrize("has_space", [True, False])
+def test_batch_is_written_only_if_its_checkpoint_fails(tmp_path: Path, has_space: bool) -> None:
+    """The batch has entry 4 of an old leader, and then entry 2 of a new one. The checkpoint ends with the latter."""
+    old = tuple(Entry(index=index, term=1, kind=EntryKind.NOOP, payload=b"") for index in (2, 3, 4))
+    new = Entry(index=2, term=2, kind=EntryKind.NOOP, payload=b"")
+    replica, vote = ReplicaId(1), HardState(2, ReplicaId(3))
+
+    class Follower(Owner):
+        def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch:
+            super().checkpoint(points)
+            return LogBatch((LogItem(replica, (1, 1), vote, (new,), 2),))
+
+    def fail_without_space(payload: bytes) -> None:
+        raise DiskFull("no room")
+
+    store, owner = Store(tmp_path / "n1", name="n1", role="node", engine="sqlite", threaded=False), Follower()
+    store.write(Effects(log=LogBatch((*LOGGED.items, LogItem(replica, entries=old[:2])))), 0)
+    usual_bytes, store.checkpoint_bytes = store.checkpoint_bytes, 1
+    work_until(store, owner, "points")
+    store.checkpoint_bytes = usual_bytes
+    while store.writes_at_once(0):
+        store.engine.run_background_work(idle=True)
+    if not has_space:
+        store.log.checkpoint = fail_without_space  # type: ignore[method-assign]
+    store.write(Effects(log=LogBatch((LogItem(replica, entries=old[2:]), LogItem(replica, None, vote, (new,), 2)))), 0)
+    store.run_background_work(owner, 100)
+    assert owner.calls == ["points", "checkpoint"]
+    if not has_space:
+        assert not store.flushed()
+        store.run_background_work(owner, 2_000)
+    assert store.flushed()
+    written_bytes = store.log.bytes_since_checkpoint
+    store.close()
+    reopened = Store(tmp_path / "n1", name="n1", role="node", engine="sqlite", threaded=False)
+    found = reopened.recovered.replicas[replica]
+    reopened.close()
+    assert (found.hard_state, found.entries, found.commit) == (vote, [new], 2)
+    assert (written_bytes == 0) == has_space
 
 
 def test_batch_is_retried_after_checkpoint_without_disk_space(tmp_path: Path) -> None:

@@ -9,7 +9,6 @@ from zkv.core.protocol import messages as m
 from zkv.core.raft.messages import HardState
 from zkv.core.shard.commands import Put, WriteGroup
 from zkv.ids import ShardId
-from zkv.wire import codec
 
 ME = b"\0\0\0\0\0\x09" + b"client-one"
 
@@ -34,10 +33,7 @@ def trio() -> Trio:
 
 def checkpoint(trio: Trio, name: str) -> None:
     """Flush the engine and replace the log with a checkpoint."""
-    machine = trio.machines[name]
-    points = machine.node.host.checkpoint_points()
-    machine.rows.flush()
-    machine.flushed = [codec.encode(machine.node.host.checkpoint(points))]
+    assert trio.machines[name].checkpoint()
 
 
 def test_raft_state_survives_checkpoint(trio: Trio) -> None:
@@ -79,6 +75,7 @@ def test_checkpoint_starts_at_applied_index_before_flush(trio: Trio) -> None:
     replica = machine.node.host.hosted[SHARD].replica
     assert replica.applied > points[replica.id].index, "entries were applied while the engine was flushed"
     batch = machine.node.host.checkpoint(points)
+    assert batch is not None
     assert [(item.start, [entry.index for entry in item.entries]) for item in batch.items] == [
         (points[replica.id], [replica.applied])
     ]
@@ -98,7 +95,7 @@ def test_restart_from_checkpoints_keeps_acknowledged_writes(trio: Trio) -> None:
     assert [key[9:] for key, _ in rows] == [b"a", b"b", b"c"]
 
 
-def test_late_entries_of_deleted_replica_can_follow_checkpoint(trio: Trio) -> None:
+def test_checkpoint_includes_late_entries_and_deletion_of_replica(trio: Trio) -> None:
     """Its tombstone is on disk. Its deletion from the log waits after its last entries."""
     leader = trio.leader()
     name = trio.others(leader)[0]
@@ -109,9 +106,9 @@ def test_late_entries_of_deleted_replica_can_follow_checkpoint(trio: Trio) -> No
     machine.node.from_coordinator(m.DropShard(1, SHARD, replica.id))
     trio.turn()
     trio.finish_flush(name)
-    checkpoint(trio, name)
+    assert not machine.checkpoint(), "its entries would follow the checkpoint"
     trio.turn()
-    trio.finish_flush(name)
+    checkpoint(trio, name)
     assert machine.recovered() == {}
     trio.crash(name)
     assert not machine.node.host.hosted
@@ -134,7 +131,7 @@ def test_restart_at_any_point_of_table_drop_succeeds(seed: int) -> None:
         trio.turn()
         for name, machine in trio.machines.items():
             if machine.in_flight is not before[name] and rng.random() < 0.3:
-                checkpoint(trio, name)
+                machine.checkpoint()
     for name, machine in trio.machines.items():
         machine.slow_disk = False
         trio.finish_flush(name)

@@ -17,7 +17,6 @@ from zkv.ids import ShardId
 from zkv.lab.sim.environment.disk import SimulatedDisk
 from zkv.lab.sim.faults.swarm import small_limits
 from zkv.storage.kept_files import KeptFiles
-from zkv.wire import codec
 
 LIMITS = {
     "LOG_CACHE_BYTES_PER_NODE_MAX": 40_000,
@@ -68,10 +67,7 @@ class KeepingTrio(Trio):
 
     def restart(self, name: str) -> None:
         """Restart the node after a checkpoint, so that its log has no applied entry."""
-        machine = self.machines[name]
-        points = machine.node.host.checkpoint_points()
-        machine.rows.flush()
-        machine.flushed = [codec.encode(machine.node.host.checkpoint(points))]
+        assert self.machines[name].checkpoint()
         self.turn()
         self.crash(name)
         self._attach(name)

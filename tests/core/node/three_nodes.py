@@ -62,6 +62,18 @@ class Machine:
         self.node.load(self.recovered(), now_ms)
         self.in_flight = None
 
+    def checkpoint(self) -> bool:
+        """Flush the engine, and replace the log and the batch in flight with a checkpoint. False: the node declines."""
+        points = self.node.host.checkpoint_points()
+        self.rows.flush()
+        record = self.node.host.checkpoint(points)
+        if record is None:
+            return False
+        self.flushed = [codec.encode(record)]
+        if self.in_flight is not None:
+            self.in_flight = codec.encode(LogBatch(()))
+        return True
+
     def recovered(self) -> dict[ReplicaId, RecoveredReplica]:
         """The content of the log: the flushed batches, replayed by the code that replays segments."""
         replay = Replay()

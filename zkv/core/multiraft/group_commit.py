@@ -57,6 +57,24 @@ class GroupCommit:
         """Whether all items are on disk."""
         return self._running is None and not self._next.items
 
+    @property
+    def has_next(self) -> bool:
+        """Whether items wait that `take` has not returned yet."""
+        return bool(self._next.items)
+
+    def running_resets(self) -> list[LogItem]:
+        """Return the running batch's items that begin or delete a log, and the later items of the same replicas."""
+        items: list[LogItem] = []
+        if self._running is None:
+            return items
+        reset: set[ReplicaId] = set()
+        for item in self._running.items:
+            if item.start is not None or item.deleted:
+                reset.add(item.replica)
+            if item.replica in reset:
+                items.append(item)
+        return items
+
     def started_by_shortcut(self, item: LogItem, mark: tuple[int, EntryId], message: Message | None) -> None:
         """Record that a shortcut has already begun to flush `item`. No other item may be pending.
 

@@ -83,15 +83,22 @@ class LogCache(Generic[M]):
         }
         return self._flush_points
 
-    def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch:
+    def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch | None:
         """Return the first record of a new log file: each replica's term, vote and entries after its point.
 
         The engine must have flushed all entries up to `points`. An earlier split entry is kept too while a voter may
         lack it, within a limit of bytes.
+
+        Nothing that is older than the record may follow it in the log. So it includes the batch that the last turn has
+        returned, and the store writes it in place of that batch. While further items wait, the result is None, and the
+        store asks again after a later turn.
         """
+        pipeline = self.lifecycle.pipeline
+        if pipeline.has_next:
+            return None
         items = []
         self._flush_points = {}
-        # The next batch may still have entries of a replica that is being deleted. They must follow earlier ones.
+        # A replica that is being deleted keeps its log until its tombstone is on disk.
         for hosted in (*self.hosted.values(), *self.lifecycle.deleting.values()):
             replica = hosted.replica
             # A replica that was created or got a snapshot since then flushed the engine itself, up to its log's start.
@@ -114,4 +121,6 @@ class LogCache(Generic[M]):
         for own, log in self.lifecycle.pending_split_children.values():
             start = EntryId(*log.start)
             items.append(LogItem(own, start, log.hard_state, tuple(log.entries), log.commit, descriptor=log.descriptor))
+        # A creation, a snapshot or a deletion changes the replicas in memory only after its flush.
+        items += pipeline.running_resets()
         return LogBatch(tuple(items))

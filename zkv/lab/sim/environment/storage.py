@@ -77,6 +77,12 @@ class _Job(NamedTuple):
     kind: Kind
     batch: LogBatch
     payload: bytes
+    included: LogBatch | None = None  # the batch that a checkpoint is written in place of
+
+    @property
+    def awaited(self) -> LogBatch | None:
+        """The batch of a turn that this write makes durable, if any."""
+        return self.batch if self.kind is Kind.BATCH else self.included
 
 
 class SimulatedDataDir:
@@ -191,7 +197,7 @@ class Owner(Protocol):
     def engine_flush_begins(self) -> None: ...
     def engine_flushed(self) -> None: ...
     def checkpoint_points(self) -> dict[ReplicaId, EntryId]: ...
-    def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch: ...
+    def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch | None: ...
 
 
 class SimulatedStore:
@@ -227,7 +233,7 @@ class SimulatedStore:
         self._failed = failed
         self._jobs: deque[_Job] = deque()
         self._held_back: LogBatch | None = None  # a batch that waits for a checkpoint, until the turn ends
-        self._found_full: _Job | None = None  # a batch to be written again when there is space
+        self._found_full: LogBatch | None = None  # a batch to be written again when there is space
         # The log positions of a checkpoint that waits for the engine flush.
         self._points: Mapping[ReplicaId, EntryId] | None = None
         self._engine_flushed = False
@@ -312,8 +318,8 @@ class SimulatedStore:
             self._space_checked_ms = now_ms
             self.full = self.data_dir.is_below_reserve
             if self._found_full is not None:
-                job, self._found_full = self._found_full, None
-                self._enqueue(job)
+                batch, self._found_full = self._found_full, None
+                self._submit(Kind.BATCH, batch)
         self._maintain_log(host, now_ms)
         self.kept.run(exchange_kept, full=self.full)
         if self._held_back is not None:
@@ -405,7 +411,7 @@ class SimulatedStore:
 
     @property
     def _in_flight(self) -> bool:
-        return self._found_full is not None or any(job.kind is Kind.BATCH for job in self._jobs)
+        return self._found_full is not None or any(job.awaited is not None for job in self._jobs)
 
     def _drop(self, ranges: list[tuple[bytes, bytes]]) -> None:
         if not self._closed:
@@ -432,9 +438,11 @@ class SimulatedStore:
             self._wake()
 
     def _checkpoint(self, host: Owner, points: Mapping[ReplicaId, EntryId]) -> None:
-        if self._engine_flushed:
+        record = host.checkpoint(points) if self._engine_flushed else None
+        if record is not None:
             self._points, self._engine_flushed = None, False
-            self._submit(Kind.CHECKPOINT, host.checkpoint(points))
+            included, self._held_back = self._held_back, None
+            self._enqueue(_Job(Kind.CHECKPOINT, record, Log.encode(record), included))
 
     def _flush_engine(self, mark: int) -> None:
         """End the engine flush of a checkpoint: make the changes up to `mark` durable, and wake the process."""
@@ -466,12 +474,12 @@ class SimulatedStore:
             self._put(job)
         except DiskFull:
             self.full = True
-            self._found_full = job if job.kind is Kind.BATCH else None
+            self._found_full = job.awaited
         except FlushFailed:
             self._closed = True
             self._failed()
         else:
-            self._finished = self._finished or job.kind is Kind.BATCH
+            self._finished = self._finished or job.awaited is not None
 
     def _put(self, job: _Job) -> None:
         """Write the job to the log, and record it as durable."""

@@ -183,7 +183,7 @@ class NodeRecorder(_Actions):
     def checkpoint_points(self) -> dict[ReplicaId, EntryId]:
         return self._call(lambda host: host.checkpoint_points())
 
-    def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch:
+    def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch | None:
         return self._call(lambda host: host.checkpoint(points))
 
     def _exchange_kept(self, loaded: Contents, bytes_max: int) -> FileWork | None:

@@ -17,7 +17,7 @@ from tests.cluster.waits import wait_until
 from zkv.testing import Cluster
 from zkv.testing.cluster import coordinator_names
 
-LAST_RELEASE = "80474712"  # 0.4.0
+LAST_RELEASE = "14ad43c0"  # 0.5.0
 ROOT = Path(__file__).parents[2]
 RUN_RELEASE = "import sys; sys.path.insert(0, sys.argv.pop(1)); from zkv.__main__ import main; main()"
 GATEWAYS = ("gateway1", "gateway2")

@@ -33,7 +33,7 @@ from zkv.storage.errors import REJOIN_ADVICE, CorruptionError, DiskFull
 from zkv.storage.open_engine import stored_kind
 from zkv.storage.segment_file import SUFFIX
 
-FORMAT = 6
+FORMAT = 7
 SALVAGED_ROWS: Final = "rows.new"
 Migration = Callable[[Path], None]
 
@@ -44,14 +44,15 @@ def _no_change(path: Path) -> None:
     Format 2 adds splits and merges to the log, and ranges in several spaces. Format 3 adds atomic batches to the log,
     and shard metadata beside the sessions. Format 4 adds the versions of dropped tables (rule 37), and rows of the
     gateways. Format 5 adds closed shards and tables, the first step of a drop (rule 38). Format 6 adds stored counts
-    and an index of expiry times, which a node derives from older rows while it serves.
+    and an index of expiry times, which a node derives from older rows while it serves. Format 7 adds kinds of log
+    entries, and the rows of apps.
     """
 
 
 # Each migration is listed under its source format and upgrades the files by one format. `identity.json` is updated
 # after the migration returned. An interrupted migration therefore runs again, and its partial output must still be
 # readable as the old format: it only adds files.
-MIGRATIONS: Final[dict[int, Migration]] = dict.fromkeys(range(1, 6), _no_change)
+MIGRATIONS: Final[dict[int, Migration]] = dict.fromkeys(range(1, 7), _no_change)
 _IDENTITY, _LOCK, _PID, _FAILED, _STARTS = "identity.json", "lock", "pid", "failed", "starts"
 _SPARE, _SPARE_BYTES = "spare", 4 * 1024 * 1024
 _IDENTITY_TMP = _IDENTITY + ".new"

@@ -17,6 +17,7 @@ from zkv.core.protocol.access_messages import Login, LoginReply, UserRequest
 from zkv.core.protocol.client_access import ClientAccess
 from zkv.core.protocol.connection_string import Credentials
 from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.errors import AccessDeniedError
 
@@ -65,7 +66,7 @@ class Cluster:
         match message:
             case m.Hello():
                 role = "node" if address == NODE else "coordinator"
-                return [m.Welcome(message.id, 5, 9, address, role, 1)]
+                return [m.Welcome(message.id, PROTOCOL_VERSION, 9, address, role, 1)]
             case Login():
                 self.logins.append(address)
                 if address == OTHER or (address == LEADER and not self.leader):

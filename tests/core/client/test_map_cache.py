@@ -12,6 +12,7 @@ from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.request import Request
 from zkv.core.protocol.messages import Hello, MapRequest, Welcome
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected, WriteGroup
 from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shardmap.messages import MapDelta, NodeState, Partitioner
@@ -235,7 +236,7 @@ def test_request_to_incompatible_peer_fails_at_once(
     cluster.silent.add("n1:1")
     call = cluster.ask(asked())
     cluster.run(for_ms=5)
-    cluster.reply("n1:1", Welcome(0, 8, 77, "n1", "node", 1))
+    cluster.reply("n1:1", Welcome(0, 9, 77, "n1", "node", 1))
     cluster.run(call, for_ms=10)
     assert isinstance(call.outcome, errors.ProtocolError)
     assert call.outcome.effect == "none"
@@ -244,8 +245,8 @@ def test_request_to_incompatible_peer_fails_at_once(
 @pytest.mark.parametrize(
     ("welcome", "said"),
     [
-        (Welcome(0, 8, 77, "n1", "node", 1), "n1:1 speaks protocol 8, this client 6: more than one version apart"),
-        (Welcome(0, 9, 0, "c", "coordinator", 1), "n1:1 speaks protocol 9, this client 6"),
+        (Welcome(0, 9, 77, "n1", "node", 1), "n1:1 speaks protocol 9, this client 7: more than one version apart"),
+        (Welcome(0, 9, 0, "c", "coordinator", 1), "n1:1 speaks protocol 9, this client 7"),
     ],
 )
 def test_incompatible_peer_is_named_in_protocol_error(welcome: Welcome, said: str) -> None:
@@ -260,14 +261,14 @@ def test_incompatible_peer_is_named_in_protocol_error(welcome: Welcome, said: st
 
 
 def test_node_one_version_ahead_gets_requests(cluster: FakeCluster) -> None:
-    cluster.reply("n1:1", Welcome(0, 7, 77, "n1", "node", 1))
+    cluster.reply("n1:1", Welcome(0, PROTOCOL_VERSION + 1, 77, "n1", "node", 1))
     cluster.run(for_ms=5)
     cluster.set_leader(1, "n1")
     cluster.result(ops.mput({b"k%d" % number: b"v" for number in range(50)}))
     assert "n1:1" in {address for address, _ in cluster.groups()}
 
 
-@pytest.mark.parametrize(("protocol", "id_of_cluster"), [(8, 77), (5, 99)], ids=["too far ahead", "of another cluster"])
+@pytest.mark.parametrize(("protocol", "id_of_cluster"), [(9, 77), (7, 99)], ids=["too far ahead", "of another cluster"])
 def test_incompatible_node_gets_no_requests(cluster: FakeCluster, protocol: int, id_of_cluster: int) -> None:
     cluster.reply("n1:1", Welcome(0, protocol, id_of_cluster, "n1", "node", 1))
     cluster.run(for_ms=5)
@@ -281,7 +282,7 @@ def test_recreated_cluster_is_protocol_error() -> None:
     cluster.result(ops.get("warm"))
     cluster.run(for_ms=10)
     for address in ("c:1", "n1:1", "n2:1", "n3:1"):
-        cluster.reply(address, Welcome(0, 5, 99, "n9", "node", 1))
+        cluster.reply(address, Welcome(0, PROTOCOL_VERSION, 99, "n9", "node", 1))
     cluster.run(for_ms=5)
     error = cluster.result(ops.put("k", "v"), timeout_ms=500)
     assert isinstance(error, errors.ProtocolError)
@@ -314,7 +315,7 @@ def test_address_taken_by_other_cluster_is_avoided(cluster: FakeCluster) -> None
 def test_addresses_all_taken_by_other_cluster_fail_at_once() -> None:
     cluster = FakeCluster(shards=3, given=("n1:1",), direct=False)
     cluster.result(ops.get("warm"))
-    cluster.reply("c:1", Welcome(0, 5, 99, "n9", "coordinator", 1))
+    cluster.reply("c:1", Welcome(0, PROTOCOL_VERSION, 99, "n9", "coordinator", 1))
     cluster.run(for_ms=5)
     cluster.fault = foreign("n1:1", "n2:1", "n3:1")
     began = cluster.now_ms

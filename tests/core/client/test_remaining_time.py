@@ -6,6 +6,7 @@ from tests.core.client.fake_cluster import FakeCluster
 from zkv.core.client import operations as ops
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, Values
 from zkv.core.shard.request_groups import Group, GroupReply
 
@@ -33,13 +34,13 @@ class Nodes(FakeCluster):
 
 
 def test_first_read_of_client_has_remaining_time() -> None:
-    cluster = Nodes(5)
+    cluster = Nodes(PROTOCOL_VERSION)
     assert cluster.result(ops.get_entry("k")) is None
     assert [type(group) for _, group in cluster.groups(ReadGroup)] == [GetWithTtl]
 
 
 def test_node_is_asked_again_for_its_protocol() -> None:
-    cluster = Nodes(5)
+    cluster = Nodes(PROTOCOL_VERSION)
     cluster.lost_welcomes = 5  # more than one of each node
     assert cluster.result(ops.get_entry("k")) is None
     assert cluster.lost_welcomes == 0

@@ -7,6 +7,7 @@ import pytest
 from tests.core.coordinator.fake_cluster import FakeNode, serving_cluster, status_of
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.ids import NodeId, ReplicaId, ShardId
 
 
@@ -135,7 +136,7 @@ def test_new_replica_missing_in_late_register_is_kept() -> None:
     cluster.on_order = has_room
     cluster.run_until(is_promoted)
     late_ms = cluster.now_ms
-    late = m.Register(NodeId("n2"), node.incarnation, node.cluster, node.address, "", 1.0, 5, ())
+    late = m.Register(NodeId("n2"), node.incarnation, node.cluster, node.address, "", 1.0, PROTOCOL_VERSION, ())
     cluster.ask(late, node.source)
     assert any(plan.old_replicas[-1].replica in promoted.values() for plan in cluster.state.operators.values())
     cluster.run_until(lambda: not cluster.state.operators)
@@ -155,7 +156,10 @@ def test_learner_beside_healthy_voter_replaces_no_other() -> None:
     cluster = serving_cluster()
     node = cluster.nodes["n2"]
     cluster.on_order = lambda node, order: not isinstance(order, m.ChangeMember) or order.action == "learn"
-    cluster.ask(m.Register(NodeId("n2"), node.incarnation, node.cluster, node.address, "", 1.0, 5, ()), node.source)
+    cluster.ask(
+        m.Register(NodeId("n2"), node.incarnation, node.cluster, node.address, "", 1.0, PROTOCOL_VERSION, ()),
+        node.source,
+    )
     cluster.run_until(lambda: any(plan.rolling_back for plan in cluster.state.operators.values()))
     cluster.kill("n3")
     cluster.run(cluster.state.map.tuning.grace_ms + 5_000)

@@ -98,7 +98,7 @@ def test_moved_node_is_published_with_new_address() -> None:
     ("change", "text"),
     [
         ({"cluster": 12345}, "belongs to cluster 0000000000003039"),
-        ({"protocol": 8}, "node n9 speaks protocol 8, this coordinator 6: more than one version apart"),
+        ({"protocol": 9}, "node n9 speaks protocol 9, this coordinator 7: more than one version apart"),
         ({"weight": 0.0}, "above 0"),
         ({"weight": float("nan")}, "above 0"),
         ({"zone": "z" * 65}, "a node id has 1 to 64 characters"),
@@ -111,7 +111,7 @@ def test_moved_node_is_published_with_new_address() -> None:
 def test_invalid_registration_is_refused_with_reason(change: dict[str, object], text: str) -> None:
     cluster = serving_cluster()
     version = cluster.state.map.version
-    good = m.Register(NodeId("n9"), 5, 0, "n9:1", "", 1.0, 5, ())
+    good = m.Register(NodeId("n9"), 5, 0, "n9:1", "", 1.0, versions.PROTOCOL_VERSION, ())
     cluster.coordinator.receive(CLIENT, msgspec.structs.replace(good, **change))
     cluster.run(200)
     (answer,) = cluster.answers
@@ -123,7 +123,7 @@ def test_invalid_registration_is_refused_with_reason(change: dict[str, object], 
 
 def test_removed_node_is_logged_once_a_minute() -> None:
     cluster = serving_cluster()
-    stranger = m.Register(NodeId("n9"), 99, cluster.state.map.cluster, "n9:1", "", 1.0, 5, ())
+    stranger = m.Register(NodeId("n9"), 99, cluster.state.map.cluster, "n9:1", "", 1.0, versions.PROTOCOL_VERSION, ())
     for _ in range(60_000 // limits.REGISTER_MS):
         cluster.run(limits.REGISTER_MS)
         cluster.coordinator.receive(b"n9", stranger)
@@ -137,7 +137,7 @@ def test_removed_node_is_logged_once_a_minute() -> None:
 def test_second_node_with_live_id_is_refused() -> None:
     cluster = serving_cluster()
     version = cluster.state.map.version
-    stranger = m.Register(NodeId("n1"), 5, 0, "other:1", "", 1.0, 5, ())
+    stranger = m.Register(NodeId("n1"), 5, 0, "other:1", "", 1.0, versions.PROTOCOL_VERSION, ())
     for _ in range(20):
         cluster.coordinator.receive(CLIENT, stranger)
         cluster.turn()
@@ -161,7 +161,7 @@ def test_new_disk_with_dead_nodes_id_waits_then_joins() -> None:
 def test_new_leader_does_not_give_away_live_node_id() -> None:
     cluster = serving_cluster()
     cluster.start_coordinator()
-    stranger = m.Register(NodeId("n1"), 5, 0, "other:1", "", 1.0, 5, ())
+    stranger = m.Register(NodeId("n1"), 5, 0, "other:1", "", 1.0, versions.PROTOCOL_VERSION, ())
     cluster.coordinator.receive(CLIENT, stranger)
     cluster.run(3_000)
     assert cluster.state.map.nodes[NodeId("n1")].incarnation == cluster.nodes["n1"].incarnation

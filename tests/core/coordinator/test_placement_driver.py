@@ -122,10 +122,10 @@ def test_one_command_is_in_progress_and_published_after_apply() -> None:
     cluster = FakeCluster("n1")
     cluster.turn()
     cluster.coordinator.broadcasts()
-    cluster.coordinator.receive(b"x", m.Register(NodeId("n7"), 5, 0, "n7:1", "", 1.0, 5, ()))
+    cluster.coordinator.receive(b"x", m.Register(NodeId("n7"), 5, 0, "n7:1", "", 1.0, PROTOCOL_VERSION, ()))
     payloads = cluster.coordinator.propose()
     assert len(payloads) == 1
-    cluster.coordinator.receive(b"y", m.Register(NodeId("n8"), 6, 0, "n8:1", "", 1.0, 5, ()))
+    cluster.coordinator.receive(b"y", m.Register(NodeId("n8"), 6, 0, "n8:1", "", 1.0, PROTOCOL_VERSION, ()))
     assert cluster.coordinator.propose() == []
     assert cluster.coordinator.broadcasts() == []
     assert [message for source, message in cluster.coordinator.outbox() if source == b"x"] == []
@@ -183,7 +183,7 @@ def test_restarted_coordinator_keeps_cluster_and_version() -> None:
 def test_overtaken_command_has_no_effect_and_is_retried() -> None:
     cluster = FakeCluster("n1", "n2", "n3")
     cluster.turn()
-    cluster.coordinator.receive(b"x", m.Register(NodeId("n7"), 5, 0, "n7:1", "", 1.0, 5, ()))
+    cluster.coordinator.receive(b"x", m.Register(NodeId("n7"), 5, 0, "n7:1", "", 1.0, PROTOCOL_VERSION, ()))
     (payload,) = cluster.coordinator.propose()
     foreign = MapCommand(MapDelta(cluster.map.incarnation, cluster.map.version + 1), cluster.state.counters)
     cluster.coordinator.applied(foreign, cluster.state.apply(foreign))

@@ -14,6 +14,7 @@ from zkv.core.coordinator.schedulers.replica_index import ReplicaIndex
 from zkv.core.coordinator.state.replace_plan import Cause
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import Member
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -317,7 +318,7 @@ def test_node_that_registers_during_removal_is_removed() -> None:
     node = cluster.join("n4")
     cluster.run(3_000)
     incarnation, name = node.incarnation, NodeId("n4")
-    register = m.Register(name, incarnation, node.cluster, node.address, "cellar", 1.0, 5, ())
+    register = m.Register(name, incarnation, node.cluster, node.address, "cellar", 1.0, PROTOCOL_VERSION, ())
     cluster.coordinator.receive(node.source, register)
     cluster.ask(m.ChangeNode(70, name, "remove"))
     assert isinstance(cluster.answer_to(70), m.AdminOk)

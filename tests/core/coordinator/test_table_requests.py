@@ -8,6 +8,7 @@ import pytest
 from tests.core.coordinator.fake_cluster import RANGE, create, serving_cluster
 from zkv import limits
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardState
 from zkv.ids import NodeId, ReplicaId, ShardId
@@ -206,7 +207,9 @@ def test_late_register_does_not_recreate_shard() -> None:
     cluster.run(100)
     first = [info.shard for info in cluster.shards_of("t")]
     for node in (cluster.nodes["n1"], cluster.nodes["n2"]):
-        late = m.Register(NodeId(node.name), node.incarnation, node.cluster, node.address, "", 1.0, 5, ())
+        late = m.Register(
+            NodeId(node.name), node.incarnation, node.cluster, node.address, "", 1.0, PROTOCOL_VERSION, ()
+        )
         cluster.ask(late, node.source)
     assert cluster.coordinator.node_registry.lost_replicas
     assert [info.shard for info in cluster.shards_of("t")] == first

@@ -7,6 +7,7 @@ from tests.core.node.three_nodes import RIGHT, SHARD, Trio
 from zkv.core.multiraft.orphan_learners import SILENT_MS
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import PeerFrame, PeerMessage, ReplicaRemoved
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import AppendRequest, Member
 from zkv.core.shard.commands import Put, WriteGroup
 from zkv.core.shard.key_layout import row_key, session_key
@@ -28,7 +29,7 @@ def heartbeat(target: int) -> AppendRequest:
 
 
 def hear(trio: Trio, name: str, *messages: PeerMessage) -> None:
-    frame = PeerFrame(77, NodeId("n2"), trio.machines[name].incarnation, messages, protocol=5)
+    frame = PeerFrame(77, NodeId("n2"), trio.machines[name].incarnation, messages, protocol=PROTOCOL_VERSION)
     trio.machines[name].node.from_peer(frame)
     trio.turn()
 

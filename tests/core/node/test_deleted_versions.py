@@ -6,6 +6,7 @@ from msgspec import structs
 from tests.core.node.three_nodes import CLUSTER, NAMES, SHARD, Trio
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, RaiseVersion
 from zkv.core.shard.commands import Put, ReadGroup, Rejected, WriteGroup
@@ -16,7 +17,7 @@ PUTS = WriteGroup(1, SHARD, 1, 5_000, CLIENT_ID, 1, 1, -1, False, (Put(b"k", b"v
 RAISE = AtomicGroup(1, SHARD, 1, 5_000, CLIENT_ID, 1, -1, False, (AtomicBatch(1, (RaiseVersion(b"k", 1 << 45),)),))
 
 
-def messages_after_registration(trio: Trio, name: str, protocol: int = 5) -> list[Message]:
+def messages_after_registration(trio: Trio, name: str, protocol: int = PROTOCOL_VERSION) -> list[Message]:
     """The list to which the node's next messages to the coordinator are added."""
     sent: list[Message] = []
     trio.watch = lambda sender, turn: sent.extend(turn.coordinator if sender == name else ())
@@ -24,7 +25,7 @@ def messages_after_registration(trio: Trio, name: str, protocol: int = 5) -> lis
     return sent
 
 
-def drop(trio: Trio, name: str, protocol: int = 5) -> m.ReplicaDeleted:
+def drop(trio: Trio, name: str, protocol: int = PROTOCOL_VERSION) -> m.ReplicaDeleted:
     sent = messages_after_registration(trio, name, protocol)
     replica = next(voter.replica for voter in trio.info.membership.voters if voter.node == name)
     trio.machines[name].node.from_coordinator(m.DropShard(1, SHARD, replica))

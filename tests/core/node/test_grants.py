@@ -17,6 +17,7 @@ from zkv.core.node.merge import merge_source
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import PeerFrame
 from zkv.core.protocol.quotas import WhenFull
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import AppendReply, EntryKind, Member, Membership, VoteRequest
 from zkv.core.raft.replica import Replica, Role
 from zkv.core.shard import atomic_batch as a
@@ -327,12 +328,12 @@ def test_a_former_leader_votes_only_after_its_leases() -> None:
     trio.turn()
     newer = AppendReply(SHARD, rival.replica, replica.id, term, False, 0, 0, 0, 0, 0, False, False)
     request = VoteRequest(SHARD, rival.replica, replica.id, term + 1, *replica.last, False, False)
-    node.from_peer(PeerFrame(CLUSTER, rival.node, 1, (newer,), protocol=5))
+    node.from_peer(PeerFrame(CLUSTER, rival.node, 1, (newer,), protocol=PROTOCOL_VERSION))
     assert replica.role is Role.FOLLOWER
     while replica.term == term:
         assert trio.now_ms < holder.promised_ms + limits.ELECTION_MS_MIN
         trio.turn(5)
-        node.from_peer(PeerFrame(CLUSTER, rival.node, 1, (request,), protocol=5))
+        node.from_peer(PeerFrame(CLUSTER, rival.node, 1, (request,), protocol=PROTOCOL_VERSION))
     assert trio.now_ms >= holder.promised_ms
     assert ALL_KEYS in holder.invalidated()
     assert [(one.reason, one.effect) for one in holder.replies(Rejected)] == [(Reason.UNAVAILABLE, EFFECT_NONE)]

@@ -11,6 +11,7 @@ from zkv.core.node.node import Node
 from zkv.core.node.registration import NodeIdentity
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import Forward, ForwardReply, PeerFrame, PeerMessage, ReplyFrame, RequestFrame
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.raft.ready import Timing
 from zkv.core.shard.atomic_batch import CheckVersion
@@ -46,7 +47,7 @@ class Passing:
         self.node.tick(self.now_ms)
         nodes = tuple(NodeInfo(node, f"{node}:1", 1) for node in (ME, *OTHERS))
         shown = MapSnapshot(GROUP, 1, CLUSTER, (), (), (TableInfo(TableId(1), "t", 0, 3),), nodes, (known,))
-        self.node.from_coordinator(m.Registered(CLUSTER, shown, 5))
+        self.node.from_coordinator(m.Registered(CLUSTER, shown, PROTOCOL_VERSION))
         self.node.turn()
 
     def ask(self, *, after_ms: int = 1) -> NodeId:
@@ -59,7 +60,7 @@ class Passing:
         return asked
 
     def hear(self, sender: NodeId, *messages: PeerMessage) -> None:
-        self.node.from_peer(PeerFrame(CLUSTER, sender, 1, messages, protocol=5))
+        self.node.from_peer(PeerFrame(CLUSTER, sender, 1, messages, protocol=PROTOCOL_VERSION))
 
     def refused(self, sender: NodeId, news: ShardDescriptor) -> None:
         refusal = Rejected(9, Reason.NOT_LEADER, EFFECT_NONE, "another leads", descriptor=news)
@@ -141,7 +142,7 @@ def test_leader_with_unknown_protocol_is_greeted_before_it_gets_newer_requests(g
     assert refused.reason is Reason.UNAVAILABLE
     assert refused.retry_ms > 0
     assert passing.node.turn().effects.messages == {(OTHERS[0], 1): [Forward(b"", 1, ())]}
-    passing.node.from_peer(PeerFrame(CLUSTER, OTHERS[0], 1, (), protocol=5))
+    passing.node.from_peer(PeerFrame(CLUSTER, OTHERS[0], 1, (), protocol=PROTOCOL_VERSION))
     passing.node.from_client(CLIENT, newer)
     (sent,) = passing.node.turn().effects.messages.values()
     assert sent == [Forward(CLIENT, 1, newer.groups)]

@@ -5,6 +5,7 @@ import random
 from zkv.core.node.node import Node
 from zkv.core.node.registration import NodeIdentity
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.ready import Timing
 from zkv.core.shardmap.messages import MapSnapshot, MapVersion, NodeInfo
 from zkv.ids import NodeId
@@ -22,7 +23,7 @@ def welcomed() -> Node:
     node = Node(NodeIdentity(ME, FOLDER, "n1:1", "", 1.0), CLUSTER, MemoryEngine(), random.Random(1), Timing())
     node.load({}, 0)
     node.tick(10)
-    node.from_coordinator(m.Registered(CLUSTER, map_of(1, NodeInfo(ME, "n1:1", FOLDER)), 5))
+    node.from_coordinator(m.Registered(CLUSTER, map_of(1, NodeInfo(ME, "n1:1", FOLDER)), PROTOCOL_VERSION))
     assert not node.turn().stop
     return node
 

@@ -11,5 +11,5 @@ def test_each_accepted_peer_has_the_features_of_the_oldest_protocol() -> None:
 
 
 def test_each_feature_has_a_known_protocol_and_its_own_text() -> None:
-    assert all(features.OLDEST_PROTOCOL < feature.since <= PROTOCOL_VERSION for feature in TABLE)
+    assert all(features.OLDEST_PROTOCOL <= feature.since <= PROTOCOL_VERSION for feature in TABLE)
     assert len({feature.text for feature in TABLE}) == len(TABLE)

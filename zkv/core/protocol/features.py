@@ -1,9 +1,9 @@
 """The table of features that depend on the versions of other processes, and the texts of their refusals.
 
-A process of this release works with peers of protocol 5 (release 0.4.0) to 7.
+A process of this release works with peers of protocol 6 (release 0.5.0) to 8.
 
 A comparison with OLDEST_PROTOCOL detects a process whose version is unknown (0), or that is refused. A refused process
-of protocol 4 can still get log entries from a leader of protocol 5. So entries that it cannot read wait until each
+of protocol 5 can still get log entries from a leader of protocol 6. So entries that it cannot read wait until each
 version is known.
 
 Stored data is independent of this table: log entries, rows and backups of all earlier releases stay readable.
@@ -11,7 +11,7 @@ Stored data is independent of this table: log entries, rows and backups of all e
 
 from typing import Final, NamedTuple
 
-OLDEST_PROTOCOL: Final = 5  # that `versions.is_compatible` accepts
+OLDEST_PROTOCOL: Final = 6  # that `versions.is_compatible` accepts
 
 
 class Feature(NamedTuple):

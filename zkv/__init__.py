@@ -42,6 +42,8 @@ if sys.platform == "win32":
 
 if TYPE_CHECKING:
     from zkv.client.aio import AsyncClient, connect_async
+    from zkv.client.app import App
+    from zkv.client.async_app import AsyncApp
     from zkv.client.async_documents import AsyncCollection, AsyncDatabase, AsyncDocumentCursor, AsyncFoundDocuments
     from zkv.client.async_locks import AsyncLock
     from zkv.client.async_queues import AsyncJob, AsyncQueue
@@ -86,7 +88,9 @@ __version__ = "0.6.0"
 __all__ = [
     "AccessDeniedError",
     "AccessRules",
+    "App",
     "Appended",
+    "AsyncApp",
     "AsyncChangeIterator",
     "AsyncClient",
     "AsyncCollection",
@@ -187,6 +191,8 @@ __all__ = [
 _OPERATIONS: Final = "zkv.core.client.operations"
 _NAMES: Final = {
     "zkv.client.aio": ("AsyncClient", "connect_async"),
+    "zkv.client.app": ("App",),
+    "zkv.client.async_app": ("AsyncApp",),
     "zkv.client.async_documents": ("AsyncCollection", "AsyncDatabase", "AsyncDocumentCursor", "AsyncFoundDocuments"),
     "zkv.client.async_locks": ("AsyncLock",),
     "zkv.client.async_queues": ("AsyncJob", "AsyncQueue"),

@@ -15,6 +15,7 @@ from uuid import UUID
 
 from zkv.core.client.codec_diagnosis import fields_of
 from zkv.core.client.operations import key_bytes
+from zkv.core.formats import apps
 from zkv.errors import InvalidRequest
 
 # `str` gives the whole value of these classes. A subclass can have more state, so it does not count.
@@ -25,13 +26,14 @@ _OBJECT_ID: Final = "bson.objectid.ObjectId"  # by name, because bson is loaded 
 class CallKeys:
     """Makes the keys of one function. Raises InvalidRequest if the function cannot be memoized under this name."""
 
-    def __init__(self, function: Callable[..., object], name: str | None) -> None:
+    def __init__(self, function: Callable[..., object], name: str | None, *, app: str = "") -> None:
         if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise InvalidRequest(f"memoize needs a function that returns its result, not {function!r}")
         self._signature = inspect.signature(function)
         if next(iter(self._signature.parameters), None) in ("self", "cls"):
             raise InvalidRequest("a method cannot be memoized", advice="memoize a function, and call it in the method")
         self._name = _function_name(function) if name is None else name
+        self._app = app
         self._key([])  # refuses a name that is too long
 
     def key(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> bytes:
@@ -48,7 +50,8 @@ class CallKeys:
         return self._key(parts)
 
     def _key(self, parts: list[str]) -> bytes:
-        return key_bytes(f"{self._name}:{blake2b(','.join(parts).encode(), digest_size=20).hexdigest()}")
+        key = key_bytes(f"{self._name}:{blake2b(','.join(parts).encode(), digest_size=20).hexdigest()}")
+        return key_bytes(apps.result_key(self._app, key)) if self._app else key
 
 
 def _function_name(function: Callable[..., object]) -> str:

@@ -26,13 +26,18 @@ T = TypeVar("T")
 _LOG: Final = logging.getLogger("zkv.queue")
 
 
-class QueueOptions(TypedDict, total=False):
-    """The arguments of `client.queue` that do not decide the type of its values."""
+class PolicyOptions(TypedDict, total=False):
+    """The arguments of `app.queue` that do not decide the type of its values."""
 
-    table: str
     lease_s: Duration
     max_attempts: int
     backoff_s: Duration
+
+
+class QueueOptions(PolicyOptions, total=False):
+    """The arguments of `client.queue` that do not decide the type of its values."""
+
+    table: str
 
 
 class JobAttributes(Generic[T]):
@@ -195,11 +200,11 @@ class Queue(Generic[T]):
 
 
 def work_queue(
-    name: str, table: str, codec: AnyCodec, policy: Policy, connection: Callable[[], int] = lambda: 0
+    name: str, table: str, codec: AnyCodec, policy: Policy, connection: Callable[[], int] = lambda: 0, *, app: str = ""
 ) -> WorkQueue[T]:
     """Create the core's handle of a queue, with the clock and random numbers of this machine. Nothing is sent."""
     around = Surroundings(now_ms, machine.random, machine.token_bytes, wall_ms=wall_ms, connection=connection)
-    return WorkQueue(name, table, codec, policy, around)
+    return WorkQueue(name, table, codec, policy, around, app=app)
 
 
 def wall_ms() -> int:

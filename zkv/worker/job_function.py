@@ -13,7 +13,7 @@ from zkv.client.aio import AsyncClient
 from zkv.client.async_queues import AsyncJob
 from zkv.client.client import Client
 from zkv.client.queues import Job, JobAttributes
-from zkv.core.client.codecs import AnyCodec
+from zkv.core.client.codecs import codec_for
 from zkv.core.client.retry_policy import is_temporary
 from zkv.errors import InvalidRequest, ZkvError
 
@@ -51,7 +51,7 @@ class JobFunction:
             if kind is not job_type:
                 raise InvalidRequest(f"{name} cannot take a zkv.{kind.__name__}", advice=advice)
             (annotation,) = get_args(annotation) or (Any,)
-        self.codec = _codec_of(annotation)
+        self.codec = codec_for(annotation)
 
     def call(self, job: JobAttributes[Any], client: Client | AsyncClient) -> Any:
         """Call the function, and return its result or coroutine."""
@@ -85,10 +85,3 @@ def when_available(connect: Callable[[], T]) -> T:
                 raise
             LOG.warning("the worker waits for the cluster: %s", error.what)
         time.sleep(_OUTAGE_PAUSE_S)
-
-
-def _codec_of(annotation: Any) -> AnyCodec:
-    if annotation in (inspect.Parameter.empty, Any, object):
-        return "json"
-    codec: AnyCodec = "bytes" if annotation is bytes else annotation
-    return codec

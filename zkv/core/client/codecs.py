@@ -5,6 +5,7 @@ The built-in codecs refuse a value that they would not return as it was given.
 
 from collections.abc import Callable
 from functools import lru_cache
+from inspect import Parameter
 from types import UnionType
 from typing import Any, Final, Generic, Literal, Protocol, TypeAlias, TypeVar, runtime_checkable
 
@@ -73,6 +74,14 @@ class ValueCodec(Generic[T]):
     def _error(self, key: bytes | str, verb: str, cause: str, advice: str) -> CodecError:
         what = f"the value of key {key!r} in table {self._table} cannot be {verb}: {cause}"
         return CodecError(what, table=self._table, key=key, advice=advice)
+
+
+def codec_for(annotation: Any) -> AnyCodec:
+    """Return the codec for the values of an annotated parameter or result. One that names no type gives "json"."""
+    if annotation in (Parameter.empty, Any, object):
+        return "json"
+    codec: AnyCodec = "bytes" if annotation is bytes else annotation
+    return codec
 
 
 def _functions(codec: AnyCodec) -> Functions:

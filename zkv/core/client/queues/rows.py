@@ -24,10 +24,12 @@ import msgspec
 
 from zkv import limits
 from zkv.core.client import operations as ops
+from zkv.core.client.app_start import require_app_name
 from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, ReplyInfo
 from zkv.core.client.scan import Scan, ScanPage, ScanRow
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.size_limit import operation_bytes
+from zkv.core.formats import apps
 from zkv.core.shard.atomic_batch import Append, AtomicOperation
 from zkv.core.shard.commands import MAJORITY, Failed, Put
 from zkv.core.shardmap.partitioner import after_prefix
@@ -80,9 +82,9 @@ class Span(NamedTuple):
 
 
 class QueueRows:
-    """The keys of one queue, and the requests on them."""
+    """The keys of one queue, and the requests on them. `app` names the app to which it belongs, if any."""
 
-    def __init__(self, table: str, name: str) -> None:
+    def __init__(self, table: str, name: str, *, app: str = "") -> None:
         most = limits.QUEUE_NAME_CHARACTERS_MAX
         if not isinstance(name, str) or not 0 < len(name) <= most or "/" in name:
             raise InvalidRequest(f'the name of a queue is a str of 1 to {most} characters without "/", not {name!r}')
@@ -90,7 +92,12 @@ class QueueRows:
             raise InvalidRequest(f"table {table} is a Redis database, which can evict rows", advice="use another table")
         self.table = table
         self.name = name
+        self.app = app
         self._prefix = ops.key_bytes(name) + DELIMITER
+        if app:
+            require_app_name(app)
+            assert table == apps.TABLE
+            self._prefix = apps.queue_prefix(app, ops.key_bytes(name))
         self.dead, self.held, self.ready, self.timed = map(self._span, (b"dead/", b"held/", _READY, _TIMED))
         self.waiters = self._prefix + b"waiters"
         self._clock = self._prefix + _CLOCK

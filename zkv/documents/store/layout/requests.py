@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, TypeVar, cast
 
 from zkv import limits
-from zkv.core.client import admin
+from zkv.core.client.app_start import create_documents_table
 from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.request import (
     LINEARIZABLE,
@@ -31,7 +31,7 @@ from zkv.core.shard.key_layout import Row, unpack_row
 from zkv.core.shard.large_values.rows import has_header, value_of
 from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError, after_writes
 from zkv.documents.meter import each
-from zkv.documents.store.layout.keys import DELIMITER, SLASH, SPLITS, TABLE, key_group_of
+from zkv.documents.store.layout.keys import SLASH, TABLE, key_group_of
 from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.errors import NoSuchTable, TooLarge, ZkvError
 
@@ -167,8 +167,7 @@ def unfinished(steps: Steps[T], advice: str) -> Steps[T]:
 
 def create_table(random: Callable[[], float]) -> Request[None]:
     """Build the request that creates the table `documents`. It fails with TableExists if the table exists."""
-    nonce = int(random() * 2**31) << 31 | int(random() * 2**31)
-    return admin.create_table(TABLE, nonce, partitioner="range", splits=SPLITS, delimiter=DELIMITER)
+    return create_documents_table(random)
 
 
 def _rows(raws: Sequence[bytes | None], reply: ReplyInfo) -> list[Row | None]:

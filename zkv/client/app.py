@@ -1,0 +1,131 @@
+"""The app of a blocking program. `zkv.core.formats.apps` describes its keys."""
+
+from collections.abc import Callable
+from types import UnionType
+from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar, Unpack, overload
+
+from zkv.client.app_connections import AppConnection
+from zkv.client.arguments import Given, KeyFile
+from zkv.client.client import Client
+from zkv.client.lazy import LazyClient
+from zkv.client.memoized import Memoized, result_codec
+from zkv.client.queues import PolicyOptions, Queue, work_queue
+from zkv.client.transaction import Transaction
+from zkv.core.client.app_start import AppStart
+from zkv.core.client.codecs import AnyCodec, Codec
+from zkv.core.client.durations import Duration
+from zkv.core.client.memo_entry import MemoPolicy
+from zkv.core.client.queues.queue import WorkQueue
+from zkv.core.client.queues.settings import policy_of
+from zkv.core.formats import apps
+from zkv.net import machine
+from zkv.net.clock import now_ms
+
+if TYPE_CHECKING:  # bson is loaded at the first use
+    from bson.codec_options import CodecOptions
+
+    from zkv.client.documents import Collection
+
+P = ParamSpec("P")
+R = TypeVar("R")
+T = TypeVar("T")
+START_WAIT_S: Final = 30
+
+
+class App:
+    """The collections, queues and cached results of one application. See docs/guides/app.md.
+
+    They share a shard until they outgrow it, so a transaction over them is one commit. An app can be made at import:
+    it connects at its first request in each process, and creates what it lacks.
+
+    - `name` is also the name of the MongoDB database that has its collections.
+    - `wait_s`: how long the first request waits for a cluster that is starting.
+
+    The other arguments are those of `connect`.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        *addresses: Given,
+        timeout_s: Duration = 5.0,
+        direct: bool = True,
+        keys: KeyFile = None,
+        cache: int = 0,
+        wait_s: Duration = START_WAIT_S,
+    ) -> None:
+        self._use(name, LazyClient(*addresses, timeout_s=timeout_s, direct=direct, keys=keys, cache=cache), wait_s)
+
+    def _use(self, name: str, client: Client, wait_s: Duration = START_WAIT_S) -> Self:
+        self._name = name
+        self._connection = AppConnection(client, AppStart(name, wait_s, now_ms, machine.random))
+        return self
+
+    @property
+    def name(self) -> str:
+        """The name of the app."""
+        return self._name
+
+    @property
+    def client(self) -> Client:
+        """The app's client, for tables, locks and administration. Its `close` ends the app's connections."""
+        return self._connection.client
+
+    def collection(self, name: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "Collection":
+        """Return a collection of documents, which its first insert creates. See `Client.documents`."""
+        collection = self.client.documents(self._name, codec_options=codec_options)[name]
+        collection._scope = collection._scope._replace(ask=self._connection.ask)
+        return collection
+
+    @overload
+    def queue(
+        self, name: str, *, codec: Literal["json", "msgpack"] = "json", **options: Unpack[PolicyOptions]
+    ) -> Queue[Any]: ...
+    @overload
+    def queue(self, name: str, *, codec: Literal["bytes"], **options: Unpack[PolicyOptions]) -> Queue[bytes]: ...
+    @overload
+    def queue(self, name: str, *, codec: Literal["text"], **options: Unpack[PolicyOptions]) -> Queue[str]: ...
+    @overload
+    def queue(self, name: str, *, codec: type[T], **options: Unpack[PolicyOptions]) -> Queue[T]: ...
+    @overload
+    def queue(self, name: str, *, codec: Codec[T], **options: Unpack[PolicyOptions]) -> Queue[T]: ...
+    @overload
+    def queue(self, name: str, *, codec: UnionType | type[Any], **options: Unpack[PolicyOptions]) -> Queue[Any]: ...
+    def queue(
+        self,
+        name: str,
+        *,
+        codec: AnyCodec = "json",
+        lease_s: Duration = 30,
+        max_attempts: int = 5,
+        backoff_s: Duration = 1,
+    ) -> Queue[Any]:
+        """Return a work queue of this app. The options are those of `Client.queue`."""
+        client, policy = self.client, policy_of(lease_s, max_attempts, backoff_s)
+        queue: WorkQueue[Any] = work_queue(name, apps.TABLE, codec, policy, lambda: client._connection, app=self._name)
+        return Queue(self._connection.ask, queue)
+
+    def memoize(
+        self,
+        *,
+        ttl_s: Duration,
+        codec: AnyCodec | None = None,
+        name: str | None = None,
+        lease_s: Duration = 3,
+        wait_s: Duration | None = 60,
+    ) -> Callable[[Callable[P, R]], Memoized[P, R]]:
+        """Return a decorator that keeps a function's results for `ttl_s`. They are never evicted.
+
+        `codec` is by default the function's return annotation, or else "json". The other options are those of
+        `Table.memoize`.
+        """
+        policy = MemoPolicy(ttl_s, lease_s, wait_s)
+
+        def decorate(function: Callable[P, R]) -> Memoized[P, R]:
+            return Memoized(self._connection, result_codec(function, codec), policy, name, function, app=self._name)
+
+        return decorate
+
+    def transact(self, run: Callable[[Transaction], T], *, timeout_s: Duration | None = None) -> T:
+        """Call `run(txn)` and commit, as `Client.transact` does. The app's handles join it by `within(txn)`."""
+        return self._connection.started().transact(run, timeout_s=timeout_s)

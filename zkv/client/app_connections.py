@@ -1,0 +1,82 @@
+"""The client as the handles of an app use it: the first request on each connection waits for the app's start."""
+
+from collections.abc import Awaitable
+from typing import TYPE_CHECKING, TypeVar
+
+from zkv.client import runners
+from zkv.client.future import ResultFuture
+from zkv.core.client.app_start import AppStart
+from zkv.core.client.durations import Duration
+from zkv.core.client.request import Request
+
+if TYPE_CHECKING:
+    from zkv.client.aio import AsyncClient
+    from zkv.client.client import Client
+
+T = TypeVar("T")
+
+
+class AppConnection:
+    """The blocking client of an app."""
+
+    def __init__(self, client: "Client", start: AppStart) -> None:
+        self.client = client
+        self._start = start
+        self._started: int | None = None  # the client's connection on which the start has succeeded
+
+    def started(self) -> "Client":
+        """Return the client, once the app has started."""
+        client = self.client
+        if self._started != (connection := client._connection):
+            runners.run(client.ask, self._start.steps())
+            self._started = connection
+        return client
+
+    def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> ResultFuture[T]:
+        """Submit a request. Its timeout begins after the start."""
+        return self.started().ask(request, timeout_s=timeout_s)
+
+    def get(self, key: bytes, *, table: str) -> bytes | None:
+        """Read a row, through the client's read cache if it has one."""
+        return self.started().get(key, table=table)
+
+    def delete(self, key: bytes, *, table: str) -> None:
+        """Delete a row."""
+        self.started().delete(key, table=table)
+
+
+class AsyncAppConnection:
+    """The asyncio client of an app."""
+
+    def __init__(self, client: "AsyncClient", start: AppStart) -> None:
+        self.client = client
+        self._start = start
+        self._started: int | None = None
+
+    async def started(self) -> "AsyncClient":
+        """Return the client, once the app has started."""
+        client = self.client
+        if self._started != (connection := client._connection):
+            await runners.run_async(client.ask, self._start.steps())
+            self._started = connection
+        return client
+
+    def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> Awaitable[T]:
+        """Submit a request. Its timeout begins after the start."""
+        if self._started == self.client._connection:
+            return self.client.ask(request, timeout_s=timeout_s)
+        return runners.start(self._ask_after_start(request, timeout_s))
+
+    async def get(self, key: bytes, *, table: str) -> bytes | None:
+        """Read a row, through the client's read cache if it has one."""
+        client = await self.started()
+        return await client.get(key, table=table)
+
+    async def delete(self, key: bytes, *, table: str) -> None:
+        """Delete a row."""
+        client = await self.started()
+        await client.delete(key, table=table)
+
+    async def _ask_after_start(self, request: Request[T], timeout_s: Duration | None) -> T:
+        client = await self.started()
+        return await client.ask(request, timeout_s=timeout_s)

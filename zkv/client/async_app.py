@@ -1,0 +1,124 @@
+"""The app of an asyncio program."""
+
+from collections.abc import Awaitable, Callable
+from types import UnionType
+from typing import TYPE_CHECKING, Any, Literal, ParamSpec, Self, TypeVar, Unpack, overload
+
+from zkv.client.aio import AsyncClient
+from zkv.client.app import START_WAIT_S, App
+from zkv.client.app_connections import AsyncAppConnection
+from zkv.client.arguments import Given, KeyFile
+from zkv.client.async_queues import AsyncQueue
+from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.lazy import AsyncLazyClient
+from zkv.client.memoized import AsyncMemoized, result_codec
+from zkv.client.queues import PolicyOptions, work_queue
+from zkv.client.shared_methods import twin_of
+from zkv.core.client.app_start import AppStart
+from zkv.core.client.codecs import AnyCodec, Codec
+from zkv.core.client.durations import Duration
+from zkv.core.client.memo_entry import MemoPolicy
+from zkv.core.client.queues.queue import WorkQueue
+from zkv.core.client.queues.settings import policy_of
+from zkv.core.formats import apps
+from zkv.net import machine
+from zkv.net.clock import now_ms
+
+if TYPE_CHECKING:  # bson is loaded at the first use
+    from bson.codec_options import CodecOptions
+
+    from zkv.client.async_documents import AsyncCollection
+
+P = ParamSpec("P")
+R = TypeVar("R")
+T = TypeVar("T")
+
+
+@twin_of(App)
+class AsyncApp:
+    """`App` for asyncio. It can be made without an event loop, and connects in each one that uses it."""
+
+    def __init__(
+        self,
+        name: str,
+        *addresses: Given,
+        timeout_s: Duration = 5.0,
+        direct: bool = True,
+        keys: KeyFile = None,
+        cache: int = 0,
+        wait_s: Duration = START_WAIT_S,
+    ) -> None:
+        self._use(name, AsyncLazyClient(*addresses, timeout_s=timeout_s, direct=direct, keys=keys, cache=cache), wait_s)
+
+    def _use(self, name: str, client: AsyncClient, wait_s: Duration = START_WAIT_S) -> Self:
+        self._name = name
+        self._connection = AsyncAppConnection(client, AppStart(name, wait_s, now_ms, machine.random))
+        return self
+
+    @property
+    def name(self) -> str:
+        """The name of the app."""
+        return self._name
+
+    @property
+    def client(self) -> AsyncClient:
+        """The app's client, for tables, locks and administration. Its `close` ends the app's connections."""
+        return self._connection.client
+
+    def collection(self, name: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "AsyncCollection":
+        collection = self.client.documents(self._name, codec_options=codec_options)[name]
+        collection._scope = collection._scope._replace(ask=self._connection.ask)
+        return collection
+
+    @overload
+    def queue(
+        self, name: str, *, codec: Literal["json", "msgpack"] = "json", **options: Unpack[PolicyOptions]
+    ) -> AsyncQueue[Any]: ...
+    @overload
+    def queue(self, name: str, *, codec: Literal["bytes"], **options: Unpack[PolicyOptions]) -> AsyncQueue[bytes]: ...
+    @overload
+    def queue(self, name: str, *, codec: Literal["text"], **options: Unpack[PolicyOptions]) -> AsyncQueue[str]: ...
+    @overload
+    def queue(self, name: str, *, codec: type[T], **options: Unpack[PolicyOptions]) -> AsyncQueue[T]: ...
+    @overload
+    def queue(self, name: str, *, codec: Codec[T], **options: Unpack[PolicyOptions]) -> AsyncQueue[T]: ...
+    @overload
+    def queue(
+        self, name: str, *, codec: UnionType | type[Any], **options: Unpack[PolicyOptions]
+    ) -> AsyncQueue[Any]: ...
+    def queue(
+        self,
+        name: str,
+        *,
+        codec: AnyCodec = "json",
+        lease_s: Duration = 30,
+        max_attempts: int = 5,
+        backoff_s: Duration = 1,
+    ) -> AsyncQueue[Any]:
+        client, policy = self.client, policy_of(lease_s, max_attempts, backoff_s)
+        queue: WorkQueue[Any] = work_queue(name, apps.TABLE, codec, policy, lambda: client._connection, app=self._name)
+        return AsyncQueue(self._connection.ask, queue)
+
+    def memoize(
+        self,
+        *,
+        ttl_s: Duration,
+        codec: AnyCodec | None = None,
+        name: str | None = None,
+        lease_s: Duration = 3,
+        wait_s: Duration | None = 60,
+    ) -> Callable[[Callable[P, Awaitable[R]]], AsyncMemoized[P, R]]:
+        policy = MemoPolicy(ttl_s, lease_s, wait_s)
+
+        def decorate(function: Callable[P, Awaitable[R]]) -> AsyncMemoized[P, R]:
+            return AsyncMemoized(
+                self._connection, result_codec(function, codec), policy, name, function, app=self._name
+            )
+
+        return decorate
+
+    async def transact(
+        self, run: Callable[[AsyncTransaction], Awaitable[T]], *, timeout_s: Duration | None = None
+    ) -> T:
+        client = await self._connection.started()
+        return await client.transact(run, timeout_s=timeout_s)

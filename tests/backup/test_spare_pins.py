@@ -13,8 +13,6 @@ from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest, TableReader
 from zkv.core.node.read_views.pin import Pin
-from zkv.core.protocol import features
-from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.errors import SnapshotGone, ZkvError
 from zkv.lab.sim.faults.swarm import small_limits
 from zkv.lab.sim.processes.node import SimNode
@@ -124,11 +122,3 @@ def test_restarted_leader_keeps_a_replaced_large_value(site: Backup) -> None:
 def test_ordinary_snapshot_pins_only_leaders(site: Backup) -> None:
     snapshot = site.ask(SnapshotRequest([TABLE]))
     assert len(pins_of(site)) == len(snapshot.tables[TABLE][1])
-
-
-def test_older_nodes_are_read_without_spares(site: Backup, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(features, "SPARE_PINS", features.Feature(PROTOCOL_VERSION + 1, ""))
-    site.do(op.mput(ROWS, table=TABLE))
-    reading = Reading(site)
-    assert not reading.snapshot.with_spares
-    assert dict(reading.read()) == ROWS

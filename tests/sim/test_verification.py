@@ -11,12 +11,9 @@ from zkv.core.client import operations as op
 from zkv.core.client.read_views.verification import ShardResult, Verification, judge
 from zkv.core.client.request import AdminRequest
 from zkv.core.client.steps import Steps
-from zkv.core.protocol import features
 from zkv.core.protocol.scrubbing import ScrubSettings
-from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.read_views.spares import Digest
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.errors import NotPossible
 from zkv.lab.sim.faults.swarm import small_limits
 from zkv.lab.sim.processes.node import SimNode
 from zkv.lab.sim.processes.operation import SimOperation
@@ -88,13 +85,6 @@ def test_table_that_replaces_a_dropped_one_is_compared(site: Backup) -> None:
     stale = ShardMap(site.ask(AdminRequest()))
     site.do(admin.drop_table(TABLE), admin.create_table(TABLE, 7, shards=1, replicas=3))
     assert [(one.result, one.rows) for one in verify(site, stale)[-1].replicas] == [("equal", 0)] * 3
-
-
-@pytest.mark.slow
-def test_older_nodes_are_not_asked(site: Backup, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(features, "SPARE_PINS", features.Feature(PROTOCOL_VERSION + 1, ""))
-    with pytest.raises(NotPossible, match="older release"):
-        verify(site)
 
 
 @pytest.mark.slow

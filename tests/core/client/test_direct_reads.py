@@ -14,8 +14,6 @@ from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import DirectRequest, PinnedWindow, SnapshotRequest
 from zkv.core.node.transactions.status_sender import StatusSender
-from zkv.core.protocol import features
-from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.commands import Delete, Put
 from zkv.errors import SnapshotGone
 from zkv.lab.sim.direct_reads import compare_direct_reads, read_directly
@@ -77,12 +75,9 @@ def test_prefix_pins_other_shards_only_for_a_commit_record(site: Backup, monkeyp
         assert [found.get(prefix + b"%d" % number) for number in (1, 2, 3, 4)] == [b"new", None, b"v", b"new"]
 
 
-def test_older_or_restarted_node_returns_no_rows(site: Backup, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restarted_node_returns_no_rows(site: Backup) -> None:
     snapshot = site.ask(SnapshotRequest([TABLE]))
     pin = snapshot.tables[TABLE][1][0]
-    monkeypatch.setattr(features, "DIRECT_READS", features.Feature(PROTOCOL_VERSION + 1, ""))
-    assert site.ask(DirectRequest(snapshot.number, pin, [b"a"])) is None
-    monkeypatch.undo()
     node = next(node for node in site.cluster.nodes if node.name == pin.node)
     node.kill()
     node.start()

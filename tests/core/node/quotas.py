@@ -18,13 +18,12 @@ VALUE = bytes(88)  # with a key of three bytes and the header, a row has 100 byt
 
 
 class Limited(Trio):
-    """`is_silent`: the coordinator does not reply. `has_old_nodes`: as it says. `used`: the last sum."""
+    """`is_silent`: the coordinator does not reply. `used`: the last sum."""
 
     def __init__(self, max_bytes: int, when_full: WhenFull, name: str = "default", delimiter: bytes = b"") -> None:
         self.name, self.delimiter = name, delimiter
         super().__init__()
         self.is_silent, self.used, self._sequence = False, 0, 1
-        self.has_old_nodes = False
         self.watch = self._reply
         self.first = self.leader()
         for machine in self.machines.values():
@@ -39,8 +38,7 @@ class Limited(Trio):
         for report in [one for one in turn.coordinator if isinstance(one, UseReport) and not self.is_silent]:
             sums = tuple([TableUse(TableId(1), one.size, one.size * one.can_evict, SHARD) for one in report.shards])
             self.used = sums[0].size if sums else self.used
-            reply_type = UseReply if self.has_old_nodes else UpgradedUseReply
-            self.machines[name].node.from_coordinator(reply_type(report.number, None, sums))
+            self.machines[name].node.from_coordinator(UpgradedUseReply(report.number, None, sums))
 
     def batch(self, *operations: AtomicOperation):
         first, self._sequence = self._sequence, self._sequence + len(operations)

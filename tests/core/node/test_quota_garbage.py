@@ -160,14 +160,6 @@ def test_a_renamed_key_counts_in_its_new_shard_only_after_the_old_one_could_repo
     assert reported_bytes(trio) > 80_000
 
 
-def test_pages_in_other_shards_do_not_count_twice_beside_a_node_of_protocol_4(loop):
-    trio, head = with_pages_in_another_shard(loop)
-    trio.has_old_nodes = True  # which share no shard with these three, and so send them nothing
-    write_after_split(trio, head)
-    trio.pass_ms(3_000, 25)
-    assert 0 < reported_bytes(trio) < 1_000
-
-
 def test_a_key_that_is_renamed_into_the_shard_of_its_pages_counts_only_after_the_old_one_could_report(loop):
     redis, rows = redis_on(Limited(10**9, WhenFull.REFUSE, "redis-0"), loop)
     redis("RPUSH", "a", *ITEMS)

@@ -6,15 +6,12 @@ from tests.core.node.requests import ME, results, write
 from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import atomic_group
 from zkv.core.node.turn_contract import Turn
-from zkv.core.protocol import features
 from zkv.core.protocol.messages import TransferLeader
-from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import MAJORITY, Delete, Put, Reason, Rejected, Written
 from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
-    ONLY_PAGES,
     PAUSE_MS,
     PAUSE_MS_MAX,
     ChangesAndClockPinned,
@@ -264,7 +261,7 @@ def test_long_pauses_in_a_loop_leave_most_of_the_time_to_writes(trio: Trio) -> N
     pause(trio, leader)
 
 
-def test_direct_read_is_not_forwarded_to_an_older_node(trio: Trio, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_direct_read_is_forwarded(trio: Trio) -> None:
     leader = trio.leader()
     trio.answer(leader, write(1, Put(b"a", b"old")))
     pause(trio, leader)
@@ -272,5 +269,3 @@ def test_direct_read_is_not_forwarded_to_an_older_node(trio: Trio, monkeypatch: 
     assert is_gone(*trio.answer(other, group))  # the pin is not valid yet
     assert resume(trio, leader)
     assert trio.answer(other, group) == [PinnedPage(803, ((b"a", 1, b"old"),), b"")]
-    monkeypatch.setattr(features, "DIRECT_READS", features.Feature(PROTOCOL_VERSION + 1, ""))
-    assert trio.answer(other, group)[0].detail == ONLY_PAGES

@@ -4,12 +4,11 @@ import pytest
 from msgspec import structs
 
 from tests.core.node.quotas import VALUE, Limited, puts
-from tests.core.node.three_nodes import CLUSTER, RIGHT, SHARD
+from tests.core.node.three_nodes import RIGHT, SHARD
 from zkv import limits
 from zkv.core.node.quotas.uncounted_rows import UncountedRows
 from zkv.core.node.stats.exact_count import ExactCount
 from zkv.core.node.turn_contract import Turn
-from zkv.core.protocol.messages import Registered
 from zkv.core.protocol.quotas import TableUse, UpgradedUseReply, UseReport, WhenFull
 from zkv.core.shard.commands import Delete, Put
 from zkv.core.shard.derived.size_sample import SizeSample
@@ -50,11 +49,10 @@ class Splitting(Limited):
 class Recounting(Splitting):
     """A table of 39,000 bytes after a split. Its counts stop after 20 rows while they `are_stalled`."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, when_full: WhenFull, protocol: int = 6) -> None:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, when_full: WhenFull) -> None:
         monkeypatch.setattr(limits, "SIZE_SAMPLE_BYTES", 503)
         super().__init__(QUOTA, when_full)
         self.are_stalled, self.node = True, self.machines[self.first].node
-        self.node.from_coordinator(Registered(CLUSTER, self.map(), protocol))
         self.write(*puts(range(610, 1_000)))
         scan = ExactCount.scan
         monkeypatch.setattr(
@@ -90,12 +88,6 @@ def test_only_the_excess_is_evicted_during_a_count(monkeypatch: pytest.MonkeyPat
     assert trio.report.counting == (SHARD, RIGHT)
     trio.are_stalled = False
     assert QUOTA - 100 <= trio.settled_bytes() == trio.used <= QUOTA
-
-
-def test_a_coordinator_of_protocol_5_gets_no_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
-    trio = Recounting(monkeypatch, WhenFull.REFUSE, protocol=5)
-    trio.settled_bytes()
-    assert (type(trio.report), trio.report.shards) == (UseReport, ())
 
 
 def test_the_bound_leaves_out_what_can_be_garbage(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,6 +8,7 @@ from tests.core.node.requests import results, write
 from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import as_part, atomic_group
 from zkv import limits
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.shard import atomic_batch as a
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN, MAJORITY, Put, Reason, Rejected, Written
 from zkv.core.shard.grants.reservations import RESERVED, EndReservation, RenewReservation, Reserve, Reserved
@@ -219,9 +220,9 @@ def test_user_that_may_only_read_reserves_no_key_for_a_write(leader: Leader) -> 
     assert users.answer(leader.trio, leader.name, reserve(2, writes=False)).is_held
 
 
-def test_request_is_forwarded_to_a_leader_of_protocol_5(leader: Leader) -> None:
+def test_request_is_forwarded_to_a_leader_of_the_last_release(leader: Leader) -> None:
     trio, follower = leader.trio, leader.trio.others(leader.name)[0]
-    trio.machines[leader.name].protocol = 5
+    trio.machines[leader.name].protocol = OLDEST_PROTOCOL
     trio.answer(leader.name, write(1, Put(b"k", b"")))
     trio.pass_ms(200)
     (reply,) = trio.answer(follower, reserve(1))

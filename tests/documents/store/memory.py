@@ -89,8 +89,6 @@ class MemoryStore:
         self.keys: list[bytes] = []  # sorted
         self.ttls: dict[bytes, int] = {}  # the times to live; none of them passes
         self.has_table = False
-        self.reads_directly = True  # False: its snapshots are those of protocol 5
-        self.statuses: dict[str, Any] = {"node1": {"version": "0.5.0"}}
         self.version = 0
         self.requests = 0
         self.writes: list[tuple[object, ...]] = []  # the operations of each atomic batch
@@ -138,7 +136,7 @@ class MemoryStore:
             return batch
         self.before(request)
         if isinstance(request, AdminRequest):
-            return self.statuses if request.all_nodes else self.administer(request.command)
+            return self.administer(request.command)
         if isinstance(request, ReserveCall | ReleaseCall):
             return self.reserve(request)
         if isinstance(request, NewUploadId):
@@ -230,7 +228,7 @@ class MemoryStore:
         if request.snapshot not in self.snapshots:
             raise SnapshotGone("the snapshot is gone")
         if isinstance(request, DirectRequest):
-            return _read_directly(self.snapshots[request.snapshot], request) if self.reads_directly else None
+            return _read_directly(self.snapshots[request.snapshot], request)
         rows, end = self.snapshots[request.snapshot], request.number * limits.PAGE_ROWS
         return EntryPage(tuple(rows[end - limits.PAGE_ROWS : end]), end <= len(rows))
 

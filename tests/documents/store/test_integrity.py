@@ -5,6 +5,7 @@ from collections.abc import Callable
 import bson
 import pytest
 
+from tests.documents.store.older_pieces import write_older_pieces
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.transactions.snapshot_requests import DirectRequest, SnapshotRequest
 from zkv.documents.errors import Code, DocumentError
@@ -23,7 +24,7 @@ def shop(monkeypatch: pytest.MonkeyPatch) -> Shop:
     monkeypatch.setattr(limits, "PAGE_ROWS", 7)
     monkeypatch.setattr(limits, "ROW_BYTES", 1_000)
     shop = Shop()
-    shop.memory.statuses = {"node1": {"version": "0.4.0"}}  # only its pieces can be damaged one by one
+    write_older_pieces(monkeypatch)  # only these pieces can be damaged one by one
     shop.run(shop.client.create_indexes(USERS, INDEXES))
     shop.insert(*[{"_id": age, "mail": f"m{age}", "age": age, "tags": ["a", "b"]} for age in range(20)])
     shop.insert({"_id": 20, "text": "x" * 3_500, "mail": "large", "age": 20})

@@ -3,22 +3,21 @@
 import pytest
 
 import zkv.limits
+from tests.documents.store.older_pieces import write_older_pieces
 from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.stepping import at_each_step, keep_house
+from tests.documents.store.stepping import keep_house
 from zkv.core.client.request import PIECE, KeyRequest, Request
 from zkv.core.shard.atomic_batch import PutLarge, PutWithTtl
 from zkv.core.shard.commands import Put
 from zkv.documents.errors import Code, DocumentError, WriteConflict
 from zkv.documents.methods import CollectionMethods
-from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.keys import CATALOGUE_GARBAGE, CATALOGUE_PIECES
+from zkv.documents.store.layout.keys import CATALOGUE_PIECES
 from zkv.documents.store.layout.limits import DOCUMENT_BYTES_MAX
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
-from zkv.errors import TooLarge, Unavailable
+from zkv.errors import TooLarge
 
 CONTENT = b"0123456789" * 250_000
-OLD, NEW = {"version": "0.4.0"}, {"version": "0.5.0"}
 
 
 def pieces(shop: Shop) -> int:
@@ -53,11 +52,10 @@ def test_large_document_is_changed_and_deleted(is_sharded: bool) -> None:
 @pytest.mark.parametrize("is_in_transaction", [False, True])
 def test_the_older_form_is_read_and_its_pieces_go_when_it_is_replaced(is_in_transaction: bool) -> None:
     shop, large = Shop(), {"_id": 1, "photo": CONTENT}
-    shop.memory.statuses = {"node1": OLD}
-    shop.insert(large)
+    with pytest.MonkeyPatch.context() as patch:
+        write_older_pieces(patch)
+        shop.insert(large)
     assert (pieces(shop), older_pieces(shop)) == (0, 3)
-    shop.memory.statuses = {"node1": NEW}
-    shop.wait(0 if is_in_transaction else 10)
     assert shop.find() == shop.find({"_id": 1}) == [large]
     assert shop.run(shop.client.validate(USERS))["valid"]
     updates = [{"q": {"_id": 1}, "u": {"$inc": {"n": 1}}}] * 2
@@ -155,57 +153,3 @@ def test_write_that_exceeds_a_transaction_raises_too_large() -> None:
                 shop.run(steps)
             assert isinstance(raised.value, DocumentError)
             assert (raised.value.code, raised.value.effect) == (Code.BSONObjectTooLarge, "none")
-
-
-def test_the_older_form_leaves_no_pieces_wherever_it_stops(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "ROW_BYTES", 200)
-    monkeypatch.setattr(limits, "LEASE_MS", 0)
-    documents = [{"_id": number, "text": "x" * 300} for number in range(3)]
-
-    def make() -> Shop:
-        shop = Shop()
-        shop.memory.statuses = {"node1": OLD}
-        shop.run(shop.client.create_collection(USERS, is_sharded=True))
-        return shop
-
-    for fate in ("killed", "paused", "duplicate"):
-        for shop, running in at_each_step(make, lambda shop: shop.client.insert(USERS, documents)):
-            if fate == "duplicate":
-                shop.run(shop.new_client().insert(USERS, documents[:1]))
-            else:
-                keep_house(shop)
-            if fate != "killed":
-                running.finish()
-            keep_house(shop)
-            for key in [key for key in shop.memory.ttls if b"/o" in key]:
-                shop.memory.store(key, None)
-            found = shop.find(sort={"_id": 1})
-            assert found == documents or (fate != "paused" and found == documents[: len(found)])
-            assert older_pieces(shop) == 2 * len(found)
-            assert not [key for key in shop.memory.keys if key.startswith((CATALOGUE_PIECES, CATALOGUE_GARBAGE))]
-
-
-@pytest.mark.parametrize(
-    ("node2", "coordinator", "refusal"),
-    [
-        (NEW, OLD, None),
-        (None, {"cluster_protocol": 6}, None),
-        (None, {"cluster_protocol": 5}, Unavailable),
-        (OLD, {"cluster_protocol": 5}, DocumentError),
-    ],
-)
-def test_large_values_wait_until_all_nodes_are_known_to_be_upgraded(
-    node2: dict | None, coordinator: dict, refusal: type[Exception] | None
-) -> None:
-    shop = Shop()
-    shop.memory.statuses = {"node1": NEW, "node2": node2, "first": {"role": "coordinator", **coordinator}}
-    shop.insert({"_id": 1, "photo": CONTENT})
-    assert (pieces(shop), older_pieces(shop)) == ((0, 3) if refusal else (3, 0))
-    transaction = shop.client.begin_transaction()
-    insert = transaction.within(CollectionMethods(transaction.store, USERS).insert_one({"_id": 2, "photo": CONTENT}))
-    if refusal:
-        with pytest.raises(refusal, match=r"needs protocol 6 on all nodes.*node2"):
-            shop.run(insert)
-    else:
-        shop.memory.statuses = {"node1": None}  # it is not asked again
-        shop.run(insert)

@@ -6,6 +6,7 @@ import pytest
 
 from tests.documents.store.change_streams import all_events, events, kinds, watch
 from tests.documents.store.cut_memory import CutMemory
+from tests.documents.store.older_pieces import write_older_pieces
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.request import WATCH, KeyRequest, Request
 from zkv.core.shard.changefeed.records import position_of
@@ -19,10 +20,9 @@ DELETION = [{"q": {"_id": 1}, "limit": 1}]
 
 
 @pytest.fixture
-def shop() -> Shop:
-    shop = Shop()
-    shop.memory.statuses = {"node1": {"version": "0.4.0"}}
-    return shop
+def shop(monkeypatch: pytest.MonkeyPatch) -> Shop:
+    write_older_pieces(monkeypatch)
+    return Shop()
 
 
 def large(letter: str, **fields: Any) -> dict[str, Any]:
@@ -51,8 +51,12 @@ def drop_changes(shop: Shop, before: int) -> None:
 
 @pytest.mark.parametrize("option", ["updateLookup", "whenAvailable", "required"])
 @pytest.mark.parametrize("is_older_form", [False, True])
-def test_each_event_has_the_document_right_after_its_operation(shop: Shop, option: str, is_older_form: bool) -> None:
-    shop = shop if is_older_form else Shop()
+def test_each_event_has_the_document_right_after_its_operation(
+    monkeypatch: pytest.MonkeyPatch, option: str, is_older_form: bool
+) -> None:
+    shop = Shop()
+    if is_older_form:
+        write_older_pieces(monkeypatch)
     shop.run(shop.client.create_collection(USERS, IMAGES))
     stream = watch(shop, fullDocument=option)
     shop.insert(large("a"))
@@ -78,7 +82,6 @@ def test_a_stream_that_resumes_behind_the_pieces_has_the_document_of_a_dropped_c
 
 def test_pieces_are_found_in_the_other_shards_of_a_bucket(shop: Shop) -> None:
     shop.memory = CutMemory()
-    shop.memory.statuses = {"node1": {"version": "0.4.0"}}
     shop.memory.wait = shop.wait
     shop.insert({"_id": 0})
     shop.run(shop.client.shard_collection(USERS, {"_id": 1}))

@@ -9,7 +9,6 @@ from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import Running, all_of, at_each_step, tiny_pages  # noqa: F401  a fixture
 from zkv.core.client.request import Request
 from zkv.core.client.transactions.snapshot_requests import DirectRequest, SnapshotRequest
-from zkv.documents.errors import Code
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
@@ -103,7 +102,6 @@ def test_a_read_beside_transfers_shows_one_moment(
     bank, (read, expected) = Bank(is_sharded=is_sharded), READS[name]
     client = bank.new_client()
     assert bank.beside(bank.transfer, read(client)) == expected
-    bank.memory.reads_directly = False
     assert bank.beside(bank.transfer, read(client)) == expected  # it may begin on a snapshot
 
 
@@ -112,14 +110,6 @@ def test_a_snapshot_has_the_pieces_of_large_documents(monkeypatch: pytest.Monkey
     bank = Bank()
     bank.insert({"_id": -1, "money": 7, "text": "a" * 500})
     assert (bank.beside(bank.transfer, total(bank.client.find(USERS))), bank.snapshots) == (TOTAL + 7, 1)
-
-
-def test_a_read_of_older_nodes_fails_only_if_it_needs_a_dropped_page(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "OLDER_PINS_BYTES_MAX", 60_000)
-    bank = Bank(text="a" * 10_000)
-    bank.memory.reads_directly = False
-    assert bank.beside(bank.transfer, total(bank.client.aggregate(USERS, [SUM]))) == TOTAL
-    assert bank.beside(bank.transfer, READS["backward"][0](bank.client)) == Code.ExceededMemoryLimit
 
 
 def test_writes_of_other_documents_need_no_snapshot() -> None:

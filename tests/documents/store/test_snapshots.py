@@ -1,5 +1,6 @@
-"""Reads that ask for one moment get it or an error, also from nodes of protocol 5."""
+"""Reads that ask for one moment get it or an error."""
 
+import itertools
 import random
 from collections.abc import Callable
 from itertools import pairwise
@@ -14,7 +15,7 @@ from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import Running, all_of, tiny_pages  # noqa: F401  a fixture
 from zkv.core.client.request import Request
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin
-from zkv.core.client.transactions.snapshot_requests import EntryPage, PageRequest, SnapshotRequest
+from zkv.core.client.transactions.snapshot_requests import DirectRequest, EntryPage, PageRequest, SnapshotRequest
 from zkv.documents.errors import Code
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits, requests
@@ -103,10 +104,8 @@ READS: dict[str, Read] = {
 
 
 @pytest.mark.parametrize("is_sharded", [False, True])
-@pytest.mark.parametrize("is_direct", [False, True])
-def test_all_reads_of_a_snapshot_show_its_moment(is_sharded: bool, is_direct: bool) -> None:
+def test_all_reads_of_a_snapshot_show_its_moment(is_sharded: bool) -> None:
     shop = new_bank(is_sharded=is_sharded)
-    shop.memory.reads_directly = is_direct
     shop.insert({"_id": -1, "money": 10, "text": "in pieces " * 50})
     expected = {name: shop.run(read(shop.client)) for name, read in READS.items()}
     shop.memory.cuts = [] if is_sharded else [shop.memory.keys[0][:1]]
@@ -167,11 +166,12 @@ def test_lost_snapshot_is_an_error(error: ZkvError) -> None:
 
 def test_snapshot_continues_after_a_failed_read() -> None:
     shop = new_bank()
-    shop.memory.reads_directly = False
     expected, snapshot = shop.run(READS["view"](shop.client)), shop.client.begin_snapshot()
 
+    reads = itertools.count()
+
     def fail(request: Request[Any]) -> None:
-        if isinstance(request, PageRequest) and request.number == 2:
+        if isinstance(request, DirectRequest) and next(reads) == 2:
             raise Timeout("no reply")
 
     shop.memory.before = fail
@@ -184,7 +184,7 @@ def test_snapshot_continues_after_a_failed_read() -> None:
 @pytest.mark.parametrize("seed", range(10))
 def test_snapshot_rows_answer_as_the_shards_do(seed: int) -> None:
     source, memory = random.Random(seed), ShardedMemory()
-    memory.has_table, memory.reads_directly = True, bool(seed % 2)
+    memory.has_table = True
     keys = [b"%02d" % number for number in range(60)]
     memory.cuts = sorted(source.sample(keys, 3))
     for version, key in enumerate(source.sample(keys, 30), 1):

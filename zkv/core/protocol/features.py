@@ -21,10 +21,8 @@ class Feature(NamedTuple):
     text: str
 
 
-RENEWED_RESERVATIONS: Final = Feature(6, "the renewal of a reservation")
 FIRST_BYTE_CHECKS: Final = Feature(6, "a deletion of Redis strings that ignores their overwrites")
 OPTIONAL_OPERATIONS: Final = Feature(6, "the deletion of a range, and the condition that no changes are kept")
-AGE_CLOCKS: Final = Feature(6, "a common clock for the ages of reservations")
 LINES: Final = Feature(6, "a line of waiters for a lock or a job")
 GARBAGE_SCANS: Final = Feature(6, "a scan of a Redis database that returns only what can be garbage")
 
@@ -42,25 +40,15 @@ LAG_REPORTS: Final = Feature(6, "the reports of backlogs, and of the entries tha
 
 STAGED_TABLES: Final = Feature(6, "a restore beside the old tables")
 
-SPARE_PINS: Final = Feature(6, "a backup that outlasts the restart of a node")
-
-DIRECT_READS: Final = Feature(6, "a read of any key or range of a snapshot")
-
 CLOCK_READINGS: Final = Feature(6, "a request for the time of day of a process")
 
 SCRUB_SETTINGS: Final = Feature(6, "a setting of the scrub")
 
 ELECTION_TIME: Final = Feature(6, "a setting of the election timeout")
 
-SPEED_REPORTS: Final = Feature(6, "a report of the speed of a node")
-
 LEADER_ZONES: Final = Feature(6, "a preferred zone for leaders")
 
 CACHE_HITS: Final = Feature(6, "a renewal of a lease that names the hits of the read cache")
-
-LARGE_DOCUMENTS: Final = Feature(6, "a transaction that writes a document above 960 KiB")
-
-SIZE_BOUNDS: Final = Feature(6, "a lower bound of the size of a shard that is being counted")
 
 
 def older_coordinator(feature: Feature) -> str:

@@ -141,10 +141,7 @@ class UseReply(Message, tag=144, frozen=True, gc=False):
 
 
 class UpgradedUseReply(UseReply, tag=146, frozen=True, gc=False):
-    """A UseReply that also says that all nodes count the pages of a Redis key in its metadata row.
-
-    Protocol version 5.
-    """
+    """The UseReply with sums. A node of protocol 6 counts the pages of Redis keys correctly only after this tag."""
 
 
 class WeightedUseReply(UpgradedUseReply, tag=148, frozen=True, gc=False):

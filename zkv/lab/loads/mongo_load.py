@@ -6,8 +6,7 @@ from typing import Any, TypeVar
 
 from bson import Int64
 
-from zkv.core.protocol.features import LARGE_DOCUMENTS
-from zkv.lab.loads.driver import DATABASE, Document, MongoSession, Refused, Unanswered
+from zkv.lab.loads.driver import DATABASE, Document, MongoSession, Unanswered
 from zkv.lab.loads.load import Load
 
 T = TypeVar("T")
@@ -73,9 +72,7 @@ async def _attempt(session: MongoSession, run: Callable[[MongoSession], Awaitabl
     await session.begin()
     try:
         result = await run(session)
-    except (Unanswered, Refused) as error:
-        if isinstance(error, Refused) and LARGE_DOCUMENTS.text not in str(error):
-            raise
+    except Unanswered as error:
         raise Unanswered(str(error), "none") from error
     await session.commit()
     return result

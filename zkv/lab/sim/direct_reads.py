@@ -36,12 +36,11 @@ def compare_direct_reads(snapshot: OpenSnapshot, table: str, rng: Random, pause_
             yield from _expect(snapshot, pin, PinnedWindow(start, end, rng.randrange(1, _KEYS), reverse), inside)
 
 
-def read_directly(
-    snapshot: OpenSnapshot, pin: ShardPin, wanted: list[bytes] | PinnedWindow
-) -> Steps[list[Found] | None]:
-    """Return all wanted rows of a shard, or None if a node of protocol 5 is involved."""
+def read_directly(snapshot: OpenSnapshot, pin: ShardPin, wanted: list[bytes] | PinnedWindow) -> Steps[list[Found]]:
+    """Return all wanted rows of a shard."""
     rows: list[Found] = []
-    while (page := (yield from result_of(DirectRequest(snapshot.number, pin, wanted)))) is not None:
+    while True:
+        page = yield from result_of(DirectRequest(snapshot.number, pin, wanted))
         rows += page.rows
         if not page.resume:
             return rows
@@ -49,12 +48,11 @@ def read_directly(
             wanted = wanted[wanted.index(page.resume) :]
         else:
             wanted = wanted._replace(end=page.resume) if wanted.reverse else wanted._replace(start=page.resume)
-    return None
 
 
 def _expect(
     snapshot: OpenSnapshot, pin: ShardPin, wanted: list[bytes] | PinnedWindow, expected: Sequence[Found]
 ) -> Steps[None]:
     rows = yield from read_directly(snapshot, pin, wanted)
-    if rows is not None and rows != expected:
+    if rows != expected:
         raise InvariantViolation(f"a direct read of {wanted} has returned {rows}, but the pages have {expected}")

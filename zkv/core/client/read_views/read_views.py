@@ -31,7 +31,6 @@ from zkv.core.shard.large_values.read_groups import IN_PIECES, asking_for_header
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
     NOT_PAUSED,
-    ONLY_PAGES,
     PAUSE_MS,
     PAUSE_MS_MAX,
     REPLY_MS,
@@ -51,7 +50,7 @@ from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.core.shardmap.messages import NodeState, TableInfo
 from zkv.core.staged_names import is_switching, staged
-from zkv.errors import AccessDeniedError, NoSuchTable, NotPossible, SnapshotGone, Timeout, Unavailable, ZkvError
+from zkv.errors import AccessDeniedError, NoSuchTable, SnapshotGone, Timeout, Unavailable, ZkvError
 from zkv.ids import NodeId, ShardId, TableId
 
 RENEW_MS: Final = KEPT_MS // 6
@@ -200,8 +199,6 @@ class ReadViews:
         if request.kind is RenewSnapshot:
             self._calls.notify(request.info, request.node, request.make)
             done(None)
-        elif self._calls.has_older_node():
-            done(NotPossible("a node of an older release cannot hash its replicas", advice="upgrade all nodes first"))
         else:
             deadline_ms = min(
                 request.deadline_ms, self._now_ms + wait_ms(request.limit_ms, self._endpoints.distance_ms)
@@ -376,7 +373,7 @@ class ReadViews:
     def _may_pin_spares(self, opening: _Opening) -> bool:
         """A backup without spare pins is better than none, so they get only some attempts and half of the time."""
         has_time = 2 * self._now_ms < opening.submitted_ms + opening.request.deadline_ms
-        return has_time and opening.tries_with_spares < _TRIES_WITH_SPARES and not self._calls.has_older_node()
+        return has_time and opening.tries_with_spares < _TRIES_WITH_SPARES
 
     def _pin_spares(self, opening: _Opening, attempt: _Attempt) -> None:
         shard_map = self._map_cache.map
@@ -520,7 +517,7 @@ class ReadViews:
         if isinstance(reply, PinnedPage):
             self._results.complete(request.token, reply)
         else:
-            self._results.complete(request.token, None if reply == ONLY_PAGES else _error_of(reply, request.pin.node))
+            self._results.complete(request.token, _error_of(reply, request.pin.node))
 
 
 def _opened(attempt: _Attempt) -> OpenSnapshot:

@@ -115,11 +115,11 @@ class ReservationCalls:
         self._results.complete(request.token, None)
 
     def renew(self, request: RenewCall, now_ms: int) -> None:
-        """Renew the reservation in each shard whose node can decode that."""
+        """Renew the reservation in each shard that has it."""
         holding, shard_map = request.holding, self._map_cache.map
         for shard in holding.shards:
             info = None if shard_map is None else shard_map.shards.get(shard)
-            target = None if info is None else self._target(info, now_ms, features.RENEWED_RESERVATIONS.since)
+            target = None if info is None else self._target(info, now_ms)
             if info is not None and target is not None:
                 renewal = RenewReservation(0, shard, info.range_version, 0, holding.holder)
                 self._outbox.add_group(target, renewal, GROUP_BYTES)
@@ -195,21 +195,19 @@ class ReservationCalls:
     def _compare_clock(self, info: ShardDescriptor, now_ms: int) -> None:
         if now_ms >= self._compare_again_ms:
             self._compared, self._compare_again_ms = set(), now_ms + _COMPARE_MS
-        target = None if info.shard in self._compared else self._target(info, now_ms, features.AGE_CLOCKS.since)
+        target = None if info.shard in self._compared else self._target(info, now_ms)
         if target is not None:
             self._compared.add(info.shard)
             self._last_id += 1
             group = CompareAgeClock(self._last_id, info.shard, info.range_version, 0, 0, self._age_offset_ms + now_ms)
             self._outbox.add_group(target, group, GROUP_BYTES)
 
-    def _target(
-        self, info: ShardDescriptor, now_ms: int, protocol: int = features.OLDEST_PROTOCOL
-    ) -> RequestTarget | None:
-        """Return where to send a reservation, or None if no node is reachable or the node is too old to decode it."""
+    def _target(self, info: ShardDescriptor, now_ms: int) -> RequestTarget | None:
+        """Return where to send a reservation, or None if no node is reachable or its protocol is unknown."""
         shard_map = self._map_cache.map
         assert shard_map is not None
         target = self._endpoints.target(info, shard_map.nodes, now_ms, any_replica=False)
-        if target is None or self._endpoints.by_address[target.address].protocol < protocol:
+        if target is None or self._endpoints.by_address[target.address].protocol < features.OLDEST_PROTOCOL:
             return None
         return target
 

@@ -17,8 +17,6 @@ from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Reason, Reject
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.large_values.read_groups import IN_PIECES
 from zkv.core.shard.read_views.messages import (
-    ONLY_PAGES,
-    DirectRead,
     PauseWrites,
     PinnedGroup,
     ReadPinned,
@@ -113,21 +111,12 @@ class ShardCalls:
         """Send one request to `node` that expects no reply. It is dropped if no node can be reached."""
         target = self._target(info, node, 0)
         group = make(self._new_id(), 0)
-        if not isinstance(target, str) and self._is_known_to(target, group):
+        if not isinstance(target, str):
             self._outbox.add_group(target, group, GROUP_BYTES)
 
     def pages_ms(self) -> int:
         """The time that the link may need for the pages that are read at the same time."""
         return transfer_ms(PAGES_AT_A_TIME * limits.SCAN_PAGE_BYTES_MAX, self._endpoints.distance_ms)
-
-    def has_older_node(self) -> bool:
-        """Whether a connected node has stated a protocol without spare pins."""
-        nodes = [one for one in self._endpoints.by_address.values() if one.role == "node" and one.usable]
-        return any(0 < one.protocol < features.SPARE_PINS.since for one in nodes)
-
-    def _is_known_to(self, target: RequestTarget, group: PauseWrites | PinnedGroup | SpareGroup) -> bool:
-        protocol = self._endpoints.by_address[target.address].protocol
-        return protocol >= features.SPARE_PINS.since or not isinstance(group, SpareGroup)
 
     def drop(self, calls: list[ShardCall]) -> None:
         """Cancel these calls: they are not repeated, their replies are ignored, and `done` is not called."""
@@ -161,7 +150,7 @@ class ShardCalls:
             self._map_cache.request_refresh(now_ms)
         if reply.reason is Reason.ACCESS_DENIED:
             self._end(call, AccessDeniedError(reply.detail))
-        elif not call.ends_if_rejected and reply.detail not in (IN_PIECES, ONLY_PAGES):
+        elif not call.ends_if_rejected and reply.detail != IN_PIECES:
             call.detail, call.next_ms = reply.detail, now_ms + max(reply.retry_ms, 1)
         else:
             self._end(call, reply.detail)
@@ -178,13 +167,6 @@ class ShardCalls:
             return
         number = self._new_id()
         group = call.make(number, budget_of(call.deadline_ms - now_ms))
-        if not self._is_known_to(target, group):
-            call.detail, call.next_ms = f"{target.address} runs an older release", now_ms + _UNREACHABLE_MS
-            return
-        protocol = self._endpoints.by_address[target.address].protocol
-        if isinstance(group, DirectRead) and protocol < features.DIRECT_READS.since:
-            self._end(call, ONLY_PAGES)
-            return
         if call.lost:
             call.detail = f"no reply from {target.address}"
         self._sent[number] = call

@@ -124,11 +124,8 @@ class PinnedWindow(NamedTuple):
     reverse: bool
 
 
-class DirectRequest(Request[PinnedPage | None]):
-    """Read some keys or one page of a range from a shard of a snapshot. A large value comes as its header.
-
-    The result is None if a node of protocol 5 has the pin or would forward the request. Then only PageRequest works.
-    """
+class DirectRequest(Request[PinnedPage]):
+    """Read some keys or one page of a range from a shard of a snapshot. A large value comes as its header."""
 
     __slots__ = ("pin", "snapshot", "wanted")
 

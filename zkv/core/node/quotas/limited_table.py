@@ -34,15 +34,12 @@ class LimitedTable:
     """Decides for one table with a quota how much each led shard evicts, and which writes are refused.
 
     `shards` has the shards of the table that this node leads. `ages_ms` has their ages in the last report.
-
-    `has_old_nodes`: other nodes count dependents in the shards that have them, so no row may count those again.
     """
 
     def __init__(self, quota: Quota, delimiter: bytes) -> None:
         self.quota = quota
         self.delimiter = delimiter
         self.layout = layout_of(quota.name, delimiter)
-        self.has_old_nodes = False
         self.shards: dict[ShardId, LedShard] = {}
         self.ages_ms: dict[ShardId, int] = {}
         self._use: TableUse | None = None
@@ -72,16 +69,12 @@ class LimitedTable:
         before = {shard: size for shard, (_, size, _) in self._reported.items()}
         return sum([abs(self._size(led) - before.get(shard, 0)) for shard, led in self.shards.items()])
 
-    def report(self, now_ms: int, *, with_bounds: bool = False) -> list[ShardUse]:
-        """Return the sizes of the counted shards, and `with_bounds` also lower bounds for the others.
+    def report(self, now_ms: int) -> list[ShardUse]:
+        """Return the sizes of the counted shards, and lower bounds for the others.
 
         Rows whose eviction is proposed are left out, or would be owed twice.
         """
-        self._reported = {
-            shard: (led, self._size(led), _evicted(led))
-            for shard, led in self.shards.items()
-            if with_bounds or led.size.is_counted
-        }
+        self._reported = {shard: (led, self._size(led), _evicted(led)) for shard, led in self.shards.items()}
         self.ages_ms = {
             shard: led.evictor.age_ms(now_ms)
             for shard, led in self.shards.items()
@@ -155,7 +148,7 @@ class LimitedTable:
         return sum(map(_evicted, self.shards.values()))
 
     def _size(self, led: LedShard) -> int:
-        size = led.size.size - (led.size.elsewhere if self.has_old_nodes else led.size.unsettled)
+        size = led.size.size - led.size.unsettled
         size += 0 if led.size.uncounted is None else led.size.uncounted.bytes_min
         return max(size - (led.evictor.pending_bytes if led.evictor is not None else 0), 0)
 

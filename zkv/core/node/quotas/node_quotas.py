@@ -17,13 +17,11 @@ from zkv.core.node.quotas.recency import ReadTimes, Recency
 from zkv.core.node.quotas.shard_size import SLICE_ROWS
 from zkv.core.node.request_service import RequestService
 from zkv.core.node.stats.replica_counts import counts_of
-from zkv.core.protocol.features import SIZE_BOUNDS
 from zkv.core.protocol.quotas import (
     CountingUseReport,
     KnownQuotas,
     Quota,
     Quotas,
-    UpgradedUseReply,
     UseReply,
     UseReport,
     WeightedUseReply,
@@ -65,7 +63,6 @@ class NodeQuotas:
         service: RequestService,
     ) -> None:
         self.is_active = False
-        self.coordinator_protocol = 0  # the node sets it when it registers
         self.tables: dict[TableId, LimitedTable] = {}
         self.evicted_keys = 0
         self._host = host
@@ -81,7 +78,6 @@ class NodeQuotas:
         self._found_for = -1  # the map version for which `tables` is valid; -1: none
         self._has_work = False
         self._awaits_reply = False
-        self._has_old_nodes = True  # until the coordinator says otherwise
         self._number = 0
         self._settle_at_ms = 0
         self._look_at_ms = 0
@@ -125,9 +121,6 @@ class NodeQuotas:
         if not self._awaits_reply or reply.number != self._number:
             return
         self._awaits_reply, self._valid_until_ms = False, self._reported_ms + VALID_MS
-        self._has_old_nodes = not isinstance(reply, UpgradedUseReply)
-        for table in self.tables.values():
-            table.has_old_nodes = self._has_old_nodes
         self.is_active = bool(self._limits)  # only now is it certain that these are the present quotas
         weights = dict(reply.weights if isinstance(reply, WeightedUseReply) else ())
         for use in [use for use in reply.tables if use.table in self.tables]:
@@ -196,10 +189,9 @@ class NodeQuotas:
                 led.size.settle()
         self._awaits_reply, self._reported_ms, self._report_at_ms = True, now_ms, now_ms + REPORT_MS
         counting = tuple([led.machine.descriptor.shard for led in self._led_shards() if not led.size.is_counted])
-        with_bounds = self.coordinator_protocol >= SIZE_BOUNDS.since
-        shards = tuple([use for table in self.tables.values() for use in table.report(now_ms, with_bounds=with_bounds)])
+        shards = tuple([use for table in self.tables.values() for use in table.report(now_ms)])
         ages_ms = tuple([age for table in self.tables.values() for age in table.ages_ms.items()])
-        if with_bounds and (counting or ages_ms):
+        if counting or ages_ms:
             return CountingUseReport(self._number, self._quotas.version, shards, counting, ages_ms)
         return UseReport(self._number, self._quotas.version, shards)
 
@@ -239,7 +231,7 @@ class NodeQuotas:
         quota = self._limits[info.name]
         table = self.tables.get(info.table) or LimitedTable(quota, info.delimiter)
         same_order = table.quota.when_full is quota.when_full and table.quota.is_lru == quota.is_lru
-        table.quota, table.has_old_nodes = quota, self._has_old_nodes
+        table.quota = quota
         before = table.shards if same_order else {}
         table.shards = {one.shard: self._led_shard(table, one, before.get(one.shard)) for one in led}
         if table.shards != before:

@@ -4,7 +4,6 @@ from collections.abc import Callable
 from typing import Final
 
 from zkv.core.node.node import Node
-from zkv.core.protocol.features import SPEED_REPORTS
 from zkv.core.protocol.leaders import FAST_REPORT_MS, SPEED_REPORT_MS, SpeedReport
 from zkv.core.slow_nodes import SLOW_LEADER_MS, NodeSpeed
 
@@ -37,8 +36,7 @@ class SpeedReporter:
             node.host.distance_ms = min(self._trips_ms)
         if max(speed.flush_ms or 0.0, speed.round_trip_ms or 0.0) >= SLOW_LEADER_MS / 2:
             self._frequent_until_ms = now_ms + FAST_REPORT_MS
-        is_read = node.registration.registered and node.quotas.coordinator_protocol >= SPEED_REPORTS.since
-        if not is_read or self._frequent_until_ms <= now_ms < self._report_at_ms:
+        if not node.registration.registered or self._frequent_until_ms <= now_ms < self._report_at_ms:
             return []
         self._unsent, self._report_at_ms = _UNKNOWN, now_ms + FAST_REPORT_MS
         return [SpeedReport(node.identity.node, *speed)]

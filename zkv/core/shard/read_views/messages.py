@@ -24,7 +24,6 @@ PAUSE_MS: Final = 250  # the limit of a pause on fast links
 PAUSE_MS_MAX: Final = 2_400  # writes wait no longer for one read view, whatever its client does
 REPLY_MS: Final = 150  # of the budget of PauseWrites; the rest limits the pause
 NOT_PAUSED: Final = "the writes could not be paused in time"
-ONLY_PAGES: Final = "a node of an older release reads a snapshot only from its beginning"
 PINNED_KEYS_MAX: Final = 256  # of one ReadPinned; the turn of the node waits for those that are not cached
 Budget = Annotated[int, Meta(ge=0, le=limits.DEADLINE_MS_MAX)]
 
@@ -50,7 +49,7 @@ class PauseWrites(Message, tag=9, frozen=True, gc=False):
 
     @property
     def pause_ms(self) -> int:
-        """After this time, the writes continue without ResumeWrites. A node of protocol 5 always uses PAUSE_MS."""
+        """After this time, the writes continue without ResumeWrites."""
         return min(max(self.budget_ms - REPLY_MS, PAUSE_MS), PAUSE_MS_MAX)
 
 

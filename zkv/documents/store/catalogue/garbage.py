@@ -15,13 +15,14 @@ from zkv.core.client.range_delete import RangeDelete
 from zkv.core.client.request import SCAN, KeyRequest
 from zkv.core.client.scan import ScanPage
 from zkv.core.shard.atomic_batch import DeleteOnward
-from zkv.core.shard.commands import Delete
+from zkv.core.shard.commands import Delete, Put
 from zkv.documents.store.catalogue.catalogue import EARLIER_NAME_TTL_MS, read_rows, rows_with_prefix
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.keys import (
     CATALOGUE_DROPPED,
     CATALOGUE_GARBAGE,
+    CATALOGUE_PIECES,
     DOCUMENT,
     ENTRY,
     HAS_ROOT,
@@ -45,6 +46,17 @@ def collect_garbage() -> Steps[None]:
     """Delete the rows under all prefixes that are marked as garbage, except rows that a TTL will remove."""
     marks = yield from rows_with_prefix(CATALOGUE_GARBAGE, limits.GARBAGE_PAGE_ROWS)
     yield from each([_delete_rows(key.removeprefix(CATALOGUE_GARBAGE), _ALL) for key, _, _ in marks])
+
+
+def discard_abandoned_pieces(state: StoreState) -> Steps[None]:
+    """Mark the pieces as garbage that an earlier release has written for a large document, and has never committed.
+
+    Such a commit deletes the row that names its pieces, on condition of its version. So a late commit fails.
+    """
+    for key, version, since_ms in (yield from rows_with_prefix(CATALOGUE_PIECES, limits.GARBAGE_PAGE_ROWS)):
+        if abs(state.environment().now_ms - int(since_ms)) >= limits.LEASE_MS:
+            garbage = Put(CATALOGUE_GARBAGE + key.removeprefix(CATALOGUE_PIECES), b"")
+            yield requests.write([Delete(key, version), garbage])
 
 
 def delete_some(state: StoreState, prefixes: Sequence[bytes]) -> Steps[None]:

@@ -9,7 +9,6 @@ from zkv.documents.errors import WriteConflict
 from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.index_usage import Reads
-from zkv.documents.store.catalogue.node_releases import NodeReleases
 from zkv.documents.store.catalogue.plan_cache import RecentPlans
 from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentConflicts, RecentDocuments, RecentEntries
 from zkv.documents.store.catalogue.sample_segments import RecentSegments
@@ -46,7 +45,6 @@ class StoreState(NamedTuple):
     conflicts: RecentConflicts
     queues: dict[tuple[object, ...], list[Any]]  # the writers of each document, query or capped collection
     snapshot_permits: SnapshotPermits
-    nodes: NodeReleases
     validates: bool = True
     collation: Collation | None = None
     is_in_transaction: bool = False

@@ -14,7 +14,7 @@ from zkv.documents.store.layout.keys import PIECE, SESSION, SLASH, TABLE, key_gr
 from zkv.documents.store.layout.piece_headers import HEADER_BYTES, is_header, name_of, size_of
 from zkv.errors import ValueReplaced
 
-OF_SESSION: Final = b"\xff\xff\xff"  # begins the names of the pieces of a session's row
+_OF_SESSION: Final = b"\xff\xff\xff"  # begins the names of the pieces of a session's row
 
 
 def piece_keys(key: bytes, header: bytes) -> list[bytes]:
@@ -25,7 +25,7 @@ def piece_keys(key: bytes, header: bytes) -> list[bytes]:
 
 def is_of_session(key: bytes) -> bool:
     """Whether this key in a bucket belongs to a session: its row, a further part, or a piece of either."""
-    return key.partition(SLASH)[2].startswith((SESSION, PIECE + OF_SESSION))
+    return key.partition(SLASH)[2].startswith((SESSION, PIECE + _OF_SESSION))
 
 
 def read_pieces(key: bytes, header: bytes) -> Steps[bytes | None]:

@@ -1,7 +1,7 @@
 """The sizes of the store's pages, pieces, batches and caches.
 
 Read them at the time of use, as `limits.PAGE_ROWS`, because tests and the simulator make them small. The limits in the
-first section refuse a command or shorten a change event, and OLDER_PINS_BYTES_MAX can refuse a read.
+first section refuse a command or shorten a change event.
 No other limit changes a result.
 """
 
@@ -77,9 +77,6 @@ MOMENT_ROWS = 900  # a read that needs more documents or index entries is large:
 MOMENT_BYTES = 16 * 1024 * 1024  # A read whose documents or index entries exceed this size is large too.
 MOMENT_ATTEMPTS = 16  # A small read is tried this many times before it takes a snapshot. It must be at least 1.
 CONTENDED_READS = 16  # After a large read has needed a snapshot, so many reads of the same range begin on one.
-# During an upgrade, this limits the rows of one snapshot that stay in memory because nodes of protocol 5 send them
-# only once. A read that needs an earlier row again fails with ExceededMemoryLimit.
-OLDER_PINS_BYTES_MAX = 256 * 1024 * 1024
 VALIDATION_SLOTS = 65_536  # `validate` compares indexes with documents by this many checksums.
 VALIDATION_ENTRIES = 10_000  # `validate` keeps this many entries in memory to name the differences.
 RUN_BYTES = 16 * 1024 * 1024  # A change stream computes this much of a document's states from one stored state.

@@ -13,13 +13,8 @@ from zkv.core.shard.large_values.rows import DOCUMENT_HEADER_BYTES, document_hea
 
 HEADER_BYTES: Final = DOCUMENT_HEADER_BYTES  # without the header of zkv
 _MARK: Final = bytes(4)  # BSON begins with its length, which is at least 5
-NAME_BYTES: Final = 8
-_SIZE_AT: Final = len(_MARK) + NAME_BYTES
-
-
-def header_of(name: bytes, size: int) -> bytes:
-    """Build the header for a value of `size` bytes whose pieces have this name."""
-    return _MARK + name + size.to_bytes(HEADER_BYTES - _SIZE_AT, "big")
+_NAME_BYTES: Final = 8
+_SIZE_AT: Final = len(_MARK) + _NAME_BYTES
 
 
 def as_bytes(value: StoredValue) -> bytes:

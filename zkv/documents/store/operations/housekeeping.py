@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from zkv.documents.store.catalogue import garbage
 from zkv.documents.store.catalogue.catalogue import read_rows
+from zkv.documents.store.catalogue.garbage import discard_abandoned_pieces
 from zkv.documents.store.catalogue.rotation import Rotation
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds import builds, rebuilds
@@ -17,7 +18,6 @@ from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.database_drops import finish_database_drops
 from zkv.documents.store.operations.out_and_merge import drop_abandoned_outputs
-from zkv.documents.store.writing.older_pieces import discard_abandoned_pieces
 from zkv.errors import ZkvError
 
 

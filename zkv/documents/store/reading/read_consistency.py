@@ -91,8 +91,7 @@ def at_one_moment(
         except (SnapshotGone, Unavailable) as error:  # the node with a pin has restarted, or is down
             if not left:
                 raise Unavailable(f"the read has failed on {_SNAPSHOTS_MAX} snapshots: {error.what}") from error
-    if rows.is_direct:
-        record.remember_change()
+    record.remember_change()
     return result
 
 

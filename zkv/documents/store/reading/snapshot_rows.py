@@ -7,7 +7,7 @@ from typing import Any, cast
 
 from zkv.core.client.request import PIECE, READ, SCAN, KeyRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanWindow, bounds, page_of
-from zkv.core.client.steps import Together, result_of
+from zkv.core.client.steps import result_of
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import CloseRequest, DirectRequest, PinnedWindow
 from zkv.core.shard.commands import Page
@@ -18,8 +18,6 @@ from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.layout.parallel import together
 from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.intercepted_requests import with_answers
-from zkv.documents.store.reading.older_pins import OlderPins
 from zkv.errors import SnapshotGone, ValueReplaced, ZkvError
 
 
@@ -39,18 +37,12 @@ class SnapshotRows:
         self._prefix = prefix
         self._pins = snapshot.tables[TABLE][1]
         self._starts = [pin.info.start for pin in self._pins]
-        self._older = OlderPins(snapshot, prefix)
-
-    @property
-    def is_direct(self) -> bool:
-        """Whether no read has met a node of protocol 5."""
-        return not self._older.is_used
 
     def answer(self, batch: Sequence[Request[Any]]) -> Steps[list[Any]]:
         """Return the answers that the live table would have given. Several requests are sent `Together`."""
         assert all(map(is_read, batch))
         reads = cast(Sequence[KeyRequest[Any]], batch)
-        return with_answers(together([self._answer_one(request) for request in reads]), self._send)
+        return together([self._answer_one(request) for request in reads])
 
     def close(self) -> Steps[None]:
         """Release the snapshot on the nodes."""
@@ -86,16 +78,6 @@ class SnapshotRows:
             found = yield DirectRequest(self._snapshot.number, pin, wanted)
         page = page_of(window, Page(0, found.rows, bool(found.resume), found.resume), pin.info, Partitioner.RANGE)
         return request.convert(page, ReplyInfo(pin.info.shard, pin.node))
-
-    def _send(self, request: Request[Any]) -> Steps[Any]:
-        """Send a step of `answer`. What nodes of protocol 5 cannot answer is taken from their pages, one by one."""
-        is_several = isinstance(request, Together)
-        parts = request.requests if isinstance(request, Together) else [request]
-        answers = list((yield request)) if is_several else [(yield request)]
-        for place, part in enumerate(parts):
-            if answers[place] is None and isinstance(part, DirectRequest):
-                answers[place] = yield from self._older.answer(part)
-        return answers if is_several else answers[0]
 
 
 def _kept_piece(request: Request[Any]) -> Steps[Any]:

@@ -39,7 +39,6 @@ from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.layout.uploads import Uploads, is_large
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
 from zkv.documents.store.writing.capped_writes import capped_write, in_queue
-from zkv.documents.store.writing.older_pieces import send_in_older_form
 from zkv.documents.store.writing.optional_copies import written_with_roots
 from zkv.documents.store.writing.reservation_after_conflicts import Contention
 from zkv.documents.store.writing.retries_after_drop import read_former, without_collection
@@ -351,15 +350,11 @@ def commit(
         if not any(map(is_large, batch)):
             outcome = yield from _send(state, collection, batch, recorded, in_parts=in_parts)
         elif state.is_in_transaction:  # its own commit uploads the documents
-            yield from state.nodes.require_upgraded()
             outcome = yield requests.commit(batch, sum(map(operation_bytes, batch)))
         else:
             send = partial(_send, state, collection, recorded=recorded, in_parts=in_parts)
-            if (yield from state.nodes.are_upgraded(state.environment().now_ms)):
-                uploads = Uploads()
-                outcome = yield from uploads.ending_if_refused(_send_large(uploads, batch, send))
-            else:
-                outcome = yield from send_in_older_form(state, batch, send)
+            uploads = Uploads()
+            outcome = yield from uploads.ending_if_refused(_send_large(uploads, batch, send))
     except NoSuchTable:  # it was dropped with all documents: begin again in a new one
         state.catalogue.forget(collection.namespace)
         return CommitStatus.OUTDATED

@@ -43,7 +43,6 @@ class Gateways:
         self._processes = GatewayProcesses(
             world, report, new_process, count, self._protocols, has_modes="redis failover" in names
         )
-        self._processes.draw_older_writer()
         self._gateways = self._processes.gateways
         self._driver = self._processes.driver
         is_alone = [name for name in names if name.startswith("mongo")] == ["mongo model"]

@@ -15,7 +15,6 @@ from zkv.lab.sim.report import Report
 
 T = TypeVar("T")
 _STEP_US = 300 * SECOND  # longer than any wait of a load
-_OLDER_SHARE = 0.4
 
 
 class GatewayProcesses:
@@ -42,10 +41,6 @@ class GatewayProcesses:
         ]
         self.program = Program(new_process("loads"), report.fail)
         self.driver = SimDriver(self.program, self.gateways, world.rng("drivers"))
-
-    def draw_older_writer(self) -> None:
-        """In some runs, let the first gateway write large documents as it does during an upgrade."""
-        self.gateways[0].sees_older_nodes = self._world.rng("older nodes").random() < _OLDER_SHARE
 
     def wait_until_serving(self) -> None:
         """Run the world until all gateways accept connections. Raises InvariantViolation."""

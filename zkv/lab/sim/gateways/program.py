@@ -9,7 +9,7 @@ from zkv.client.aio import AsyncClient
 from zkv.client.async_io import AsyncIo, Done, set_outcome
 from zkv.client.cache import ClientCache
 from zkv.core.client.loop_shortcuts import CALLS_MAX
-from zkv.core.client.request import AdminRequest, KeyRequest, Request
+from zkv.core.client.request import KeyRequest, Request
 from zkv.errors import ZkvError
 from zkv.lab.sim.environment.world import SECOND, describe_error
 from zkv.lab.sim.gateways.event_loop import SimulatedLoop
@@ -23,14 +23,12 @@ class Program:
     """An asyncio program in a simulated process, such as a gateway or the clients of gateways.
 
     `client` is the shipped AsyncClient, whose requests `process` sends. The process runs `loop` after each of its
-    turns. `fail` receives a description of each unhandled error. While `sees_older_nodes` is set, each status that the
-    client reads names release 0.4.0, so the program writes large documents in the form of that release.
+    turns. `fail` receives a description of each unhandled error.
     """
 
     def __init__(self, process: SimClient, fail: Callable[[str], None]) -> None:
         self.process = process
         self.name = process.name
-        self.sees_older_nodes = False
         self._fail = fail
         process.has_lanes = False
         self._begin()
@@ -47,7 +45,7 @@ class Program:
         own = Machine(lambda: self.wall_s(), now_s, rng.random, rng.randbytes)
         self.process.own_machine = own
         self.loop = SimulatedLoop(world, own, self.process.wake, self._unhandled)
-        self.client: AsyncClient = _Client(_Io(self.process, self.loop, lambda: self.sees_older_nodes))
+        self.client: AsyncClient = _Client(_Io(self.process, self.loop))
 
     def kill(self) -> None:
         """End the process. It sends nothing more."""
@@ -69,10 +67,9 @@ class Program:
 class _Io:
     """Takes the place of AsyncIo: it passes the requests of an AsyncClient to a simulated process."""
 
-    def __init__(self, process: SimClient, loop: SimulatedLoop, sees_older_nodes: Callable[[], bool]) -> None:
+    def __init__(self, process: SimClient, loop: SimulatedLoop) -> None:
         self._process = process
         self._loop = loop
-        self._sees_older_nodes = sees_older_nodes
         self.cache = ClientCache(process.router.cache, process.clock.now_ms)
         self.shard_starts = process.router.shard_starts
 
@@ -98,16 +95,8 @@ class _Io:
     def _start(self, request: Request[Any], timeout_ms: int, done: Done, open_max: int) -> None:
         if self._loop.is_ended:
             return
-        if type(request) is AdminRequest and request.all_nodes and self._sees_older_nodes():
-            done = partial(_with_older_release, done)
         if not isinstance(request, KeyRequest) or not self._process.send_shortcut(request, timeout_ms, done, open_max):
             self._process.send_admin(request, timeout_ms, done)
-
-
-def _with_older_release(done: Done, outcome: object) -> None:
-    if isinstance(outcome, dict):
-        outcome = {name: status and {**status, "version": "0.4.0"} for name, status in outcome.items()}
-    done(outcome)
 
 
 class _Client(AsyncClient):

@@ -60,7 +60,6 @@ class GatewayLoad:
         self._scene = scene
         protocols = [_USES[name][0] for name in uses]
         self._processes = GatewayProcesses(scene.world, scene.report, scene.testbed.new_program, _GATEWAYS, protocols)
-        self._processes.draw_older_writer()
         self._uses = [_USES[name][1](self._processes.driver, scene.world.rng(name), _SCALE, scene) for name in uses]
         self._points = Points(scene, self._on_state)
         self._restorable: list[tuple[Rows, int, int]] = []

@@ -46,6 +46,7 @@ nav:
       - start/tour.md
       - start/tour.es.md
   - Guides:
+      - guides/app.md
       - guides/python.md
       - guides/shop.md
       - guides/tables.md

@@ -1,6 +1,7 @@
 """Decides what one write does to one row."""
 
 from collections.abc import Callable
+from typing import assert_never
 
 from zkv.core.shard.commands import (
     ConditionError,
@@ -11,6 +12,7 @@ from zkv.core.shard.commands import (
     Incremented,
     Operation,
     Put,
+    PutIf,
     Result,
 )
 from zkv.core.shard.key_layout import VERSION_BYTES, Row, unpack_row
@@ -39,6 +41,8 @@ def apply_write(operation: Operation, version: int, key: bytes, read: ReadRow) -
             return Failed(ConditionError.VERSION, found), None
         return Deleted(stored is not None, version), RowChange(key, version, None) if stored else None
     assert not isinstance(operation, Put)
+    if not isinstance(operation, PutIf):
+        assert_never(operation)
     if operation.version != found:
         return Failed(ConditionError.VERSION, found), None
     return version, RowChange(key, version, operation.value)

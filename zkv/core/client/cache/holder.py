@@ -16,7 +16,7 @@ from zkv.core.client.request import WITH_TTL, ReplyInfo
 from zkv.core.client.sending.outbox import Outbox
 from zkv.core.protocol.features import CACHE_HITS
 from zkv.core.raft.ready import Rng
-from zkv.core.shard.atomic_batch import CheckRange, CheckVersion, ReleaseLocks
+from zkv.core.shard.atomic_batch import WRITING
 from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Reason, Rejected, Values
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.grants.messages import (
@@ -39,7 +39,6 @@ from zkv.ids import ShardId
 
 _FIRST_ID: Final = 2**61  # the ids of other request groups are lower
 _RENEWAL_MS: Final = 2_000  # a later reply to a renewal is of no use
-_WITHOUT_WRITE: Final = (CheckVersion, CheckRange, ReleaseLocks)
 
 
 class Holder:
@@ -123,7 +122,7 @@ class Holder:
         lease = self.leases.get(shard)
         if lease is None:
             return None
-        written = [key_of(one) for one in operations if not isinstance(one, _WITHOUT_WRITE)]
+        written = [key_of(one) for one in operations if type(one) in WRITING]
         keys = tuple([key for key in written if key in lease.rows or key in lease.asked])
         return self._release(shard, keys) if keys else None
 

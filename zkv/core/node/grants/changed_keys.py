@@ -5,21 +5,16 @@ from typing import Final
 
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard.atomic_batch import (
+    CHANGING_ROWS,
     Append,
     CheckRange,
-    CheckVersion,
     DeleteOnward,
-    EndUpload,
-    PutPiece,
-    RaiseVersion,
-    ReleaseLocks,
 )
 from zkv.core.shard.eviction import named_keys
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shard.records import decode_batch
 from zkv.core.shard.request_groups import WritingGroup
 
-_WITHOUT_CHANGE: Final = (CheckVersion, CheckRange, ReleaseLocks, RaiseVersion, PutPiece, EndUpload)
 NAMING_KEYS: Final = frozenset({EntryKind.BATCH, EntryKind.EVICT_ROWS})
 # A kind in neither set ends all leases of its shard first.
 KEEPING_GRANTS: Final = frozenset(
@@ -82,7 +77,8 @@ def changed_by_groups(groups: Iterable[WritingGroup]) -> ChangedKeys:
         for operation in group.operations:
             if isinstance(operation, Append):
                 changed.prefixes.add(operation.key)
-            elif not isinstance(operation, _WITHOUT_CHANGE):
+            elif type(operation) in CHANGING_ROWS:
+                assert not isinstance(operation, CheckRange)
                 changed.keys.add(operation.key)
             if type(operation) is DeleteOnward:
                 changed.cleared += (operation.prefix,)

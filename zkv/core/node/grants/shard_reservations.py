@@ -24,7 +24,7 @@ from zkv.core.node.grants.reservation import Reservation, ReservationCounts, Res
 from zkv.core.node.grants.reserved_rows import meets_locks, rows_for_holder
 from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
 from zkv.core.raft.election import FOREVER_MS
-from zkv.core.shard.atomic_batch import AtomicGroup, CheckRange, CheckVersion, ExtendTtl, PartGroup
+from zkv.core.shard.atomic_batch import CONDITIONS, AtomicGroup, ExtendTtl, PartGroup
 from zkv.core.shard.grants.reservations import RESERVED, EndReservation, Reserve, Reserved, shown_key
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.core.shard.request_groups import GroupReply, WritingGroup
@@ -286,9 +286,7 @@ class ShardReservations:
     def _refuses_once(self, group: WritingGroup) -> bool:
         if group.retry or not isinstance(group, AtomicGroup):
             return False
-        is_commit = group.is_part or any(
-            isinstance(operation, CheckVersion | CheckRange) for operation in group.operations
-        )
+        is_commit = group.is_part or not CONDITIONS.isdisjoint(map(type, group.operations))
         name = (group.client, group.first, group.last)
         if not is_commit or name in self._refused:
             return False

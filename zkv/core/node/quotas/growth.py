@@ -2,17 +2,22 @@
 
 from collections.abc import Sequence
 from enum import Enum
-from typing import Final
+from typing import Final, assert_never
 
 from zkv.core.node.quotas.shard_size import stored_weight, value_of, weight_of
 from zkv.core.shard.atomic_batch import (
     Append,
     AtomicOperation,
+    CheckRange,
+    CheckVersion,
+    EndUpload,
     ExtendTtl,
     IncrementWithTtl,
     PutLarge,
     PutPiece,
     PutWithTtl,
+    RaiseVersion,
+    ReleaseLocks,
     appended_key,
 )
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
@@ -72,6 +77,8 @@ class Growth:
         return Priority(max(lowest, Priority.DELETION.value) if empties else lowest)
 
     def _add(self, one: AtomicOperation) -> None:
+        if isinstance(one, CheckVersion | CheckRange | ReleaseLocks | RaiseVersion | EndUpload):
+            return
         layout = self._layout
         if isinstance(one, Delete):
             self._replace(one.key, Weight(), 0)
@@ -80,21 +87,27 @@ class Growth:
         elif isinstance(one, Increment | IncrementWithTtl):
             stored = live_row(self._machine, one.key) if self.after.get(one.key) != 0 else None
             self._put(one.key, b"1" if stored is None else value_of(stored))
-        elif isinstance(one, ExtendTtl) and one.key not in self.after:
+        elif isinstance(one, ExtendTtl):
             self._renew(one.key)
         elif isinstance(one, Append):
             self.data += sum(layout.weight(appended_key(one.key, 0), one.value))
             self.unnamed += _space(one.key, len(one.value))
-        elif isinstance(one, PutPiece) and layout.is_large_bookkeeping(one.key):
-            self.unnamed += _space(one.key, len(one.value))
-            self._priorities.add(Priority.BOOKKEEPING)
-        elif isinstance(one, PutPiece):  # under a temporary key, the whole value counts at its PutLarge instead
-            self.data += 0 if layout.is_temporary(one.key) else len(one.key) + len(one.value)
-            self.unnamed += _space(one.key, len(one.value))
+        elif isinstance(one, PutPiece):
+            self._add_piece(one)
         elif isinstance(one, PutLarge):
             self.data += one.value.size if layout.is_temporary(one.key) else 0
             self.after[one.key] = _space(one.key, HEADER_BYTES)
             self._priorities.add(Priority.OVERWRITE)
+        else:
+            assert_never(one)
+
+    def _add_piece(self, piece: PutPiece) -> None:
+        """Count a piece of a large value. Under a temporary key, the whole value counts at its PutLarge instead."""
+        self.unnamed += _space(piece.key, len(piece.value))
+        if self._layout.is_large_bookkeeping(piece.key):
+            self._priorities.add(Priority.BOOKKEEPING)
+        elif not self._layout.is_temporary(piece.key):
+            self.data += len(piece.key) + len(piece.value)
 
     def _put(self, key: bytes, value: bytes) -> None:
         weight = weight_of(self._layout, key, value, is_never_evicted=key in self._extended)
@@ -105,8 +118,8 @@ class Growth:
             self._priorities.add(Priority.OVERWRITE if weight.data and not weight.bookkeeping else Priority.BOOKKEEPING)
 
     def _renew(self, key: bytes) -> None:
-        """Count a change of a TTL, which writes the whole row again."""
-        stored = live_row(self._machine, key)
+        """Count a change of a TTL, which writes the whole row again, unless the batch has written it."""
+        stored = None if key in self.after else live_row(self._machine, key)
         if stored is None:
             return
         self.before[key] = self.after[key] = space_of(key, stored)

@@ -29,7 +29,7 @@ _COPY: Final = "build/mypyc"
 _HOT: Final = (
     *("zkv/core/client", "zkv/core/node", "zkv/core/multiraft", "zkv/core/raft", "zkv/core/shard", "zkv/core/shardmap"),
     *("zkv/core/latency_histogram.py", "zkv/core/loop_delay.py", "zkv/wire", "zkv/storage", "zkv/net"),
-    *("zkv/client", "zkv/server"),
+    *("zkv/core/formats", "zkv/client", "zkv/server"),
 )
 # What the Redis gateway runs for the commands of strings, lists and hashes. Each module adds to the time of a build.
 HOT_IN_REDIS: Final = (

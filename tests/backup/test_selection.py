@@ -8,7 +8,7 @@ from tests.backup.saved import saved
 from zkv.backup.archives import FileArchive
 from zkv.backup.restoring import check
 from zkv.backup.selection import Selection
-from zkv.core.shardmap.table_layouts import is_of_gateways
+from zkv.core.formats.tables import is_of_gateways
 from zkv.errors import InvalidRequest
 from zkv.gateway.service import SETTINGS_TABLE
 

@@ -39,8 +39,8 @@ FAULTS = (
         "a failed job ends the worker that could empty the queue",
         (
             Edit(
-                "zkv/core/shardmap/table_layouts.py",
-                'return _QueueLayout(has_queues=True) if delimiter == b"/" else Layout()',
+                "zkv/core/formats/tables.py",
+                "return QueueLayout() if delimiter == DELIMITER else Layout()",
                 "return Layout()",
             ),
             Edit(

@@ -10,7 +10,8 @@ from collections import OrderedDict
 from typing import Final
 
 from zkv.backup.format import ArchivedRow, Content, LargePart, Rows
-from zkv.core.shardmap.table_layouts import is_redis_database, is_same_redis_slot, layout_of, redis_pages_of
+from zkv.core.formats.redis import is_redis_database, is_same_redis_slot, redis_pages_of
+from zkv.core.formats.tables import layout_of
 
 _NAMED_MAX: Final = 100_000  # the pages of earlier metadata rows count as late
 

@@ -17,6 +17,7 @@ import zkv
 from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Rows
 from zkv.core.client import operations as ops
 from zkv.core.client.queues import rows as queues
+from zkv.core.formats.queues import DELIMITER
 from zkv.errors import ConditionFailed
 
 _CLOCKS_AT_A_TIME: Final = 1_000
@@ -24,7 +25,7 @@ _CLOCKS_AT_A_TIME: Final = 1_000
 
 def saved_clocks(table: ArchivedTable, piece: Content) -> list[ArchivedRow]:
     """Return the rows in a piece of a backup that are the clocks of queues."""
-    if table.delimiter != queues.DELIMITER or not isinstance(piece, Rows):
+    if table.delimiter != DELIMITER or not isinstance(piece, Rows):
         return []
     return [row for row in piece.rows if row.ttl_ms and not row.value and queues.is_clock(row.key)]
 
@@ -57,7 +58,7 @@ class RestoredQueues:
 
         Call this after the table's versions are raised, and before the first saved row is written. Raises ZkvError.
         """
-        if table.delimiter == queues.DELIMITER:
+        if table.delimiter == DELIMITER:
             keys = [key for key, _ in self._client.scan(table=table.name)]
             self._early_keys[table.name] = set(filter(queues.is_appended_job, keys))
 

@@ -4,8 +4,8 @@ from collections.abc import Container, Iterable
 
 import zkv
 from zkv.core.client import admin
+from zkv.core.formats.redis import is_redis_database
 from zkv.core.protocol.quotas import Quota
-from zkv.core.shardmap.table_layouts import is_redis_database
 from zkv.errors import Timeout, Unavailable
 
 _TIMEOUT_S = 5.0  # rows can be saved without a coordinator

@@ -21,8 +21,8 @@ from zkv.backup.staging import StagedTables
 from zkv.backup.tables import create_table, raise_versions, require_admin, require_nodes, restored_version_floor
 from zkv.backup.users import has_users, restore_access
 from zkv.client import documents
+from zkv.core.formats.redis import is_redis_database
 from zkv.core.protocol.quotas import Quota
-from zkv.core.shardmap.table_layouts import is_redis_database
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.documents.store.operations.collection_restores import SavedCatalogue, SavedCollection

@@ -14,7 +14,7 @@ from zkv.client.callback_client import CallbackClient
 from zkv.core.client import operations as ops
 from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.request import Request
-from zkv.core.shardmap.table_layouts import is_redis_database, redis_pages_of
+from zkv.core.formats.redis import is_redis_database, redis_pages_of
 from zkv.errors import ZkvError
 
 _OUTSTANDING: Final = 16  # requests of up to 1,000 rows; their size bounds the memory

@@ -7,8 +7,9 @@ from msgspec import structs
 
 from zkv.backup.format import ArchivedTable, Header, HeaderWithQuotas
 from zkv.core.client import admin
+from zkv.core.formats.redis import is_redis_database
+from zkv.core.formats.tables import is_of_gateways
 from zkv.core.protocol.quotas import Quota
-from zkv.core.shardmap.table_layouts import is_of_gateways, is_redis_database
 from zkv.core.staged_names import staged
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.errors import InvalidRequest

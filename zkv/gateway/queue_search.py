@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 from zkv.client.aio import AsyncClient
 from zkv.client.queues import wall_ms
 from zkv.client.runners import run_async
-from zkv.core.client.queues.rows import DELIMITER
-from zkv.core.shardmap.table_layouts import is_of_gateways
+from zkv.core.formats.queues import DELIMITER
+from zkv.core.formats.tables import is_of_gateways
 from zkv.errors import ZkvError
 from zkv.monitoring.queues import QueueStatus, find_queues, read_status
 

@@ -1,6 +1,6 @@
 """Finds the work queues of a table and counts their jobs, for the console, the metrics and `zkv queues`.
 
-The cluster keeps no list of queues, so a queue is recognized by its rows, which `zkv.core.client.queues.rows`
+The cluster keeps no list of queues, so a queue is recognized by its rows, which `zkv.core.formats.queues`
 describes. Unlike `Queue.counts`, these operations never write, and read a bounded number of rows for each queue.
 """
 
@@ -9,17 +9,15 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from zkv.core.client.queues.queue import QueueCounts, counts_of
-from zkv.core.client.queues.rows import DELIMITER, LEASE, QueueRows, Span, name_of
+from zkv.core.client.queues.rows import QueueRows, Span, name_of
 from zkv.core.client.scan import Scan, ScanPage, ScanRow, encode_cursor
 from zkv.core.client.steps import Steps, result_of
+from zkv.core.formats.queues import BODY, DELIMITER, LEASE, OF_QUEUE, OF_QUEUE_IF_EMPTY, prefix_of
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import CodecError, InvalidRequest
 from zkv.limits import QUEUE_NAME_CHARACTERS_MAX
 
-# Each job has a body, which is the first row of its queue. A queue without jobs can still have one of the other rows.
-_OF_QUEUE: Final = re.compile(rb"[^/]+/(?:body/[0-9a-f]{24}|waiters|waiter/\d+)")
-_OF_QUEUE_IF_EMPTY: Final = re.compile(rb"[^/]+/(?:clock|version)")
 _ROWS_PER_READ: Final = 100  # in the search for the next queue
 _COUNTED_MAX: Final = 1_000  # rows of each state, for a QueueStatus
 _ID: Final = re.compile(rb"[0-9a-f]+")
@@ -63,7 +61,7 @@ def find_queues(table: str, cursor: str | None) -> Steps[tuple[list[str], str | 
     page = yield from _first_page(Scan(table, cursor=cursor, page_size=_ROWS_PER_READ, headers=True))
     if page.partitioner != Partitioner.RANGE:
         raise InvalidRequest(f"table {table} is a hash table, and queues are rows of a range table")
-    if not page.rows and _OF_QUEUE.match(position := page.position or b""):  # among the tombstones of finished jobs
+    if not page.rows and OF_QUEUE.match(position := page.position or b""):  # among the tombstones of finished jobs
         return _valid_names([position]), cursor_after(name_of(position))
     return _queue_names(page), _cursor_after_page(page)
 
@@ -152,7 +150,7 @@ def _queue_names(page: ScanPage) -> list[str]:
     keys = [
         key
         for key, _, value in page.rows
-        if _OF_QUEUE.fullmatch(key) or (value == b"" and _OF_QUEUE_IF_EMPTY.fullmatch(key))
+        if OF_QUEUE.fullmatch(key) or (value == b"" and OF_QUEUE_IF_EMPTY.fullmatch(key))
     ]
     return _valid_names(keys)
 
@@ -176,6 +174,6 @@ def _cursor_after_page(page: ScanPage) -> str | None:
     last = page.rows[-1][0] if page.rows else b""
     start = b""
     if DELIMITER in last:
-        bodies = name_of(last) + b"/body/"
+        bodies = prefix_of(last) + BODY
         start = bodies if last < bodies else _after_group(name_of(last))
     return encode_cursor(max(page.position, start), reverse=False)

@@ -9,13 +9,14 @@ from tests.core.node.quotas import Limited
 from tests.core.node.redis_writes import redis_on
 from tests.documents.store.shop import USERS, Shop
 from zkv import limits
-from zkv.core.client.queues.rows import LEASE, QueueRows, Record
+from zkv.core.client.queues.rows import QueueRows, Record
 from zkv.core.client.request import WRITE
+from zkv.core.formats.queues import LEASE
+from zkv.core.formats.tables import layout_of
 from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol.quotas import WhenFull
 from zkv.core.shard.atomic_batch import Append, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf, Reason, Rejected
-from zkv.core.shardmap.table_layouts import layout_of
 from zkv.documents.store.layout import keys as document_keys
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.errors import OutOfDiskSpace, ZkvError

@@ -10,11 +10,12 @@ from tests.core.node.redis_writes import redis_on
 from tests.core.node.requests import results
 from zkv import limits
 from zkv.core.client.queues.held_job import dead_letter
-from zkv.core.client.queues.rows import LEASE, QueueRows, Record
+from zkv.core.client.queues.rows import QueueRows, Record
+from zkv.core.formats.queues import LEASE
+from zkv.core.formats.tables import layout_of
 from zkv.core.protocol.quotas import WhenFull
 from zkv.core.shard.atomic_batch import Append, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete, Failed, Increment, Put
-from zkv.core.shardmap.table_layouts import layout_of
 from zkv.documents.store.layout import keys as document_keys
 from zkv.gateway.redis.commands.redelivery_copies import held_key
 from zkv.gateway.redis.model import rows as r

@@ -10,11 +10,11 @@ from tests.core.node.quotas import Limited
 from tests.core.node.redis_writes import redis_on
 from tests.core.node.three_nodes import SHARD
 from tests.gateway.redis.flat_lists import store_flat_lists
+from zkv.core.formats.tables import layout_of
 from zkv.core.node.stats.replica_counts import counts_of
 from zkv.core.protocol.quotas import WhenFull
 from zkv.core.shard.atomic_batch import PutPiece
 from zkv.core.shard.commands import Delete, Put
-from zkv.core.shardmap.table_layouts import layout_of
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.protocol import limits
 

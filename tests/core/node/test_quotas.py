@@ -7,6 +7,8 @@ from tests.core.node.requests import results
 from tests.core.node.three_nodes import SHARD
 from tests.core.shard.atomic_groups import as_part
 from zkv import limits
+from zkv.core.formats.redis import is_redis_database
+from zkv.core.formats.tables import layout_of, never_evicted
 from zkv.core.node.quotas import node_quotas
 from zkv.core.node.quotas.node_quotas import VALID_MS
 from zkv.core.protocol.messages import MapRequest
@@ -18,8 +20,6 @@ from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.key_layout import SPACE_BYTES
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.transactions.records import CommitShard
-from zkv.core.shardmap import table_layouts
-from zkv.core.shardmap.table_layouts import layout_of
 from zkv.documents.store.layout import keys as document_keys
 from zkv.documents.store.layout.buckets import bucket_prefixes
 from zkv.gateway.http.idempotency_keys import REQUESTS_TABLE
@@ -184,10 +184,8 @@ def test_pages_stay_if_their_key_was_renamed_before_its_eviction() -> None:
 
 def test_the_known_tables_are_those_of_the_gateways() -> None:
     names = [redis_tables.table_name(number) for number in range(redis_tables.DATABASES + 1)]
-    assert [name for name in names if not table_layouts.is_redis_database(name)] == names[-1:]
-    assert all(
-        map(table_layouts.never_evicted, (names[-1], redis_tables.CHANNELS_TABLE, REQUESTS_TABLE, document_keys.TABLE))
-    )
+    assert [name for name in names if not is_redis_database(name)] == names[-1:]
+    assert all(map(never_evicted, (names[-1], redis_tables.CHANNELS_TABLE, REQUESTS_TABLE, document_keys.TABLE)))
     assert not SETTINGS_TABLE.startswith("redis-")  # a grant for all databases must not cover it
     redis, head = layout_of(names[0]), redis_rows.metadata_key(b"p")
     assert redis.is_bookkeeping(head, redis_rows.encode_marker(5))

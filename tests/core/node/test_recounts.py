@@ -6,6 +6,7 @@ from msgspec import structs
 from tests.core.node.quotas import VALUE, Limited, puts
 from tests.core.node.three_nodes import RIGHT, SHARD
 from zkv import limits
+from zkv.core.formats.tables import layout_of
 from zkv.core.node.quotas.uncounted_rows import UncountedRows
 from zkv.core.node.stats.exact_count import ExactCount
 from zkv.core.node.turn_contract import Turn
@@ -14,7 +15,6 @@ from zkv.core.shard.commands import Delete, Put
 from zkv.core.shard.derived.size_sample import SizeSample
 from zkv.core.shard.key_counts import CountKeys, decode_counts
 from zkv.core.shard.key_layout import pack_row, row_key
-from zkv.core.shardmap.table_layouts import layout_of
 from zkv.gateway.redis.model import rows as redis_rows
 from zkv.ids import TableId
 

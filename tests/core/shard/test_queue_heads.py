@@ -7,7 +7,8 @@ import pytest
 
 from tests.core.shard.shards import ALICE, DictRows, Shard
 from zkv import limits
-from zkv.core.client.queues.rows import LEASE, QueueRows
+from zkv.core.client.queues.rows import QueueRows
+from zkv.core.formats.queues import LEASE
 from zkv.core.node.read_service import read_page
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard import queue_heads, records
@@ -40,7 +41,7 @@ def test_scans_return_the_stored_rows(seed: int, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(queue_heads, "_HEADS_MAX", rng.choice([3, 99]))
     monkeypatch.setattr(queue_heads, "_BYTES_MAX", rng.choice([400, 99_999]))
     kinds = (b"body/", b"dead/", b"held/", b"other", b"ready/", b"timed/", b"timed0")
-    keys = [name + kind + job for name in (b"q/", b"r/") for kind in kinds for job in (b"", b"\0", b"a", b"a/lease")]
+    keys = [name + kind + job for name in (b"q/", b"r/.") for kind in kinds for job in (b"", b"\0", b"a", b"a/lease")]
     for _ in range(300):
         key, exists, limit = rng.choice(keys), rng.random() < 0.5, rng.choice([1, 3, 99])
         start, end = sorted(rng.sample(keys, 2))

@@ -3,12 +3,12 @@
 import asyncio
 from bisect import bisect_left
 
+from zkv.core.formats.redis import REDIS_HEADER_BYTES, is_redis_string, is_same_redis_slot
 from zkv.core.protocol.quotas import Quota
 from zkv.core.shard.atomic_batch import PutLarge, PutWithTtl
 from zkv.core.shard.commands import Delete
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue
-from zkv.core.shardmap.table_layouts import REDIS_HEADER_BYTES, is_redis_string, is_same_redis_slot
 from zkv.errors import TooLarge, ValueReplaced
 from zkv.gateway.redis.cluster.large_rows import LargeRows
 from zkv.gateway.redis.model import rows as r

@@ -2,10 +2,10 @@
 
 import msgspec
 
+from zkv.core.formats.redis import REDIS_HEADER_BYTES, can_leave_redis_garbage, is_redis_key, redis_pages_of
 from zkv.core.shard.commands import Page
 from zkv.core.shard.garbage_scan import Summary, cost_of_row
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
-from zkv.core.shardmap.table_layouts import REDIS_HEADER_BYTES, can_leave_redis_garbage, is_redis_key, redis_pages_of
 
 
 def only_garbage(page: Page, at_ms: int, counter: int) -> Page:

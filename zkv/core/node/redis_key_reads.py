@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
+from zkv.core.formats.redis import REDIS_HEADER_BYTES, after_redis_pages, is_redis_string
 from zkv.core.shard.key_layout import FLAGS_AT, LARGE_HEADER, ROW_HEADER_BYTES, SPACE_BYTES, KvReader
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shard.large_values.scans import scan_past_pieces
 from zkv.core.shard.space_map import SpaceMap
-from zkv.core.shardmap.table_layouts import REDIS_HEADER_BYTES, after_redis_pages, is_redis_string
 
 
 def scan_past_pages(engine: KvReader, spaces: SpaceMap, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:

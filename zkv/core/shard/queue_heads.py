@@ -1,20 +1,19 @@
 """Remembers the keys at the front of each work queue, so that a scan does not pass the tombstones of finished jobs.
 
-Each job leaves deleted rows exactly where the next worker looks (`core.client.queues.rows`). A client cannot skip them,
+Each job leaves deleted rows exactly where the next worker looks (`core.formats.queues`). A client cannot skip them,
 because held jobs have random keys, and a transaction can commit a job in front of newer ones. A replica sees every
 change, so it can. The names of the sections decide only which ranges are remembered, never what a scan returns.
 """
 
-import re
 from bisect import bisect_left
 from collections.abc import Iterator
 from typing import Final
 
 from zkv import limits
+from zkv.core.formats.queues import APP_MARK, DELIMITER, SECTIONS
 from zkv.core.shard.key_layout import SPACE_BYTES, KvReader
 
-_BOUNDS: Final = (b"dead/", b"held/", b"ready/", b"timed/", b"timed0")  # of the sections, after a queue's "NAME/"
-_IN_QUEUE: Final = re.compile(rb"[^/]+/(?:dead|held|ready|timed)/")
+_BOUNDS: Final = (*SECTIONS, SECTIONS[-1].replace(DELIMITER, b"0"))  # of the sections, after a queue's "NAME/"
 _HEADS_MAX: Final = 4_096
 _BYTES_MAX: Final = 4 * 1024 * 1024  # of all keys of one replica
 _KEY_OVERHEAD_BYTES: Final = 48
@@ -128,14 +127,11 @@ class QueueReader:
         return self._heads.scan(self._engine, start, end, learns=self._learns)
 
 
-def is_in_queue(partition_key: bytes) -> bool:
-    """Whether a scan that starts at this key looks like one for the jobs of a queue."""
-    return _IN_QUEUE.match(partition_key) is not None
-
-
 def _section(key: bytes) -> tuple[bytes, bytes]:
     """[start, end) of the section that has this engine key. Both are empty if there is none."""
-    name_end = key.find(b"/", SPACE_BYTES) + 1
+    name_end = key.find(DELIMITER, SPACE_BYTES) + 1
+    if name_end and key.startswith(APP_MARK, name_end):
+        name_end += len(APP_MARK)
     place = bisect_left(_BOUNDS, key[name_end:] + b"\0")
     if not name_end or not 0 < place < len(_BOUNDS):
         return b"", b""

@@ -2,6 +2,5 @@
 
 Coordinators decide the map; nodes and clients keep copies. `messages` defines it and its deltas; begin there.
 `shard_map` is the indexed copy in memory, and `map_follower` keeps a copy up to date. `partitioner` turns a key into
-the partition key by which its shard is found. `slots` and `key_groups` say where a shard may begin. `table_layouts`
-describes the rows of gateways and queues for quotas.
+the partition key by which its shard is found. `slots` and `key_groups` say where a shard may begin.
 """

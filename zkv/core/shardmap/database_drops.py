@@ -4,9 +4,9 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from zkv.core.formats.redis import is_redis_database
 from zkv.core.shardmap.messages import MapDelta, TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.core.shardmap.table_layouts import is_redis_database
 
 _LIFE_VERSIONS: Final = 3  # at least: a table is created, marked as dropping, and removed
 

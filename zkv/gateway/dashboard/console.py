@@ -10,8 +10,8 @@ from typing import Final
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
 from zkv.core.access.rules import CLUSTER, Right
-from zkv.core.client.queues.rows import DELIMITER
-from zkv.core.shardmap.table_layouts import is_of_gateways
+from zkv.core.formats.queues import DELIMITER
+from zkv.core.formats.tables import is_of_gateways
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS_TABLE
 from zkv.errors import InvalidRequest, TooLarge, ZkvError

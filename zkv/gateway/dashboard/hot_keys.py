@@ -7,8 +7,8 @@ import msgspec
 
 from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
+from zkv.core.formats.tables import is_of_gateways
 from zkv.core.node.stats.hot_keys import HotKey
-from zkv.core.shardmap.table_layouts import is_of_gateways
 from zkv.documents.store.layout import keys
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import only_id

@@ -6,8 +6,8 @@ from functools import partial
 from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
 from zkv.core.client.scan import Scan
+from zkv.core.formats.tables import is_of_gateways
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue, size_of
-from zkv.core.shardmap.table_layouts import is_of_gateways
 from zkv.errors import ConditionFailed, InvalidRequest
 from zkv.gateway.dashboard.key_search import KeySearch
 from zkv.gateway.dashboard.sources import ANY, QUIET_S, Changes, Edit, Shown, changed, scanned_page

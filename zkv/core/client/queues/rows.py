@@ -1,20 +1,4 @@
-"""The rows of a work queue, and the requests on them (rule 52).
-
-All keys begin with the name of the queue and "/", so they are in one shard. Each job has a body, and exactly one record
-below `ready/`, `timed/`, `held/` or `dead/`. One atomic batch moves a record, and requires the version that it read.
-
-    body/ID          the value of the job
-    clock            a row with the longest TTL; the part that has passed is the time of the queue
-    dead/ID          a dead letter
-    held/ID          a claimed job; without a lease, it can be claimed again
-    held/ID/lease    a row with a TTL; only its version finishes the job
-    ready/VERSION    a job that can be claimed, in the order of the shard's versions
-    timed/TIME ID    a delayed job, in the order of the times at which they are due
-    version          is written to get a version for the key of a job in a transaction
-    waiter/NUMBER    the place of an idle worker of release 0.4.0 or earlier; `waiters` counts them
-
-Only leases, places and the clock have a TTL.
-"""
+"""The keys of one work queue, and the requests on them. `zkv.core.formats.queues` describes its rows."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -30,17 +14,13 @@ from zkv.core.client.scan import Scan, ScanPage, ScanRow
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.formats import apps
+from zkv.core.formats.queues import BODY, CLOCK, DEAD, DELIMITER, HELD, READY, TIMED, VERSION, WAITERS, prefix_of
+from zkv.core.formats.redis import is_redis_database
 from zkv.core.shard.atomic_batch import Append, AtomicOperation
 from zkv.core.shard.commands import MAJORITY, Failed, Put
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.core.shardmap.table_layouts import is_redis_database
 from zkv.errors import CodecError, ConditionFailed, InvalidRequest
 
-DELIMITER: Final = b"/"
-LEASE: Final = b"/lease"
-_CLOCK: Final = b"clock"
-_READY: Final = b"ready/"
-_TIMED: Final = b"timed/"
 _CLOCK_MS: Final = limits.TTL_MS_MAX
 _TIME_BYTES: Final = 8
 
@@ -98,13 +78,13 @@ class QueueRows:
             require_app_name(app)
             assert table == apps.TABLE
             self._prefix = apps.queue_prefix(app, ops.key_bytes(name))
-        self.dead, self.held, self.ready, self.timed = map(self._span, (b"dead/", b"held/", _READY, _TIMED))
-        self.waiters = self._prefix + b"waiters"
-        self._clock = self._prefix + _CLOCK
+        self.dead, self.held, self.ready, self.timed = map(self._span, (DEAD, HELD, READY, TIMED))
+        self.waiters = self._prefix + WAITERS
+        self._clock = self._prefix + CLOCK
 
     def body_key(self, job_id: str) -> bytes:
         """The key of a job's value."""
-        return self._prefix + b"body/" + job_id.encode()
+        return self._prefix + BODY + job_id.encode()
 
     def held_key(self, job_id: str) -> bytes:
         """The key of the record of a claimed job."""
@@ -150,7 +130,7 @@ class QueueRows:
         """
         if delay_ms:
             return Put(self.timed_key((yield from self._start_ms()) + delay_ms + 1, record.id), record.encode())
-        version = yield from result_of(ops.put(self._prefix + b"version", b"", table=self.table))
+        version = yield from result_of(ops.put(self._prefix + VERSION, b"", table=self.table))
         return Put(self.ready.start + version.to_bytes(_TIME_BYTES) + record.id.encode(), record.encode())
 
     def now_ms(self) -> Steps[int]:
@@ -200,7 +180,7 @@ class QueueRows:
 
 def is_clock(key: bytes) -> bool:
     """Whether this is the key of the clock of a queue."""
-    return key.partition(DELIMITER)[2] == _CLOCK
+    return key[len(prefix_of(key)) :] == CLOCK
 
 
 def name_of(key: bytes) -> bytes:
@@ -210,8 +190,8 @@ def name_of(key: bytes) -> bytes:
 
 def is_appended_job(key: bytes) -> bool:
     """Whether this is the key of a ready job that was appended: it ends with a version, not with the job's id."""
-    rest = key.partition(DELIMITER)[2]
-    return rest.startswith(_READY) and len(rest) == len(_READY) + _TIME_BYTES
+    rest = key[len(prefix_of(key)) :]
+    return rest.startswith(READY) and len(rest) == len(READY) + _TIME_BYTES
 
 
 def key_with_id(key: bytes, value: bytes) -> bytes:
@@ -227,7 +207,7 @@ def key_with_id(key: bytes, value: bytes) -> bytes:
 
 def shifted_key(key: bytes, by_ms: int) -> bytes:
     """Return the key of a delayed job with its due time moved by `by_ms`. Other keys are returned unchanged."""
-    start = name_of(key) + DELIMITER + _TIMED
+    start = prefix_of(key) + TIMED
     time, job_id = key[len(start) :][:_TIME_BYTES], key[len(start) + _TIME_BYTES :]
     if not key.startswith(start) or not job_id:
         return key

@@ -7,10 +7,11 @@ from msgspec import structs
 from zkv import limits
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.formats.redis import is_redis_database
+from zkv.core.formats.tables import never_evicted
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.protocol.quotas import Quota, SetQuota, WhenFull
 from zkv.core.shard.commands import EFFECT_NONE
-from zkv.core.shardmap.table_layouts import is_redis_database, never_evicted
 
 
 class QuotaRequests(PendingRequests[SetQuota]):

@@ -30,6 +30,7 @@ from zkv.core.coordinator.state.indexed_map import IndexedMap, MapCursor
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.replace_plan import Cause, roll_back
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.placement.shard_counts import spread_size
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.protocol.spreading import ShardSize
@@ -44,7 +45,6 @@ CONCURRENT_SPLITS_MAX: Final = 4  # size and load splits that run at a time in t
 OVERGROWN: Final = 2
 HOT_SHARE: Final = 0.6  # of the average request rate of a node; two evenly loaded shards for each node stay below it
 HOT_SHARDS_MAX: Final = 2_048  # a table with this number of shards is split by size only
-_DOCUMENTS: Final = "documents"  # the table of the collections
 
 
 class SplitScheduler:
@@ -184,7 +184,7 @@ class SplitScheduler:
 
         A cut makes each write of documents a two-phase commit. So a bucket stays whole while its shard can be copied.
         """
-        is_late = table == _DOCUMENTS and not state.is_split_size_set and size.shard not in self._too_fast
+        is_late = table == DOCUMENTS and not state.is_split_size_set and size.shard not in self._too_fast
         above = max(limits.BUCKET_CUT_BYTES, self._split_size) if is_late else self._early_size
         return 0 < above < size.bytes and _is_one_group(size, state.map)
 

@@ -2,6 +2,7 @@
 
 from msgspec.structs import replace
 
+from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.shard.changefeed.messages import Changes
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.large_values.rows import document_header
@@ -12,7 +13,7 @@ from zkv.core.shardmap.map_follower import MapFollower
 def has_documents(follower: MapFollower, machine: ShardStateMachine) -> bool:
     """Whether the node's map shows that the shard belongs to the table `documents`."""
     table = follower.map.tables.get(machine.descriptor.table) if follower.map is not None else None
-    return table is not None and table.name == "documents"
+    return table is not None and table.name == DOCUMENTS
 
 
 def with_document_headers(page: Changes) -> Changes:

@@ -11,13 +11,14 @@ from typing import Final, NamedTuple
 from zlib import crc32
 
 from zkv import limits
+from zkv.core.formats.layout import Layout
+from zkv.core.formats.tables import layout_of
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.quotas.full_rule import FullRule
 from zkv.core.node.quotas.growth import Growth, live_row, space_of
 from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.map_follower import MapFollower
-from zkv.core.shardmap.table_layouts import Layout, layout_of
 from zkv.ids import ShardId
 
 _REVIEW_MS: Final = 2_000  # a charge stays at least this long, because its write is not applied at once

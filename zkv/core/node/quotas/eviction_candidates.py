@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from zkv import limits
+from zkv.core.formats.layout import Layout
 from zkv.core.multiraft.work_budget import WorkBudget, units_of
 from zkv.core.node.quotas.recency import Recency
 from zkv.core.node.quotas.shard_size import SLICE_ROWS, row_bytes
@@ -25,7 +26,6 @@ from zkv.core.shard.key_layout import (
 from zkv.core.shard.large_values.rows import pieces_around
 from zkv.core.shard.space_map import read_slice
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.table_layouts import Layout
 
 _SAMPLE_BYTES: Final = 32 * 1024 * 1024
 _PART: Final = 4

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Final
 
 from zkv import limits
+from zkv.core.formats.layout import Layout
 from zkv.core.multiraft.work_budget import WorkBudget
 from zkv.core.node.quotas.eviction_candidates import Candidates
 from zkv.core.node.quotas.recency import Recency
@@ -20,7 +21,6 @@ from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.space_map import read_slice, scan
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.core.shardmap.table_layouts import Layout
 
 _ENTRY_KEY_BYTES: Final = 256 * 1024
 _ENTRIES_MAX: Final = 4  # that are not applied yet

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from zkv.core.formats.layout import Layout
 from zkv.core.node.quotas.growth import Growth
 from zkv.core.shard.atomic_batch import (
     AtomicGroup,
@@ -17,7 +18,6 @@ from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.table_layouts import Layout
 
 _CREDIT_BYTES: Final = 64 * 1024
 

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import Final, assert_never
 
+from zkv.core.formats.layout import Layout, Weight
 from zkv.core.node.quotas.shard_size import stored_weight, value_of, weight_of
 from zkv.core.shard.atomic_batch import (
     Append,
@@ -24,7 +25,6 @@ from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.key_layout import FLAGS_AT, NEVER_EVICTED
 from zkv.core.shard.large_values.messages import HEADER_BYTES
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.table_layouts import Layout, Weight
 
 _ROW_BYTES: Final = 128  # of a row in the engine and its indexes, beside its key and value
 _LEASE_BYTES_MAX: Final = 4_096  # a longer row is no lease
@@ -55,6 +55,7 @@ class Growth:
         self.before: dict[bytes, int] = {}
         self.after: dict[bytes, int] = {}
         self.unnamed = 0
+        self._frees_in_queue = False
         self._machine = machine
         self._layout = layout
         self._weights: dict[bytes, Weight] = {}
@@ -73,13 +74,13 @@ class Growth:
     def priority(self) -> Priority:
         """The lowest priority among the written rows, but at least DELETION for a step that empties the table."""
         lowest = min([one.value for one in self._priorities])
-        empties = self.shrinks or (self.frees and self._layout.has_queues)
+        empties = self.shrinks or self._frees_in_queue
         return Priority(max(lowest, Priority.DELETION.value) if empties else lowest)
 
     def _add(self, one: AtomicOperation) -> None:
         if isinstance(one, CheckVersion | CheckRange | ReleaseLocks | RaiseVersion | EndUpload):
             return
-        layout = self._layout
+        layout = self._layout.of_group(one.key)
         if isinstance(one, Delete):
             self._replace(one.key, Weight(), 0)
         elif isinstance(one, Put | PutIf | PutWithTtl):
@@ -93,7 +94,7 @@ class Growth:
             self.data += sum(layout.weight(appended_key(one.key, 0), one.value))
             self.unnamed += _space(one.key, len(one.value))
         elif isinstance(one, PutPiece):
-            self._add_piece(one)
+            self._add_piece(layout, one)
         elif isinstance(one, PutLarge):
             self.data += one.value.size if layout.is_temporary(one.key) else 0
             self.after[one.key] = _space(one.key, HEADER_BYTES)
@@ -101,20 +102,21 @@ class Growth:
         else:
             assert_never(one)
 
-    def _add_piece(self, piece: PutPiece) -> None:
+    def _add_piece(self, layout: Layout, piece: PutPiece) -> None:
         """Count a piece of a large value. Under a temporary key, the whole value counts at its PutLarge instead."""
         self.unnamed += _space(piece.key, len(piece.value))
-        if self._layout.is_large_bookkeeping(piece.key):
+        if layout.is_large_bookkeeping(piece.key):
             self._priorities.add(Priority.BOOKKEEPING)
-        elif not self._layout.is_temporary(piece.key):
+        elif not layout.is_temporary(piece.key):
             self.data += len(piece.key) + len(piece.value)
 
     def _put(self, key: bytes, value: bytes) -> None:
-        weight = weight_of(self._layout, key, value, is_never_evicted=key in self._extended)
+        layout = self._layout.of_group(key)
+        weight = weight_of(layout, key, value, is_never_evicted=key in self._extended)
         self._replace(key, weight, _space(key, len(value)))
-        if self._layout.precedes_deletion(key, value):
+        if layout.precedes_deletion(key, value):
             self._priorities.add(Priority.DELETION)
-        elif not self._layout.is_of_gateway(key):
+        elif not layout.is_of_gateway(key):
             self._priorities.add(Priority.OVERWRITE if weight.data and not weight.bookkeeping else Priority.BOOKKEEPING)
 
     def _renew(self, key: bytes) -> None:
@@ -136,7 +138,9 @@ class Growth:
         self._weights[key], self.after[key] = weight, space
         self.data += weight.data - old.data
         self.bookkeeping += weight.bookkeeping - old.bookkeeping
-        self.frees = self.frees or weight.data < old.data
+        if weight.data < old.data:
+            self.frees = True
+            self._frees_in_queue |= self._layout.of_group(key).has_queues
 
 
 def _space(key: bytes, value_bytes: int) -> int:

@@ -4,6 +4,7 @@ from math import ceil
 from typing import Final, NamedTuple
 
 from zkv import limits
+from zkv.core.formats.tables import layout_of
 from zkv.core.node.quotas.evictor import Evictor
 from zkv.core.node.quotas.full_rule import FullRule
 from zkv.core.node.quotas.growth import Growth
@@ -13,7 +14,6 @@ from zkv.core.protocol.quotas import SLOWED_ABOVE, Quota, ShardUse, TableUse, ev
 from zkv.core.shard.commands import ABOVE_QUOTA, Reason
 from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.table_layouts import layout_of
 from zkv.ids import ShardId
 
 _ROUND_PARTS: Final = 16  # ages change with evictions, so they share at most the quota divided by this at a time

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from zkv.core.formats.layout import Layout, Weight
 from zkv.core.node.quotas.uncounted_rows import UncountedRows
 from zkv.core.shard.eviction import is_lock_owner
 from zkv.core.shard.key_layout import (
@@ -17,7 +18,6 @@ from zkv.core.shard.key_layout import (
 from zkv.core.shard.large_values.messages import decode_header
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.core.shardmap.table_layouts import Layout, Weight
 
 SLICE_ROWS: Final = 1_000
 _LOCK_VALUE_BYTES: Final = 1_024  # a row with a longer value is data
@@ -54,7 +54,7 @@ def weight_of(layout: Layout, key: bytes, value: bytes, *, is_never_evicted: boo
     """The weight of a row that is no large value. Locks are bookkeeping: programs take them in order to delete."""
     if is_never_evicted and len(value) <= _LOCK_VALUE_BYTES and is_lock_owner(value):
         return Weight(bookkeeping=len(key) + len(value))
-    return layout.weight(key, value)
+    return layout.of_group(key).weight(key, value)
 
 
 def stored_weight(layout: Layout, key: bytes, stored: bytes | None) -> Weight:
@@ -65,7 +65,7 @@ def stored_weight(layout: Layout, key: bytes, stored: bytes | None) -> Weight:
     if stored is None or stored[FLAGS_AT] & LARGE_PIECE or layout.is_dependent(key):
         return Weight()
     if stored[FLAGS_AT] & LARGE_HEADER:
-        return Weight() if layout.is_large_bookkeeping(key) else Weight(len(key) + piece_bytes(stored))
+        return Weight() if layout.of_group(key).is_large_bookkeeping(key) else Weight(len(key) + piece_bytes(stored))
     return weight_of(layout, key, value_of(stored), is_never_evicted=bool(stored[FLAGS_AT] & NEVER_EVICTED))
 
 

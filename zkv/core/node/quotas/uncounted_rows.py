@@ -3,10 +3,11 @@
 from math import isqrt
 from typing import Final
 
+from zkv.core.formats.layout import Layout
+from zkv.core.formats.redis import REDIS_HEADER_BYTES
 from zkv.core.shard.derived.size_sample import SizeSample, bytes_per_sample
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES
 from zkv.core.shard.large_values.rows import is_piece
-from zkv.core.shardmap.table_layouts import REDIS_HEADER_BYTES, Layout
 
 _STANDARD_ERRORS: Final = 4  # are subtracted from the estimate
 

@@ -7,6 +7,7 @@ valid only while that count is complete and current.
 from collections.abc import Iterator
 from typing import Final
 
+from zkv.core.formats.redis import REDIS_HEADER_BYTES, can_leave_redis_garbage, is_redis_key_or_page, redis_pages_of
 from zkv.core.shard.derived.layout import GARBAGE
 from zkv.core.shard.key_layout import (
     FLAGS_AT,
@@ -20,12 +21,6 @@ from zkv.core.shard.key_layout import (
 )
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.large_values.rows import value_of
-from zkv.core.shardmap.table_layouts import (
-    REDIS_HEADER_BYTES,
-    can_leave_redis_garbage,
-    is_redis_key_or_page,
-    redis_pages_of,
-)
 
 _EMPTY_ROW: Final = pack_row(0, b"")
 

@@ -8,7 +8,7 @@ from bisect import bisect_left
 from collections.abc import AsyncIterator, Iterable
 from typing import Final
 
-from zkv.core.shardmap.table_layouts import is_same_redis_slot
+from zkv.core.formats.redis import is_same_redis_slot
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.key_names import ListedKey, Names
 from zkv.gateway.redis.model.row_store import Rows

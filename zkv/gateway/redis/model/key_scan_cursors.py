@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Final
 
-from zkv.core.shardmap.table_layouts import is_same_redis_slot
+from zkv.core.formats.redis import is_same_redis_slot
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.key_listing import KeyListing, last_row_key, list_keys
 from zkv.gateway.redis.model.key_names import ALL_NAMES, ListedKey, Names

@@ -14,10 +14,10 @@ from zkv.client.aio import AsyncClient
 from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.request import LINEARIZABLE, SCAN, KeyRequest
 from zkv.core.client.scan import Scan, ScanPage, ScanWindow, encode_cursor
+from zkv.core.formats.redis import is_redis_database
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import OPERATION_BYTES
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
-from zkv.core.shardmap.table_layouts import is_redis_database
 from zkv.errors import AccessDeniedError, NoSuchTable, ZkvError
 from zkv.gateway.redis.model.rows import is_metadata
 from zkv.gateway.redis.protocol import limits

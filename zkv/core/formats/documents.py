@@ -1,0 +1,48 @@
+"""What nodes know of the table `documents`. Tests compare it with `zkv.documents.store.layout.keys`."""
+
+import re
+from typing import Final
+
+from zkv.core.formats import apps
+from zkv.core.formats.layout import Layout, Weight
+from zkv.core.formats.queues import QueueLayout
+
+DOCUMENTS: Final = apps.TABLE
+_DATA: Final = re.compile(rb"[0-9a-f]{16,17}/(?:[diu]|o(?!\xff{3}))")  # not the pieces of sessions
+_SESSION: Final = re.compile(rb"[0-9a-f]{16}!?[0-9a-f]?/s")
+
+_COLLECTION_NAMES: Final = b"catalogue/n"
+_COLLECTION_BYTES: Final = 1_024  # about the size of the rows of an empty collection
+_OF_APP_QUEUES: Final = QueueLayout()
+_OF_OTHER_APP_ROWS: Final = Layout()
+
+
+class DocumentLayout(Layout):
+    """The layout of collections and their catalogue. The other key groups of an app have layouts of their own."""
+
+    def __init__(self) -> None:
+        super().__init__((b"gateways/",))
+
+    def of_group(self, key: bytes) -> Layout:
+        if not key.startswith(b".", apps.DIGITS):
+            return self
+        return _OF_APP_QUEUES if apps.kind_of(key) == apps.QUEUE else _OF_OTHER_APP_ROWS
+
+    def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
+        return _DATA.match(key) is None
+
+    def is_large_bookkeeping(self, key: bytes) -> bool:
+        return _SESSION.match(key) is not None
+
+    def precedes_deletion(self, key: bytes, value: bytes) -> bool:
+        """Whether the row is the placeholder of a session whose commit only deletes documents. It is empty then."""
+        return not value and _SESSION.match(key) is not None
+
+    def weight(self, key: bytes, value: bytes) -> Weight:
+        """Weigh a document row. Of the bookkeeping, only the names of collections count.
+
+        The other bookkeeping rows need no limit: they expire, or each collection has only a few.
+        """
+        if key.startswith(_COLLECTION_NAMES):
+            return Weight(bookkeeping=_COLLECTION_BYTES)
+        return Weight() if self.is_bookkeeping(key, value) else super().weight(key, value)

@@ -1,0 +1,90 @@
+"""The rows of a work queue (rule 52).
+
+All keys begin with the name of the queue and "/", so they are in one shard. Each job has a body, and exactly one record
+below `ready/`, `timed/`, `held/` or `dead/`. One atomic batch moves a record, and requires the version that it read.
+
+    body/ID          the value of the job
+    clock            a row with the longest TTL; the part that has passed is the time of the queue
+    dead/ID          a dead letter
+    held/ID          a claimed job; without a lease, it can be claimed again
+    held/ID/lease    a row with a TTL; only its version finishes the job
+    ready/VERSION    a job that can be claimed, in the order of the shard's versions
+    timed/TIME ID    a delayed job, in the order of the times at which they are due
+    version          is written to get a version for the key of a job in a transaction
+    waiter/NUMBER    the place of an idle worker of release 0.4.0 or earlier; `waiters` counts them
+
+Only leases, places and the clock have a TTL.
+
+In a queue of an app, APP_MARK follows the first "/". See `apps`.
+"""
+
+import re
+from typing import Final
+
+from zkv.core.formats import apps
+from zkv.core.formats.layout import Layout, Weight
+
+DELIMITER: Final = b"/"
+APP_MARK: Final = b"."
+BODY: Final = b"body/"
+CLOCK: Final = b"clock"
+DEAD: Final = b"dead/"
+HELD: Final = b"held/"
+LEASE: Final = b"/lease"
+READY: Final = b"ready/"
+TIMED: Final = b"timed/"
+VERSION: Final = b"version"
+WAITERS: Final = b"waiters"
+SECTIONS: Final = (DEAD, HELD, READY, TIMED)  # they have the records, and are in the order of their keys
+
+_ID: Final = rb"[0-9a-f]{24}"
+_WAITER: Final = rb"waiter/\d+"
+_COUNTER_BYTES: Final = 20  # the longest value of a row that is bookkeeping
+_RECORD: Final = re.compile(rb"[\x91-\x94]\xb8" + _ID)  # in msgpack, it begins with the id of the job
+_RECORD_BYTES: Final = 8_192  # more than any record has with its key
+
+
+def _after_name(*patterns: bytes) -> re.Pattern[bytes]:
+    return re.compile(rb"[^/]+/\.?(?:" + b"|".join(patterns) + b")")
+
+
+_IN_SECTION: Final = _after_name(*SECTIONS)
+_BOOKKEEPING: Final = _after_name(CLOCK, VERSION, WAITERS, _WAITER, HELD + _ID + LEASE)
+# These rows show that a key group is a queue. Each job has a body, which is the first row of its queue.
+OF_QUEUE: Final = _after_name(BODY + _ID, WAITERS, _WAITER)
+OF_QUEUE_IF_EMPTY: Final = _after_name(CLOCK, VERSION)  # only with an empty value
+
+
+def prefix_of(key: bytes) -> bytes:
+    """The prefix of all rows of the queue that has this key."""
+    group = key.partition(DELIMITER)[0] + DELIMITER
+    return group + APP_MARK if apps.kind_of(key) == apps.QUEUE and key.startswith(APP_MARK, len(group)) else group
+
+
+def is_in_section(key: bytes) -> bool:
+    """Whether the key has the form of one among the records of a queue."""
+    return _IN_SECTION.match(key) is not None
+
+
+class QueueLayout(Layout):
+    """The layout of key groups that can be work queues."""
+
+    def __init__(self) -> None:
+        super().__init__(has_queues=True)
+
+    def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
+        return len(value) <= _COUNTER_BYTES and _BOOKKEEPING.fullmatch(key) is not None
+
+    def is_record(self, key: bytes, value: bytes) -> bool:
+        is_small = len(key) + len(value) <= _RECORD_BYTES
+        return is_small and _RECORD.match(value) is not None and is_in_section(key)
+
+    def weight(self, key: bytes, value: bytes) -> Weight:
+        """Weigh a queue row.
+
+        All job records weigh the same, so in a full table jobs can change state but not be added.
+        """
+        if self.is_record(key, value):
+            return Weight(_RECORD_BYTES)
+        size = len(key) + len(value)
+        return Weight(bookkeeping=size) if self.is_bookkeeping(key, value) else Weight(size)

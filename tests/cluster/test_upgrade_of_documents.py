@@ -56,10 +56,6 @@ class Writes:
                 assert [summary(one["fullDocument"]) for one in islice(stream, len(self.events))] == self.events
 
 
-def older_pieces(client: zkv.Client) -> int:
-    return sum(key[16:19] == b"/o\0" for key, _ in client.scan(table="documents"))
-
-
 def prepare(old: Database, client: zkv.Client) -> dict[str, Any]:
     """Create the collections, cut one, and return their resume tokens."""
     tokens = {}
@@ -82,15 +78,13 @@ def test_documents_and_tokens_work_during_and_after_the_upgrade(cluster: Release
         tokens = prepare(old, client)
         for identity in (1, 2, 200):
             writes.put(old, identity)
-        assert older_pieces(client) == 3 * 2 * len(NAMES)
 
         for name in ("node1", GATEWAYS[1]):
             cluster.upgrade(name)
         new = database_at(cluster, GATEWAYS[1], stack)
         writes.put(new, 1)
         writes.put(new, 201, 10)
-        refusal = pytest.raises(pymongo.errors.OperationFailure, match=r"960 KiB .* upgrade node[23] first")
-        with refusal, new.client.start_session() as session, session.start_transaction():
+        with new.client.start_session() as session, session.start_transaction():
             writes.put(new, 2, session=session)
         new.dropped.drop()
         assert old.dropped.count_documents({}) == 0
@@ -109,7 +103,6 @@ def test_documents_and_tokens_work_during_and_after_the_upgrade(cluster: Release
         cluster.upgrade(GATEWAYS[0])
         writes.put(new, 202, 2_500_000)
         writes.check_events(new, tokens)
-        assert older_pieces(client) == 2 * len(NAMES)
 
         saved = str(tmp_path / "saved.zkv")
         for command in (["backup", saved], ["restore", saved, "--collection", "shop.cut", "--as", "shop.restored"]):

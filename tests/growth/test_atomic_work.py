@@ -173,7 +173,6 @@ def test_deletion_ignores_only_the_overwrites_of_unread_strings(
         return await commit(self, required, *rest, **options)
 
     async def both():
-        await pass_time(2 * limits.UPGRADE_POLL_S)
         await send(cluster, 1, [strings(names)])
         deleting = asyncio.create_task(send(cluster, 0, [*before, ("DEL", *names), ("EXEC",)], replies))
         await pass_time(0.1)
@@ -196,7 +195,6 @@ def test_deletion_counts_the_keys_that_its_commit_finds(cluster, monkeypatch, co
         return await commit(self, required, *rest, **options)
 
     async def both():
-        await pass_time(2 * limits.UPGRADE_POLL_S)
         await send(cluster, 1, [strings(names[1:])])
         await send(cluster, 1, [("EXPIRE", name, str(2 + 3 * (int(name) % 7))) for name in names[100:]])
         commands = [("MULTI",), *[("DEL", name) for name in names], ("UNLINK", "0", "1", "none"), ("EXEC",)]
@@ -233,7 +231,6 @@ def test_load_lasts_while_its_rows_arrive(cluster, count, size):
 @pytest.mark.parametrize(("other", "reply"), [(("DEL", "1"), 0), (("SET", "1", "new"), "OK")])
 def test_cached_string_that_has_expired_during_an_outage_does_not_count(cluster, other, reply):
     names = [*map(str, range(20))]
-    cluster.run(pass_time(2 * limits.UPGRADE_POLL_S))
     for name in names:
         cluster.run(send(cluster, 0, [("APPEND", name, "old")]))
     cluster.run(send(cluster, 1, [("EXPIRE", "0", "20")], 1))

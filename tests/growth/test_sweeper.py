@@ -6,7 +6,6 @@ import pytest
 
 from tests.growth.cluster import CountedCluster, pass_time
 from tests.growth.meters import BYTES_READ, BYTES_SENT, ROWS
-from zkv.core.protocol import features
 from zkv.errors import Unavailable
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.cluster.garbage_scans import Writes
@@ -99,11 +98,7 @@ def test_the_nodes_read_no_more_in_a_pass_with_ten_times_the_keys_without_pages(
         assert 0 < costs[1][name] <= costs[0][name] + slack
 
 
-@pytest.mark.parametrize("has_old_nodes", [False, True])
-def test_garbage_goes_and_live_pages_stay(cluster, monkeypatch, has_old_nodes):
-    if has_old_nodes:
-        monkeypatch.setattr(features, "GARBAGE_SCANS", features.Feature(99, ""))
-
+def test_garbage_goes_and_live_pages_stay(cluster):
     async def run():
         await send(cluster, ("RPUSH", "kept", *ITEMS), ("RPUSH", "old", *ITEMS))
         await send(cluster, ("RENAME", "old", "renamed"))

@@ -10,7 +10,6 @@ from zkv.client.runners import run_async
 from zkv.core.client.lock_rules import LockState
 from zkv.core.client.queues.queue import WorkQueue
 from zkv.core.client.queues.settings import Policy, Surroundings
-from zkv.core.protocol import features
 from zkv.lab.links import HostLink
 from zkv.lab.sim.processes.operation import SimOperation
 
@@ -93,13 +92,6 @@ def test_cancelled_waiter_delays_nobody(line: Line) -> None:
     line.cluster.run(give_up())
     line.join(0, 0.5)
     assert line.serve(1, 0.2) == [0]
-
-
-def test_all_are_served_by_nodes_without_lines(line: Line, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(features, "LINES", features.Feature(99, ""))
-    for number in range(4):
-        line.join(number, 0.1)
-    assert sorted(line.serve(4, 0.3)) == [*range(4)]
 
 
 @pytest.mark.parametrize("line", ["lock"], indirect=True)

@@ -19,7 +19,7 @@ class Reading(NamedTuple):
 
 
 def readings_in(statuses: Iterable[Mapping[str, object] | None]) -> list[Reading]:
-    """Return one reading for each process whose status has one. Those of release 0.4.0 have none."""
+    """Return one reading for each process whose status has one."""
     clocks = [status.get("clock") for status in statuses if status]
     found = [Reading(one["process"], one["machine"], one["wall_s"]) for one in clocks if isinstance(one, dict)]
     return list({one.process: one for one in found}.values())

@@ -187,14 +187,6 @@ def test_status_has_none_for_silent_processes(cluster: FakeCluster) -> None:
     }
 
 
-def test_clocks_are_not_requested_from_an_older_process(cluster: FakeCluster) -> None:
-    cluster.result(admin.status())
-    cluster.router.endpoints.by_address["n2:1"].protocol = 5
-    cluster.silent.add("n3:1")
-    answers = {"n1:1": {"name": "n1"}, "n2:1": {}, "n3:1": None, cluster.coordinator: {"name": "coordinator"}}
-    assert cluster.result(admin.clocks()) == answers
-
-
 def test_shard_map_equals_map_of_coordinator(cluster: FakeCluster) -> None:
     shard_map = cluster.result(admin.shard_map())
     assert isinstance(shard_map, MapSnapshot)

@@ -322,5 +322,3 @@ def test_a_renewal_names_each_hit_once_if_the_leader_wants_that(reply: type[Rene
     scene.turn(reply(scene.renewal().id, LEASE, LEASE_MS))
     scene.get(), scene.get()
     assert (scene.renewal().keys, scene.renewal().keys) == (named, ())
-    scene.router.endpoints.by_address[scene.address].protocol = 5
-    assert type(scene.renewal()) is RenewLease

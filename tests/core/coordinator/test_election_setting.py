@@ -3,22 +3,16 @@
 from tests.core.coordinator.fake_cluster import serving_cluster
 from tests.monitoring.clusters import NODES, answers_of, state_with
 from zkv.core.coordinator.state.state import CoordinatorState, Counters, first_id_after
-from zkv.core.protocol import messages as m
 from zkv.core.protocol.election_time import ELECTION_MS_MAX, ElectionSetting, SetElectionTime
 from zkv.core.shardmap.messages import NodeState
 from zkv.monitoring.problems import problems
 
 
-def test_setting_is_stored_but_an_older_node_neither_gets_it_nor_allows_a_change() -> None:
+def test_setting_is_stored_and_sent_to_the_nodes() -> None:
     cluster = serving_cluster(*NODES)
     cluster.ask(SetElectionTime(1, 3_000))
-    cluster.join("old", protocol=5)
-    cluster.run_until(lambda: cluster.state.protocol == 5)
-    cluster.ask(SetElectionTime(2, 900))
-    cluster.run_until(lambda: isinstance(cluster.answer_to(2), m.AdminError))
-    stored = CoordinatorState.load(cluster.rows)
-    assert (stored.election_ms, stored.protocol_needed) == (3_000, 6)
-    assert not cluster.orders_to("old", ElectionSetting)
+    cluster.run_until(lambda: bool(cluster.orders_to("n1", ElectionSetting)))
+    assert CoordinatorState.load(cluster.rows).election_ms == 3_000
 
 
 def test_node_is_marked_down_later() -> None:

@@ -95,7 +95,7 @@ def test_leaders_spread_within_the_zone_and_stay_until_it_is_removed() -> None:
     assert not cluster.error_of(SetLeaderZone(2, "default", ""))
     cluster.pass_s(15)
     assert A in cluster.leaders()
-    assert CoordinatorState.load(cluster.rows).protocol_needed == 6
+    assert CoordinatorState.load(cluster.rows).leader_zones == cluster.state.leader_zones
 
 
 def test_zone_applies_to_the_next_table_of_the_name() -> None:
@@ -111,10 +111,7 @@ def test_refused_zones_are_not_stored() -> None:
     cluster = Zones()
     assert cluster.error_of(SetLeaderZone(1, "absent", "east")) == "NoSuchTable"
     assert cluster.error_of(SetLeaderZone(2, "default", "north")) == "NotPossible"
-    cluster.join("old", protocol=5)
-    cluster.run_until(lambda: cluster.state.protocol == 5)
-    assert cluster.error_of(SetLeaderZone(3, "default", "east")) == "NotPossible"
-    assert cluster.state.protocol_needed == 5
+    assert cluster.state.leader_zones is None
 
 
 def test_leaders_gather_on_another_node_if_the_home_is_slow() -> None:

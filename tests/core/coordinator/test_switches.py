@@ -160,11 +160,3 @@ def test_only_a_restore_gets_the_name_of_a_staged_table(cluster: FakeCluster) ->
     complete = Staged(1, "orders", is_complete=True).name
     for request in (create(0, Staged(1, "orders").name), create(0, complete), StageTable(0, 1, complete, RANGE, 3, 0)):
         assert reply(cluster, request).error == "InvalidRequest"
-
-
-@pytest.mark.parametrize(("stated", "error"), [(5, "NotPossible"), (0, "Unavailable")])
-def test_only_a_stated_old_protocol_makes_a_restore_drop_first(cluster: FakeCluster, stated: int, error: str) -> None:
-    cluster.join("n4", protocol=5)
-    cluster.run_until(lambda: cluster.state.protocol == 5)
-    cluster.coordinator.requests.cluster_protocol.stated = lambda: {"node n4": stated}
-    assert reply(cluster, RenewStaging(0, Staged(1, "orders").name)).error == error

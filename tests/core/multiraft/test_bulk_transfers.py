@@ -9,6 +9,7 @@ from zkv.core.multiraft.bulk.window import Window
 from zkv.core.multiraft.link_monitor import RAFT_LINK, LinkMonitor
 from zkv.core.multiraft.turn_state import Effects
 from zkv.core.protocol.frames import BulkPart, BulkPiece, PeerFrame, PeerMessage
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import AppendRequest, Entry
 from zkv.core.snapshot.messages import SnapshotChunk
 from zkv.ids import NodeId
@@ -25,8 +26,8 @@ def append(after: int, size: int = 0, *, target: int = 2, term: int = 1) -> Appe
 class Pair:
     """A sender and a receiver, with the messages in flight on each link."""
 
-    def __init__(self, protocol: int = 6) -> None:
-        self.frame = PeerFrame(1, PEER[0], 1, (), protocol=protocol)
+    def __init__(self) -> None:
+        self.frame = PeerFrame(1, PEER[0], 1, (), protocol=PROTOCOL_VERSION)
         self.links = LinkMonitor()
         self.links.received(self.frame, 1)
         self.sender, self.receiver = BulkTransfers(self.links, Random(1)), BulkTransfers(LinkMonitor(), Random(2))
@@ -111,12 +112,6 @@ def test_stream_that_has_lost_a_piece_is_replaced(is_blocked: bool) -> None:
     pair.sender.tick(1 if is_blocked else 5_000)
     pair.send(append(2), append(1, LARGE))
     assert pair.deliver() == [append(2), append(1, LARGE)]
-
-
-def test_peer_of_protocol_5_gets_whole_messages() -> None:
-    pair = Pair(protocol=5)
-    pair.send(append(1, LARGE), append(2), bulk=(append(1, LARGE),))
-    assert (pair.raft, pair.bulk) == ([append(1, LARGE), append(2)], [append(1, LARGE)])
 
 
 def test_invalid_message_is_dropped() -> None:

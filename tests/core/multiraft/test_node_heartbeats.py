@@ -148,14 +148,6 @@ def test_waiting_replica_does_not_campaign_after_contact_with_its_leader() -> No
     assert not gate.waiting
 
 
-def test_older_peer_gets_the_heartbeats_of_each_shard() -> None:
-    trio = ManyShards()
-    trio.machines["n3"].protocol = 5
-    trio.pass_ms(600)
-    assert not trio.messages_in(2_000)["n3", "PeerHeartbeat"]
-    assert all(one.holds_lease_at(trio.now_ms) for one in trio.leaders("n1", "n2"))
-
-
 @pytest.mark.parametrize("awake", [True, False])
 def test_overloaded_leader_is_kept_until_it_fails(awake: bool) -> None:
     trio = ManyShards(1, awake=awake)

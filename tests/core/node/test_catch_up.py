@@ -7,10 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.core.node.kept_logs import KeepingTrio, keeping_trio
-from tests.core.node.three_nodes import NAMES, RIGHT, SHARD
+from tests.core.node.three_nodes import RIGHT, SHARD
 from zkv import limits
 from zkv.core.node.turn_contract import NodeConditions
-from zkv.core.protocol.catch_up import CatchUpMessage
 from zkv.core.raft.messages import AppendRequest, EntryKind
 from zkv.core.snapshot.messages import SnapshotChunk
 
@@ -150,16 +149,3 @@ def test_stream_waits_while_its_receiver_has_a_backlog(trio: KeepingTrio) -> Non
     trio.machines[trio.third].conditions = NodeConditions()
     trio.catch_up(trio.third)
     assert trio.offers == 0
-
-
-def test_nodes_of_the_last_release_get_only_appends(trio: KeepingTrio) -> None:
-    for name in NAMES:
-        trio.machines[name].protocol = 5
-    trio.pass_ms(200)
-    sent: list[object] = []
-    trio.lost = lambda source, target, message: bool(sent.append(message))
-    trio.machines[trio.second].conditions = NodeConditions(compactions_lag=True)
-    miss_writes(trio)
-    trio.catch_up(trio.third)
-    assert trio.offers == 0 < trio.streamed
-    assert not any(isinstance(message, CatchUpMessage) for message in sent)

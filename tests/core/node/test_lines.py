@@ -1,7 +1,5 @@
 """A wait in a line that reaches its leader through another node."""
 
-import pytest
-
 from tests.core.node.requests import write
 from tests.core.node.three_nodes import SHARD, Trio
 from zkv.core.shard.atomic_batch import CheckVersion
@@ -9,13 +7,11 @@ from zkv.core.shard.commands import Put
 from zkv.core.shard.waiting.messages import Changed, WaitInLine
 
 
-@pytest.mark.parametrize("protocol", [5, 6])
-def test_older_leader_gets_a_wait_without_a_line(protocol: int) -> None:
+def test_a_forwarded_wait_keeps_its_place() -> None:
     trio = Trio()
     leader = trio.leader()
-    trio.machines[leader].protocol = protocol
     trio.answer(leader, write(1, Put(b"k", b"")))
     trio.pass_ms(200)
-    for number, is_first in ((7, True), (8, protocol == 5)):
+    for number, is_first in ((7, True), (8, False)):
         group = WaitInLine(number, SHARD, 1, 100, (CheckVersion(b"k", 0),), b"k", b"%d" % number, 5_000)
         assert list(trio.answer(trio.others(leader)[0], group)) == [Changed(number, is_first)]

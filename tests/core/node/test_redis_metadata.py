@@ -65,15 +65,13 @@ def test_a_read_of_keys_cuts_only_strings(trio: Trio):
     assert [row and unpack_row(row).value for row in reply.rows] == [STRING, None, *others.values()]
 
 
-@pytest.mark.parametrize("protocol", [5, 6])
-def test_a_forwarded_scan_asks_only_for_garbage_if_the_leader_knows_that(trio: Trio, protocol: int) -> None:
+def test_a_forwarded_scan_asks_only_for_garbage(trio: Trio) -> None:
     leader = trio.leader()
-    trio.machines[leader].protocol = protocol
     trio.pass_ms(1_000)
     (page,) = trio.answer(trio.others(leader)[0], ScanGarbage(9, SHARD, 1, 500, False, b"", b"", b"", 99, False, 1))
     rows, pages = list(page.rows), {key: b"" for key in ROWS if b"/p" in key}
-    assert (pop_summary(rows).counter is None) == (protocol == 5)
-    assert {key: value for key, _, value in rows} == (ROWS if protocol == 5 else pages)
+    assert pop_summary(rows).counter is not None
+    assert {key: value for key, _, value in rows} == pages
 
 
 def test_strings_that_are_not_sent_count_only_as_read_in_a_turn(trio: Trio, monkeypatch):

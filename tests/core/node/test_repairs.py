@@ -158,17 +158,6 @@ def test_waiting_replica_keeps_a_bounded_log(trio: KeepingTrio, monkeypatch: pyt
     wait_for_repair(trio, 11)
 
 
-def test_leader_of_protocol_5_is_not_asked(trio: KeepingTrio) -> None:
-    sent: list[object] = []
-    trio.machines[trio.first].protocol = 5
-    trio.lost = lambda source, target, message: bool(target == trio.first and sent.append(message))
-    damage(trio, trio.third)
-    trio.pass_ms(600, 20)
-    assert not any(isinstance(message, RepairMessage) for message in sent)
-    trio.machines[trio.first].paused = True
-    wait_for_repair(trio, 5)
-
-
 def test_write_during_a_repair_is_not_refused_as_disk_full(trio: KeepingTrio, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "_UNAPPLIED_BYTES_MAX", 500)
     trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk)
@@ -299,7 +288,7 @@ def test_restore_gets_a_steady_bound_without_a_sound_copy(lost: tuple[bytes, byt
 def test_restore_relies_on_the_leader_of_damaged_replicas() -> None:
     trio = with_high_versions()
     before, followers = version_for_restore(trio), (trio.second, trio.third)
-    trio.machines[trio.first].protocol = 5  # so that no repair begins
+    trio.lost = lambda source, target, message: isinstance(message, RepairMessage)  # so that no repair begins
     for name in followers:
         damage(trio, name, COUNTERS)
     trio.run(lambda: all(trio.replica(name).leader for name in followers))

@@ -4,11 +4,11 @@ from random import Random
 
 import pytest
 
-from tests.core.node.three_nodes import CLIENT, CLUSTER, NAMES, SHARD, Trio
+from tests.core.node.three_nodes import SHARD, Trio
 from zkv import limits
 from zkv.core.client.write_sessions import ClientSessions, client_id
 from zkv.core.node.turn_contract import NodeConditions
-from zkv.core.protocol.messages import Hello, TransferLeader
+from zkv.core.protocol.messages import TransferLeader
 from zkv.core.shard.commands import EFFECT_UNKNOWN, MAJORITY, Increment, Reason, Rejected, WriteGroup, Written
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.sessions import client_id_birth_max, packed_sessions
@@ -117,15 +117,10 @@ def test_a_fast_clock_does_not_raise_the_floor_above_other_clients(site: Site) -
     assert site.sessions_after(3 * IDLE_MS) == 0
 
 
-@pytest.mark.parametrize("cause", ["earlier release", "slow clock"])
-def test_idle_sessions_stay_for_a_client_with_an_old_id(site: Site, cause: str) -> None:
+def test_idle_sessions_stay_for_a_client_with_a_slow_clock(site: Site) -> None:
     site.write(site.new_id())
     assert site.sessions_after(2 * IDLE_MS) == 0
-    if cause == "slow clock":
-        assert isinstance(site.write(site.new_id(-9 * IDLE_MS)), Rejected)
-    else:
-        for name in NAMES:
-            site.machines[name].node.from_client(CLIENT, Hello(0, 5, CLUSTER))
+    assert isinstance(site.write(site.new_id(-9 * IDLE_MS)), Rejected)
     site.write(site.new_id())
     assert site.sessions_after(2 * IDLE_MS) == 1
     assert site.sessions_after(3 * IDLE_MS) == 0

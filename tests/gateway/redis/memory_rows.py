@@ -72,7 +72,6 @@ class MemoryRows:
         self.expires_at = {}
         self.now_ms = 0
         self.version = 0
-        self.has_protocol_6 = True
         self.events = EventSetting()
         self.quota = Quota("redis-0")
         self.commits = self.loads = self.snapshots = self.listed = 0

@@ -9,16 +9,16 @@ from zkv.gateway.redis.protocol import limits
 @pytest.fixture(autouse=True)
 def unpaged(redis, rows, clock):
     """A stream with two groups of 150 consumers, as release 0.4.0 stores it."""
-    rows.has_protocol_6 = False
     redis("MULTI")
     redis("XADD", "s", 1, "a", "b")
     for group in ("g", "gg"):
         redis("XGROUP", "CREATE", "s", group, 0)
         for number in range(150):
             redis("XREADGROUP", "GROUP", group, f"{number:036}", "STREAMS", "s", ">")
-    redis("EXEC")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(limits, "UNPAGED_CONSUMERS_MAX", 1_000)
+        redis("EXEC")
     assert not is_paged(rows, b"s")
-    rows.has_protocol_6 = True
 
 
 def is_paged(rows, key):
@@ -69,14 +69,13 @@ def test_claim_reads_many_pending_entries_only_if_one_can_be_idle(redis, remote,
     assert remote(*claim) == [[b"t", [[b"1-0", [b"a", b"b"], 1_000, 1]]]]
 
 
-@pytest.mark.parametrize("has_protocol_6", [False, True])
-def test_the_oldest_time_of_a_group_hides_no_idle_entry(redis, rows, clock, monkeypatch, has_protocol_6):
-    """A gateway of release 0.4.0 would not update that time, and a gateway's clock can be behind."""
+def test_the_oldest_time_of_a_group_hides_no_idle_entry(redis, rows, clock, monkeypatch):
+    """A gateway's clock can be behind."""
     monkeypatch.setattr(limits, "INDEXED_PENDING_MIN", 1)
-    rows.has_protocol_6, commits = has_protocol_6, rows.commits
+    commits = rows.commits
     read = ("XREADGROUP", "GROUP", "g", "0" * 36)
     claim = (*read, "CLAIM", 1_000, "STREAMS", "s", ">")
-    assert (redis(*claim), rows.commits) == (None, commits + has_protocol_6)
+    assert (redis(*claim), rows.commits) == (None, commits + 1)
     clock.now_s -= 1
     redis(*read, "STREAMS", "s", 0)
     clock.now_s += 1

@@ -171,7 +171,7 @@ def set_scrub(bytes_per_s: int | None, every_s: int | None) -> AdminRequest[None
 
 
 def finish_upgrade() -> AdminRequest[None]:
-    """Let a coordinator of protocol 5 enable all features. A later one has done that by itself."""
+    """Confirm that all features are enabled. The coordinators enable them by themselves."""
     return AdminRequest(AllowSpreading(0))
 
 
@@ -181,10 +181,7 @@ def spreading(name: str = "") -> AdminRequest[SpreadAnswer]:
 
 
 def cut_group(name: str, at: Bytes) -> AdminRequest[None]:
-    """Split a shard at the key `at`, even inside a key group. That key group can then be split like other keys.
-
-    A coordinator of protocol 5 can refuse it; see `finish_upgrade`.
-    """
+    """Split a shard at the key `at`, even inside a key group. That key group can then be split like other keys."""
     return AdminRequest(CutGroup(0, _table_name(name), key_bytes(at)))
 
 
@@ -317,7 +314,7 @@ def status() -> AdminRequest[dict[str, Statistics | None]]:
 def clocks() -> AdminRequest[dict[str, Statistics | None]]:
     """Read the metric `clock` of the coordinators and of up to CONNECTED_NODES_MAX nodes, by address.
 
-    The result has None or `cluster_clock.DOWN` for a silent process, and no metric for one of release 0.4.0.
+    The result has None or `cluster_clock.DOWN` for a silent process.
     """
     return ClocksRequest(all_nodes=True)
 

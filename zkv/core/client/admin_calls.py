@@ -23,25 +23,15 @@ from zkv.core.protocol.access_messages import (
     WholePolicyRequest,
 )
 from zkv.core.protocol.coordinator_group import NotLeader
-from zkv.core.protocol.election_time import SetElectionTime
-from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
-from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
-from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
+from zkv.core.protocol.staging import RenewStaging
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
 from zkv.core.shardmap.messages import NodeState
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.ids import TableId
 
-_NEEDS: Final[dict[type, features.Feature]] = {  # commands that older coordinators lack
-    SetLeaderZone: features.LEADER_ZONES,
-    SetElectionTime: features.ELECTION_TIME,
-    SetScrub: features.SCRUB_SETTINGS,
-    StageTable: features.STAGED_TABLES,
-    RenewStaging: features.STAGED_TABLES,
-    SwitchTables: features.STAGED_TABLES,
-}
+_NEEDS: Final[dict[type, features.Feature]] = {}  # commands that older coordinators lack
 # These three waits grow with the distance.
 ATTEMPT_MS: Final = 1_000  # a command without a reply for this long is sent again, perhaps to another coordinator
 STATS_MS: Final = 1_000  # a process that has not sent its statistics by then has none in the result
@@ -385,9 +375,7 @@ class AdminCalls:
         for endpoint in endpoints:
             if not endpoint.usable or not self._endpoints.is_own(endpoint):
                 continue
-            if only_clocks and 0 < endpoint.protocol < features.CLOCK_READINGS.since:
-                call.stats[endpoint.address] = {}
-            elif endpoint.protocol or not only_clocks:
+            if endpoint.protocol or not only_clocks:
                 number = self._new_id()
                 self._in_flight[number] = call
                 call.unanswered[number] = endpoint.address

@@ -1,7 +1,4 @@
-"""The place of one call in the line for a lock or a job, which the shard's leader keeps; see WaitInLine.
-
-A leader of protocol 5 has no lines. It takes each waiter for the first one.
-"""
+"""The place of one call in the line for a lock or a job, which the shard's leader keeps; see WaitInLine."""
 
 from collections.abc import Sequence
 from typing import Final

@@ -25,7 +25,6 @@ from zkv.core.multiraft.hibernation import HibernationMonitor
 from zkv.core.multiraft.link_monitor import LinkMonitor
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft, PeerAddress
 from zkv.core.multiraft.readiness import STALE_MS
-from zkv.core.protocol.features import NODE_HEARTBEATS
 from zkv.core.protocol.frames import Contact, PeerHeartbeat
 from zkv.core.raft.election import FOREVER_MS
 from zkv.core.raft.leader import LeaderState
@@ -132,8 +131,7 @@ class NodeHeartbeats:
         return hosted if hosted is not None and not hosted.installing and hosted.replica.term == term else None
 
     def _send(self, address: PeerAddress, heartbeat: PeerHeartbeat) -> None:
-        if self._links.protocol_of(address[0]) >= NODE_HEARTBEATS.since:
-            self._host.effects.messages.setdefault(address, []).append(heartbeat)
+        self._host.effects.messages.setdefault(address, []).append(heartbeat)
 
     def _update_grace(self) -> None:
         """Derive the grace from the third longest recent delay: one or two pauses of the process are no overload."""
@@ -190,10 +188,7 @@ class NodeHeartbeats:
         return set(able) - self._all.choose(able, count) - self._unanswered.choose(unanswered, limits.BEATING_SHARDS)
 
     def _may_be_quiet(self, leader: LeaderState) -> bool:
-        """Caches, transfers, learners and older peers need heartbeats. So does a leader that is about to step down."""
+        """Caches, transfers and learners need heartbeats. So does a leader that is about to step down."""
         if leader.guard is not None or leader.transfer.target is not None or len(leader.peers) >= len(leader.voters):
             return False
-        for peer in leader.peers.values():
-            if 0 < self._links.protocol_of(peer.member.node) < NODE_HEARTBEATS.since:
-                return False
         return leader.is_followed(self._host.now_ms)

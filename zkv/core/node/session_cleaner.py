@@ -7,7 +7,6 @@ write there. So clients replace their ids after CLIENT_ID_MS, and idle sessions 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.read_views.read_views import ReadViews
-from zkv.core.protocol import features
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
@@ -31,15 +30,10 @@ class SessionCleaner:
         self._birth_max = b""  # a session with a later creation time is not evicted for being idle
         self._keep_until_ms = 0  # idle sessions stay until then, for a client with an old id
 
-    def greeted(self, protocol: int) -> None:
-        """Note the protocol that a client has stated. A client of an earlier release keeps its id for life."""
-        if protocol < features.SHORT_LIVED_IDS.since:
-            self._keep_idle_sessions()
-
     def rejected(self, group: WritingGroup) -> None:
-        """Note a write below the floor. A first attempt with an old id shows an earlier release or a slow clock."""
+        """Note a write below the floor. A first attempt with an old id shows a slow clock."""
         if not group.retry and group.client[:BIRTH_BYTES] <= self._birth_max:
-            self._keep_idle_sessions()
+            self._keep_until_ms = self._host.now_ms + limits.SESSIONS_KEPT_FOR_OLD_IDS_MS
 
     def is_evicting(self, hosted: LocalReplica[ShardStateMachine]) -> bool:
         """Whether this leader has proposed an eviction in its term, and has not applied it yet."""
@@ -84,9 +78,6 @@ class SessionCleaner:
     def _leadership(self, hosted: LocalReplica[ShardStateMachine]) -> tuple[int, int]:
         known, term = self._leading.get(hosted.shard), hosted.replica.term
         return known if known is not None and known[0] == term else (term, self._host.now_ms)
-
-    def _keep_idle_sessions(self) -> None:
-        self._keep_until_ms = self._host.now_ms + limits.SESSIONS_KEPT_FOR_OLD_IDS_MS
 
 
 def _shard_bytes_max(sizes: list[int]) -> int:

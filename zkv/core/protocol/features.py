@@ -23,32 +23,6 @@ class Feature(NamedTuple):
 
 FIRST_BYTE_CHECKS: Final = Feature(6, "a deletion of Redis strings that ignores their overwrites")
 OPTIONAL_OPERATIONS: Final = Feature(6, "the deletion of a range, and the condition that no changes are kept")
-LINES: Final = Feature(6, "a line of waiters for a lock or a job")
-GARBAGE_SCANS: Final = Feature(6, "a scan of a Redis database that returns only what can be garbage")
-
-# Clients state this one. A node keeps idle sessions while it may serve a client without it.
-SHORT_LIVED_IDS: Final = Feature(6, "a client id that is replaced regularly")
-
-# Two nodes use this one as soon as both have stated protocol 6.
-NODE_HEARTBEATS: Final = Feature(6, "one heartbeat for many shards of a node")
-
-BULK_PIECES: Final = Feature(6, "large messages between servers in pieces")
-
-REPAIRS: Final = Feature(6, "the repair of a damaged replica")
-
-LAG_REPORTS: Final = Feature(6, "the reports of backlogs, and of the entries that lagging members need")
-
-STAGED_TABLES: Final = Feature(6, "a restore beside the old tables")
-
-CLOCK_READINGS: Final = Feature(6, "a request for the time of day of a process")
-
-SCRUB_SETTINGS: Final = Feature(6, "a setting of the scrub")
-
-ELECTION_TIME: Final = Feature(6, "a setting of the election timeout")
-
-LEADER_ZONES: Final = Feature(6, "a preferred zone for leaders")
-
-CACHE_HITS: Final = Feature(6, "a renewal of a lease that names the hits of the read cache")
 
 
 def older_coordinator(feature: Feature) -> str:

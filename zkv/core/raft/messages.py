@@ -98,7 +98,7 @@ class AppendReply(Message, tag=21, frozen=True, gc=False):
     or below it, from where the leader continues (Raft 5.3, the optimization).
 
     An accepted heartbeat needs no hint. Its `hint_index` is a promise to refuse votes for so many milliseconds, or 0
-    for the default time (rule 78). Protocol 5 sends 0, and ignores the field.
+    for the default time (rule 78).
 
     `hibernating`: the follower accepted the offer to hibernate.
     """

@@ -18,10 +18,6 @@ class ScanGarbage(ScanHeaders, tag=166, frozen=True, gc=False):
 
     at_ms: Count = 0  # since the epoch
 
-    def with_values(self) -> ScanHeaders:
-        """The same scan for a node of an earlier protocol."""
-        return ScanHeaders(*msgspec.structs.astuple(self)[:-1])
-
 
 class Summary(NamedTuple):
     """What a page has read, the next expiry time among its keys (0: none), and the shard's version counter."""

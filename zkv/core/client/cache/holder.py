@@ -14,7 +14,6 @@ from zkv.core.client.endpoints import Endpoints, RequestTarget
 from zkv.core.client.operations import key_of
 from zkv.core.client.request import WITH_TTL, ReplyInfo
 from zkv.core.client.sending.outbox import Outbox
-from zkv.core.protocol.features import CACHE_HITS
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.atomic_batch import WRITING
 from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Reason, Rejected, Values
@@ -26,7 +25,6 @@ from zkv.core.shard.grants.messages import (
     Invalidate,
     ReleaseGrants,
     Renewed,
-    RenewLease,
     RenewWithHits,
     WantsHits,
     usable_ms,
@@ -188,9 +186,8 @@ class Holder:
         self._last_id += 1
         self._renewals[self._last_id] = lease, now_ms
         fields = self._last_id, lease.shard, lease.range_version, _RENEWAL_MS, self._holder
-        node, keys = self._endpoints.by_address.get(lease.address), _take_hits(lease.hits or {})
-        knows_hits = node is not None and node.protocol >= CACHE_HITS.since
-        renewal = RenewWithHits(*fields, keys) if knows_hits else RenewLease(*fields)
+        keys = _take_hits(lease.hits or {})
+        renewal = RenewWithHits(*fields, keys)
         self._outbox.add_group(RequestTarget(lease.address, False), renewal, _group_bytes(keys))
 
     def _renewed(self, lease: ShardLease, reply: Renewed, node: str, sent_ms: int) -> None:

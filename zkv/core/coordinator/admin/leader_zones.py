@@ -7,9 +7,7 @@ shard map, because only the coordinators need it.
 from typing import Final
 
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
-from zkv.core.coordinator.admin.stated_protocols import STATED_MS
 from zkv.core.coordinator.state.changeset import Changeset
-from zkv.core.protocol.features import LEADER_ZONES
 from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.shard.commands import EFFECT_NONE
@@ -18,7 +16,7 @@ _DROPPED_MAX: Final = 256  # names without a table that keep their zones
 
 
 class LeaderZoneRequests(PendingRequests[SetLeaderZone]):
-    """Pending changes of preferred zones, which only coordinators of protocol 6 can store."""
+    """Pending changes of preferred zones."""
 
     limit = 100
     kind = "changes of preferred zones"
@@ -26,7 +24,7 @@ class LeaderZoneRequests(PendingRequests[SetLeaderZone]):
     def apply_to(self, changeset: Changeset) -> None:
         """Write the zone of the oldest pending request into the changeset, if it is allowed."""
         request, state = next((pending.request for pending in self._pending.values()), None), self._state
-        if request is None or state.protocol < LEADER_ZONES.since or self._refusal(request) is not None:
+        if request is None or self._refusal(request) is not None:
             return
         zones = (state.leader_zones or {}) | {request.name: request.zone}
         forgotten = [name for name in zones if state.map.table(name) is None][:-_DROPPED_MAX]
@@ -46,7 +44,4 @@ class LeaderZoneRequests(PendingRequests[SetLeaderZone]):
         request, state = pending.request, self._state
         if (state.leader_zones or {}).get(request.name, "") == request.zone:
             return AdminOk(request.id, state.map.version)
-        if state.protocol >= LEADER_ZONES.since or now_ms - pending.since_ms < STATED_MS:
-            return self._refusal(request)
-        what = f"{LEADER_ZONES.text} needs protocol {LEADER_ZONES.since}: upgrade all nodes and coordinators first"
-        return AdminError(request.id, "NotPossible", what, EFFECT_NONE)
+        return self._refusal(request)

@@ -1,27 +1,24 @@
 """Requests that change the settings which nodes get after each heartbeat: the scrub and the election timeout."""
 
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
-from zkv.core.coordinator.admin.stated_protocols import STATED_MS
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.protocol.election_time import ElectionSetting, SetElectionTime
-from zkv.core.protocol.features import ELECTION_TIME, SCRUB_SETTINGS
-from zkv.core.protocol.messages import AdminError, AdminOk
+from zkv.core.protocol.messages import AdminOk
 from zkv.core.protocol.scrubbing import ScrubSettings, SetScrub
-from zkv.core.shard.commands import EFFECT_NONE
 
 _Request = SetScrub | SetElectionTime
 
 
 class NodeSettingRequests(PendingRequests[_Request]):
-    """Pending requests to change these settings, which only coordinators of protocol 6 can store."""
+    """Pending requests to change these settings."""
 
     limit = 100
     kind = "changes of settings"
 
     def apply_to(self, changeset: Changeset) -> None:
-        """If all processes can read them, write the oldest pending request's settings into the changeset."""
+        """Write the oldest pending request's settings into the changeset."""
         request = next((pending.request for pending in self._pending.values()), None)
-        if request is not None and self._state.protocol >= SCRUB_SETTINGS.since:
+        if request is not None:
             changeset.put_node_setting(self._wanted(request))
 
     def _wanted(self, request: _Request) -> ScrubSettings | ElectionSetting:
@@ -38,8 +35,4 @@ class NodeSettingRequests(PendingRequests[_Request]):
         request = pending.request
         if self._wanted(request) in (self._state.scrub, self._state.election):
             return AdminOk(request.id, self._state.map.version)
-        if self._state.protocol >= SCRUB_SETTINGS.since or now_ms - pending.since_ms < STATED_MS:
-            return None
-        feature = SCRUB_SETTINGS if isinstance(request, SetScrub) else ELECTION_TIME
-        what = f"{feature.text} needs protocol {feature.since}: upgrade all nodes and coordinators first"
-        return AdminError(request.id, "NotPossible", what, EFFECT_NONE)
+        return None

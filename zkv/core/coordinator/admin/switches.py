@@ -8,14 +8,12 @@ from typing import Final
 
 from msgspec import structs
 
-from zkv.core.coordinator.admin.cluster_protocol import ClusterProtocol
 from zkv.core.coordinator.admin.drops import REPORTED_WAIT_MS, DropRequests
 from zkv.core.coordinator.admin.first_versions import STAGING_GAP, first_version_of, highest_first_version
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.admin.tables import is_being_dropped, is_serving
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState, is_from_before_recovery
-from zkv.core.protocol import features
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.protocol.staging import STAGING_LEASE_MS, RenewStaging, SwitchTables
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
@@ -31,10 +29,9 @@ class SwitchRequests(PendingRequests[RenewStaging | SwitchTables]):
     limit = 100
     kind = "requests of restores"
 
-    def __init__(self, state: CoordinatorState, drops: DropRequests, protocol: ClusterProtocol) -> None:
+    def __init__(self, state: CoordinatorState, drops: DropRequests) -> None:
         super().__init__(state)
         self._drops = drops
-        self._protocol = protocol
         self._renewed_ms: dict[int, int] = {}  # by restore
 
     def clear(self) -> None:
@@ -133,14 +130,7 @@ class SwitchRequests(PendingRequests[RenewStaging | SwitchTables]):
         return AdminError(request.id, "Unavailable", what, EFFECT_UNKNOWN)
 
     def _renew(self, request: RenewStaging, now_ms: int) -> AdminReply:
-        feature, one = features.STAGED_TABLES, staged(request.name)
+        one = staged(request.name)
         if one is not None and one.restore in self._renewed_ms:
             self._renewed_ms[one.restore] = now_ms
-        if self._state.protocol >= feature.since:
-            return AdminOk(request.id, self._state.map.version)
-        protocols = {name: stated for name, stated in self._protocol.stated().items() if stated < feature.since}
-        if older := sorted(name for name, stated in protocols.items() if stated):
-            what = f"{feature.text} needs protocol {feature.since} everywhere: upgrade {', '.join(older)}"
-            return AdminError(request.id, "NotPossible", what, EFFECT_NONE)
-        what = features.unknown_version(feature, sorted(protocols) or ["a process"])
-        return AdminError(request.id, "Unavailable", what, EFFECT_NONE)
+        return AdminOk(request.id, self._state.map.version)

@@ -14,7 +14,7 @@ from zkv.core.coordinator.state.split_plan import shards_being_created
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.log_lines import warning
 from zkv.core.message import Message
-from zkv.core.protocol import features, versions
+from zkv.core.protocol import versions
 from zkv.core.protocol.addresses import invalid_advertise_address
 from zkv.core.protocol.messages import (
     HeartbeatAck,
@@ -184,9 +184,9 @@ class NodeRegistry:
         if self._reports.update(alive.node, alive.reports, self._state.map) or was_silent:
             self.has_changes = True
         replies: Replies = [(source, HeartbeatAck(alive.number, known=True))]
-        if self._state.scrub and self._liveness.protocol_of(alive.node, 0) >= features.SCRUB_SETTINGS.since:
+        if self._state.scrub:
             replies.append((source, self._state.scrub))
-        if self._state.election and self._liveness.protocol_of(alive.node, 0) >= features.ELECTION_TIME.since:
+        if self._state.election:
             replies.append((source, self._state.election))
         conflict = self._liveness.take_rejected_conflict(alive.node)
         if conflict is not None:

@@ -16,7 +16,6 @@ from zkv.core.coordinator.state.merge_plan import MergePlan
 from zkv.core.coordinator.state.replace_plan import ReplacePlan
 from zkv.core.coordinator.state.split_plan import SplitPlan
 from zkv.core.message import Message
-from zkv.core.protocol import features
 from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.protocol.election_time import ELECTION_MS_MAX, ElectionSetting
@@ -367,10 +366,6 @@ class CoordinatorState:
     @property
     def protocol_needed(self) -> int:
         """The oldest protocol whose coordinators can read this state and its log."""
-        if self.scrub is not None or self.election is not None:
-            return features.SCRUB_SETTINGS.since
-        if self.leader_zones is not None:
-            return features.LEADER_ZONES.since
         return OLDEST_PROTOCOL
 
     @property

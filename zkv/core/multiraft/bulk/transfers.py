@@ -11,7 +11,6 @@ from zkv.core.multiraft.bulk.streams import Flow, IncomingStream, OutgoingStream
 from zkv.core.multiraft.bulk.window import Window
 from zkv.core.multiraft.link_monitor import BULK_LINK, LinkMonitor
 from zkv.core.multiraft.turn_state import Effects, PeerAddress
-from zkv.core.protocol.features import BULK_PIECES
 from zkv.core.protocol.frames import BulkPiece, BulkReceipt, Forward, ForwardReply, PeerFrame, PeerMessage, WholeMessage
 from zkv.core.raft.messages import AppendRequest
 from zkv.core.raft.ready import Rng
@@ -44,12 +43,10 @@ class BulkTransfers:
         if not (self._outgoing or bulk) and (not messages or len(_encode(messages)) <= _UNCOUNTED_BYTES):
             return
         for peer, batch in messages.items():
-            is_able = self._links.protocol_of(peer[0]) >= BULK_PIECES.since
-            if is_able and (peer in self._outgoing or not self._take_uncut(peer[0], _encode(batch), now_ms)):
+            if peer in self._outgoing or not self._take_uncut(peer[0], _encode(batch), now_ms):
                 batch[:] = [kept for message in batch if (kept := self._route(peer, message, now_ms)) is not None]
         for peer, batch in bulk.items():
-            if self._links.protocol_of(peer[0]) >= BULK_PIECES.since:
-                batch[:] = [message for message in batch if not self._takes_bulk(peer, message, now_ms)]
+            batch[:] = [message for message in batch if not self._takes_bulk(peer, message, now_ms)]
         for peer, stream in self._outgoing.items():
             for piece in stream.take_pieces(now_ms):
                 (bulk if piece.parts else messages).setdefault(peer, []).append(piece)

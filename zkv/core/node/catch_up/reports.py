@@ -4,16 +4,13 @@ Followers keep entries too, because each of them may lead when an absent member 
 members have, so the followers ask it. Without an answer they keep all entries, as far as the disk allows.
 """
 
-from collections.abc import Callable
 from typing import Final
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.turn_contract import NodeConditions
-from zkv.core.protocol import features
 from zkv.core.protocol.catch_up import Backlog, CatchUpMessage, LogFloor, LogFloorRequest
 from zkv.core.raft.membership import find
-from zkv.core.raft.messages import Member
 from zkv.core.raft.replica import Replica
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId
@@ -28,11 +25,10 @@ _REQUESTS_PER_CACHE: Final = 8  # followers ask this often while new entries fil
 class LagReports:
     """Sends and receives the reports of one node. Nothing is sent without writes, kept entries or a backlog."""
 
-    def __init__(self, host: MultiRaft[ShardStateMachine], protocol_of: Callable[[NodeId], int]) -> None:
+    def __init__(self, host: MultiRaft[ShardStateMachine]) -> None:
         self.own = NO_BACKLOG
         self._host = host
         self._kept = host.log_cache.kept
-        self._protocol_of = protocol_of
         self._backlogs: dict[NodeId, tuple[Backlog, int]] = {}  # with the time at which each expires
         self._due_ms = 0
         self._release_at_ms = 0
@@ -46,14 +42,12 @@ class LagReports:
     def lacks_space(self, hosted: LocalReplica[ShardStateMachine]) -> bool:
         """Whether this node has reported `Backlog.lacks_space`, or a full follower that gets the shard's writes.
 
-        The last report counts, because hibernating followers send none. A follower that cannot report lacks space.
+        The last report counts, because hibernating followers send none.
         """
         leader = hosted.replica.leader_state
         peers = list(leader.peers.values()) if leader is not None and hosted.replica.lacks_disk_quorum() else []
         return self.own.lacks_space or any(
-            not self._understands(peer.member) or self._backlogs.get(peer.member.node, (NO_BACKLOG, 0))[0].lacks_space
-            for peer in peers
-            if peer.disk_full
+            self._backlogs.get(peer.member.node, (NO_BACKLOG, 0))[0].lacks_space for peer in peers if peer.disk_full
         )
 
     def run(self, conditions: NodeConditions) -> None:
@@ -98,14 +92,12 @@ class LagReports:
         self._kept.release(replica.id, floor)
 
     def _update_floor(self, replica: Replica) -> None:
-        """Ask the leader for its floor. Under a leader of an earlier release, which cannot answer, keep nothing."""
+        """Ask the leader for its floor."""
         leader = replica.leader_member
         if leader is None or leader.replica == replica.id or self._kept.floor(replica) >= replica.applied:
             self._raise_floor(replica, 0)
-        elif self._understands(leader):
-            self._host.send(leader, LogFloorRequest(replica.id, leader.replica))
         else:
-            self._raise_floor(replica, replica.applied)
+            self._host.send(leader, LogFloorRequest(replica.id, leader.replica))
 
     def _report_backlog(self, conditions: NodeConditions) -> None:
         awake = [hosted.replica for hosted in self._host.hosted.values() if not hosted.replica.is_hibernating]
@@ -117,8 +109,4 @@ class LagReports:
             return
         leaders = [replica.leader_member for replica in awake if replica.leader_state is None]
         for member in {leader.node: leader for leader in leaders if leader is not None}.values():
-            if self._understands(member):
-                self._host.send(member, self.own)
-
-    def _understands(self, member: Member) -> bool:
-        return self._protocol_of(member.node) >= features.LAG_REPORTS.since
+            self._host.send(member, self.own)

@@ -24,10 +24,9 @@ class CatchUp:
         self,
         host: MultiRaft[ShardStateMachine],
         snapshots: SnapshotStreams[ShardStateMachine],
-        protocol_of: Callable[[NodeId], int],
         size_of: Callable[[ShardId], int],
     ) -> None:
-        self.reports = LagReports(host, protocol_of)
+        self.reports = LagReports(host)
         self.streams = LogStreams(host, self.reports, snapshots.request, size_of)
         self._host = host
         self._kept = host.log_cache.kept

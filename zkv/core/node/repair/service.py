@@ -1,6 +1,5 @@
 """Requests snapshots for the damaged replicas of a node, and answers such requests of other nodes."""
 
-from collections.abc import Callable
 from typing import Final
 
 from zkv.core.log_lines import warning
@@ -8,10 +7,9 @@ from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.multiraft.snapshots import SnapshotStreams
 from zkv.core.node.refusals import damage_text
 from zkv.core.node.repair.log_copies import copy_parts, copy_request, take_copy
-from zkv.core.protocol import features
 from zkv.core.protocol.repairs import LogCopy, LogCopyRequest, RepairMessage, RepairRequest
 from zkv.core.raft.election import NO_REPLICA
-from zkv.core.raft.messages import Member, VoteRequest
+from zkv.core.raft.messages import Member
 from zkv.core.raft.progress import Progress
 from zkv.core.raft.replica import Replica
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -34,13 +32,11 @@ class Repairs:
         host: MultiRaft[ShardStateMachine],
         snapshots: SnapshotStreams[ShardStateMachine],
         follower: MapFollower,
-        protocol_of: Callable[[NodeId], int],
     ) -> None:
         self.repaired = 0
         self._host = host
         self._snapshots = snapshots
         self._follower = follower
-        self._protocol_of = protocol_of
         self._damaged = host.lifecycle.damaged
         self._logged: set[ShardId] = set()
         self._peers: dict[Progress, tuple[Hosted, int]] = {}  # damaged members, with their leader and last request
@@ -122,8 +118,5 @@ class Repairs:
         for voter in dict.fromkeys(replica.membership.voters + (shown.membership.voters if shown is not None else ())):
             if voter.replica == replica.id or replica.leader not in (NO_REPLICA, voter.replica):
                 continue
-            if self._protocol_of(voter.node) >= features.REPAIRS.since:
-                start, last = (log.start_index, log.start_term), (log.last_index, log.last_term)
-                self._host.send(voter, RepairRequest(replica.id, voter.replica, start, last))
-            else:  # this outdated request only wakes the voter, and its refusal states the protocol
-                self._host.send(voter, VoteRequest(replica.shard, replica.id, voter.replica, 0, 0, 0, True, False))
+            start, last = (log.start_index, log.start_term), (log.last_index, log.last_term)
+            self._host.send(voter, RepairRequest(replica.id, voter.replica, start, last))

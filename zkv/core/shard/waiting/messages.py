@@ -45,10 +45,6 @@ class WaitInLine(WaitForChange, tag=53, frozen=True, gc=False):
     ticket: Annotated[bytes, Meta(max_length=16)]
     place_ms: Annotated[int, Meta(ge=0, le=PLACE_MS_MAX)]
 
-    def without_line(self) -> WaitForChange:
-        """The request for a leader that has no lines."""
-        return WaitForChange(self.id, self.shard, self.range_version, self.budget_ms, self.conditions)
-
 
 class Changed(Message, tag=5, frozen=True, gc=False):
     """Whether a condition does not hold any more. False: the time has passed without a change."""

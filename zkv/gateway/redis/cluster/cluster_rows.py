@@ -67,7 +67,6 @@ from zkv.gateway.redis.model.working_set import too_much_data
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.time_slices import on_rows, slices_of
 from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, PARTS_MS_MAX
-from zkv.monitoring.upgrade_release_checks import all_have_reached
 from zkv.net import machine
 
 T = TypeVar("T")
@@ -89,20 +88,11 @@ class ClusterRows:
         self._conditions = conditions
         self._absent = AbsentRows(lambda addresses: self._commit(_checks(dict.fromkeys(addresses, 0)), []))
         self._small = SmallCommits()
-        self.has_protocol_6 = False
         self.events = EventSetting()
         self._first_changes = FirstChanges(client, self.events)
         self.large = LargeRows(client, self._first_changes)
         self.places = Places()
         self.to_sweep: dict[PagesOfKey, int] = {}
-
-    async def await_upgraded(self) -> None:
-        """Poll the cluster until `has_protocol_6` is set."""
-        while not self.has_protocol_6:
-            with suppress(ZkvError):
-                steps = all_have_reached((await self._client.shard_map()).cluster, "0.5.0", protocol=6)
-                self.has_protocol_6 = await run_async(self._client.ask, steps)
-            await asyncio.sleep(0 if self.has_protocol_6 else limits.UPGRADE_POLL_S)
 
     # Reads -----------------------------------------------------------------------------------------------------------
 

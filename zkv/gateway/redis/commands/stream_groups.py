@@ -231,7 +231,7 @@ def _claim_idle(
     if claimed or len(idle) == len(stored):
         return claimed, 0
     oldest_ms = min([one[4] for one in each(stored) if one[4] > idle_from_ms])
-    if len(stored) >= limits.INDEXED_PENDING_MIN and oldest_ms <= c.now_ms and c.has_protocol_6:
+    if len(stored) >= limits.INDEXED_PENDING_MIN and oldest_ms <= c.now_ms:
         group[3:] = [oldest_ms]
         _changed(stream)
     return [], oldest_ms - idle_from_ms

@@ -245,7 +245,6 @@ class Attempts(Generic[T]):
             self._generation,
             event_flags=self._rows.events.for_writes(),
         )
-        working_set.has_protocol_6 = self._rows.has_protocol_6
         try:
             result: Any
             if self._restarts >= limits.RESTARTS_MAX and not self._snapshot_ms:

@@ -40,11 +40,6 @@ class Keys:
             self._unchecked = None
         return self._working_set
 
-    @property
-    def has_protocol_6(self) -> bool:
-        """See Rows.has_protocol_6."""
-        return self._working_set.has_protocol_6
-
     def _entry(self, key: bytes) -> Entry:
         return self._opened().entry(self.database, key)
 

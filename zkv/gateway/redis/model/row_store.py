@@ -52,10 +52,6 @@ class Rows(Protocol):
         """Which keyspace events the commits must store."""
 
     @property
-    def has_protocol_6(self) -> bool:
-        """Whether no process of release 0.4.0 is left, which knows neither paged consumers nor ANY_STRING."""
-
-    @property
     def large(self) -> LargeContent:
         """The interface that reads and uploads the content of large strings."""
 

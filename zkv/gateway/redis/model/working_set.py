@@ -67,7 +67,6 @@ class WorkingSet:
     For `event_flags`, see EventSetting.for_writes.
     """
 
-    has_protocol_6 = False  # see Rows
     _samples = 0
     _sorted_addresses: list[RowAddress] | None = None  # the entries in order, as of the last `scan`
 
@@ -273,7 +272,7 @@ class WorkingSet:
     @property
     def deletes_many(self) -> bool:
         """Whether the run has deleted so many unread strings that the commit does not require their versions."""
-        return len(self._deleted_strings) >= limits.DELETED_STRINGS_MIN and self.has_protocol_6
+        return len(self._deleted_strings) >= limits.DELETED_STRINGS_MIN
 
     def conditions(self) -> Versions:
         """Return what the commit requires. If it deletes many strings, other clients may have overwritten them."""
@@ -539,7 +538,7 @@ class WorkingSet:
         expires_ms, sweep_ms = entry.expires_ms, 0
         if type(value) is HashValue and len(value.lists) > 1:
             expires_ms, sweep_ms = value.header_ms, value.times.sweep_ms
-        elif type(value) is StreamValue and self.has_protocol_6:
+        elif type(value) is StreamValue:
             page_consumers(value)
         for one in value.lists:
             one.settle()

@@ -34,7 +34,6 @@ INDEXED_PENDING_MIN = 500  # a stream with so many pending entries also keeps th
 # gets the index only when it has fewer, because one commit builds it.
 INDEXED_PENDING_MAX = 10_000
 UNPAGED_CONSUMERS_MAX = 32  # a consumer group with more consumers keeps them in a paged list
-UPGRADE_POLL_S = 5.0  # between two questions whether gateways of older releases can still exist
 
 CACHE_BYTES = 32 * 1024 * 1024  # the size of the rows that a gateway keeps
 CACHED_ROW_BYTES_MAX = 64 * 1024  # A gateway does not cache a row that is larger than this.

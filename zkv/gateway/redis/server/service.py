@@ -158,7 +158,6 @@ class RedisService:
         is created only with its first write.
         """
         self._tasks = [keep_running("redis", work) for work in (self._sweeper.run, self._drops.run, self._cut)]
-        self._tasks.append(asyncio.create_task(self._rows.await_upgraded()))
         self._has_peers = False
         await self._listeners.start()
 

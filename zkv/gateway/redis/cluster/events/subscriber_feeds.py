@@ -8,7 +8,6 @@ from math import inf
 from typing import Final, NamedTuple, Protocol
 
 from zkv.client.aio import AsyncClient
-from zkv.core.client import admin
 from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
 from zkv.core.shard.changefeed.messages import EVICTED, EXPIRED
 from zkv.errors import Overloaded, Timeout, Unavailable, ZkvError
@@ -36,7 +35,7 @@ class Events(Protocol):
     """The keyspace events of a gateway. The methods raise ZkvError."""
 
     async def are_possible(self) -> bool:
-        """Whether all gateways and nodes can send events."""
+        """Whether the server can send events."""
 
     async def flags(self) -> str:
         """Read the present value of `notify-keyspace-events`."""
@@ -105,8 +104,8 @@ class EventFeeds:
         self._setting.resume()
 
     async def are_possible(self) -> bool:
-        """Ask the coordinator for `SpreadAnswer.is_on`. Without it, a gateway of protocol 5 can omit events."""
-        return (await self._client.ask(admin.spreading(), timeout_s=limits.REQUEST_S)).is_on
+        """Return True: each cluster has changefeeds."""
+        return True
 
     async def flags(self) -> str:
         """Read `notify-keyspace-events` from the cluster, and return its letters."""

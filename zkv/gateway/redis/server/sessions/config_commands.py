@@ -126,7 +126,7 @@ async def _change_cluster(session: Session, settings: Mapping[bytes, bytes]) -> 
     elif _EVENTS in settings and not session.rights.may_administer():
         settings = {name: value for name, value in settings.items() if name != _EVENTS}
     if flags and not await session.info.events.are_possible():
-        raise invalid_setting(_EVENTS, "upgrade the coordinators first, or run `zkv tune --spread on`")
+        raise invalid_setting(_EVENTS, "this server has no cluster")
     if BYTES in settings or POLICY in settings:
         session.rights.require_admin("config|set")
         await session.info.maxmemory.change(settings)

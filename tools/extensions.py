@@ -76,7 +76,7 @@ _CALLED: Final = (
     *("client/transaction.py", "client/async_transaction.py", "core/client/transactions/writes.py"),
     "client/pipeline.py",
     *("client/tables.py", "client/queues.py", "client/codecs.py", "client/lock_rules.py"),  # jobs inherit from the last
-    *(f"client/queues/{name}.py" for name in ("claims", "held_job", "queue", "rows", "settings")),
+    *(f"client/queues/{name}.py" for name in ("claims", "endings", "held_job", "queue", "rows", "settings")),
     *("client/lazy.py", "client/memoized.py", "client/memo_keys.py", "client/memo_entry.py"),
     "client/files.py",
     *(f"large_values/{name}.py" for name in ("files", "reads", "whole_reads")),

@@ -65,6 +65,7 @@ class _Reader:
         self.checkpoint_end = 0
         self.torn_bytes = 0
         self.ends_with_mark = False
+        self._records = 0  # read so far; the first one is the checkpoint
         self._previous: StoredSegment | None = None
 
     def read(self, path: Path, header: SegmentHeader) -> StoredSegment:
@@ -91,7 +92,11 @@ class _Reader:
             batch = _decoder.decode(body)
         except ValueError as error:  # also a UnicodeDecodeError, which is no MsgspecError
             raise _corruption(path, offset, f"the record is intact, but not of this version: {error}") from error
-        self.replay.apply(batch)
+        if self._records == 1:
+            self.replay.apply_after_checkpoint(batch)
+        else:
+            self.replay.apply(batch)
+        self._records += 1
         self.ends_with_mark = not batch.items
 
     def _check_tail(self, path: Path, header: SegmentHeader, data: bytes, end: int) -> None:

@@ -43,6 +43,22 @@ class Replay:
             else:
                 _apply(self.replicas.setdefault(item.replica, RecoveredReplica()), item)
 
+    def apply_after_checkpoint(self, batch: LogBatch) -> None:
+        """Like `apply`, for the batch that directly follows a checkpoint.
+
+        Releases up to 0.5.0 wrote a batch there that the checkpoint included already. To apply it again changes
+        nothing, unless a later leader has shortened a log within it. The replaced entries can then begin beyond the
+        end of the checkpoint, and are left out. Any other gap is still an error.
+        """
+        terms = {replica: state.hard_state.term for replica, state in self.replicas.items()}
+        for item in batch.items:
+            state = self.replicas.get(item.replica)
+            if state is not None and item.entries and item.start is None:
+                leaves_gap = item.entries[0].index > state.last_index + 1
+                if leaves_gap and item.entries[-1].term < terms.get(item.replica, 0):
+                    continue
+            self.apply(LogBatch((item,)))
+
     def check(self) -> None:
         """Raise CorruptionError if a replica's commit index is beyond its last entry. Call it after all batches."""
         for replica, state in self.replicas.items():

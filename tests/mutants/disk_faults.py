@@ -9,7 +9,6 @@ _NODE = "zkv/core/node/node.py"
 _LIFECYCLE = "zkv/core/multiraft/replica_lifecycle.py"
 _SNAPSHOTS = "zkv/core/multiraft/snapshots.py"
 _ROW_STREAM = "zkv/core/snapshot/row_stream.py"
-_SIMULATED_DISK = "zkv/lab/sim/environment/storage.py"
 
 FAULTS = (
     Mutant(
@@ -88,19 +87,35 @@ FAULTS = (
         ),
     ),
     Mutant(
-        "checkpoint written after a batch that it does not cover",
+        "checkpoint lacks the creations, snapshots and deletions of its batch",
         "5",
-        "the record that creates a replica is in a deleted segment (the fault is in the simulated disk)",
+        "the record that creates a replica is never written",
+        (Edit(_LOG_CACHE, "        items += pipeline.running_resets()\n", ""),),
+        tests=("tests/sim/test_checkpoints.py",),
+    ),
+    Mutant(
+        "batch written after the checkpoint that includes it",
+        "5",
+        "entries that a new leader has replaced follow the checkpoint, and leave a gap",
         (
             Edit(
-                _SIMULATED_DISK,
-                "if self._jobs or self._finished or self._found_full is not None:",
-                "if self._found_full:",
+                "zkv/server/store.py",
+                "            self._in_flight, self._held_back = (self._checkpointing, self._held_back), None\n",
+                "",
             ),
-            Edit(_SIMULATED_DISK, "            if self._is_log_due():", "            if False:"),
         ),
-        seeds=60,
-        elastic=True,
+        seeds=0,
+        why="the simulator has a store of its own",
+        tests=("tests/server/test_store.py",),
+    ),
+    Mutant(
+        "checkpoint taken while older items wait for a later batch",
+        "5",
+        "old entries and votes follow the checkpoint, and replace newer ones",
+        (Edit(_LOG_CACHE, "if pipeline.has_next:", "if False:"),),
+        seeds=0,
+        why="the stores ask for a checkpoint directly after a turn, which has taken all entries and votes",
+        tests=("tests/core/multiraft/test_checkpoint.py",),
     ),
     Mutant(
         "no checksum of the record body",

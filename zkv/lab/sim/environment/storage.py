@@ -51,12 +51,16 @@ class DiskSpeed:
     """Duration of a flush. With `stall_probability`, a flush takes up to `stall_us_max` instead.
 
     A batch whose flush takes less than `inline_us` is flushed within its turn, as on a fast real disk.
+
+    `aimed_checkpoints` is the probability that a checkpoint is due just when a batch has a new term, a vote, a snapshot
+    or a deletion. Unless it is 0, a checkpoint is also due for each batch that replaces entries.
     """
 
     flush_us: int = 500
     stall_probability: float = 0.0
     stall_us_max: int = 0
     inline_us: int = 0
+    aimed_checkpoints: float = 0.0
 
     def draw_us(self, rng: random.Random) -> int:
         """Draw the duration of one flush."""
@@ -125,6 +129,14 @@ class SimulatedDataDir:
         engine = MemoryEngine()
         engine.apply(dict(self.engine.scan(b"", _AFTER_ALL_KEYS)))
         return engine, _copy(self.expected_log).replicas
+
+    def replaces_entries(self, batch: LogBatch) -> bool:
+        """Whether the batch replaces entries that are in the log, as it can after a change of the leader."""
+        for item in batch.items:
+            held = self.expected_log.replicas.get(item.replica)
+            if held is not None and item.entries and item.entries[0].index <= held.last_index:
+                return True
+        return False
 
     def keep(self, job: _Job) -> None:
         """Add a completed write to `expected_log`, which every later recovery must match. A checkpoint replaces it."""
@@ -237,6 +249,7 @@ class SimulatedStore:
         # The log positions of a checkpoint that waits for the engine flush.
         self._points: Mapping[ReplicaId, EntryId] | None = None
         self._engine_flushed = False
+        self._is_aimed = False  # the batch that is held back gets a checkpoint, however short the log is
         self._host_wants_flush = False
         self._host_flush_runs = False
         self._host_flush_ended = False
@@ -279,7 +292,8 @@ class SimulatedStore:
             assert not self._in_flight, "two batches are in flight"
             self._confirmed = False
             self._flushed_ms = now_ms
-            if self._is_log_due():
+            self._is_aimed = self._aims_at(effects.log)
+            if self._is_aimed or self._is_log_due():
                 self._held_back = effects.log
             elif self._flushes_inline():
                 self._complete(_Job(Kind.BATCH, effects.log, Log.encode(effects.log)))
@@ -320,11 +334,24 @@ class SimulatedStore:
             if self._found_full is not None:
                 batch, self._found_full = self._found_full, None
                 self._submit(Kind.BATCH, batch)
+        if self._is_aimed and self._points is None:
+            self._points = host.checkpoint_points()
+            self._flush_engine(self.engine.mark)
+        self._is_aimed = False
         self._maintain_log(host, now_ms)
         self.kept.run(exchange_kept, full=self.full)
         if self._held_back is not None:
             batch, self._held_back = self._held_back, None
             self._submit(Kind.BATCH, batch)
+
+    def _aims_at(self, batch: LogBatch) -> bool:
+        """Draw whether a checkpoint is due at this batch; see `DiskSpeed`."""
+        probability = self._speed.aimed_checkpoints
+        if not probability:
+            return False
+        if self.data_dir.replaces_entries(batch):
+            return True
+        return any(item.hard_state or item.deleted for item in batch.items) and self._rng.random() < probability
 
     def _flushes_inline(self) -> bool:
         """Draw whether this batch is flushed within its turn. It never is while another write is in flight.

@@ -177,7 +177,10 @@ def draw(rng: Callable[[str], Random], without: tuple[str, ...], include: tuple[
     return Swarm(
         kinds,
         _draw_weather(rng("weather"), kinds),
-        DiskSpeed(flush_us=rng("disk").choice([100, 700, 5_000, 20_000])),
+        DiskSpeed(
+            flush_us=rng("disk").choice([100, 700, 5_000, 20_000]),
+            aimed_checkpoints=rng("checkpoints").choice([0, 0, 0.05, 0.5]),
+        ),
         # Two clocks may differ by LEASE_DRIFT_MS over LEASE_MS, 10 %.
         0.04 if "drift" in kinds else 0.0001,
         _draw_timing(rng, kinds),

@@ -11,3 +11,10 @@ class Message(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
 
     The order of the fields is the wire format. Append new fields at the end, with a default.
     """
+
+
+class Report(Message, frozen=True, forbid_unknown_fields=False, gc=False):
+    """What a node says about its own state, or the reply to that. A receiver ignores further fields at the end.
+
+    Receivers before protocol 7 refuse them. A new field on which safety rests still needs a check of versions.
+    """

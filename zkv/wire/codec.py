@@ -3,7 +3,7 @@
 Each frame is one msgpack body. The decoder checks tags, types, lengths and surplus fields in C. A body that is not
 exactly one known message raises BadFrame: the caller counts and drops it, and never replies. The hello message of an
 incompatible version is decoded as far as its version, so that the caller can refuse it with a reason
-(`version_handshake`).
+(`version_handshake`). Only a `Report` may have surplus fields.
 """
 
 from typing import TypeAlias

@@ -1,6 +1,6 @@
 """What followers and leaders tell each other about lagging members. All are hints that may be lost. Protocol 6."""
 
-from zkv.core.message import Message
+from zkv.core.message import Message, Report
 from zkv.ids import ReplicaId
 
 
@@ -18,7 +18,7 @@ class LogFloor(Message, tag=116, frozen=True, gc=False):
     index: int
 
 
-class Backlog(Message, tag=117, frozen=True, gc=False):
+class Backlog(Report, tag=117, frozen=True, gc=False):
     """Node to the nodes that lead its replicas, repeated while it has a backlog, and once more at its end.
 
     `in_memory`: entries wait to be applied, or rows wait for the engine. `compactions`: the engine's compactions lag.

@@ -4,13 +4,13 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from zkv.core.message import Message
+from zkv.core.message import Message, Report
 from zkv.ids import NodeId
 
 Cores = Annotated[float, Meta(ge=0, le=1_000_000)]
 
 
-class CpuReport(Message, tag=170, frozen=True, gc=False):
+class CpuReport(Report, tag=170, frozen=True, gc=False):
     """Node to coordinator: its CPU use since the last sample. All CPU figures are in cores: seconds per second.
 
     Nodes with the same `machine` share the same `cores`, of which `free` are idle. The node has run for `used`, and has

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from zkv.core.message import Message
+from zkv.core.message import Message, Report
 from zkv.core.shardmap.messages import Name
 from zkv.ids import NodeId
 
@@ -10,7 +10,7 @@ SPEED_REPORT_MS: Final = 2_000
 FAST_REPORT_MS: Final = 8_000  # the interval of a node whose times are too short for any limit
 
 
-class SpeedReport(Message, tag=172, frozen=True, gc=False):
+class SpeedReport(Report, tag=172, frozen=True, gc=False):
     """Node to coordinator, every SPEED_REPORT_MS: its `NodeSpeed` since its last report."""
 
     node: NodeId

@@ -8,7 +8,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from zkv import limits
-from zkv.core.message import Message
+from zkv.core.message import Message, Report
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.merge.entries import Merge
@@ -270,7 +270,7 @@ class PlanAnswer(Message, tag=55, frozen=True, gc=False):
     moves: tuple[PlannedMove, ...]
 
 
-class ShardReport(Message, frozen=True, gc=False):
+class ShardReport(Report, frozen=True, gc=False):
     """The state of one replica, as its node sees it. `info` is its descriptor, with the leader and term known there."""
 
     replica: ReplicaId
@@ -322,7 +322,7 @@ class RegisterRefused(Message, tag=62, frozen=True, gc=False):
     what: str
 
 
-class NodeHeartbeat(Message, tag=63, frozen=True, gc=False):
+class NodeHeartbeat(Report, tag=63, frozen=True, gc=False):
     """Node to coordinator, every limits.REGISTER_MS. Contains reports that changed since the last acknowledged one."""
 
     node: NodeId
@@ -343,7 +343,7 @@ class VersionedHeartbeat(NodeHeartbeat, tag=106, frozen=True, gc=False):
 _Key = bytes  # within the class below, `bytes` is a field; annotations are evaluated there from Python 3.14 on
 
 
-class ShardStats(Message, frozen=True, gc=False):
+class ShardStats(Report, frozen=True, gc=False):
     """Size and load of a shard, as last counted by its leader, with keys at which to split it.
 
     `size_split_key`: a partition key that halves the bytes. `bytes`: keys and values; -1: this range is not counted
@@ -360,7 +360,7 @@ class ShardStats(Message, frozen=True, gc=False):
     load_split_key: _Key = b""
 
 
-class ShardStatsReport(Message, tag=58, frozen=True, gc=False):
+class ShardStatsReport(Report, tag=58, frozen=True, gc=False):
     """Node to coordinator, periodically: the size and load of each shard that it leads. Protocol version 2."""
 
     node: NodeId
@@ -376,7 +376,7 @@ class StatsWithFastWrites(ShardStatsReport, tag=125, frozen=True, gc=False):
     too_fast: tuple[ShardId, ...]
 
 
-class UnreachablePeers(Message, tag=91, frozen=True, gc=False):
+class UnreachablePeers(Report, tag=91, frozen=True, gc=False):
     """Node to coordinator, every 2 s while there are any: the peers that acknowledge none of its messages.
 
     `hears` says whether the node has received anything from any peer lately. Protocol version 3.
@@ -400,7 +400,7 @@ class SetSplitThresholds(Message, tag=59, frozen=True, gc=False):
     hot_ms: Annotated[int, Meta(ge=-1)] = -1
 
 
-class HeartbeatAck(Message, tag=64, frozen=True, gc=False):
+class HeartbeatAck(Report, tag=64, frozen=True, gc=False):
     """Coordinator to node: reports up to `number` are processed. `known` False: register again."""
 
     number: int

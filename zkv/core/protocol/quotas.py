@@ -9,7 +9,7 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from zkv import limits
-from zkv.core.message import Message
+from zkv.core.message import Message, Report
 from zkv.core.shard.commands import Count
 from zkv.core.shardmap.messages import Name
 from zkv.ids import ShardId, TableId
@@ -87,7 +87,7 @@ class QuotaAnswer(Message, tag=142, frozen=True, gc=False):
     tables: tuple[tuple[Quota, int], ...]
 
 
-class ShardUse(Message, frozen=True, gc=False):
+class ShardUse(Report, frozen=True, gc=False):
     """The bytes of a shard, by its leader. `can_evict` False: it has found no row to evict."""
 
     shard: ShardId
@@ -96,7 +96,7 @@ class ShardUse(Message, frozen=True, gc=False):
     can_evict: bool
 
 
-class UseReport(Message, tag=143, frozen=True, gc=False):
+class UseReport(Report, tag=143, frozen=True, gc=False):
     """Node to coordinator: the sizes of the shards that it leads in tables with a limit.
 
     `version` is the version of the quotas that the node has. The reply repeats `number`.
@@ -117,7 +117,7 @@ class CountingUseReport(UseReport, tag=147, frozen=True, gc=False):
     ages_ms: tuple[tuple[ShardId, Count], ...] = ()
 
 
-class TableUse(Message, frozen=True, gc=False):
+class TableUse(Report, frozen=True, gc=False):
     """The bytes of a table, summed by the coordinator.
 
     `evictable` counts only the shards that can evict. `largest` has the largest `eviction_weight`; 0: there is none.
@@ -129,7 +129,7 @@ class TableUse(Message, frozen=True, gc=False):
     largest: ShardId
 
 
-class UseReply(Message, tag=144, frozen=True, gc=False):
+class UseReply(Report, tag=144, frozen=True, gc=False):
     """Coordinator to node: the sums of the tables in the UseReport with this `number`, or new quotas.
 
     `number` is 0 if it answers no report. `quotas` is None if the node has the present version.

@@ -14,6 +14,7 @@ import tarfile
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
@@ -32,6 +33,12 @@ DOUBLE = "return 2 * tonumber(ARGV[1])"
 LIBRARY = "#!lua name=numbers\nredis.register_function('triple', function(keys, args) return 3 * tonumber(args[1]) end)"
 AFTER_THE_CURSOR = b"after the cursor"
 IGNORING_CASE = {"locale": "en", "strength": 2}
+INVOICES = 300
+
+
+@dataclass
+class Invoice:
+    number: int
 
 
 class Clients(NamedTuple):
@@ -162,6 +169,43 @@ def fill_format_5(client: zkv.Client, mongo: pymongo.MongoClient) -> None:
     club.visits.insert_many({"_id": n, "member": n % 5} for n in range(300))
 
 
+def price_tag(client: zkv.Client, computed: str) -> Callable[..., str]:
+    memoize = client.table("rendered", codec="text").memoize(ttl_s=YEARS, name="price_tag")
+    return memoize(lambda product, cents=1: computed)
+
+
+def put_invoices(client: zkv.Client, first: int) -> None:
+    for number in range(first, INVOICES):
+        client.queue("invoices", codec=Invoice).put(Invoice(number))
+
+
+def fill_format_6(cluster: Cluster, clients: Clients) -> None:
+    client, database, dropped = clients.native, clients.databases[0], clients.mongo.billing.dropped
+    command(cluster, "tune", "--election", "0.9")
+    client.create_table("rendered")
+    client.set_quota("rendered", 200_000_000, "evict")
+    price_tag(client, "stored")("tea", cents=450)
+
+    def place(txn: zkv.Transaction) -> None:
+        client.documents("billing").within(txn).orders.insert_one({"_id": 1, "scan": b"S" * 5_000_000})
+        client.queue("invoices", codec=Invoice).put(Invoice(0), txn=txn)
+
+    client.transact(place)
+    put_invoices(client, 1)
+    client.create_table("expiring")
+    client.mput({f"row:{n}": "old" for n in range(3000)}, table="expiring", ttl_s=YEARS)
+    client.mput({f"row:{n}": "for good" for n in range(0, 3000, 3)}, table="expiring")
+    client.mdelete([f"row:{n}" for n in range(1, 3000, 3)], table="expiring")
+    for n in range(1, 400):
+        database.xadd("crowded", {"n": n}, id=f"{n}-0")
+    database.xgroup_create("crowded", "workers", id="0")
+    for n in range(300):
+        database.xreadgroup("workers", f"worker {n}", {"crowded": ">"}, count=1)
+    dropped.insert_many({"_id": n, "text": "x" * 1000} for n in range(6000))
+    dropped.drop()
+    dropped.insert_one({"_id": 7})
+
+
 def point(longitude: float) -> dict[str, object]:
     return {"type": "Point", "coordinates": [longitude, 47]}
 
@@ -192,6 +236,7 @@ def describe(clients: Clients, data_format: int) -> dict[str, str]:
     """A digest of each part of the data that the archive of this format has."""
     found = read_format_3(clients) | (read_format_4(clients) if data_format >= 4 else {})
     found |= read_format_5(clients) if data_format >= 5 else {}
+    found |= read_format_6(clients) if data_format >= 6 else {}
     return {name: hashlib.sha256(repr(value).encode()).hexdigest()[:16] for name, value in found.items()}
 
 
@@ -247,6 +292,24 @@ def read_format_5(clients: Clients) -> dict[str, object]:
     }
 
 
+def read_format_6(clients: Clients) -> dict[str, object]:
+    """This also runs the jobs of the queue `invoices`, which deletes them."""
+    client, numbers = clients.native, []
+    for job in client.queue("invoices", codec=Invoice).jobs(timeout_s=2):
+        with job:
+            numbers.append(job.value.number)
+    expiring = sorted(client.scan(table="expiring"))[::7]
+    consumers = clients.databases[0].xinfo_consumers("crowded", "workers")
+    return {
+        "memoized": price_tag(client, "computed again")("tea", 450),
+        "jobs": numbers,
+        "large document": client.documents("billing").orders.find_one({"_id": 1}),
+        "expiring": [(key, value, client.get_entry(key, table="expiring").ttl_s is None) for key, value in expiring],
+        "consumers": sorted((one["name"], one["pending"]) for one in consumers),
+        "recreated collection": list(clients.mongo.billing.dropped.find()),
+    }
+
+
 def fill(cluster: Cluster, clients: Clients) -> str:
     """Returns the cursor of a changefeed."""
     cursor = fill_tables(clients.native)
@@ -258,6 +321,7 @@ def fill(cluster: Cluster, clients: Clients) -> str:
     fill_redis_of_format_4(clients.databases[0])
     fill_documents_of_format_4(clients.mongo)
     fill_format_5(clients.native, clients.mongo)
+    fill_format_6(cluster, clients)
     return cursor
 
 
@@ -272,6 +336,7 @@ def make(archive: Path, home: Path) -> None:
         with Follower(cluster, str(points), "--keys", str(cluster.keys)) as follower:
             with connected(cluster) as clients:
                 expected = {"cursor": fill(cluster, clients), "found": describe(clients, FORMAT)}
+                put_invoices(clients.native, 0)  # `describe` has run them
             cluster.terminate("gateway1")
             follower.point_after_now()
         command(cluster, "backup", str(home / "backup.zkv"), "--encryption-key", str(key))

@@ -1,6 +1,6 @@
 """Programs, commands and data of all releases keep working.
 
-The releases are 0.1.0 (commit 04d6348), 0.2.0 (2a8a7f40), 0.3.0 (31edf707) and 0.4.0 (80474712).
+The releases are 0.1.0 (commit 04d6348), 0.2.0 (2a8a7f40), 0.3.0 (31edf707), 0.4.0 (80474712) and 0.5.0 (14ad43c0).
 """
 
 import hashlib
@@ -19,7 +19,12 @@ from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
 
 HERE = Path(__file__).parent
-ARCHIVES = {3: "format3-2a8a7f40.tar.xz", 4: "format4-31edf707.tar.xz", 5: "format5-80474712.tar.xz"}
+ARCHIVES = {
+    3: "format3-2a8a7f40.tar.xz",
+    4: "format4-31edf707.tar.xz",
+    5: "format5-80474712.tar.xz",
+    6: "format6-14ad43c0.tar.xz",
+}
 
 pytestmark = pytest.mark.cluster
 
@@ -29,7 +34,7 @@ def extract(name: str, directory: Path) -> None:
         archive.extractall(directory, filter="data")
 
 
-@pytest.mark.parametrize("commit", ["04d6348", "2a8a7f40", "31edf707", "80474712"])
+@pytest.mark.parametrize("commit", ["04d6348", "2a8a7f40", "31edf707", "80474712", "14ad43c0"])
 def test_no_released_name_argument_command_or_option_is_missing(commit: str) -> None:
     released = json.loads((HERE / f"surface-{commit}.json").read_text())
     assert list(missing(released, surface())) == []
@@ -62,7 +67,9 @@ def test_data_of_format_2_opens_whole(tmp_path: Path) -> None:
         assert formats(cluster) == {FORMAT}
 
 
-@pytest.mark.parametrize("data_format", [pytest.param(3, marks=pytest.mark.release), 4, 5])
+@pytest.mark.parametrize(
+    "data_format", [pytest.param(3, marks=pytest.mark.release), pytest.param(4, marks=pytest.mark.release), 5, 6]
+)
 def test_data_of_all_interfaces_opens_whole(tmp_path: Path, data_format: int) -> None:
     extract(ARCHIVES[data_format], tmp_path)
     expected = json.loads((tmp_path / "expected.json").read_text())
@@ -82,8 +89,18 @@ def test_data_of_all_interfaces_opens_whole(tmp_path: Path, data_format: int) ->
         (4, ["points/", "--to", "latest"]),
         (5, ["backup.zkv", "--encryption-key", "backup.key"]),
         (5, ["points/", "--to", "latest"]),
+        (6, ["backup.zkv", "--encryption-key", "backup.key"]),
+        (6, ["points/", "--to", "latest"]),
     ],
-    ids=["0.2.0", "0.3.0, encrypted", "0.3.0, continuous", "0.4.0, encrypted", "0.4.0, continuous"],
+    ids=[
+        "0.2.0",
+        "0.3.0, encrypted",
+        "0.3.0, continuous",
+        "0.4.0, encrypted",
+        "0.4.0, continuous",
+        "0.5.0, encrypted",
+        "0.5.0, continuous",
+    ],
 )
 def test_backup_of_a_release_is_restored_whole(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, data_format: int, arguments: list[str]

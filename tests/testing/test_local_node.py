@@ -1,5 +1,7 @@
 """`zkv.start_local` runs a durable node for a script or notebook."""
 
+import multiprocessing
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -38,3 +40,13 @@ def test_directory_of_several_nodes_is_refused(tmp_path: Path) -> None:
     (tmp_path / "node2").mkdir()
     with pytest.raises(zkv.StartError, match="several nodes"):
         zkv.start_local(tmp_path)
+
+
+@pytest.mark.cluster
+def test_forked_child_does_not_keep_the_node_from_closing(tmp_path: Path) -> None:
+    child = multiprocessing.get_context("fork").Process(target=signal.pause, daemon=True)
+    with zkv.start_local(tmp_path):
+        child.start()
+    assert child.is_alive()
+    child.kill()
+    child.join()

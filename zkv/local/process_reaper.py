@@ -22,16 +22,19 @@ class ProcessReaper:
     """
 
     def __init__(self, temporary: Path | None) -> None:
+        from zkv.net.own_descriptors import kept_from_forks  # the script itself cannot import zkv
+
         command = [sys.executable, "-S", __file__, "" if temporary is None else str(temporary)]
         # In the owner's session, so that other processes can join the group. In its own group, so that Ctrl-C does not
         # reach them.
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, process_group=0)
+        assert self._process.stdin is not None
+        self._pipe = kept_from_forks(self._process.stdin)
         self.group = self._process.pid
 
     def dismiss(self) -> None:
         """Kill the remaining processes of the process group, and end the reaper. May be called twice."""
-        assert self._process.stdin is not None
-        self._process.stdin.close()
+        self._pipe.close()
         self._process.wait(_END_S)
 
 

@@ -7,7 +7,8 @@ import sys
 from collections.abc import Iterable, Mapping, Sequence
 from typing import BinaryIO, TextIO
 
-from zkv.cli.terminal import escaped, unescaped_output
+from zkv.cli.terminal import unescaped_output
+from zkv.core.control_characters import escaped
 from zkv.files.formats import json_field
 
 _GAP = "  "  # between two columns

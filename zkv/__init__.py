@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from zkv.client.async_app import AsyncApp
     from zkv.client.async_documents import AsyncCollection, AsyncDatabase, AsyncDocumentCursor, AsyncFoundDocuments
     from zkv.client.async_locks import AsyncLock
-    from zkv.client.async_queues import AsyncJob, AsyncQueue
+    from zkv.client.async_queues import AsyncJob, AsyncQueue, AsyncQueueTransaction
     from zkv.client.async_tables import AsyncTable, AsyncTableScan, AsyncTableTransaction, AsyncTableWatch
     from zkv.client.async_transaction import AsyncTransaction
     from zkv.client.client import Client, connect
@@ -59,7 +59,7 @@ if TYPE_CHECKING:
     from zkv.client.locks import Lock
     from zkv.client.memoized import AsyncMemoized, Memoized, MemoizedTransaction
     from zkv.client.pipeline import Pipeline
-    from zkv.client.queues import Job, Queue
+    from zkv.client.queues import Job, Queue, QueueTransaction
     from zkv.client.scan_iterators import AsyncScanIterator, ScanIterator
     from zkv.client.snapshots import AsyncSnapshot, Snapshot
     from zkv.client.tables import Table, TableScan, TableTransaction, TableWatch
@@ -103,6 +103,7 @@ __all__ = [
     "AsyncLock",
     "AsyncMemoized",
     "AsyncQueue",
+    "AsyncQueueTransaction",
     "AsyncScanIterator",
     "AsyncSnapshot",
     "AsyncTable",
@@ -151,6 +152,7 @@ __all__ = [
     "ProtocolError",
     "Queue",
     "QueueCounts",
+    "QueueTransaction",
     "QuotaExceeded",
     "Receipt",
     "ResultFuture",
@@ -195,7 +197,7 @@ _NAMES: Final = {
     "zkv.client.async_app": ("AsyncApp",),
     "zkv.client.async_documents": ("AsyncCollection", "AsyncDatabase", "AsyncDocumentCursor", "AsyncFoundDocuments"),
     "zkv.client.async_locks": ("AsyncLock",),
-    "zkv.client.async_queues": ("AsyncJob", "AsyncQueue"),
+    "zkv.client.async_queues": ("AsyncJob", "AsyncQueue", "AsyncQueueTransaction"),
     "zkv.client.async_tables": ("AsyncTable", "AsyncTableScan", "AsyncTableTransaction", "AsyncTableWatch"),
     "zkv.client.async_transaction": ("AsyncTransaction",),
     "zkv.client.client": ("Client", "connect"),
@@ -208,7 +210,7 @@ _NAMES: Final = {
     "zkv.client.locks": ("Lock",),
     "zkv.client.memoized": ("AsyncMemoized", "Memoized", "MemoizedTransaction"),
     "zkv.client.pipeline": ("Pipeline",),
-    "zkv.client.queues": ("Job", "Queue"),
+    "zkv.client.queues": ("Job", "Queue", "QueueTransaction"),
     "zkv.client.scan_iterators": ("AsyncScanIterator", "ScanIterator"),
     "zkv.client.snapshots": ("AsyncSnapshot", "Snapshot"),
     "zkv.client.tables": ("Table", "TableScan", "TableTransaction", "TableWatch"),

@@ -39,7 +39,7 @@ async def run(ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = None)
 async def _run(scope: Scope[AsyncAsk], steps: Steps[T]) -> T:
     if scope.run_joined is None:
         return await run(scope.ask, steps)
-    return cast(T, await scope.run_joined(scope.ask, steps))
+    return cast(T, await scope.run_joined(steps))
 
 
 class _InOrder:

@@ -7,7 +7,7 @@ from typing import Generic, Self, TypeVar
 
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.open_blocks import require_no_transaction
-from zkv.client.queues import Job, JobAttributes, Queue, buffer_of, log_outage
+from zkv.client.queues import Job, JobAttributes, Queue, QueueTransaction, admit, buffer_of, log_outage
 from zkv.client.renewal import AsyncRenewed
 from zkv.client.runners import AsyncAsk, run_async
 from zkv.client.shared_methods import twin_of
@@ -29,12 +29,12 @@ class AsyncJob(JobAttributes[T], AsyncRenewed):
     """`Job` for asyncio. A cancellation of the `async with` block releases the job."""
 
     def __init__(self, ask: AsyncAsk, queue: WorkQueue[T], job: HeldJob) -> None:
-        JobAttributes.__init__(self, queue, job)
+        JobAttributes.__init__(self, ask, queue, job)
         AsyncRenewed.__init__(self, ask, job)
 
     @awaited_before_commit("job", _unawaited)
     async def ack(self, txn: AsyncTransaction | None = None) -> None:
-        await run_async(self._ask, self._job.ack(buffer_of(txn)))
+        await run_async(self._ask, self._job.ack(buffer_of(txn, self._client_ask)))
 
     async def extend(self, lease_s: Duration | None = None) -> None:
         try:
@@ -64,6 +64,19 @@ class AsyncJob(JobAttributes[T], AsyncRenewed):
         return self._end_of_block(error)
 
 
+@twin_of(QueueTransaction)
+class AsyncQueueTransaction(Generic[T]):
+    """`QueueTransaction` for asyncio."""
+
+    def __init__(self, queue: "AsyncQueue[T]", txn: AsyncTransaction) -> None:
+        self._queue = queue
+        self._txn = txn
+
+    @awaited_before_commit("queue", lambda joined, *_: joined._txn._buffer.unawaited)
+    async def put(self, value: T, *, delay_s: Duration = 0) -> str:
+        return await self._queue.put(value, delay_s=delay_s, txn=self._txn)
+
+
 @twin_of(Queue)
 class AsyncQueue(Generic[T]):
     """`Queue` for asyncio. If `claim` is cancelled after it has taken a lease, the job is free when that expires."""
@@ -79,7 +92,11 @@ class AsyncQueue(Generic[T]):
 
     @awaited_before_commit("queue", _unawaited)
     async def put(self, value: T, *, delay_s: Duration = 0, txn: AsyncTransaction | None = None) -> str:
-        return await run_async(self._ask, self._queue.put(value, delay_s, buffer_of(txn)))
+        return await run_async(self._ask, self._queue.put(value, delay_s, buffer_of(txn, self._ask)))
+
+    def within(self, txn: AsyncTransaction) -> AsyncQueueTransaction[T]:
+        admit(txn, self._ask)
+        return AsyncQueueTransaction(self, txn)
 
     async def claim(self, *, timeout_s: Duration | None = None) -> AsyncJob[T] | None:
         job = await run_async(self._ask, self._queue.claim(timeout_s))

@@ -150,7 +150,9 @@ class AsyncTable(Generic[T]):
         return self._codec.name
 
     def within(self, txn: AsyncTransaction) -> AsyncTableTransaction[T]:
-        return AsyncTableTransaction(txn, self._codec)
+        joined = AsyncTableTransaction(txn, self._codec)
+        txn._admit(self._client.ask)
+        return joined
 
     def memoize(
         self, *, ttl_s: Duration, name: str | None = None, lease_s: Duration = 3, wait_s: Duration | None = 60

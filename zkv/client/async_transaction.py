@@ -6,13 +6,14 @@ from collections.abc import Awaitable, Callable, Iterable
 from types import TracebackType
 from typing import Self, TypeVar
 
-from zkv.client import guards
+from zkv.client import guards, same_cluster
 from zkv.client.open_blocks import TransactionBlock
 from zkv.client.runners import AsyncAsk, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.transaction import Transaction, attempts_of
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes
+from zkv.core.client.request import Request
 from zkv.core.client.transactions import reserved_attempt
 from zkv.core.client.transactions.hot_rows import HotRows
 from zkv.core.client.transactions.reservation import Reservation
@@ -32,6 +33,7 @@ class AsyncTransaction(TransactionWrites):
     def __init__(self, ask: AsyncAsk, *, timeout_s: Duration | None = None) -> None:
         super().__init__()
         self._ask = guards.in_this_process(ask)
+        self._admitted: list[same_cluster.AnyAsk] = [ask]
         self._timeout_s = timeout_s
         self._run = run_async  # for steps that can include documents, which replace it when they join
         self._blocks: list[TransactionBlock] = []
@@ -59,6 +61,20 @@ class AsyncTransaction(TransactionWrites):
 
     async def has_conflict(self) -> bool:
         return await self._run(self._ask, self._buffer.has_conflict(), self._timeout_s)
+
+    def _admit(self, ask: same_cluster.AnyAsk) -> None:
+        """This cannot wait for a client to connect. In that case, the transaction's later requests make the check."""
+        if ask in self._admitted:
+            return
+        own, unchecked = self._admitted[0], self._ask
+
+        async def checked(request: Request[T], *, timeout_s: Duration | None = None) -> T:
+            await same_cluster.compare(own, ask)
+            return await unchecked(request, timeout_s=timeout_s)
+
+        if not same_cluster.compare_at_once(own, ask):
+            self._ask = checked
+        self._admitted.append(ask)
 
     async def __aenter__(self) -> Self:
         self._blocks.append(TransactionBlock(asyncio.current_task()))

@@ -67,7 +67,7 @@ class Scope(NamedTuple, Generic[A]):
     client_store: Callable[[], DocumentStore]
     types: PythonTypes = DEFAULT_TYPES
     buffer: TransactionBuffer | None = None
-    run_joined: Callable[[A, Steps[Any]], Any] | None = None
+    run_joined: Callable[[Steps[Any]], Any] | None = None
 
     def store(self) -> DocumentStore:
         """Return the store for an operation that begins now. Raises InvalidRequest if the transaction has ended."""
@@ -78,13 +78,14 @@ class Scope(NamedTuple, Generic[A]):
         return self._replace(ask=guards.in_this_process(self.ask))
 
     def within(self, txn: "Transaction | AsyncTransaction") -> "Scope[A]":
-        """Return the scope of a transaction, which has that transaction's client and timeout."""
+        """Return the scope of a transaction, whose operations use that transaction's client and timeout."""
+        txn._admit(self.ask)
         joined = join(txn._buffer, self.client_store())
 
-        def run_joined(ask: A, steps: Steps[Any]) -> Any:
-            return txn._run(ask, joined.within(txn._buffer, steps), txn._timeout_s)
+        def run_joined(steps: Steps[Any]) -> Any:
+            return txn._run(cast(A, txn._ask), joined.within(txn._buffer, steps), txn._timeout_s)
 
-        return self._replace(ask=cast(A, txn._ask), buffer=txn._buffer, run_joined=run_joined)
+        return self._replace(buffer=txn._buffer, run_joined=run_joined)
 
     def require_no_transaction(self) -> None:
         """Raise DocumentError if this is the scope of a transaction."""
@@ -213,7 +214,7 @@ def _within(scope: Scope[Ask], txn: Transaction) -> Scope[Ask]:
 
 
 def _run(scope: Scope[Ask], steps: Steps[T]) -> T:
-    return run(scope.ask, steps) if scope.run_joined is None else cast(T, scope.run_joined(scope.ask, steps))
+    return run(scope.ask, steps) if scope.run_joined is None else cast(T, scope.run_joined(steps))
 
 
 def _blocking(

@@ -45,6 +45,10 @@ class LazyClient(Client):
     def _cache(self) -> ClientCache:  # type: ignore[override]  # it is never assigned here
         return self._io.cache
 
+    @property
+    def _connections(self) -> list[IoThread]:
+        return [io for process, io in self._ios.copy().items() if not process.is_forked_child]
+
     def close(self) -> None:
         """Close the connections of this process. Calls in progress raise Unavailable; a later call connects again."""
         process = guards.current_process()
@@ -80,6 +84,10 @@ class AsyncLazyClient(AsyncClient):
     @property
     def _cache(self) -> ClientCache:  # type: ignore[override]  # it is never assigned here
         return self._io.cache
+
+    @property
+    def _connections(self) -> list[AsyncIo]:
+        return [io for (process, _), (io, _) in self._ios.copy().items() if not process.is_forked_child]
 
     async def close(self) -> None:
         """Close the connections of this event loop. Calls in progress raise Unavailable; a later one connects again."""

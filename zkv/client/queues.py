@@ -10,6 +10,7 @@ from typing import Final, Generic, Self, TypedDict, TypeVar
 from zkv.client.open_blocks import require_no_transaction
 from zkv.client.renewal import Renewed
 from zkv.client.runners import Ask, run
+from zkv.client.same_cluster import AnyAsk
 from zkv.client.transaction import Transaction
 from zkv.core.client.codecs import AnyCodec
 from zkv.core.client.durations import Duration
@@ -43,7 +44,8 @@ class QueueOptions(PolicyOptions, total=False):
 class JobAttributes(Generic[T]):
     """The base of Job and AsyncJob, with the attributes that need no request."""
 
-    def __init__(self, queue: WorkQueue[T], job: HeldJob) -> None:
+    def __init__(self, ask: AnyAsk, queue: WorkQueue[T], job: HeldJob) -> None:
+        self._client_ask = ask
         self._queue = queue
         self._job = job
 
@@ -94,7 +96,7 @@ class Job(JobAttributes[T], Renewed):
     """
 
     def __init__(self, ask: Ask, queue: WorkQueue[T], job: HeldJob) -> None:
-        JobAttributes.__init__(self, queue, job)
+        JobAttributes.__init__(self, ask, queue, job)
         Renewed.__init__(self, ask, job)
 
     def ack(self, txn: Transaction | None = None) -> None:
@@ -103,7 +105,7 @@ class Job(JobAttributes[T], Renewed):
         With `txn`, the job is deleted by the commit of that transaction. The commit raises LeaseLost if the lease is
         gone, so the writes of the transaction take effect once for each job.
         """
-        self._run(self._job.ack(buffer_of(txn)))
+        self._run(self._job.ack(buffer_of(txn, self._client_ask)))
 
     def extend(self, lease_s: Duration | None = None) -> None:
         """Let the lease expire `lease_s` from now (default: its present length). Later renewals use this length."""
@@ -140,6 +142,18 @@ class Job(JobAttributes[T], Renewed):
         return self._end_of_block(error)
 
 
+class QueueTransaction(Generic[T]):
+    """A queue in a transaction. `Queue.within` returns it."""
+
+    def __init__(self, queue: "Queue[T]", txn: Transaction) -> None:
+        self._queue = queue
+        self._txn = txn
+
+    def put(self, value: T, *, delay_s: Duration = 0) -> str:
+        """Add a job at the commit, and return its id. It is not claimed before `delay_s` has passed."""
+        return self._queue.put(value, delay_s=delay_s, txn=self._txn)
+
+
 class Queue(Generic[T]):
     """A work queue. `client.queue` returns it. Any number of threads and processes put and claim its jobs.
 
@@ -160,7 +174,12 @@ class Queue(Generic[T]):
 
         `txn`: add it at the commit of this transaction. After an error with the effect "unknown", the job may exist.
         """
-        return run(self._ask, self._queue.put(value, delay_s, buffer_of(txn)))
+        return run(self._ask, self._queue.put(value, delay_s, buffer_of(txn, self._ask)))
+
+    def within(self, txn: Transaction) -> QueueTransaction[T]:
+        """Return this queue in a transaction: `mail.within(txn).put(receipt)`."""
+        admit(txn, self._ask)
+        return QueueTransaction(self, txn)
 
     def claim(self, *, timeout_s: Duration | None = None) -> Job[T] | None:
         """Wait for a job, take its lease, and return it. Returns None if none arrives within `timeout_s`.
@@ -212,11 +231,17 @@ def wall_ms() -> int:
     return int(machine.wall_s() * 1_000)
 
 
-def buffer_of(txn: TransactionWrites | None) -> TransactionBuffer | None:
-    """Return the buffer of a caller's transaction, or None for None. Raises InvalidRequest for any other object."""
-    if txn is not None and not isinstance(txn, TransactionWrites):
+def buffer_of(txn: TransactionWrites | None, ask: AnyAsk) -> TransactionBuffer | None:
+    """Return the buffer of a caller's transaction as `admit` does, or None for None."""
+    return None if txn is None else admit(txn, ask)
+
+
+def admit(txn: TransactionWrites, ask: AnyAsk) -> TransactionBuffer:
+    """Return the buffer of a transaction in the cluster of `ask`. Raises InvalidRequest for any other object."""
+    if not isinstance(txn, TransactionWrites):
         raise InvalidRequest(f"txn must be a transaction, not {type(txn).__name__}")
-    return None if txn is None else txn._buffer
+    txn._admit(ask)
+    return txn._buffer
 
 
 def log_outage(queue: str, error: ZkvError) -> None:

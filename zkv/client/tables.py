@@ -200,7 +200,9 @@ class Table(Generic[T]):
 
     def within(self, txn: Transaction) -> TableTransaction[T]:
         """Return this table in a transaction: `users.within(txn).put("ada", user)`."""
-        return TableTransaction(txn, self._codec)
+        joined = TableTransaction(txn, self._codec)
+        txn._admit(self._client.ask)
+        return joined
 
     def memoize(
         self, *, ttl_s: Duration, name: str | None = None, lease_s: Duration = 3, wait_s: Duration | None = 60

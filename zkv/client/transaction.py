@@ -7,7 +7,7 @@ from threading import get_ident
 from types import TracebackType
 from typing import Any, Protocol, Self, TypeVar
 
-from zkv.client import guards
+from zkv.client import guards, same_cluster
 from zkv.client.open_blocks import TransactionBlock
 from zkv.client.runners import Ask, run
 from zkv.core.client.durations import Duration, seconds
@@ -40,6 +40,7 @@ class Transaction(TransactionWrites):
     def __init__(self, ask: Ask, *, timeout_s: Duration | None = None) -> None:
         super().__init__()
         self._ask = guards.in_this_process(ask)
+        self._admitted: list[same_cluster.AnyAsk] = [ask]
         self._timeout_s = timeout_s
         self._run: _Run = run  # for steps that can include documents, which replace it when they join
         self._blocks: list[TransactionBlock] = []
@@ -80,6 +81,13 @@ class Transaction(TransactionWrites):
     def has_conflict(self) -> bool:
         """Ask the cluster whether something that was read has changed since."""
         return self._run(self._ask, self._buffer.has_conflict(), self._timeout_s)
+
+    def _admit(self, ask: same_cluster.AnyAsk) -> None:
+        if ask in self._admitted:
+            return
+        if not same_cluster.compare_at_once(self._admitted[0], ask):
+            same_cluster.compare_blocking(self._admitted[0], ask)
+        self._admitted.append(ask)
 
     def __enter__(self) -> Self:
         self._blocks.append(TransactionBlock(get_ident()))

@@ -1,11 +1,10 @@
 """Documents in the transactions of rows and jobs, on a simulated cluster."""
 
 import asyncio
+import inspect
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from itertools import count
-from types import SimpleNamespace
 from typing import Any
 
 import bson
@@ -13,61 +12,12 @@ import pytest
 
 import zkv
 from tests.core.client.queue_site import Site
+from tests.documents.store.application import ROWS, Application
 from zkv.client import async_transaction, documents
-from zkv.client.queues import Queue
-from zkv.client.transaction import transact
 from zkv.core.client import admin
-from zkv.core.client import operations as ops
-from zkv.core.client.request import CommitRequest, Request
-from zkv.core.client.steps import Steps
+from zkv.core.client.request import Request
+from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.documents.store.layout.collection import Namespace
-
-_NUMBERS = count()
-ROWS = "joined"
-
-
-class Application:
-    """A blocking client with a database, a row and a queue of its own. `after` can replace a commit's outcome."""
-
-    def __init__(self, site: Site) -> None:
-        self.site = site
-        self.name = site.name = f"shop{next(_NUMBERS)}"
-        self.store = documents.new_store()
-        self.shop = self.database(self.name)
-        self.mail = Queue(self.ask, site.queue())
-        self.after: Callable[[Any], Any] = lambda outcome: outcome
-        self.commits = 0
-        self.transaction = partial(zkv.Transaction, self.ask)
-        self.transact = partial(transact, self.ask, timeout_s=60)
-
-    def database(self, name: str) -> zkv.Database:
-        return zkv.Database(documents.Scope(self.ask, lambda: self.store), name)
-
-    def ask(self, request: Request[Any], *, timeout_s: object = None) -> Any:
-        def steps() -> Steps[Any]:
-            try:
-                return (yield request)
-            except zkv.ZkvError as error:
-                return error
-
-        def result() -> Any:
-            if isinstance(outcome, zkv.ZkvError):
-                raise outcome
-            return outcome
-
-        outcome = self.site.do(steps())
-        if isinstance(request, CommitRequest):
-            outcome, self.commits = self.after(outcome), self.commits + 1
-        return SimpleNamespace(result=result, error=lambda: outcome if isinstance(outcome, zkv.ZkvError) else None)
-
-    def order(self, txn: zkv.Transaction, **fields: Any) -> None:
-        self.shop.orders.within(txn).insert_one(fields)
-        txn.increment(self.name, table=ROWS)
-        self.mail.put("ordered", txn=txn)
-
-    def counts(self) -> tuple[int, int, int]:
-        row = self.ask(ops.get(self.name, table=ROWS)).result()
-        return self.shop.orders.count_documents({}), int(row or 0), self.mail.counts().ready
 
 
 @pytest.fixture(scope="module")
@@ -299,3 +249,94 @@ def test_client_caches_only_the_committed_state_of_a_collection(app: Application
     cache, orders = app.store._state.catalogue, Namespace(app.name, "orders")
     assert cache.known(orders) == app.site.do(documents.new_store()._state.catalogue.current(orders))
     assert cache.known(Namespace(app.name, "drafts")) is None
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        lambda orders: orders.update_many({}, {"$inc": {"code": 10}}),
+        lambda orders: orders.insert_many([{"code": 5}, {"code": 1}]),
+    ],
+)
+def test_caught_error_after_some_writes_refuses_the_commit(app: Application, operation: Callable[..., Any]) -> None:
+    app.shop.orders.insert_many([{"_id": code, "code": code} for code in (1, 2, 12)])
+
+    def change(txn: zkv.Transaction) -> None:
+        with suppress(zkv.DocumentError):
+            operation(app.shop.orders.within(txn))
+        app.order(txn)
+
+    with pytest.raises(zkv.InvalidRequest, match="a part of its writes") as raised:
+        app.transact(change)
+    assert (raised.value.effect, app.shop.orders.distinct("code"), app.counts()) == ("none", [1, 2, 12], (3, 0, 0))
+
+
+@pytest.mark.parametrize("code", [1, [1, 2]])
+def test_caught_error_before_any_write_leaves_the_transaction_usable(app: Application, code: object) -> None:
+    app.shop.orders.insert_one({"code": 1})
+    with app.transaction() as txn:
+        app.order(txn)
+        with pytest.raises(zkv.DocumentError, match="E11000"):
+            app.order(txn, code=code)
+        with pytest.raises(zkv.CodecError):
+            app.mail.within(txn).put(object())
+    assert app.counts() == (2, 1, 1)
+
+
+@pytest.mark.parametrize("event", ["interrupt", "commit", "cancellation"])
+def test_update_that_is_stopped_at_any_request_is_whole_or_absent(
+    app: Application, event: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zkv.documents.store.layout.limits.WRITE_OPERATIONS", 4)
+    app.shop.orders.insert_many([{"code": code} for code in range(6)])
+    change, refusals = {"$inc": {"code": 10}}, 0
+
+    def ask(request: Request[Any], *, timeout_s: object = None) -> Any:
+        if next(left) == 0:
+            if event != "commit":
+                raise KeyboardInterrupt if event == "interrupt" else asyncio.CancelledError
+            txn.commit()  # as another thread would
+        return app.ask(request)
+
+    async def ask_async(request: Request[Any], *, timeout_s: object = None) -> Any:
+        return ask(request).result()
+
+    async def update_async() -> None:
+        shop = zkv.AsyncDatabase(documents.Scope(ask_async, lambda: app.store), app.name)
+        async with zkv.AsyncTransaction(ask_async) as txn:
+            with suppress(asyncio.CancelledError):
+                await shop.orders.within(txn).update_many({}, change)
+
+    shop = zkv.Database(documents.Scope(ask, lambda: app.store), app.name)
+    for stop in count():
+        left = count(stop, -1)
+        try:
+            if event == "cancellation":
+                asyncio.run(update_async())
+            else:
+                with zkv.Transaction(ask) as txn, suppress(KeyboardInterrupt):
+                    shop.orders.within(txn).update_many({}, change)
+        except (zkv.ZkvError, KeyboardInterrupt, asyncio.CancelledError) as error:
+            refusals += "a part of its writes" in str(error)
+        if changed := app.shop.orders.count_documents({"code": {"$gte": 10}}):
+            break
+    assert changed == 6
+    assert refusals
+
+
+@pytest.mark.parametrize("call", ["put", "ack"])
+def test_interrupt_between_the_rows_of_a_job_refuses_the_commit(app: Application, call: str) -> None:
+    class Interrupted(list[Any]):
+        def append(self, write: Any) -> None:
+            if self:
+                raise KeyboardInterrupt
+            super().append(write)
+
+    if not inspect.isfunction(TransactionBuffer.write):
+        pytest.skip("compiled code does not call the methods of a list")
+    queue, buffer = app.site.queue(), TransactionBuffer()
+    job, buffer._writes = app.site.held(queue), Interrupted()
+    with pytest.raises(KeyboardInterrupt):
+        documents.run(app.ask, queue.put(1, 0, buffer) if call == "put" else job.ack(buffer))
+    with pytest.raises(zkv.InvalidRequest, match="a part of its writes"):
+        app.site.do(buffer.run_commit())

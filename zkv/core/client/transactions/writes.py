@@ -1,6 +1,7 @@
 """The methods of a transaction that send no request. The synchronous and the asyncio client share them."""
 
-from typing import cast
+from collections.abc import Callable
+from typing import Any, cast
 
 from zkv import limits
 from zkv.core.client import operations as ops
@@ -79,3 +80,7 @@ class TransactionWrites:
     def cancel(self) -> None:
         """Discard the writes. Later writes and `commit` raise InvalidRequest."""
         self._buffer.is_finished = True
+
+    def _admit(self, ask: Callable[..., Any]) -> None:
+        """Let a handle of the client with this `ask` join. InvalidRequest refuses a client of another cluster."""
+        raise NotImplementedError

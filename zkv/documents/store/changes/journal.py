@@ -74,14 +74,16 @@ class Journal:
     - `size`, `count`: the bytes, and at most how many rows, the journal adds to those of the documents.
     - `commit`: a random number that identifies a transaction. With 0, no order across buckets is recorded.
     - `has_writer`: an operation of the transaction has begun to write documents.
+    - `batches`: the atomic batches that the transaction has buffered, except those that mark an index as multikey.
     - `has_large`: a state is above ROW_BYTES.
     """
 
-    __slots__ = ("_commit", "_last", "_runs", "_runs_by_key", "count", "has_large", "has_writer", "size")
+    __slots__ = ("_commit", "_last", "_runs", "_runs_by_key", "batches", "count", "has_large", "has_writer", "size")
 
     def __init__(self, commit: int = 0) -> None:
         self.size = 0
         self.count = 0
+        self.batches = 0
         self.has_writer = False
         self.has_large = False
         self._commit = commit

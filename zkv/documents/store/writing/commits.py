@@ -467,7 +467,10 @@ def mark_multikey(state: StoreState, collection: Collection, found: NewMultikey)
         index.as_multikey(found.index.array_places or ()) if index.number == found.index.number else index
         for index in collection.indexes
     ]
+    batches = state.journal.batches if state.journal is not None else 0
     yield from state.catalogue.change_indexes(collection, indexes)
+    if state.journal is not None:  # the mark changes no result, so it can be committed without the document
+        state.journal.batches = batches
 
 
 def _prefix(key: bytes) -> bytes:

@@ -1,0 +1,70 @@
+"""Checks that a handle and the transaction that it joins belong to one cluster, if they have different clients.
+
+Each client is given by its `ask`. The shard maps name the clusters, so connected clients need no request.
+"""
+
+import inspect
+from collections.abc import Callable
+from typing import Any
+
+from zkv.client.app_connections import AppConnection, AsyncAppConnection
+from zkv.core.client import admin
+from zkv.errors import InvalidRequest, ZkvError
+
+AnyAsk = Callable[..., Any]  # of a blocking or an asyncio client
+
+
+def compare_at_once(own: AnyAsk, other: AnyAsk) -> bool:
+    """Raise InvalidRequest if the clusters differ. Returns False if a client must connect first."""
+    if _client_of(own) is _client_of(other):
+        return True
+    first, second = _known_cluster(own), _known_cluster(other)
+    if first is None or second is None:
+        return False
+    _require_equal(first, second)
+    return True
+
+
+async def compare(own: AnyAsk, other: AnyAsk) -> None:
+    """Let both clients connect, and raise InvalidRequest if their clusters differ."""
+    try:
+        _require_equal(await _cluster(own), await _cluster(other))
+    except ZkvError as error:
+        raise error.with_effect("none") from None
+
+
+def compare_blocking(own: AnyAsk, other: AnyAsk) -> None:
+    """Wait for `compare`. It gets its own thread and event loop, because the handle can have an asyncio client."""
+    import asyncio
+    from concurrent.futures import ThreadPoolExecutor
+
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(asyncio.run, compare(own, other)).result()
+
+
+def _client_of(ask: AnyAsk) -> object:
+    owner = getattr(ask, "__self__", ask)
+    return owner.client if isinstance(owner, AppConnection | AsyncAppConnection) else owner
+
+
+def _known_cluster(ask: AnyAsk) -> int | None:
+    for io in getattr(_client_of(ask), "_connections", ()):
+        if io.map_cache.map is not None:
+            return int(io.map_cache.map.cluster)
+    return None
+
+
+async def _cluster(ask: AnyAsk) -> int:
+    import asyncio
+
+    if (known := _known_cluster(ask)) is not None:
+        return known
+    answer = ask(admin.shard_map())
+    shard_map = await (answer if inspect.isawaitable(answer) else asyncio.to_thread(answer.result))
+    return int(shard_map.cluster)
+
+
+def _require_equal(own: int, other: int) -> None:
+    if own != other:
+        what = "the transaction belongs to another cluster than the handle that joins it"
+        raise InvalidRequest(what, advice="begin the transaction with the handle's client")

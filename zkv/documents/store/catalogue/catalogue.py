@@ -17,6 +17,7 @@ from typing import Any, Final, cast
 
 from zkv.core.access.rules import Right
 from zkv.core.client.scan import ScanRow
+from zkv.core.formats import collection_ids
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import Delete, Put, PutIf
 from zkv.core.shard.key_layout import Row
@@ -27,6 +28,7 @@ from zkv.documents.store.catalogue.access_rights import ALL, Authority
 from zkv.documents.store.catalogue.index_library_versions import id_index
 from zkv.documents.store.catalogue.name_rules import check_database, check_name, check_new_name, is_temporary
 from zkv.documents.store.catalogue.retries_after_many_drops import outdate_forgotten
+from zkv.documents.store.catalogue.unused_ids import unused_id_checks
 from zkv.documents.store.catalogue.validators import validation_of
 from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
 from zkv.documents.store.changes import collection_event_notes, reused_names
@@ -191,7 +193,7 @@ class Catalogue:
         """Create a collection, or return False if the name is taken."""
         check_new_name(namespace)
         indexes = id_index(options or {}, 1, is_approximate=False)
-        return (yield from self._create(self._new(namespace, options or {}, indexes, is_sharded=is_sharded)))
+        return (yield from self._create(lambda: self._new(namespace, options or {}, indexes, is_sharded=is_sharded)))
 
     def create_temporary(self, namespace: Namespace, like: Collection | None) -> Steps[None]:
         """Create an empty collection with the options, ready indexes and shard key of `like`, if that is given.
@@ -199,8 +201,10 @@ class Catalogue:
         Unlike `create`, this accepts the temporary names that are reserved for `$out`.
         """
         check_name(namespace)
-        new = self._new(namespace, {}, (), is_sharded=False) if like is None else self._new_like(namespace, like)
-        yield from self._create(new)
+        if like is None:
+            yield from self._create(lambda: self._new(namespace, {}, (), is_sharded=False))
+        else:
+            yield from self._create(lambda: self._new_like(namespace, like))
 
     def empty_count(self, collection: Collection) -> Steps[CheckVersion | None]:
         """Return a condition that holds while an unsharded collection stays empty, or None if it has documents."""
@@ -220,6 +224,7 @@ class Catalogue:
         operations: list[AtomicOperation] = [
             PutIf(name_key(*collection.namespace), encode_name_row(sharded), collection.name_versions[-1]),
             empty,
+            *unused_id_checks(sharded.id),
             Put(collection.roots[0] + DESCRIPTION, describe_sharding()),
             *_removal(collection, stamp),
             *_root_marks(sharded),
@@ -375,12 +380,18 @@ class Catalogue:
             yield from _read_row(cast(PutIf, operations[0]).key)  # waits for the other transaction
         return outcome.failed is None
 
-    def _create(self, collection: Collection) -> Steps[bool]:
-        self.authority.require(Right.WRITE, collection.namespace)
-        self.forget(collection.namespace)
-        put = PutIf(name_key(*collection.namespace), encode_name_row(collection), 0)
-        gain = yield from reused_names.gain_rows(collection, collection.namespace, None, self.stamp())
-        return (yield from self.write([put, *_root_marks(collection), *gain, *index_rows(collection)]))
+    def _create(self, define: Callable[[], Collection]) -> Steps[bool]:
+        """Create the collection from `define`, which is called again if its id is in use. False: its name is taken."""
+        while True:
+            new = define()
+            self.authority.require(Right.WRITE, new.namespace)
+            self.forget(new.namespace)
+            put = PutIf(name_key(*new.namespace), encode_name_row(new), 0)
+            gain = yield from reused_names.gain_rows(new, new.namespace, None, self.stamp())
+            if (yield from self.write([put, *unused_id_checks(new.id), *_root_marks(new), *gain, *index_rows(new)])):
+                return True
+            if (yield from _read_row(put.key)) is not None:
+                return False
 
     def _noted(self, collection: Collection, some: Sequence[collection_event_notes.Note]) -> list[AtomicOperation]:
         return [collection_event_notes.collection_notes(collection, some, self.stamp())] if some else []
@@ -433,7 +444,7 @@ class Catalogue:
     ) -> Collection:
         """Define a new collection with a random id. A sharded one with a unique index gets bucket roots at once."""
         uuid = random_bytes(self._environment(), 16)
-        collection_id = uuid[:8].hex().encode()
+        collection_id = collection_ids.new_id(namespace.database, uuid)
         prefixes = bucket_prefixes(collection_id, is_sharded=is_sharded)
         new = Collection(
             namespace,

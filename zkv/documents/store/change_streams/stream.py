@@ -39,7 +39,15 @@ from zkv.documents.store.changes.transaction_steps import Step, step_in
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, encode_result
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.keys import CATALOGUE_UUIDS, COLLECTION_ID_BYTES, RENAMED, ROOT, SLASH, key_group_of
+from zkv.documents.store.layout.keys import (
+    CATALOGUE_UUIDS,
+    COLLECTION_ID_BYTES,
+    RENAMED,
+    ROOT,
+    SLASH,
+    is_in_bucket,
+    key_group_of,
+)
 from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.foreign_collections import Foreign
@@ -74,7 +82,7 @@ class ChangeStream:
         self._behind = ""  # the cursor after the changes in `_main`
         self._detours: list[Detour | CommitDetour] = []  # the last one is read first
         self._detours += [CommitDetour(self._commits, *commit, NO_LIMIT) for commit in start.commits]
-        if start.part and start.key.startswith(start.prefix) and start.key.find(SLASH) >= COLLECTION_ID_BYTES:
+        if start.part and start.key.startswith(start.prefix) and is_in_bucket(start.key):
             self._detours.append(
                 Detour(
                     self._main, [key_group_of(start.key) + SLASH], self._progress.begin_detour(), NO_LIMIT, start.key

@@ -22,6 +22,7 @@ from zkv.core.client.changefeeds.changefeed import (
 )
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
 from zkv.core.client.steps import TimeLimited
+from zkv.core.formats.apps import app_of
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix
@@ -46,6 +47,8 @@ RESTORED: Final = b"restored"  # the value of HAS_ROOT after a restore: the buck
 
 class RowFeed:
     """Reads the changes of all keys with `prefix`, from `cursor` on. Its methods raise HistoryGone.
+
+    It leaves out the jobs and results of apps, so each key group of at least an id's length is that of a collection.
 
     Invariant: no change in a bucket root is returned before all changes that the bucket had before it got the root.
     """
@@ -88,6 +91,7 @@ class RowFeed:
         In the second case, the batch is dropped, and the feed reads it again later.
         """
         if batch is not None:
+            batch = batch._replace(changes=[one for one in batch.changes if not app_of(one.key)])
             try:
                 buckets = yield from self._buckets_with_roots(batch.changes, self._feed.ranges)
             except ZkvError:

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from zkv.core.formats import collection_ids
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Put, PutIf
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES
@@ -18,6 +19,7 @@ from zkv.documents.store.catalogue.garbage import delete_some
 from zkv.documents.store.catalogue.leases import Lease
 from zkv.documents.store.catalogue.name_rules import TEMPORARY
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.catalogue.unused_ids import unused_id_checks
 from zkv.documents.store.catalogue.view import VIEW_ON
 from zkv.documents.store.layout import keys as k
 from zkv.documents.store.layout import limits
@@ -68,7 +70,7 @@ class SavedCatalogue:
                 self._names[key] = value
             elif key.startswith((k.CATALOGUE_GARBAGE, k.CATALOGUE_PIECES)):
                 self._garbage.append(key[len(k.CATALOGUE_GARBAGE) :])
-            elif key.find(k.SLASH) >= k.COLLECTION_ID_BYTES:
+            elif k.is_in_bucket(key):
                 self._add_row_of_collection(key, value)
 
     def _add_row_of_collection(self, key: bytes, value: bytes) -> None:
@@ -116,10 +118,8 @@ class CollectionRestore:
         self._target = target
         self._ready = tuple([index for index in saved.collection.indexes if index.is_ready])
         self._entries = tuple([index.prefix for index in self._ready])
-        uuid = random_bytes(state.environment(), 16)
         name = Namespace(target.database, TEMPORARY + random_bytes(state.environment(), 12).hex())
-        row = encode_name_row(saved.collection._replace(id=uuid[:8].hex().encode(), uuid=uuid, name_versions=()))
-        self._new = decode_name_row(name, row, 0)._replace(name_versions=())
+        self._new = self._with_new_id(name)
         self.lease = Lease(state, name.collection.encode())
 
     def replaces_one(self) -> Steps[bool]:
@@ -128,11 +128,23 @@ class CollectionRestore:
 
     def begin(self) -> Steps[None]:
         """Create the empty temporary collection, without indexes, together with its lease."""
+        while not (yield from self._create()):
+            self._new = self._with_new_id(self._new.namespace)
+
+    def _with_new_id(self, name: Namespace) -> Collection:
+        uuid = random_bytes(self._state.environment(), 16)
+        new = self._saved.collection._replace(
+            id=collection_ids.new_id(name.database, uuid), uuid=uuid, name_versions=()
+        )
+        return decode_name_row(name, encode_name_row(new), 0)._replace(name_versions=())
+
+    def _create(self) -> Steps[bool]:
         new = self._new._replace(versions=(0,) * len(self._new.roots))
         marks = [Put(prefix + k.HAS_ROOT, b"") for prefix in new.prefixes if new.has_roots]
         name = PutIf(k.name_key(*new.namespace), encode_name_row(new), 0)
         lease = PutWithTtl(k.CATALOGUE_LEASES + new.namespace.collection.encode(), b"", limits.LEASE_MS)
-        yield from self._state.catalogue.write([name, lease, *marks, *index_rows(new)])  # can create the table
+        operations = [name, lease, *unused_id_checks(new.id), *marks, *index_rows(new)]
+        return (yield from self._state.catalogue.write(operations))  # can create the table
 
     def new_key(self, key: bytes) -> bytes | None:
         """The key under which to write a row of the backup, or None if the row is not to be restored."""

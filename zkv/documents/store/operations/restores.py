@@ -20,14 +20,15 @@ from zkv.documents.store.layout.keys import (
     CATALOGUE_NAMES,
     CATALOGUE_NOTES,
     CATALOGUE_SUCCESSION,
-    COLLECTION_ID_BYTES,
     COPIES,
     DOCUMENT,
     HAS_ROOT,
     NOTES,
     SLASH,
     TABLE,
+    is_in_bucket,
     key_group_of,
+    kind_of,
 )
 from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
@@ -83,5 +84,4 @@ def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Enviro
 
 def _kind(key: bytes) -> bytes:
     """The kind of a row of a collection; b"" for all other rows."""
-    key_group, _, rest = key.partition(SLASH)
-    return rest[:1] if len(key_group) >= COLLECTION_ID_BYTES else b""
+    return kind_of(key) if is_in_bucket(key) else b""

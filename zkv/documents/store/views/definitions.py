@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from zkv.core.access.rules import Right
+from zkv.core.formats import collection_ids
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.documents.aggregation.pipeline import compile_pipeline
@@ -117,7 +118,7 @@ def _store(state: StoreState, view: View) -> Steps[bool]:
     """
     state.catalogue.authority.require(Right.WRITE, view.namespace)
     uuid = random_bytes(state.environment(), 16)
-    unused_id = uuid[:8].hex().encode()
+    unused_id = collection_ids.new_id(view.namespace.database, uuid)
     row = Collection(view.namespace, unused_id, uuid, view.options, bucket_prefixes(unused_id, is_sharded=False))
     state.catalogue.forget(view.namespace)
     created = collection_event_notes.described(collection_event_notes.CREATE, view.options, nsType="view")

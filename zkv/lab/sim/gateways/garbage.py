@@ -45,6 +45,5 @@ async def remaining_rows(client: AsyncClient) -> list[bytes]:
 
 def _is_data(table: str, key: bytes) -> bool:
     if table == keys.TABLE:
-        is_of_collection = len(keys.key_group_of(key)) >= keys.COLLECTION_ID_BYTES
-        return is_of_collection and keys.kind_of(key) in _DOCUMENT_KINDS
+        return keys.is_in_bucket(key) and keys.kind_of(key) in _DOCUMENT_KINDS
     return table in map(table_name, range(SYSTEM_DATABASE)) and generation_of_page(key) is not None

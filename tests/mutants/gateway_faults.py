@@ -9,6 +9,30 @@ _SHORTCUT = _REDIS + "engine/shortcut/"
 
 FAULTS = (
     Mutant(
+        "moved outcome leaves its old row",
+        "42",
+        "a transaction commits after another gateway has reported its abort",
+        (
+            Edit(
+                _STORE + "transactions/commit_outcomes.py",
+                "operations.append(Delete(old, self.nearby.version))",
+                "pass",
+            ),
+        ),
+        seeds=0,
+        why="the loads rarely move an outcome, and never run for days",
+        tests=("tests/documents/store/test_nearby_outcomes.py",),
+    ),
+    Mutant(
+        "pointer to an outcome is never renewed",
+        "42",
+        "a repeated commit reports an abort after the pointer has expired",
+        (Edit(_STORE + "transactions/commit_outcomes.py", " and self.is_marked and ", " and "),),
+        seeds=0,
+        why="the loads rarely move an outcome, and never run for days",
+        tests=("tests/documents/store/test_nearby_outcomes.py",),
+    ),
+    Mutant(
         "repeated transaction checks no reads without a snapshot",
         "74",
         "a transaction whose reservation is lost sees a part of another one",

@@ -52,6 +52,28 @@ def test_a_vanished_gateway_stays_listed_as_down_for_a_while_and_a_stopped_one_l
         assert simulation.run(states_after(100)) == [1]
 
 
+@pytest.mark.slow
+def test_outcomes_of_transactions_lie_beside_their_collections_unless_an_older_gateway_runs():
+    async def nearby_rows(simulation: Any) -> int:
+        await asyncio.sleep(3)
+        session = await simulation.driver.mongo(1, is_hasty=False)
+        await session.command({"insert": "orders", "documents": [{}]})
+        await session.begin()
+        await session.command({"insert": "orders", "documents": [{}]})
+        await session.commit()
+        return len([key async for key, _ in simulation.driver.client.scan(table="documents") if b"outcomes" in key])
+
+    async def check(simulation: Any) -> None:
+        older = b"gateways/mongos/5-0123456789abcdef"
+        await simulation.driver.client.put(older, "older:1", table="documents")
+        assert not await nearby_rows(simulation)
+        await simulation.driver.client.delete(older, table="documents")
+        assert await nearby_rows(simulation)
+
+    with two_gateways() as simulation:
+        simulation.run(check(simulation))
+
+
 def test_a_later_primary_has_a_greater_election_id():
     elections = [Topology((), "a:1", version).election_id for version in (1, 255, 256, 2**40)]
     assert elections == sorted(elections)

@@ -24,6 +24,7 @@ from zkv.client.aio import AsyncClient
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.scan import VersionedRow
 from zkv.documents.store.layout.keys import (
+    GATEWAY_FOLLOWS_POINTERS,
     GATEWAY_LIST,
     GATEWAY_MARK,
     GATEWAY_MEMBERS,
@@ -82,6 +83,11 @@ def topology_of(rows: Iterable[VersionedRow], own: Iterable[str], list_prefix: b
     return Topology(tuple(sorted(hosts | listed)), primary, election, tuple(sorted(set(routers))), down)
 
 
+def _is_of_older_gateway(key: bytes) -> bool:
+    name = key.rpartition(b"/")[2]
+    return key.startswith((GATEWAY_MEMBERS, GATEWAY_ROUTERS)) and not name.startswith(GATEWAY_FOLLOWS_POINTERS)
+
+
 class ReplicaSet:
     """This gateway's membership in the replica set, and the topology that it reports to drivers.
 
@@ -102,11 +108,12 @@ class ReplicaSet:
         self.process = ObjectId(machine.token_bytes(12))
         self.changes = 0  # of the topology
         self.has_others = True  # whether another gateway runs, or the rows have not been read yet
+        self.may_have_older = True  # whether a gateway of protocol 6 can be running
         self._client = client
         self._addresses = addresses
         self.number = int.from_bytes(machine.token_bytes(8), "big")
         self.on_join: Callable[[set[int]], None] | None = None
-        name = GATEWAY_MARK + b"%016x" % self.number
+        name = GATEWAY_FOLLOWS_POINTERS + GATEWAY_MARK + b"%016x" % self.number
         rows = {GATEWAY_MEMBERS + name: addresses, GATEWAY_ROUTERS + name: routers}
         values = {key: " ".join(some).encode() for key, some in rows.items() if some}
         self._own_keys = {_PRIMARY, *rows}
@@ -184,6 +191,7 @@ class ReplicaSet:
             self.on_join(numbers - {self.number})
             self.on_join = None
         topology = topology_of(rows, self._addresses, self._list_prefix)
+        self.may_have_older = bool(topology.down) or any(_is_of_older_gateway(row.key) for row in rows)
         may_be_primary = bool(self._addresses) or topology.hosts == topology.down
         if not may_be_primary:
             await self._resign()

@@ -177,6 +177,7 @@ class Sessions:
     def __init__(self) -> None:
         self._rows: dict[bytes, SessionRow] = {}
         self._numbers: dict[bytes, int] = {}
+        self._digits: dict[bytes, bytes] = {}
         self.former_numbers: dict[bytes, int] = {}  # the highest in the former collections, by `_former_id`
         self.on_repetition: Callable[[RetryId], None] = lambda _: None
 
@@ -194,6 +195,14 @@ class Sessions:
         newest = self.newest(retry)
         if newest > retry.number:
             raise OutdatedNumber(retry.number, newest)
+
+    def outcome_digits(self, retry: RetryId) -> bytes:
+        """The digits at which the outcome of the session's transactions probably lies, or b""."""
+        return self._digits.get(retry.owned_session, b"")
+
+    def learn_outcome_digits(self, retry: RetryId, digits: bytes) -> None:
+        """Cache the result of `outcome_digits` for the next commit of the session."""
+        _keep(self._digits, retry.owned_session, digits)
 
     def known(self, key: bytes) -> SessionRow:
         """The cached row with this key, or an empty row with version 0."""

@@ -13,6 +13,22 @@ _LATE = "the simulator does not bound the time for which a row stays after its e
 
 FAULTS = (
     Mutant(
+        "the clock in a batch is not applied",
+        "34",
+        "a TTL counts from an old clock, so its row expires early",
+        (Edit("zkv/core/shard/state_machine.py", "if entry.payload[0] == records.CLOCKED:", "if False:"),),
+        tests=("tests/core/node/test_clock_in_batch.py",),
+    ),
+    Mutant(
+        "a batch has a clock beside a member of protocol 6",
+        "34",
+        "that member cannot apply its log",
+        (Edit(_CLOCKS, " and all_members_know(CLOCK_IN_BATCH, replica, self._protocol_of)", ""),),
+        seeds=0,
+        tests=("tests/core/node/test_clock_in_batch.py",),
+        why="all simulated nodes run this code",
+    ),
+    Mutant(
         "renewal leaves the expiry time of a lock",
         "34",
         "a client gets a lock that its holder has renewed",

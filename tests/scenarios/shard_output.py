@@ -27,6 +27,7 @@ from zkv.core.shard.commands import (
 from zkv.core.shard.expiry.records import (
     CLOCK_RECORD,
     HIGHEST_RECORD,
+    Expire,
     decode_advance,
     decode_expire,
     decode_ms,
@@ -49,7 +50,7 @@ from zkv.core.shard.merge.messages import (
     MergeRejected,
 )
 from zkv.core.shard.metadata import is_metadata
-from zkv.core.shard.records import decode_batch
+from zkv.core.shard.records import decode_batch, expire_of
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.split import decode_split
 from zkv.core.shard.transactions.records import (
@@ -186,11 +187,16 @@ def _item(item: LogItem) -> str:
     return " ".join(parts)
 
 
+def _expire(expire: Expire) -> str:
+    return " ".join([f"clock {expire.clock_ms}", *(f"expire {key.decode()}" for key in expire.keys)])
+
+
 def _entry(entry: Entry) -> str:
     match entry.kind:
         case EntryKind.BATCH:
             groups = decode_batch(entry.payload)
             text = ", ".join(f"{chr(group.client[-1])}{group.first}" for group in groups)
+            text = text if (clock := expire_of(entry)) is None else f"{_expire(clock)}; {text}"
         case EntryKind.MEMBERSHIP:
             text = f"members {members(decode_membership(entry.payload))}"
         case EntryKind.EVICT:
@@ -210,8 +216,7 @@ def _entry(entry: Entry) -> str:
         case EntryKind.ADVANCE_CLOCK:
             text = f"clock {decode_advance(entry.payload).clock_ms}"
         case EntryKind.EXPIRE:
-            expire = decode_expire(entry.payload)
-            text = " ".join([f"clock {expire.clock_ms}", *(f"expire {key.decode()}" for key in expire.keys)])
+            text = _expire(decode_expire(entry.payload))
         case EntryKind.RESOLVE:
             text = f"resolve {_resolve(decode_resolve(entry.payload))}"
         case EntryKind.SPLIT:

@@ -27,6 +27,7 @@ from zkv.core.shard.expiry.records import AdvanceClock, Expire
 from zkv.core.shard.key_layout import row_range
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.lost_rows import may_shift_versions
+from zkv.core.shard.records import ClockedBatch
 from zkv.core.shard.recovery import RECOVERY_STEP
 from zkv.core.shard.transactions.records import CommitShard, PreparedWrites, TransactionId, prepared_key
 from zkv.ids import ReplicaId
@@ -105,6 +106,8 @@ def test_only_lost_keys_can_shift_versions(key: bytes, is_lost: bool) -> None:
         return may_shift_versions(machine, [Entry(1, 1, kind, encode(payload))], LOST)
 
     assert may_shift(EntryKind.EXPIRE, Expire(9, 9, (key,))) == is_lost
+    assert may_shift(EntryKind.BATCH, ClockedBatch(Expire(9, 9, (key,)), ())) == is_lost
+    assert may_shift(EntryKind.BATCH, ClockedBatch(Expire(9, 9, ()), (atomic(ExtendTtl(key, 9)),))) == is_lost
     assert may_shift(EntryKind.EVICT_ROWS, EvictRows(1, False, ((key, 1),))) == is_lost
     assert may_shift(EntryKind.BATCH, [atomic(ExtendTtl(key, 9))]) == is_lost
     assert may_shift(EntryKind.BATCH, [atomic(Append(key, b""))]) == is_lost

@@ -3,7 +3,7 @@
 from zkv import limits
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.pending_requests import PendingWrite
-from zkv.core.node.write_admission import ProtocolOf
+from zkv.core.node.write_admission import ProtocolOf, all_members_know
 from zkv.core.protocol import features
 from zkv.core.raft.replica import Replica
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, DeleteOnward
@@ -20,13 +20,11 @@ def as_proposed(
     machine: ShardStateMachine,
     protocol_of: ProtocolOf,
 ) -> PendingWrite:
-    """Return the write for the next entry. A member that is added after that entry gets its effect by a snapshot."""
+    """Return the write for the next entry."""
     group = write.group
     if not isinstance(group, AtomicGroup) or OPTIONAL.isdisjoint(map(type, group.operations)):
         return write
-    members = (*replica.membership.voters, *replica.membership.learners)
-    protocols = [protocol_of(member.node) for member in members if member.replica != replica.id]
-    if replica.log.pending_memberships or any(one < features.OPTIONAL_OPERATIONS.since for one in protocols):
+    if not all_members_know(features.OPTIONAL_OPERATIONS, replica, protocol_of):
         return write._replace(group=in_plain_form(group))
     deletions = [batch for batch in group.batches if DeleteOnward in map(type, batch.operations)]
     if not deletions:

@@ -12,6 +12,8 @@ from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.expiry.expiry_search import ExpirySearch
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.refusals import reject_reason
+from zkv.core.node.write_admission import ProtocolOf, all_members_know
+from zkv.core.protocol.features import CLOCK_IN_BATCH
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
@@ -19,6 +21,7 @@ from zkv.core.shard.atomic_batch import AtomicGroup, sets_ttls
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.expiry.records import Expire, encode
 from zkv.core.shard.expiry.visibility import NEVER_MS
+from zkv.core.shard.records import ClockedBatch
 from zkv.core.shard.request_groups import GroupReply, ReadingGroup, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ShardId
@@ -66,12 +69,14 @@ class ShardClocks:
         host: MultiRaft[ShardStateMachine],
         reply: Callable[[ReplyRoute, GroupReply], None],
         paused: Container[ShardId],
+        protocol_of: ProtocolOf,
     ) -> None:
         """The clocks of `paused` shards do not move."""
         self.search = ExpirySearch(host)
         self._setting_ttls: set[ShardId] = set()  # shards with a write of this turn that gives a row a TTL
         self._host = host
         self._reply = reply
+        self._protocol_of = protocol_of
         self.paused = paused
         self._readings: dict[ShardId, ClockReading] = {}
         self._proposed: dict[ShardId, EntryId] = {}
@@ -121,25 +126,40 @@ class ShardClocks:
         if machine.expirations.is_running:
             self._advance(hosted, machine)
 
-    def before_writes(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
-        """Propose the present clock ahead of a batch of writes, if a row may still expire or the writes set a TTL.
+    def propose_writes(self, hosted: Hosted, machine: ShardStateMachine, groups: list[WritingGroup]) -> Entry | None:
+        """Propose a batch of writes, with the present clock if a row may still expire or the writes set a TTL.
 
-        Return False only if the writes set a TTL and the clock cannot advance now. They must not be proposed then.
+        If a member may not know such an entry, the clock gets an entry of its own first. Return None if the replica
+        refuses the writes, or if they set a TTL and the clock cannot advance now.
         """
+        replica = self._host.activate(hosted)
         if not machine.expirations.is_running and hosted.shard not in self._setting_ttls:
-            return True
-        if not self._advance(hosted, machine):
-            return hosted.shard not in self._setting_ttls
-        self._setting_ttls.discard(hosted.shard)
-        self._advance_at_ms = min(self._advance_at_ms, self._host.now_ms + _RETRY_MS)
-        clock = self._proposed[hosted.shard]
-        self._proposed[hosted.shard] = EntryId(clock.index + 1, clock.term)  # the writes are the next entry
-        return True
+            return replica.propose(EntryKind.BATCH, encode(groups))
+        if not self._can_advance(hosted, machine):
+            return None if hosted.shard in self._setting_ttls else replica.propose(EntryKind.BATCH, encode(groups))
+        clock_ms = self._next_clock_ms(hosted, machine)
+        if clock_ms is not None and all_members_know(CLOCK_IN_BATCH, replica, self._protocol_of):
+            entry = self._log_clock(hosted, machine, clock_ms, groups)
+        elif clock_ms is None or self._log_clock(hosted, machine, clock_ms) is not None:
+            entry = replica.propose(EntryKind.BATCH, encode(groups))
+        else:
+            return None
+        if entry is not None:
+            self._setting_ttls.discard(hosted.shard)
+            self._check_after(hosted, entry.index, entry.term)
+        return entry
 
     def before_ttls(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
         """Propose the present clock ahead of an entry that gives rows a TTL. False: that entry must wait."""
-        self._setting_ttls.add(hosted.shard)
-        return self.before_writes(hosted, machine)
+        if not self._advance(hosted, machine):
+            return False
+        self._check_after(hosted, hosted.replica.log.last_index + 1, hosted.replica.term)
+        return True
+
+    def _check_after(self, hosted: Hosted, index: int, term: int) -> None:
+        """Look for the shard's next expiry time soon after this entry is applied, because it may set TTLs."""
+        self._advance_at_ms = min(self._advance_at_ms, self._host.now_ms + _RETRY_MS)
+        self._proposed[hosted.shard] = EntryId(index, term)
 
     def before_merged_rows(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
         """Propose the present clock before the target of a merge absorbs expiry times. False: it cannot now."""
@@ -252,38 +272,60 @@ class ShardClocks:
         """Propose the present clock, unless it is in the log already. False: this node cannot propose it now.
 
         `must_log`: propose an entry anyway.
+        """
+        if not self._can_advance(hosted, machine):
+            return False
+        clock_ms = self._next_clock_ms(hosted, machine, must_log=must_log)
+        return clock_ms is None or self._log_clock(hosted, machine, clock_ms) is not None
+
+    def _can_advance(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
+        return hosted.replica.is_current and machine.merging.state.frozen is None and hosted.shard not in self.paused
+
+    def _next_clock_ms(self, hosted: Hosted, machine: ShardStateMachine, *, must_log: bool = False) -> int | None:
+        """Return the clock for the next entry. Without `must_log`, return None if it is in the log already.
+
         Each new leader moves the clock, so that the others notice a clock that continues from another time.
         """
-        if not hosted.replica.is_current or machine.merging.state.frozen is not None or hosted.shard in self.paused:
-            return False
         clock_ms, term = self.clock_ms(hosted, machine), hosted.replica.term
         reading = self._readings[hosted.shard]
         if reading.term != term:
             clock_ms = max(clock_ms, machine.expirations.clock_ms + 1)
         elif reading.clock_ms >= clock_ms and not must_log:
-            return True
+            return None
         # If too many old records have expired, the clock lags: rows stay longer, and the turn stays short.
         step_ms = machine.expirations.old.next_step(clock_ms)
         if step_ms < clock_ms:
             clock_ms = max(
                 step_ms, machine.expirations.clock_ms + 1, reading.clock_ms + 1 if reading.term == term else 0
             )
-        entry = self._propose(hosted, machine, clock_ms)
-        if entry is None:
-            return False
-        self._readings[hosted.shard] = ClockReading(clock_ms, self._host.now_ms, machine.descriptor.range_version, term)
-        self._proposed[hosted.shard] = EntryId(entry.index, entry.term)
-        return True
+        return clock_ms
 
-    def _propose(self, hosted: Hosted, machine: ShardStateMachine, clock_ms: int) -> Entry | None:
-        """Propose an entry that advances the clock.
+    def _log_clock(
+        self, hosted: Hosted, machine: ShardStateMachine, clock_ms: int, groups: list[WritingGroup] | None = None
+    ) -> Entry | None:
+        """Call `_propose`. If that succeeds, the estimate of the clock continues from `clock_ms`."""
+        entry = self._propose(hosted, machine, clock_ms, groups)
+        if entry is not None:
+            range_version = machine.descriptor.range_version
+            self._readings[hosted.shard] = ClockReading(clock_ms, self._host.now_ms, range_version, entry.term)
+            self._proposed[hosted.shard] = EntryId(entry.index, entry.term)
+        return entry
+
+    def _propose(
+        self, hosted: Hosted, machine: ShardStateMachine, clock_ms: int, groups: list[WritingGroup] | None
+    ) -> Entry | None:
+        """Propose an entry that advances the clock, and then applies the writes in `groups`, if any.
 
         It also names the rows that are due, so that constant writes do not delay their deletion.
         """
         replica = self._host.activate(hosted)
         due = self.search.of(hosted, machine)
         keys = due.take(clock_ms)
-        entry = replica.propose(EntryKind.EXPIRE, encode(Expire(clock_ms, clock_ms, keys)))
+        clock = Expire(clock_ms, clock_ms, keys)
+        if groups is None:
+            entry = replica.propose(EntryKind.EXPIRE, encode(clock))
+        else:
+            entry = replica.propose(EntryKind.BATCH, encode(ClockedBatch(clock, tuple(groups))))
         if entry is None:
             for key in keys:
                 due.awaited(key, clock_ms)  # not `add`: the index has no entry with this time

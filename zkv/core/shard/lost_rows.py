@@ -6,8 +6,7 @@ from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard.atomic_batch import Append, AtomicBatch, AtomicGroup, CheckRange, PutLarge, appended_range
 from zkv.core.shard.commands import Put
 from zkv.core.shard.eviction import named_keys
-from zkv.core.shard.expiry.records import decode_expire
-from zkv.core.shard.records import decode_batch
+from zkv.core.shard.records import decode_batch, expire_of
 from zkv.core.shard.state_machine import Partition, ShardStateMachine
 
 KeyRange = tuple[bytes, bytes]  # [start, end) of partition keys; an `end` of b"" means no end
@@ -16,7 +15,7 @@ KeyRange = tuple[bytes, bytes]  # [start, end) of partition keys; an `end` of b"
 def may_shift_versions(machine: ShardStateMachine, entries: Sequence[Entry], lost: KeyRange) -> bool:
     """Whether the machine's next `entries` could take another number of versions without the rows in `lost`."""
     ranges = [one for entry in entries for one in _deciding_ranges(entry, machine.partition)]
-    if any(entry.kind in (EntryKind.ADVANCE_CLOCK, EntryKind.EXPIRE) for entry in entries):
+    if any(entry.kind == EntryKind.ADVANCE_CLOCK or expire_of(entry) is not None for entry in entries):
         ranges += _single_keys(_keys_of_old_records(machine))
     first, after = lost
     return any((not after or start < after) and (not end or first < end) for start, end in ranges)
@@ -28,9 +27,9 @@ def _deciding_ranges(entry: Entry, partition: Partition) -> Iterator[KeyRange]:
     Each operation of a WriteGroup takes one version, also if it fails. The other kinds of entries count by their
     payload and the shard's metadata.
     """
-    if entry.kind == EntryKind.EXPIRE:
-        yield from _single_keys(decode_expire(entry.payload).keys)
-    elif entry.kind == EntryKind.EVICT_ROWS:
+    if (expire := expire_of(entry)) is not None:
+        yield from _single_keys(expire.keys)
+    if entry.kind == EntryKind.EVICT_ROWS:
         yield from _single_keys(named_keys(entry.payload))
     elif entry.kind == EntryKind.BATCH:
         groups = [group for group in decode_batch(entry.payload) if isinstance(group, AtomicGroup)]

@@ -1,15 +1,36 @@
 """The records of a replica in the state engine, beside its users' rows."""
 
+from typing import Final
+
 import msgspec
 
 from zkv.core.message import Message
+from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard.commands import Result
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.expiry.records import Expire, decode_expire
 from zkv.core.shard.key_layout import KvReader, numbered_range, prefixed_key
 from zkv.core.shard.merge.entries import MergeState
 from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.space_map import SpaceMap
 from zkv.ids import ReplicaId, ShardId
+
+CLOCKED: Final = 0x82  # the first byte of a ClockedBatch: in msgpack, a map with two keys
+
+
+class _BatchClock(msgspec.Struct, frozen=True, gc=False):
+    """Decodes a ClockedBatch without its request groups."""
+
+    clock: Expire = msgspec.field(name="c")
+
+
+class ClockedBatch(_BatchClock, frozen=True, gc=False):
+    """The payload of a BATCH entry that first applies `clock`, just as an EXPIRE entry before it would (rule 34).
+
+    It is encoded as a map, whereas a batch without a clock is an array of its request groups.
+    """
+
+    groups: tuple[WritingGroup, ...] = msgspec.field(name="g")
 
 
 class Applied(Message, frozen=True, gc=False):
@@ -65,6 +86,8 @@ _replica_record = msgspec.msgpack.Decoder(ReplicaRecord)
 _partial_snapshot = msgspec.msgpack.Decoder(PartialSnapshotRecord)
 _session = msgspec.msgpack.Decoder(SessionRecord)
 _batch = msgspec.msgpack.Decoder(tuple[WritingGroup, ...])
+_clocked_batch = msgspec.msgpack.Decoder(ClockedBatch)
+_batch_clock = msgspec.msgpack.Decoder(_BatchClock)
 
 
 def decode_applied(data: bytes) -> Applied:
@@ -93,8 +116,15 @@ def decode_session(data: bytes) -> SessionRecord:
 
 
 def decode_batch(payload: bytes) -> tuple[WritingGroup, ...]:
-    """Decode the payload of a BATCH entry, which was validated before it entered the log (rule 16)."""
-    return _batch.decode(payload)
+    """Decode the request groups of a BATCH entry, which were validated before they entered the log (rule 16)."""
+    return _clocked_batch.decode(payload).groups if payload[0] == CLOCKED else _batch.decode(payload)
+
+
+def expire_of(entry: Entry) -> Expire | None:
+    """Return the Expire that an entry applies, alone or ahead of its writes; None if it has none."""
+    if entry.kind == EntryKind.BATCH:
+        return _batch_clock.decode(entry.payload).clock if entry.payload[0] == CLOCKED else None
+    return decode_expire(entry.payload) if entry.kind == EntryKind.EXPIRE else None
 
 
 def owned_ranges(descriptor: ReplicaRecord) -> list[tuple[bytes, bytes]]:

@@ -11,6 +11,20 @@ _SCENARIOS = ("tests/scenarios/test_scenarios.py",)
 
 FAULTS = (
     Mutant(
+        "the last page ignores locks after its rows",
+        "32",
+        "a scan misses a row of a committed transaction",
+        (Edit("zkv/core/node/transactions/page_locks.py", "if not page.more or type(group)", "if type(group)"),),
+        tests=("tests/core/node/test_page_locks.py",),
+    ),
+    Mutant(
+        "a page of a queue continues beyond its locked key",
+        "32",
+        "a scan misses a job of a committed transaction",
+        (Edit("zkv/core/node/transactions/page_locks.py", "more=True, resume=locked", "more=True"),),
+        tests=("tests/core/node/test_page_locks.py",),
+    ),
+    Mutant(
         "transactions ignore locks",
         "26",
         "two transactions change what the other one relies on",

@@ -61,6 +61,11 @@ class PreparedPart:
         """Whether this part writes one of the partition keys [start, end). An `end` of b"" means no end."""
         return _has_key_in(self._written, start, end)
 
+    def first_written(self, start: bytes) -> bytes | None:
+        """Return the lowest partition key from `start` on that this part writes, if any."""
+        place = bisect_left(self._written, start)
+        return self._written[place] if place < len(self._written) else None
+
     def reads_in(self, start: bytes, end: bytes) -> bool:
         """Whether one of `read_keys` is among the partition keys [start, end)."""
         return _has_key_in(self.read_keys, start, end)

@@ -39,11 +39,12 @@ class StoreProcesses:
         self.ports = list(self._claimed.ports)
         self._started: list[subprocess.Popen[bytes]] = []
 
-    def start(self, command: list[str]) -> None:
+    def start(self, command: list[str], *, user: str | None = None) -> subprocess.Popen[bytes]:
         """Start a process with its output in a log file in `folder`. Does not wait until it is ready."""
         log = (self.folder / f"{len(self._started)}.log").open("wb")
         with log:
-            self._started.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
+            self._started.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, user=user))
+        return self._started[-1]
 
     def wait(self, condition: Callable[[], bool]) -> None:
         """Return when the condition holds. Raises Unavailable if a process exits, or after a timeout."""

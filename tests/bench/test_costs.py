@@ -11,7 +11,7 @@ measurable = pytest.mark.skipif(bool(table.obstacle()), reason=table.obstacle())
 
 
 def costs_of_put(**counts: int) -> table.Table:
-    return {"put": dict.fromkeys(table.ROLES, 0) | counts}
+    return {"put": dict.fromkeys(table.COLUMNS, 0) | counts}
 
 
 @measurable
@@ -43,6 +43,11 @@ def test_a_smaller_rise_or_a_fall_passes(count: int) -> None:
 
 def test_work_of_a_role_that_had_none_is_a_rise() -> None:
     assert "put: the gateway runs 1 bytecodes" in table.objections(costs_of_put(), costs_of_put(gateway=1))
+
+
+def test_a_further_log_entry_is_a_rise() -> None:
+    before, after = (costs_of_put(**{"log entries": count}) for count in (1, 2))
+    assert table.objections(before, after).startswith("put: it takes 2 log entries, and the table has 1")
 
 
 def test_the_table_has_exactly_the_measured_loads() -> None:

@@ -5,7 +5,8 @@
     python -m tools.costs --functions LPUSH  # list the functions that cost most in this load
 
 The roles are an asyncio client, a gateway, three nodes and a coordinator. The node `leader` leads all shards, and
-`follower` and `third` follow it. The counts do not depend on the speed or the load of the machine.
+`follower` and `third` follow it. The table also has the nodes' replies to clients and gateways as round trips, and the
+log entries of all shards. The counts do not depend on the speed or the load of the machine.
 """
 
 import argparse

@@ -10,6 +10,7 @@ import logging
 import os
 import socket
 import threading
+from collections import Counter
 from collections.abc import Callable
 from functools import partial, partialmethod
 from pathlib import Path
@@ -19,6 +20,7 @@ from typing import Any, Final
 
 import zmq
 
+from tools.costs.counter import uncounted
 from tools.costs.machine import Machine, replace
 from zkv.client.socket_loop import SocketLoop
 from zkv.gateway.access.access import AccessOptions
@@ -64,8 +66,10 @@ class Cluster:
         settings = CoordinatorSettings("c", Path("c"), ADDRESS, "127.0.0.1:2", expect_nodes=len(NODES))
         coordinator = CoordinatorProcess(settings)
         machine.start("coordinator", partial(coordinator.run, Probes()))
+        self._nodes: list[node.NodeProcess] = []
         for port, (role, name) in enumerate(NODES.items(), 3):
             process = node.NodeProcess(NodeSettings(name, Path(name), f"127.0.0.1:{port}", (ADDRESS,)))
+            self._nodes.append(process)
             machine.start(role, partial(process.run, Probes()))
         listeners = {protocol: [Listener("127.0.0.1", port)] for protocol, port in _PORTS.items()}
         listeners["redis"].append(Listener("127.0.0.1", _BY_SHARD_PORT))
@@ -75,6 +79,13 @@ class Cluster:
             ADDRESS, listeners, timeout_s=5, access_options=AccessOptions(), supervision=supervision, options=options
         )
         machine.start("gateway", partial(self._gateway.run_until_complete, serving))
+
+    def traffic(self) -> Counter[str]:
+        """The frames that the nodes have sent to clients so far, and the entries in the logs of all shards."""
+        with uncounted():
+            replicas = [hosted.replica for hosted in self._nodes[0].node.host.hosted.values()]
+            entries = sum(replica.log.last_index for replica in replicas)
+            return Counter({"round trips": sum(one.gauges.answered for one in self._nodes), "log entries": entries})
 
     async def connect(self, protocol: str, *, by_shard: bool = False) -> Connection:
         """Open a connection to the gateway, as soon as that listens. `by_shard`: it writes Redis pipelines by shard."""

@@ -11,8 +11,7 @@ from typing import Any, Final
 
 import bson
 
-import zkv
-from tools.costs.cluster import ADDRESS, NODES, Cluster, Connection
+from tools.costs.cluster import NODES, Cluster, Connection
 from tools.costs.counter import uncounted
 from zkv.client.aio import AsyncClient
 from zkv.core.client import admin
@@ -33,9 +32,14 @@ return 1
 Load = Callable[[int], Awaitable[object]]  # gets the number of the round
 
 
-async def prepare(cluster: Cluster) -> dict[str, Load]:
-    """Create the tables, and let one node lead all shards, as the coordinator does under load on one machine."""
-    client = await zkv.connect_async(ADDRESS, timeout_s=60)
+async def gather_leaders(client: AsyncClient) -> None:
+    """Let one node lead all shards, as the coordinator does under load on one machine."""
+    for info in (await client.shard_map()).shards:
+        await client.ask(admin.transfer_leadership(info.shard, NODES["leader"]))
+
+
+async def prepare(cluster: Cluster, client: AsyncClient) -> dict[str, Load]:
+    """Create the tables, and return the loads."""
     await client.ask(admin.change_settings(balance=False))
     await client.create_table("plain", shards=1)
     await client.create_table("four", "range", splits=_PREFIXES[1:])
@@ -46,8 +50,7 @@ async def prepare(cluster: Cluster) -> dict[str, Load]:
     mongo = await cluster.connect("mongo")
     await _insert(mongo, -1)
     await client.mput({_key(number): _VALUE for number in range(64)}, table="plain")
-    for info in (await client.shard_map()).shards:
-        await client.ask(admin.transfer_leadership(info.shard, NODES["leader"]))
+    await gather_leaders(client)
 
     def put(number: int) -> Awaitable[object]:
         return client.put(_key(number), _VALUE, table="plain")

@@ -11,8 +11,10 @@ import time
 from collections import Counter
 from typing import Final
 
-from tools.costs.cluster import Cluster
-from tools.costs.counter import BytecodeCounter
+import zkv
+from tools.costs.application import application_loads
+from tools.costs.cluster import ADDRESS, Cluster
+from tools.costs.counter import BytecodeCounter, uncounted
 from tools.costs.loads import Load, prepare
 from tools.costs.table import Profiles
 
@@ -26,23 +28,34 @@ _REST_S: Final = 10  # a multiple of the intervals of periodic work
 
 
 async def run_loads(cluster: Cluster, counter: BytecodeCounter) -> Profiles:
-    """Return the bytecodes of one round of each load, and of one second of rest."""
-    loads = await prepare(cluster)
+    """Return the counts of one round of each load, and of one second of rest."""
+    client = await zkv.connect_async(ADDRESS, timeout_s=60)
+    loads = await prepare(cluster, client)
     gc.disable()  # a collection would run finalizers in any role
-    profiles = {name: await _usual_round(load, counter) for name, load in loads.items()}
-    return {**profiles, "a second of rest": await _rest(counter)}
+    profiles = {name: await _usual_round(load, cluster, counter) for name, load in loads.items()}
+    rest = await _rest(cluster, counter)
+    for name, load in (await application_loads(client)).items():  # their tables would add to the other counts
+        profiles[name] = await _usual_round(load, cluster, counter)
+    return {**profiles, "a second of rest": rest}
 
 
-async def _usual_round(load: Load, counter: BytecodeCounter) -> dict[str, dict[str, float]]:
+def _counts_since(traffic: Counter[str], cluster: Cluster, counter: BytecodeCounter) -> dict[str, Counter[str]]:
+    counts, totals = counter.take(), cluster.traffic()
+    with uncounted():
+        return counts | {name: Counter(all=total - traffic[name]) for name, total in totals.items()}
+
+
+async def _usual_round(load: Load, cluster: Cluster, counter: BytecodeCounter) -> dict[str, dict[str, float]]:
     await asyncio.sleep(1 - time.monotonic() % 1)  # the duration of one load does not shift the next
     rounds, burst_size = [], _WARM_ROUNDS + _COUNTED_ROUNDS
     for burst in range(_BURSTS):
         await asyncio.sleep(_BURST_PAUSE_S)
         for place in range(burst_size):
             counter.is_on = place >= _WARM_ROUNDS - 1  # each process begins a call that is counted
+            traffic = cluster.traffic()
             await load(burst * burst_size + place)
             await asyncio.sleep(_PAUSE_S)
-            counts = counter.take()
+            counts = _counts_since(traffic, cluster, counter)
             if place >= _WARM_ROUNDS:
                 rounds.append(counts)
         counter.is_on = False
@@ -50,10 +63,13 @@ async def _usual_round(load: Load, counter: BytecodeCounter) -> dict[str, dict[s
     return {role: dict(ordered[len(ordered) // 4]) for role, ordered in by_cost.items()}
 
 
-async def _rest(counter: BytecodeCounter) -> dict[str, dict[str, float]]:
+async def _rest(cluster: Cluster, counter: BytecodeCounter) -> dict[str, dict[str, float]]:
     await asyncio.sleep(_BEFORE_REST_S - 1)
     counter.is_on = True
     await asyncio.sleep(1)
     counter.take()
+    traffic = cluster.traffic()
     await asyncio.sleep(_REST_S)
-    return {role: {name: count / _REST_S for name, count in one.items()} for role, one in counter.take().items()}
+    counts = _counts_since(traffic, cluster, counter)
+    counter.is_on = False
+    return {role: {name: count / _REST_S for name, count in one.items()} for role, one in counts.items()}

@@ -12,13 +12,14 @@ from zkv.lab.bench.peers.zkv_builds import is_compiled
 
 PATH: Final = Path(__file__).with_name("bytecodes.txt")
 ROLES: Final = ("client", "gateway", "leader", "follower", "third", "coordinator")
+COLUMNS: Final = (*ROLES, "round trips", "log entries")
 RISE_PERCENT: Final = 3
 _PYTHON: Final = (3, 11)
 _TITLE: Final = "bytecodes in Python {}.{}".format(*_PYTHON)
 _ROOT: Final = Path(__file__).parents[2]
 
-Profiles = dict[str, dict[str, dict[str, float]]]  # bytecodes by load, role and function
-Table = dict[str, dict[str, int]]  # bytecodes by load and role
+Profiles = dict[str, dict[str, dict[str, float]]]  # counts by load, column and function; without a role, that is "all"
+Table = dict[str, dict[str, int]]  # counts by load and column
 
 
 def obstacle() -> str:
@@ -42,21 +43,26 @@ def measure(seed: int = 1) -> Profiles:
 
 
 def totals(profiles: Profiles) -> Table:
-    """Add up the functions of each load and role."""
-    return {load: {role: round(sum(roles[role].values())) for role in ROLES} for load, roles in profiles.items()}
+    """Add up the functions of each load and column."""
+    return {
+        load: {column: round(sum(columns[column].values())) for column in COLUMNS} for load, columns in profiles.items()
+    }
 
 
 def formatted(table: Table) -> str:
     """The text of the table, with a line for each load."""
-    rows = {_TITLE: ROLES} | {load: tuple(f"{roles[role]:,}" for role in ROLES) for load, roles in table.items()}
-    return "".join(f"{name:32}{''.join(f'{cell:>12}' for cell in cells)}\n" for name, cells in rows.items())
+    rows = {_TITLE: COLUMNS} | {
+        load: tuple(f"{columns[column]:,}" for column in COLUMNS) for load, columns in table.items()
+    }
+    return "".join(f"{name:32}{''.join(f'{cell:>13}' for cell in cells)}\n" for name, cells in rows.items())
 
 
 def parsed(text: str) -> Table:
     """The inverse of `formatted`."""
-    rows = [line.rsplit(maxsplit=len(ROLES)) for line in text.splitlines()[1:]]
+    rows = [line.rsplit(maxsplit=len(COLUMNS)) for line in text.splitlines()[1:]]
     return {
-        load: {role: int(cells[place].replace(",", "")) for place, role in enumerate(ROLES)} for load, *cells in rows
+        load: {column: int(cells[place].replace(",", "")) for place, column in enumerate(COLUMNS)}
+        for load, *cells in rows
     }
 
 
@@ -64,11 +70,12 @@ def objections(stored: Table, measured: Table) -> str:
     """A message about the costs that have risen by RISE_PERCENT or more, or "" if there are none."""
     lines = [f"{load}: this load is only in the table, or only measured" for load in sorted({*stored} ^ {*measured})]
     for load in filter(stored.__contains__, measured):
-        for role, count in measured[load].items():
-            before = stored[load][role]
+        for column, count in measured[load].items():
+            before = stored[load][column]
             if count > before and count * 100 >= before * (100 + RISE_PERCENT):
                 rise = f" (+{count / before - 1:.1%})" if before else ""
-                lines.append(f"{load}: the {role} runs {count:,} bytecodes, and the table has {before:,}{rise}")
+                cost = f"the {column} runs {count:,} bytecodes" if column in ROLES else f"it takes {count:,} {column}"
+                lines.append(f"{load}: {cost}, and the table has {before:,}{rise}")
     advice = [
         "`python -m tools.costs --functions LOAD` lists the functions that cost most.",
         f"If the change is worth its cost, run `python -m tools.costs --rewrite` and commit {PATH.relative_to(_ROOT)}.",

@@ -1,0 +1,42 @@
+"""The loads of an application: an order in an app, the same order over three tables, and a miss of a cached result."""
+
+from functools import partial
+from typing import Any
+
+import zkv
+from tools.costs.loads import Load, gather_leaders
+from zkv.client.async_documents import AsyncCollection
+from zkv.client.memoized import AsyncMemoized
+
+
+async def application_loads(client: zkv.AsyncClient) -> dict[str, Load]:
+    """Create the tables, collections and queues, and return the loads. Each order invalidates a result."""
+    await client.create_table("cache", shards=1)
+    app = client.app("shop")
+    page = app.memoize(ttl_s=3600)(_page)
+    page_in_table = client.table("cache", codec="text").memoize(ttl_s=3600)(_page)
+    in_app = partial(_order, app, app.collection("orders"), app.queue("mail"), page)
+    in_tables = partial(_order, client, client.documents("tables").orders, client.queue("mail"), page_in_table)
+    for first in (in_app, in_tables, page, page_in_table):
+        await first(-1)  # a cached result stays, so its shard needs a clock
+    await gather_leaders(client)
+    return {"an app's order": in_app, "an order over three tables": in_tables, "a miss": page}
+
+
+async def _page(number: int) -> str:
+    return f"page {number}"
+
+
+async def _order(
+    owner: zkv.AsyncApp | zkv.AsyncClient,
+    orders: AsyncCollection,
+    mail: zkv.AsyncQueue[Any],
+    page: AsyncMemoized[[int], str],
+    number: int,
+) -> None:
+    async def place(txn: zkv.AsyncTransaction) -> None:
+        await orders.within(txn).insert_one({"_id": number, "item": "tea", "cents": 450})
+        await mail.put({"order": number}, txn=txn)
+        page.within(txn).invalidate(number)
+
+    await owner.transact(place)

@@ -29,4 +29,37 @@ FAULTS = (
         seeds=2,
         include=("queue", "quiet"),
     ),
+    Mutant(
+        "declined append holds",
+        "52",
+        "a transaction commits without its job",
+        (
+            Edit(
+                "zkv/core/shard/unique_appends.py",
+                "CheckVersion(append.key, _NO_VERSION)",
+                "CheckVersion(append.key, 0)",
+            ),
+        ),
+        seeds=0,
+        tests=("tests/core/client/test_unique_appends.py",),
+        why="only a leader that has just been elected declines",
+    ),
+    Mutant(
+        "parts get the keys of their jobs from the leader",
+        "52",
+        "the first jobs of a large transaction come last",
+        (Edit("zkv/core/client/transactions/commits.py", "parts is None or self._knows", "self._knows"),),
+        seeds=0,
+        tests=("tests/core/client/test_unique_appends.py",),
+        why="the simulator does not check the order of jobs",
+    ),
+    Mutant(
+        "new leader gives keys to jobs",
+        "52",
+        "a job overtakes an acknowledged one",
+        (Edit("zkv/core/node/request_service.py", "is_current = hosted.replica.is_current", "is_current = True"),),
+        seeds=0,
+        tests=("tests/core/client/test_unique_appends.py",),
+        why="the simulator does not check the order of jobs",
+    ),
 )

@@ -200,4 +200,43 @@ FAULTS = (
         tests=_PART_TESTS,
         why=_RARE,
     ),
+    Mutant(
+        "half an operation is committed",
+        "26",
+        "an update changes only some of its documents",
+        (Edit("zkv/core/client/transactions/transaction.py", "        if self._incomplete:", "        if False:"),),
+        seeds=0,
+        tests=("tests/documents/store/test_joined.py",),
+        why="no load catches such an error",
+    ),
+    Mutant(
+        "assumed rows are not validated",
+        "26",
+        "a caller gets an exception that rests on a key being new",
+        (
+            Edit(
+                "zkv/documents/store/joined_documents.py",
+                "documents.conflict or documents.assumed",
+                "documents.conflict",
+            ),
+        ),
+        seeds=0,
+        tests=("tests/documents/store/test_assumptions.py",),
+        why="few seeds have an order with a duplicate key",
+    ),
+    Mutant(
+        "read accepts a wrong assumption",
+        "26",
+        "a query returns a document that cannot be inserted",
+        (
+            Edit(
+                "zkv/documents/store/transactions/transaction.py",
+                'if (rows[key] or (0, b""))[0] != version:',
+                "if False:",
+            ),
+        ),
+        seeds=0,
+        tests=("tests/documents/store/test_assumptions.py",),
+        why="few seeds have an order with a duplicate key",
+    ),
 )

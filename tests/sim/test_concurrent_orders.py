@@ -10,7 +10,7 @@ import pytest
 import zkv
 from tests.growth.cluster import CountedCluster, pass_time
 from zkv.client.async_transaction import transact
-from zkv.core.client.request import CommitRequest
+from zkv.core.client.request import CommitRequest, Request
 from zkv.lab.links import HostLink
 
 pytestmark = pytest.mark.slow
@@ -54,3 +54,43 @@ def test_order_needs_one_commit_unless_its_own_row_changes(repeated: int, is_cac
     with closing(CountedCluster(("redis",), HostLink(40))) as cluster:
         cluster.run(place_orders(cluster.client))
     assert commits == {number: 1 + (number < repeated) for number in range(CALLERS)}
+
+
+@pytest.mark.parametrize("callers", [1, 32])
+def test_order_of_an_app_is_one_request_and_at_most_one_entry(callers: int) -> None:
+    requests: list[type] = []
+
+    def entries() -> int:
+        return sum(one.replica.log.last_index for one in cluster.nodes[0].node.host.hosted.values())
+
+    async def place_orders(client: zkv.AsyncClient) -> None:
+        app = client.app("shop")
+        orders, mail = app.collection("orders"), app.queue("mail")
+
+        @app.memoize(ttl_s=600, name="page")
+        async def page() -> str:
+            return "orders"
+
+        def ask(request: Request[object], **options):
+            requests.append(type(request))
+            return client.ask(request, **options)
+
+        async def order(txn: zkv.AsyncTransaction) -> None:
+            await orders.within(txn).insert_one({})
+            await mail.within(txn).put("receipt")
+            page.within(txn).invalidate()
+
+        ask.client = client
+        await orders.insert_one({})
+        await app.transact(order)
+        await page()
+        await pass_time(0.3)
+        before = entries()
+        for _ in range(10):
+            await asyncio.gather(*[transact(ask, order, 30) for _ in range(callers)])
+        assert requests == [CommitRequest] * 10 * callers
+        assert entries() - before <= 10 * callers
+        assert (await mail.counts()).ready == 10 * callers + 1
+
+    with closing(CountedCluster(("redis",))) as cluster:
+        cluster.run(place_orders(cluster.client))

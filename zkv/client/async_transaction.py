@@ -99,6 +99,7 @@ async def transact(
         transaction, reservation = AsyncTransaction(ask, timeout_s=attempts.left_s), attempts.reservation()
         buffer = transaction._buffer
         buffer.gives_way = True
+        buffer.may_assume = last is None
         if last is None and hot is not None and hot.by_code:
             reservation = hot.begin(getattr(function, "__code__", None), buffer, attempts, machine.monotonic_s())
         with attempts.repeating(buffer.is_conflict):
@@ -106,7 +107,7 @@ async def transact(
                 return await _reserving(transaction, function, last, reservation, attempts)
             async with transaction:
                 return await awaitable(function(transaction))
-        last = buffer
+        last, attempts.owes_attempt = buffer, buffer.has_assumed
         if hot is not None:
             hot.note(getattr(function, "__code__", None), buffer, machine.monotonic_s())
     raise attempts.conflict

@@ -7,7 +7,6 @@ import inspect
 from collections.abc import Callable
 from typing import Any
 
-from zkv.client.app_connections import AppConnection, AsyncAppConnection
 from zkv.core.client import admin
 from zkv.errors import InvalidRequest, ZkvError
 
@@ -44,7 +43,7 @@ def compare_blocking(own: AnyAsk, other: AnyAsk) -> None:
 
 def _client_of(ask: AnyAsk) -> object:
     owner = getattr(ask, "__self__", ask)
-    return owner.client if isinstance(owner, AppConnection | AsyncAppConnection) else owner
+    return getattr(owner, "client", owner)  # the handles of an app have an AppConnection
 
 
 def _known_cluster(ask: AnyAsk) -> int | None:

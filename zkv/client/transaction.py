@@ -110,6 +110,7 @@ def transact(ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration
         transaction, reservation = Transaction(ask, timeout_s=attempts.left_s), attempts.reservation()
         buffer = transaction._buffer
         buffer.gives_way = True
+        buffer.may_assume = last is None
         if last is None and hot is not None and hot.by_code:
             reservation = hot.begin(getattr(function, "__code__", None), buffer, attempts, machine.monotonic_s())
         with attempts.repeating(buffer.is_conflict):
@@ -117,7 +118,7 @@ def transact(ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration
                 return _reserving(transaction, function, last, reservation, attempts)
             with transaction:
                 return finished(function(transaction))
-        last = buffer
+        last, attempts.owes_attempt = buffer, buffer.has_assumed
         if hot is not None:
             hot.note(getattr(function, "__code__", None), buffer, machine.monotonic_s())
     raise attempts.conflict

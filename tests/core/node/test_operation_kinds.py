@@ -27,6 +27,7 @@ def example(kind: type, version: int) -> a.AtomicOperation:
         a.PutWithTtl(NEW, VALUE, HOUR_MS),
         a.PutKeepingTtl(OLD, VALUE, version),
         a.Append(NEW, VALUE),
+        a.AppendUnique(NEW, VALUE, b"id"),
         a.AppendLarge(NEW, encode(HEADER)),
         Increment(NEW, 1),
         a.IncrementWithTtl(NEW, 1, HOUR_MS),

@@ -10,7 +10,7 @@ below `ready/`, `timed/`, `held/` or `dead/`. One atomic batch moves a record, a
     held/ID/lease    a row with a TTL; only its version finishes the job
     ready/VERSION    a job that can be claimed, in the order of the shard's versions
     timed/TIME ID    a delayed job, in the order of the times at which they are due
-    version          is written to get a version for the key of a job in a transaction
+    version          release 0.5.0 and earlier write it to get the key of a job in a transaction
     waiter/NUMBER    the place of an idle worker of release 0.4.0 or earlier; `waiters` counts them
 
 Only leases, places and the clock have a TTL.

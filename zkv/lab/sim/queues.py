@@ -106,7 +106,7 @@ class QueueLoad:
             if transaction is not None:
                 job.is_marked = False
                 transaction.write(_OTHER_TABLE, Put(_MARKER + job.name.encode(), b""))
-                yield transaction.commit()
+                yield from transaction.run_commit()
         except ZkvError as error:
             job.put = error.effect
             raise

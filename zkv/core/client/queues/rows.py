@@ -13,8 +13,9 @@ from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, ReplyInfo
 from zkv.core.client.scan import Scan, ScanPage, ScanRow
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.size_limit import operation_bytes
+from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import apps
-from zkv.core.formats.queues import BODY, CLOCK, DEAD, DELIMITER, HELD, READY, TIMED, VERSION, WAITERS, prefix_of
+from zkv.core.formats.queues import BODY, CLOCK, DEAD, DELIMITER, HELD, READY, TIMED, WAITERS, prefix_of
 from zkv.core.formats.redis import is_redis_database
 from zkv.core.shard.atomic_batch import Append, AtomicOperation
 from zkv.core.shard.commands import MAJORITY, Failed, Put
@@ -120,18 +121,17 @@ class QueueRows:
         """
         if not delay_ms:
             return Append(self.ready.start, record.encode())
-        return (yield from self.enqueue_by_key(record, delay_ms))
+        return Put(self.timed_key((yield from self._start_ms()) + delay_ms + 1, record.id), record.encode())
 
-    def enqueue_by_key(self, record: Record, delay_ms: int) -> Steps[Put]:
-        """Return a put that enqueues the record under an explicit key, for the caller to send.
-
-        To get that key, this first writes the queue's `version` row, or with a delay reads its time. Transactions use
-        it in place of `enqueue`, because a transaction over several shards cannot append.
-        """
+    def enqueue_in(self, transaction: TransactionBuffer, record: Record, delay_ms: int) -> None:
+        """Enqueue a record at the commit of a transaction. A delay counts from the beginning of that commit."""
+        suffix, value = record.id.encode(), record.encode()
         if delay_ms:
-            return Put(self.timed_key((yield from self._start_ms()) + delay_ms + 1, record.id), record.encode())
-        version = yield from result_of(ops.put(self._prefix + VERSION, b"", table=self.table))
-        return Put(self.ready.start + version.to_bytes(_TIME_BYTES) + record.id.encode(), record.encode())
+            transaction.put_timed(
+                self.table, self.timed.start, suffix, value, clock=self._start_ms, delay_ms=delay_ms + 1
+            )
+        else:
+            transaction.append_unique(self.table, self.ready.start, suffix, value)
 
     def now_ms(self) -> Steps[int]:
         """Read the time of the queue from its clock row, and create that row if it is missing.
@@ -197,7 +197,7 @@ def is_appended_job(key: bytes) -> bool:
 def key_with_id(key: bytes, value: bytes) -> bytes:
     """Add the job's id to the key of an appended job, so that no other job can get the same key.
 
-    The result has the form that `enqueue_by_key` uses. A row that is not a record keeps its key.
+    A row that is not a record keeps its key.
     """
     try:
         return key + msgspec.msgpack.decode(value, type=Record).id.encode()

@@ -9,7 +9,7 @@ from typing import Final
 from zkv import limits
 from zkv.core.client.request import Holding, Request
 from zkv.core.client.steps import Steps
-from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, CheckVersion
+from zkv.core.shard.atomic_batch import Append, AppendUnique, AtomicOperation, CheckRange, CheckVersion
 from zkv.errors import ZkvError
 
 RowKey = tuple[str, bytes]  # table, key
@@ -101,7 +101,7 @@ class Reservation(Holding):
                 ranges.append((table, operation.start, operation.end))
             elif isinstance(operation, CheckVersion):
                 read[table, operation.key] = None
-            elif not isinstance(operation, Append):
+            elif not isinstance(operation, Append | AppendUnique):
                 written.append((table, operation.key))
         room = max(self.keys_max - len(self._keys) - len(read), 0)
         unchecked = [row for row in written if row not in read][:room]

@@ -20,11 +20,13 @@ class Attempts:
     """Schedules the attempts of one transaction within `timeout_s`.
 
     The caller loops over `pauses`, and runs each attempt inside `with attempts.repeating(...)`. If the loop ends, it
-    raises `conflict`, the error of the last attempt.
+    raises `conflict`, the error of the last attempt. If it sets `owes_attempt`, the next attempt follows however late
+    it is, because a wrong assumption must not look like the interference of another write.
     """
 
     def __init__(self, timeout_s: float, clock: Callable[[], float], random: Callable[[], float]) -> None:
         self.conflict: Exception = Conflict("other writes interfered until the timeout")
+        self.owes_attempt = False
         self._began_s = clock()
         self._timeout_s = timeout_s
         self._clock = clock
@@ -50,7 +52,7 @@ class Attempts:
         # The first attempt may have waited for an election. So it does not decide alone how long an attempt takes.
         self._needed_s = min(self._clock() - self._began_s, self._timeout_s / 4)
         pause_s = _PAUSE_S
-        while self._rest_s() > pause_s + self._needed_s:
+        while self.owes_attempt or self._rest_s() > pause_s + self._needed_s:
             self._repetitions += 1
             is_held = self._reserves and (self._reservation is None or self._reservation.is_held)
             if is_held and self._repetitions <= _AT_ONCE_MAX:

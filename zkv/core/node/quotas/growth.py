@@ -8,6 +8,7 @@ from zkv.core.formats.layout import Layout, Weight
 from zkv.core.node.quotas.shard_size import stored_weight, value_of, weight_of
 from zkv.core.shard.atomic_batch import (
     Append,
+    AppendUnique,
     AtomicOperation,
     CheckRange,
     CheckVersion,
@@ -90,7 +91,7 @@ class Growth:
             self._put(one.key, b"1" if stored is None else value_of(stored))
         elif isinstance(one, ExtendTtl):
             self._renew(one.key)
-        elif isinstance(one, Append):
+        elif isinstance(one, Append | AppendUnique):
             self.data += sum(layout.weight(appended_key(one.key, 0), one.value))
             self.unnamed += _space(one.key, len(one.value))
         elif isinstance(one, PutPiece):

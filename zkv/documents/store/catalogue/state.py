@@ -11,6 +11,7 @@ from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.index_usage import Reads
 from zkv.documents.store.catalogue.plan_cache import RecentPlans
 from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentConflicts, RecentDocuments, RecentEntries
+from zkv.documents.store.catalogue.recent_duplicates import RecentDuplicates
 from zkv.documents.store.catalogue.sample_segments import RecentSegments
 from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
 from zkv.documents.store.changes.journal import Journal
@@ -45,6 +46,7 @@ class StoreState(NamedTuple):
     conflicts: RecentConflicts
     queues: dict[tuple[object, ...], list[Any]]  # the writers of each document, query or capped collection
     snapshot_permits: SnapshotPermits
+    duplicates: RecentDuplicates
     validates: bool = True
     collation: Collation | None = None
     is_in_transaction: bool = False

@@ -71,6 +71,7 @@ class _Io:
         self._process = process
         self._loop = loop
         self.cache = ClientCache(process.router.cache, process.clock.now_ms)
+        self.map_cache = process.router.map_cache
         self.shard_starts = process.router.shard_starts
 
     def check_caller(self) -> None:

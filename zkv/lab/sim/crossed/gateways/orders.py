@@ -14,6 +14,7 @@ from zkv.client.async_documents import AsyncCollection
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.core.client import admin
 from zkv.core.client.retry_policy import is_temporary
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import keys
 from zkv.errors import Conflict, Effect, QuotaExceeded, ZkvError
 from zkv.lab.loads.driver import Unanswered
@@ -31,6 +32,8 @@ ROWS_TABLE: Final = Table(
 _DATABASE: Final = "joined"
 _TIMEOUTS_MS: Final = (100, 1_000, 3_000)
 _AUDITS: Final = 0.3
+_WITHOUT_READS: Final = 0.5
+_WITH_DUPLICATE: Final = 0.2
 
 
 @dataclass(slots=True)
@@ -74,10 +77,19 @@ class Orders:
     async def _transact(self, series: _Series) -> None:
         client, rng, order = self._load.driver.client, self._load.rng, self._load.unique()
 
+        reads = rng.random() >= _WITHOUT_READS
+        stored = [one for one, effect in series.effects.items() if effect == "done"]
+        duplicate = rng.choice(stored) if stored and rng.random() < _WITH_DUPLICATE else None
+
         async def place(txn: AsyncTransaction) -> None:
-            count = len(await self._orders(series, txn))
-            await client.documents(_DATABASE)[series.name].within(txn).insert_one({"_id": order})
-            txn.put(series.name, str(count + 1), table=ROWS)
+            orders = client.documents(_DATABASE)[series.name].within(txn)
+            if duplicate is not None:
+                await _expect_duplicate(orders, duplicate)
+            if reads:
+                txn.put(series.name, str(len(await self._orders(series, txn)) + 1), table=ROWS)
+            else:
+                txn.increment(series.name, table=ROWS)
+            await orders.insert_one({"_id": order})
             await client.queue(series.name, codec="text", table=ROWS).put(order, txn=txn)
 
         timeout_s = self._scene.lengthened_ms(rng.choice(_TIMEOUTS_MS)) / 1_000
@@ -100,6 +112,17 @@ class Orders:
         orders = await self._load.driver.client.documents(_DATABASE).within(txn)[series.name].distinct("_id")
         expect(int(await txn.get(series.name, table=ROWS) or 0), len(orders), "the count of the orders")
         return sorted(orders)
+
+
+async def _expect_duplicate(orders: AsyncCollection, order: str) -> None:
+    """Insert a stored order. If the insert only assumes that it is new, `transact` must discard the WrongReply."""
+    try:
+        await orders.insert_one({"_id": order})
+    except DocumentError as error:
+        if error.code != Code.DuplicateKey:
+            raise
+    else:
+        raise WrongReply(f"order {order} was inserted twice")
 
 
 async def cache_in_some_runs(scene: Scene, collection: AsyncCollection) -> None:

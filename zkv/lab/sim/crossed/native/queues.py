@@ -75,6 +75,7 @@ class Queues:
             if transaction is None:
                 worker.reached(Moment.ACKNOWLEDGED, [QUEUE_ROW])
             else:
+                yield from transaction.add_timed_rows()
                 yield from self._commit(worker, operation, transaction)
         except ZkvError as error:
             job.put = error.effect

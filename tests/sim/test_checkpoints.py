@@ -9,7 +9,6 @@ from tests.sim.group_cluster import GroupCluster
 from zkv.core.client.admin import drop_table
 from zkv.core.raft.messages import EntryKind, LogBatch
 from zkv.core.raft.replica import Role
-from zkv.lab.sim.environment.network import both_ways
 from zkv.lab.sim.environment.storage import Kind, SimulatedDataDir, SimulatedStore
 from zkv.lab.sim.processes.coordinator import SimCoordinator
 from zkv.lab.sim.processes.node import SimNode
@@ -67,7 +66,8 @@ def depose(group: GroupCluster, process: SimNode | SimCoordinator) -> None:
     host = process.node.host if isinstance(process, SimNode) else process.core.host
     hosted = next(one for one in host.hosted.values() if one.replica.role is Role.LEADER)
     network, term = group.cluster.network, hosted.replica.term
-    network.cut(both_ways(process.name, group.cluster.names()), "drop")
+    network.cut([(process.name, other) for other in group.cluster.names()], "drop")
+    network.cut([(other, process.name) for other in group.cluster.names()], "hold")  # keeps the new leader's append
     for flush_us in (8_000_000, 500):
         process.machine.speed.flush_us = flush_us
         for _ in range(30):

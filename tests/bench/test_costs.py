@@ -45,6 +45,14 @@ def test_work_of_a_role_that_had_none_is_a_rise() -> None:
     assert "put: the gateway runs 1 bytecodes" in table.objections(costs_of_put(), costs_of_put(gateway=1))
 
 
+def test_the_table_keeps_the_round_trips_and_log_entries_of_an_application() -> None:
+    stored = table.parsed(table.PATH.read_text())
+    counts = {load: (row["round trips"], row["log entries"]) for load, row in stored.items()}
+    assert counts["an app's order"] == (1, 1)
+    assert counts["an order over three tables"][0] == 2
+    assert counts["a miss"] == (3, 2)
+
+
 def test_a_further_log_entry_is_a_rise() -> None:
     before, after = (costs_of_put(**{"log entries": count}) for count in (1, 2))
     assert table.objections(before, after).startswith("put: it takes 2 log entries, and the table has 1")

@@ -2,6 +2,7 @@
 
 from tests.mutants import (
     age_faults,
+    app_right_faults,
     backup_faults,
     catch_up_faults,
     changefeed_faults,
@@ -69,6 +70,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *readiness_faults.FAULTS,
     *backup_faults.FAULTS,
     *sweeper_faults.FAULTS,
+    *app_right_faults.FAULTS,
     *spare_pin_faults.FAULTS,
     *point_faults.FAULTS,
     *crossed_faults.FAULTS,

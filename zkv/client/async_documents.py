@@ -26,6 +26,7 @@ from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
 from zkv.documents.methods import CollectionMethods, CursorReader, Projection, QueryBuilder, SortSpec, Spec
 from zkv.documents.store.layout.collection import Namespace
+from zkv.errors import AccessDeniedError
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -37,9 +38,13 @@ async def run(ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = None)
 
 
 async def _run(scope: Scope[AsyncAsk], steps: Steps[T]) -> T:
-    if scope.run_joined is None:
-        return await run(scope.ask, steps)
-    return cast(T, await scope.run_joined(steps))
+    try:
+        if scope.run_joined is None:
+            return await run(scope.ask, steps)
+        return cast(T, await scope.run_joined(steps))
+    except AccessDeniedError:
+        scope.client_store().access_denied()
+        raise
 
 
 class _InOrder:

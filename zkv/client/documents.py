@@ -34,7 +34,7 @@ from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.joined_documents import join
 from zkv.documents.store.layout.bson_codec import Document as Document
 from zkv.documents.store.layout.collection import Namespace
-from zkv.errors import InvalidRequest
+from zkv.errors import AccessDeniedError, InvalidRequest
 from zkv.net import machine
 
 if TYPE_CHECKING:
@@ -214,7 +214,11 @@ def _within(scope: Scope[Ask], txn: Transaction) -> Scope[Ask]:
 
 
 def _run(scope: Scope[Ask], steps: Steps[T]) -> T:
-    return run(scope.ask, steps) if scope.run_joined is None else cast(T, scope.run_joined(steps))
+    try:
+        return run(scope.ask, steps) if scope.run_joined is None else cast(T, scope.run_joined(steps))
+    except AccessDeniedError:
+        scope.client_store().access_denied()
+        raise
 
 
 def _blocking(

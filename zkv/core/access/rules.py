@@ -13,6 +13,7 @@ from msgspec import Meta
 
 from zkv import limits
 from zkv.core.access.scram import Verifier
+from zkv.core.formats import apps
 from zkv.core.message import Message
 from zkv.core.staged_names import final_name
 
@@ -111,6 +112,7 @@ class AccessRules:
         self._roles = {role.name: role.grants for role in policy.roles}
         self._tokens = {self.token(name, one): (name, one) for name in self._users for one in self.verifiers(name)}
         self._decisions: dict[tuple[str, Right, str], bool] = {}
+        self._on_some_database: dict[tuple[str, Right], bool] = {}
 
     @property
     def version(self) -> int:
@@ -136,6 +138,19 @@ class AccessRules:
             if len(table) <= _CACHED_CHARACTERS_MAX:
                 self._decisions[asked] = decision
         return decision
+
+    def permits_database(self, user: str, right: Right, database: str) -> bool:
+        """Whether one grant gives the right on all collections of the database, and so on the app of that name."""
+        name = f"{apps.TABLE}.{database}.*"  # only a final * of a pattern matches this *
+        return self.permits(user, right, name) or self.permits(user, right, apps.TABLE)
+
+    def permits_some_database(self, user: str, right: Right) -> bool:
+        """Whether `permits_database` holds for any name."""
+        if (user, right) not in self._on_some_database:
+            # If a pattern matches any database, it matches one of its own parts between dots.
+            names = [name for grant in self._grants(user) for name in grant.tables.replace("*", "x").split(".") if name]
+            self._on_some_database[user, right] = any(self.permits_database(user, right, name) for name in names)
+        return self._on_some_database[user, right]
 
     def verifier(self, user: str) -> Verifier | None:
         """The verifier of the user's newest password; None: there is no such user, or this copy has no secrets."""
@@ -190,10 +205,10 @@ class AccessRules:
                 return user, verifier
         return None
 
-    def _decide(self, user: str, right: Right, table: str) -> bool:
+    def _grants(self, user: str) -> list[Grant]:
         found = self._users.get(user)
-        if found is None:
-            return False
-        grants = [grant for role in found.roles for grant in self._roles.get(role, ())]
-        name = final_name(table)
+        return [] if found is None else [grant for role in found.roles for grant in self._roles.get(role, ())]
+
+    def _decide(self, user: str, right: Right, table: str) -> bool:
+        grants, name = self._grants(user), final_name(table)
         return any(_RANKS[grant.right] >= _RANKS[right] and fnmatchcase(name, grant.tables) for grant in grants)

@@ -5,6 +5,7 @@ from typing import Final, NamedTuple
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.multiraft.node_heartbeats import NodeHeartbeats
 from zkv.core.multiraft.snapshots import SnapshotStreams
+from zkv.core.node.app_rights.app_access import AppAccess
 from zkv.core.node.catch_up.reports import LagReports
 from zkv.core.node.coordinator_orders import CoordinatorOrders
 from zkv.core.node.merge.merge_driver import MergeDriver
@@ -13,6 +14,7 @@ from zkv.core.node.rolled_back_directories import check_rolled_back
 from zkv.core.node.transactions.transaction_resolver import TransactionResolver
 from zkv.core.protocol.catch_up import Backlog, CatchUpMessage, LogFloor, LogFloorRequest
 from zkv.core.protocol.frames import PeerHeartbeat, ReplicaRemoved, ReplicaRolledBack
+from zkv.core.protocol.owners import OwnerAnswer, OwnerQuestion
 from zkv.core.protocol.repairs import LogCopy, LogCopyRequest, RepairMessage, RepairRequest
 from zkv.core.protocol.transaction_status import TransactionStatus
 from zkv.core.shard.merge.messages import (
@@ -28,7 +30,7 @@ from zkv.core.snapshot.messages import SnapshotMessage
 from zkv.ids import NodeId
 
 _MERGES: Final = (FetchMergeChunk, MergeChunkReply, MergeRejected, MergeOutcomeRequest, MergeOutcome)
-_Notice = PeerHeartbeat | ReplicaRolledBack | ReplicaRemoved | TransactionStatus
+_Notice = PeerHeartbeat | ReplicaRolledBack | ReplicaRemoved | TransactionStatus | OwnerQuestion | OwnerAnswer
 _Message = _Notice | CatchUpMessage | RepairMessage | MergeMessage | SnapshotMessage
 
 
@@ -43,6 +45,7 @@ class PeerHandlers(NamedTuple):
     repairs: Repairs
     merges: MergeDriver
     snapshots: SnapshotStreams[ShardStateMachine]
+    apps: AppAccess
 
 
 def deliver(handlers: PeerHandlers, message: _Message, sender: NodeId) -> str:
@@ -61,6 +64,8 @@ def deliver(handlers: PeerHandlers, message: _Message, sender: NodeId) -> str:
         handlers.repairs.receive(message, sender)
     elif isinstance(message, _MERGES):
         handlers.merges.receive(message, sender)
+    elif isinstance(message, OwnerQuestion | OwnerAnswer):
+        handlers.apps.receive(message, sender)
     else:
         handlers.snapshots.receive(message)
     return ""

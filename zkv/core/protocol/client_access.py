@@ -13,7 +13,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import Login, LoginReply, UserRequest, request_id
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.messages import DropTable
-from zkv.core.protocol.required_rights import MESSAGES, Sender, tables_of
+from zkv.core.protocol.required_rights import MESSAGES, Sender, creates_table_of_apps, tables_of
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
 
@@ -117,6 +117,8 @@ class ClientAccess:
             # a client whose login has ended can log in again, and then repeats the request
             error, what = ("Unavailable", LOGIN_ENDED) if message.token else (DENIED, NO_LOGIN)
             return [*replies, m.AdminError(number, error, what, EFFECT_NONE)]
+        if creates_table_of_apps(request) and self.rules.permits_some_database(user, Right.WRITE):
+            return []
         for table in tables_of(request):
             if isinstance(needed, Right) and not self.rules.permits(user, needed, table):
                 self.record(refused_event(source, user, needed, table))

@@ -7,6 +7,7 @@ import msgspec
 from zkv import limits
 from zkv.core.message import Message
 from zkv.core.protocol.catch_up import CatchUpMessage
+from zkv.core.protocol.owners import OwnerAnswer, OwnerQuestion
 from zkv.core.protocol.repairs import RepairMessage
 from zkv.core.protocol.transaction_status import TransactionStatus
 from zkv.core.raft.messages import RaftMessage
@@ -134,6 +135,8 @@ WholeMessage = (
     | ReplicaRemoved
     | MergeMessage
     | TransactionStatus
+    | OwnerQuestion
+    | OwnerAnswer
 )
 PeerMessage = WholeMessage | BulkPiece | BulkReceipt
 

@@ -4,7 +4,9 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import Final
 
+from zkv import limits
 from zkv.core.access.rules import CLUSTER, Right
+from zkv.core.formats import apps
 from zkv.core.message import Message
 from zkv.core.protocol import access_messages as a
 from zkv.core.protocol import messages as m
@@ -53,6 +55,7 @@ from zkv.core.shard.read_views.messages import (
 )
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
+from zkv.core.shardmap.messages import Partitioner
 
 
 class Sender(Enum):
@@ -190,6 +193,15 @@ def tables_of(message: Message) -> list[str]:
     if isinstance(message, SwitchTables):
         return list(message.tables)
     return [message.name if isinstance(message, _OF_A_TABLE) else CLUSTER]
+
+
+def creates_table_of_apps(message: Message) -> bool:
+    """Whether the message creates the table `documents` with its standard definition, as each app may do."""
+    if not isinstance(message, m.CreateTable):
+        return False
+    splits, replicas = tuple([split.encode() for split in apps.SPLITS]), limits.DEFAULT_REPLICAS
+    standard = m.CreateTable(message.id, message.nonce, apps.TABLE, Partitioner.RANGE, replicas, 0, splits)
+    return message == standard and message.delimiter == b"/" and message.replicas_grow
 
 
 def right_for(group: Group) -> Right:

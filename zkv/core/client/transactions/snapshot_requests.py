@@ -19,7 +19,7 @@ from zkv.core.shard.read_views.messages import (
     ScanPinned,
     WritesPaused,
 )
-from zkv.core.shard.transactions.records import TransactionId
+from zkv.core.shard.transactions.records import TransactionId, masked
 from zkv.errors import InvalidRequest
 from zkv.ids import ShardId, TableId
 
@@ -204,7 +204,11 @@ def committed_in(paused: Mapping[ShardId, WritesPaused]) -> dict[ShardId, tuple[
     all prepared writes (rule 30).
     """
     commits = {one for reply in paused.values() for one in reply.commits}
-    return {shard: tuple([one for one, _ in reply.prepared if one in commits]) for shard, reply in paused.items()}
+    commits.update([masked(one) for one in commits])  # during an upgrade or a change of rights, only some nodes mask
+    return {
+        shard: tuple([one for one, _ in reply.prepared if one in commits or masked(one) in commits])
+        for shard, reply in paused.items()
+    }
 
 
 def has_unknown_outcome(paused: Mapping[ShardId, WritesPaused]) -> bool:

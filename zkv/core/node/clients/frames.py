@@ -10,7 +10,7 @@ from zkv.core.node.request_service import RequestService
 from zkv.core.protocol.access_messages import ClientRequest, Login, UserRequest
 from zkv.core.protocol.frames import Forward, RequestFrame, UserForward
 from zkv.core.shard.commands import ReadGroup, Values
-from zkv.core.shard.read_views.messages import PinnedRequest
+from zkv.core.shard.read_views.messages import PauseWrites, PinnedRequest
 from zkv.core.shard.request_groups import Group
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import NodeId
@@ -86,10 +86,14 @@ class ClientFrames:
         for group in groups:
             pinned = self._service.read_views.table_of(group) if isinstance(group, PinnedRequest) else None
             refusal = self._access.refusal(user, group, route.origin, pinned)
-            if refusal is None:
-                self._submit(group, route, forward=forward)
-            else:
+            if refusal is not None:
                 self._refuse([group], route, refusal)
+            elif isinstance(group, PauseWrites):
+                self._service.read_views.masked_table = self._access.masked_table(user)
+                self._submit(group, route, forward=forward)
+                self._service.read_views.masked_table = None
+            else:
+                self._submit(group, route, forward=forward)
 
     def _refuse(self, groups: Iterable[Group], route: ReplyRoute, refusal: Refusal) -> None:
         for group in groups:

@@ -7,7 +7,9 @@ from typing import Final
 import msgspec
 
 from zkv.core.access.rules import AccessPolicy, Right
+from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.multiraft.multiraft import MultiRaft
+from zkv.core.node.app_rights.app_access import AppAccess
 from zkv.core.node.refusals import Refusal
 from zkv.core.protocol.access_messages import PolicyAnswer, PolicyRequest
 from zkv.core.protocol.client_access import LOGIN_ENDED, NO_LOGIN, ClientAccess, no_right, refused_event
@@ -33,8 +35,11 @@ _UNKNOWN_TABLE: Final = Refusal(Reason.UNAVAILABLE, "this node does not know the
 class UserAccess:
     """The policy of one node, and the decision on each request group of a user."""
 
-    def __init__(self, rng: Rng, rows: KvReader, host: MultiRaft[ShardStateMachine], follower: MapFollower) -> None:
+    def __init__(
+        self, rng: Rng, rows: KvReader, host: MultiRaft[ShardStateMachine], follower: MapFollower, apps: AppAccess
+    ) -> None:
         self.clients = ClientAccess(rng, lambda: host.now_ms / 1_000)
+        self._apps = apps
         self._rows = rows
         self._host = host
         self._follower = follower
@@ -105,5 +110,17 @@ class UserAccess:
         right = right_for(group)
         if self.clients.rules.permits(user, right, table.name):
             return None
-        self.clients.record(refused_event(origin, user, right, table.name))
-        return Refusal(Reason.ACCESS_DENIED, no_right(user, right, table.name))
+        rules = self.clients.rules
+        if table.name == DOCUMENTS and table.delimiter == b"/" and rules.permits_some_database(user, right):
+            refusal = self._apps.refusal(rules, user, group, table.table)
+        else:
+            refusal = Refusal(Reason.ACCESS_DENIED, no_right(user, right, table.name))
+        if refusal is not None and refusal.reason is Reason.ACCESS_DENIED:
+            self.clients.record(refused_event(origin, user, right, table.name))
+        return refusal
+
+    def masked_table(self, user: str) -> TableId | None:
+        """The table `documents`, unless the user may read all of it. See `ReadViews.masked_table`."""
+        shard_map = self._follower.map
+        table = shard_map.tables_by_name.get(DOCUMENTS) if shard_map is not None else None
+        return None if table is None or self.clients.rules.permits(user, Right.READ, DOCUMENTS) else table.table

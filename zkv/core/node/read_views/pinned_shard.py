@@ -27,7 +27,7 @@ from zkv.core.shard.large_values.rows import PADDED_BYTES, has_header, is_piece,
 from zkv.core.shard.read_views.messages import DirectRead, PinnedPage, ReadPinned, ScanPinned
 from zkv.core.shard.read_views.spares import PinnedState
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shard.transactions.records import TransactionId
+from zkv.core.shard.transactions.records import TransactionId, masked
 
 _SKIPPED_PAGES: Final = 4  # for one request; skipping a row costs much less than sending it
 
@@ -80,6 +80,8 @@ class PinnedShard:
 
         They include the prepared writes of `committed`, and of transactions partly applied.
         """
+        unmasked = {masked(one): one for one in self.prepared}
+        committed = [unmasked.get(one, one) for one in committed]
         held = [
             part.held for one in dict.fromkeys([*committed, *self._applying]) for part in self.prepared.get(one, ())
         ]

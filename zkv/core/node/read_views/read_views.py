@@ -38,6 +38,7 @@ from zkv.core.shard.read_views.messages import (
     PinnedRequest,
     RenewSnapshot,
     ResumeWrites,
+    ScanPinned,
     SnapshotPage,
     SnapshotRows,
     WritesPaused,
@@ -55,6 +56,7 @@ from zkv.core.shard.read_views.spares import (
 )
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shard.transactions.records import masked
 from zkv.ids import NodeId, ShardId, TableId
 
 _REFUSED_MS: Final = 2 * PAUSE_MS  # it begins again if a long pause is still in progress
@@ -69,6 +71,7 @@ class _Waiting(NamedTuple):
 
     group: PauseWrites
     route: ReplyRoute
+    masked_table: TableId | None
 
 
 class _Confirmation(NamedTuple):
@@ -85,6 +88,8 @@ class ReadViews:
     A client first pauses all its shards. Each is pinned once its log is applied. The client then resumes them, and a
     pin is valid only if the shard's log has not grown meanwhile. `shard in read_views` tells whether the shard's writes
     are paused.
+
+    `masked_table` is set during the `pause` of a user. Its reply masks the transactions that commit in that table.
     """
 
     def __init__(
@@ -107,6 +112,7 @@ class ReadViews:
         self._pins: dict[PinKey, Pin] = {}
         self._spares = SparePins(host, self._pins, KEPT_MS, reply, is_disk_full)
         self._sweep_at_ms = 0
+        self.masked_table: TableId | None = None
         self.is_busy = False  # whether `run` is needed in each turn
 
     def __contains__(self, shard: object) -> bool:
@@ -122,6 +128,16 @@ class ReadViews:
         """The table of the pin that a request names, if there is one. Its shard may no longer exist."""
         pin = self._pins.get((group.snapshot, group.shard))
         return None if pin is None else pin.table
+
+    def has_rows(self, group: PinnedRequest, start: bytes, end: bytes) -> bool:
+        """Whether the request could read a row of the partition keys [start, end) from a pin of this node."""
+        pin = self._pins.get((group.snapshot, group.shard))
+        while pin is not None and pin.is_valid and start:
+            found = pin.shard.read_directly(ScanPinned(0, group.shard, 0, 0, 0, self._me, start, end, 1, False))
+            if found is None or found[0].rows:
+                return found is not None
+            start = found[0].resume
+        return False
 
     def next_ms(self) -> int:
         """When `run` must be called next."""
@@ -151,8 +167,8 @@ class ReadViews:
             self._refused_until_ms = {shard: end for shard, end in self._refused_until_ms.items() if end > now_ms}
             self._rests_until_ms = {shard: end for shard, end in self._rests_until_ms.items() if end > now_ms}
         waiting, self._waiting = self._waiting, []
-        for group, route in waiting:
-            self._pin(group, route)
+        for group, route, masked_table in waiting:
+            self._pin(group, route, masked_table)
         confirmations, self._confirmations = self._confirmations, []
         for confirmation in confirmations:
             self._confirm(confirmation)
@@ -184,7 +200,7 @@ class ReadViews:
             self._pauses.setdefault(group.shard, {}).setdefault(group.snapshot, self._host.now_ms + group.pause_ms)
             self._host.activate(hosted).wake()
             self.is_busy = True
-        self._pin(group, route)
+        self._pin(group, route, self.masked_table)
 
     def take(self, group: PinnedGroup | SpareGroup, route: ReplyRoute) -> None:
         """Handle a request about a pinned shard: renew, resume, read, share or release it."""
@@ -247,7 +263,7 @@ class ReadViews:
         self._sent_bytes[route] = sent + sum([len(key) + len(row) for key, row in page[0]])
         self._reply(route, SnapshotRows(group.id, *page))
 
-    def _pin(self, group: PauseWrites, route: ReplyRoute) -> None:
+    def _pin(self, group: PauseWrites, route: ReplyRoute, masked_table: TableId | None) -> None:
         """Pin the rows if the log is applied, and reply."""
         key = (group.snapshot, group.shard)
         pin, hosted = self._pins.get(key), self._host.hosted.get(group.shard)
@@ -258,7 +274,7 @@ class ReadViews:
                 return
             replica = hosted.replica
             if not replica.is_current or replica.applied < replica.last.index:
-                self._waiting.append(_Waiting(group, route))
+                self._waiting.append(_Waiting(group, route, masked_table))
                 return
             rejection = reject_reason(group, hosted, machine)
             if rejection is not None:  # an entry before the pause was a split or a merge
@@ -271,7 +287,9 @@ class ReadViews:
             )
         shard = pin.shard
         prepared = tuple([(transaction, parts[0].held.table) for transaction, parts in shard.prepared.items()])
-        paused = (group.id, self._me, shard.counter, prepared, shard.commits)
+        prepared = tuple([(masked(one) if table == masked_table else one, table) for one, table in prepared])
+        commits = tuple(map(masked, shard.commits)) if pin.table == masked_table else shard.commits
+        paused = (group.id, self._me, shard.counter, prepared, commits)
         changes = (*paused, not isinstance(shard, PinnedChanges), shard.has_old_records)
         if isinstance(group, PinChangesAndClock):
             self._reply(route, ChangesAndClockPinned(*changes, shard.clock_ms))

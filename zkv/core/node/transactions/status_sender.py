@@ -78,7 +78,7 @@ class StatusSender:
 
     def ask(self, question: OutcomeQuestion, *, again: bool) -> None:
         """Ask the commit shard."""
-        _add(self._questions, self._nodes(question.table, question.key, all_voters=again), question)
+        _add(self._questions, self.nodes_of(question.table, question.key, all_voters=again), question)
 
     def reply(self, node: NodeId, reply: OutcomeReply) -> None:
         """Queue the reply to a question that `node` has asked."""
@@ -87,7 +87,7 @@ class StatusSender:
     def committed(self, notice: ParticipantNotice, *, again: bool) -> None:
         """Notify the leader of a participant."""
         where = notice.participant
-        _add(self._commits, self._nodes(where.table, where.start, all_voters=again), notice)
+        _add(self._commits, self.nodes_of(where.table, where.start, all_voters=again), notice)
 
     def released(self, node: NodeId, notice: ParticipantNotice) -> None:
         """Tell the node that has sent a commit notice that the participant has released its locks."""
@@ -116,7 +116,7 @@ class StatusSender:
             return None
         return TransactionStatus(questions, replies, commits, releases)
 
-    def _nodes(self, table: TableId, key: bytes, *, all_voters: bool) -> Iterable[NodeId]:
+    def nodes_of(self, table: TableId, key: bytes, *, all_voters: bool) -> Iterable[NodeId]:
         """Return the node that leads the key's shard, or with `all_voters` the nodes of all its voters; () if unknown.
 
         If `led_shard` finds the leader on this node, return only this node, even with `all_voters`.

@@ -11,6 +11,7 @@ shard. Each has a record of its own, and each log entry applies only one of them
 from bisect import bisect_right
 from collections.abc import Iterable
 from enum import IntEnum
+from hashlib import blake2b
 from typing import Annotated, Final, NamedTuple
 
 import msgspec
@@ -35,6 +36,13 @@ class TransactionId(NamedTuple):
 
     client: ClientIdBytes
     sequence: Sequence
+
+
+def masked(transaction: TransactionId) -> TransactionId:
+    """Return a substitute that does not reveal the client's id. With that id, a sender could end the transaction."""
+    return TransactionId(
+        blake2b(transaction.client, digest_size=len(transaction.client)).digest(), transaction.sequence
+    )
 
 
 class Outcome(IntEnum):

@@ -62,7 +62,7 @@ from zkv.documents.store.layout.keys import (
 )
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retention_times import SESSION_TTL_MS
-from zkv.errors import NoSuchTable, TableExists
+from zkv.errors import AccessDeniedError, NoSuchTable, TableExists
 from zkv.limits import KEEP_CHANGES_MS_MAX
 
 EARLIER_NAME_TTL_MS: Final = KEEP_CHANGES_MS_MAX + 86_400_000  # longer than any change is kept
@@ -166,9 +166,11 @@ class Catalogue:
                 return found
             if not (yield from _has_index_row(collection)):
                 break
-            namespace = next(
-                (listed.namespace for listed in (yield from self.all_names()) if listed.id == collection.id), None
-            )
+            try:
+                names = yield from self.all_names()
+            except AccessDeniedError:  # the nodes confine this client to some databases
+                names = yield from self.all_names(namespace.database)
+            namespace = next((listed.namespace for listed in names if listed.id == collection.id), None)
         return None
 
     def find_or_create(self, namespace: Namespace) -> Steps[Collection]:
@@ -186,6 +188,10 @@ class Catalogue:
     def forget(self, namespace: Namespace) -> None:
         """Remove the collection from the cache, so that its next use reads it again."""
         self._collections.pop(namespace, None)
+
+    def forget_all(self) -> None:
+        """Empty the cache."""
+        self._collections.clear()
 
     def create(
         self, namespace: Namespace, options: Mapping[str, Any] | None = None, *, is_sharded: bool = False

@@ -59,12 +59,20 @@ def discard_abandoned_pieces(state: StoreState) -> Steps[None]:
             yield requests.write([Delete(key, version), garbage])
 
 
+def collect_own_garbage(state: StoreState) -> Steps[None]:
+    """Delete the rest of what this client has dropped. Unlike `collect_garbage`, it reads no marks of others."""
+    prefixes = state.garbage.copy()
+    state.garbage.clear()
+    yield from each([_delete_rows(prefix, _ALL) for prefix in prefixes])
+
+
 def delete_some(state: StoreState, prefixes: Sequence[bytes]) -> Steps[None]:
     """Delete some rows that a command has just dropped, with at most DROP_REQUESTS scans and deletes.
 
     In a transaction, nothing is deleted. The command has already succeeded, so an error is ignored. `collect_garbage`
     deletes the rest.
     """
+    state.garbage.extend(prefixes)
     left = 0 if state.is_in_transaction else limits.DROP_REQUESTS
     with suppress(ZkvError):
         for prefix in prefixes:

@@ -1,5 +1,6 @@
 """The context that each operation gets: the caches of its client, and the options of its command."""
 
+from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
@@ -47,6 +48,7 @@ class StoreState(NamedTuple):
     queues: dict[tuple[object, ...], list[Any]]  # the writers of each document, query or capped collection
     snapshot_permits: SnapshotPermits
     duplicates: RecentDuplicates
+    garbage: deque[bytes]  # the latest prefixes that this client has dropped
     validates: bool = True
     collation: Collation | None = None
     is_in_transaction: bool = False

@@ -5,13 +5,16 @@ Only some callers of the store can send requests together: see `runs_together` o
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from zkv.core.client.request import Request
 from zkv.core.client.steps import Steps, Together
+from zkv.documents.errors import Code, DocumentError
 from zkv.errors import ZkvError
 
 T = TypeVar("T")
+# The user of one database can store any bytes in its collections. That must not stop the work for other databases.
+OF_MALFORMED_ROWS: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 
 
 def at_once(run: Callable[[], T]) -> Steps[T]:
@@ -82,6 +85,9 @@ def each(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
             results.append((yield from operation))
         except ZkvError as error:
             errors.append(error)
+        except OF_MALFORMED_ROWS as error:
+            errors.append(DocumentError(f"a collection may have a malformed row: {error!r}", Code.InternalError))
+            errors[-1].__cause__ = error
     if errors:
         raise errors[0]
     return results

@@ -6,7 +6,9 @@ from typing import Any, Final
 from zkv.documents.collation import parse_collation
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.capped.options import cap_changes, refuse_in_transaction, with_checked_cap
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.garbage import delete_some
+from zkv.documents.store.catalogue.new_owners import end_former_rights
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.validators import IMAGES, OPTIONS, check_options
 from zkv.documents.store.catalogue.view import View
@@ -14,7 +16,7 @@ from zkv.documents.store.changes.collection_event_notes import modification_note
 from zkv.documents.store.indexes.option_changes import modified_indexes
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.requests import Steps, unfinished
 from zkv.documents.store.views import definitions as views
 
 _UNSUPPORTED: Final = ("timeseries", "clusteredIndex", "encryptedFields")
@@ -85,6 +87,8 @@ def drop_collection(state: StoreState, namespace: Namespace) -> Steps[Document]:
 def rename_collection(state: StoreState, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[None]:
     """Rename a collection. With `replaces`, a collection that already has the target name is dropped."""
     replaced = yield from state.catalogue.rename(source, target, replaces=replaces)
+    if source.database != target.database and state.catalogue.authority is not ALL_RIGHTS:  # the cluster has users
+        yield from unfinished(end_former_rights(state.catalogue, target), "the collection has its new name")
     yield from delete_some(state, [replaced.id] if replaced is not None else [])
 
 

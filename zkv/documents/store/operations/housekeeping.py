@@ -14,11 +14,11 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds import builds, rebuilds
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, index_row_keys, with_indexes
-from zkv.documents.store.layout.parallel import each
+from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS, each
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.database_drops import finish_database_drops
 from zkv.documents.store.operations.out_and_merge import drop_abandoned_outputs
-from zkv.errors import ZkvError
+from zkv.errors import AccessDeniedError, ZkvError
 
 
 def finish_builds(state: StoreState, rotation: Rotation | None = None) -> Steps[None]:
@@ -35,6 +35,15 @@ def collect_garbage(state: StoreState, rotation: Rotation | None = None) -> Step
     outputs = drop_abandoned_outputs(state, _names(state, rotation))
     abandoned = [finish_database_drops(state), outputs, discard_abandoned_pieces(state)]
     yield from each([*abandoned, garbage.collect_garbage()])
+
+
+def collect_permitted_garbage(state: StoreState, database: str) -> Steps[None]:
+    """Run `collect_garbage`, or the part of it that a right on this database permits."""
+    try:
+        yield from collect_garbage(state)
+    except AccessDeniedError:
+        outputs = drop_abandoned_outputs(state, state.catalogue.all_names(database))
+        yield from each([outputs, garbage.collect_own_garbage(state)])
 
 
 def _names(state: StoreState, rotation: Rotation | None) -> Steps[list[Collection]]:
@@ -57,7 +66,7 @@ def _with_builds(names: Sequence[Collection]) -> Steps[list[Collection]]:
     keys = index_row_keys([collection.roots[0] for collection in names])
     try:
         rows = yield from read_rows(keys)
-    except ZkvError:
+        found = [(collection, rows[key]) for collection, key in zip(names, keys, strict=True)]
+        return [one for one, row in found if row is not None and _has_builds(with_indexes(one, row.value, ()))]
+    except (ZkvError, *OF_MALFORMED_ROWS):
         return list(names)
-    found = [(collection, rows[key]) for collection, key in zip(names, keys, strict=True)]
-    return [one for one, row in found if row is not None and _has_builds(with_indexes(one, row.value, ()))]

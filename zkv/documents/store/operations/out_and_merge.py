@@ -155,7 +155,7 @@ def _drop_abandoned(state: StoreState, namespace: Namespace) -> Steps[None]:
         unleased = _UNLEASED_NAME.fullmatch(namespace.collection)
         is_abandoned = unleased is not None and state.environment().now_ms / 1_000 > int(unleased[1], 16) + _UNLEASED_S
     if is_abandoned:
-        yield from state.catalogue.drop(namespace)
+        yield from _drop(state, namespace)
 
 
 def _drop(state: StoreState, namespace: Namespace) -> Steps[None]:

@@ -1,0 +1,171 @@
+"""A user with the right to one app runs it on a secured cluster, beside an app whose name has the same digits."""
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import zkv
+from tests.cluster.users import PASSWORD, target
+from tests.core.node.app_users import TWIN
+from zkv.client import documents
+from zkv.core.access.rules import Right
+from zkv.core.access.scram import make_verifier
+from zkv.core.client.users import requests as users
+from zkv.core.formats import apps
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS, StandIn
+from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.changes.reused_names import watch_row
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.keys import name_key
+from zkv.documents.store.spreading.cut_requests import cut_collection
+from zkv.testing import Cluster
+
+pytestmark = pytest.mark.cluster
+TABLE = apps.TABLE
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with Cluster(nodes=3, secure=True) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def admin(cluster: Cluster) -> Iterator[zkv.Client]:
+    with cluster.client(timeout_s=30) as client:
+        for name, right in (("ann", Right.WRITE), ("rita", Right.READ)):
+            client.ask(users.grant(name, right, "documents.shop.*")).result()
+            client.ask(users.add_user(name, make_verifier(PASSWORD, bytes(16)), [name])).result()
+        yield client
+
+
+@pytest.fixture(scope="module")
+def shop(cluster: Cluster, admin: zkv.Client) -> Iterator[zkv.App]:
+    app = zkv.App("shop", target(cluster), timeout_s=30, cache=1_000_000)
+    with app.client:
+        with pytest.raises(zkv.AccessDeniedError):
+            app.client.create_table(TABLE, "range", delimiter="/")
+        app.queue("first").counts()
+        yield app
+
+
+def stored(admin: zkv.Client, name: str, database: str = "shop") -> Collection:
+    found = documents.run(admin.ask, Catalogue(documents.environment, ALL_RIGHTS).current(Namespace(database, name)))
+    assert found is not None
+    return found
+
+
+def keys_of(client: zkv.Client, prefix: bytes) -> list[bytes]:
+    return [row[0] for row in client.scan(prefix=prefix, table=TABLE)]
+
+
+def test_orders_work_before_and_after_splits_and_cuts(shop: zkv.App, admin: zkv.Client) -> None:
+    orders, mail = shop.collection("orders"), shop.queue("mail")
+
+    @shop.memoize(ttl_s=60, name="page")
+    def page() -> int:
+        return orders.count_documents({"paid": True})
+
+    def order(txn: zkv.Transaction) -> None:
+        orders.within(txn).insert_one({"paid": True, "place": len(list(orders.within(txn).find()))})
+        orders.within(txn).update_one({"place": 0}, {"$inc": {"later": 1}})
+        mail.within(txn).put("thanks")
+        page.within(txn).invalidate()
+
+    for count in range(1, 5):
+        shop.transact(order)
+        assert (page(), page()) == (count, count)
+        job = mail.claim(timeout_s=30)
+        assert job is not None
+        job.ack()
+        if count == 2:
+            found = stored(admin, "orders")
+            admin.split_table(TABLE, apps.result_key("shop", b""))
+            catalogue = Catalogue(documents.environment, ALL_RIGHTS)
+            documents.run(admin.ask, cut_collection(catalogue, found, keys_of(admin, found.id + b"/d")[1:]))
+    assert mail.claim(timeout_s=0.1) is None
+    orders.drop()
+    assert any(page() and shop.client.cache_statistics().hits for _ in range(1_000))
+
+
+def test_indexes_outputs_and_drops_leave_no_rows(
+    shop: zkv.App, admin: zkv.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "DROP_REQUESTS", 1)
+    items = shop.client.documents("shop").create_collection("items", sharded=True)
+    items.insert_many([{"n": n, "odd": n % 2} for n in range(3_000)])
+    items.drop_index(items.create_index("n"))
+    with pytest.raises(zkv.DocumentError, match="duplicate"):
+        items.create_index("odd", unique=True)
+    assert [len(list(items.find({"odd": 1}))) for _ in range(3)] == [1_500] * 3
+    for _ in range(2):
+        items.aggregate([{"$group": {"_id": "$odd"}}, {"$out": "kinds"}])
+    assert shop.collection("kinds").count_documents({}) == 2
+    assert {"items", "kinds"} <= set(shop.client.documents("shop").list_collection_names())
+    old = stored(admin, "items").id
+    watched = watch_row(old, documents.environment().now_ms)
+    admin.put(watched.key, watched.value, table=TABLE)
+    items.drop()
+    assert keys_of(admin, old + b"0/d") + keys_of(admin, b"catalogue/g") == []
+    items.insert_one({})
+    assert keys_of(admin, b"catalogue/hs" + old)
+
+
+def test_large_values_and_snapshots(shop: zkv.App) -> None:
+    large, files, queue = bytes(2_000_000), shop.collection("files"), shop.queue("files", codec="bytes")
+    files.insert_one({"_id": 1, "data": large})
+    assert files.find_one() == {"_id": 1, "data": large}
+    queue.put(large)
+    assert [job.value for job in queue.jobs(timeout_s=0)] == [large]
+    validation = documents.new_store().validate(Namespace("shop", "files"))  # it reads a snapshot
+    assert documents.run(shop.client.ask, validation)["valid"]
+
+
+def test_a_reader_only_reads(shop: zkv.App, cluster: Cluster) -> None:
+    shop.collection("prices").insert_one({"_id": 1})
+    with zkv.connect(target(cluster, "rita"), timeout_s=30) as reader:
+        prices = reader.app("shop").collection("prices")
+        assert list(prices.find()) == [{"_id": 1}]
+        for write in (prices.drop, lambda: prices.insert_one({}), lambda: reader.app("shop").queue("mail").put(1)):
+            with pytest.raises(zkv.AccessDeniedError):
+                write()
+
+
+def test_another_app_is_closed(shop: zkv.App, admin: zkv.Client, cluster: Cluster, tmp_path: Path) -> None:
+    admin.app(TWIN).collection("secrets").insert_one({})
+    admin.app(TWIN).queue("mail").put(1)
+    client, prefixes = shop.client, [stored(admin, "secrets", TWIN).id, apps.app_prefix(TWIN), name_key(TWIN, "")]
+    for key in [key for prefix in prefixes for key in keys_of(admin, prefix)]:
+        for call in (client.get, client.delete):
+            with pytest.raises(zkv.AccessDeniedError):
+                call(key, table=TABLE)
+    for attempt in (
+        client.documents(TWIN).secrets.drop,
+        lambda: keys_of(client, apps.digits_of("shop")),
+        lambda: next(iter(client.watch(table=TABLE))),
+        lambda: client.drop_table(TABLE),
+    ):
+        with pytest.raises(zkv.AccessDeniedError):
+            attempt()
+    words = ["backup", str(tmp_path / "saved"), "--table", TABLE, "--address", target(cluster)]
+    backup = subprocess.run([sys.executable, "-m", "zkv", *words], capture_output=True, text=True, check=False)
+    assert "needs `read` on documents" in " ".join(backup.stderr.split())
+
+
+def test_a_rename_into_another_database_ends_the_right(shop: zkv.App, admin: zkv.Client) -> None:
+    source, new, sold = Namespace("shop", "sold"), Namespace(TWIN, "bought"), shop.collection("sold")
+    sold.insert_one({})
+    second_name = name_key("shop", "second")
+    shop.client.put(second_name, shop.client.get(name_key(*source), table=TABLE), table=TABLE)
+    of_user = documents.new_store().acting_for(StandIn(ALL_RIGHTS, source, source))
+    documents.run(admin.ask, of_user.rename_collection(source, new))
+    with pytest.raises(zkv.AccessDeniedError):
+        shop.transact(lambda txn: sold.within(txn).insert_one({}))
+    assert admin.get(second_name, table=TABLE) is None
+    sold.insert_one({})  # the name is free again
+    sold.drop()
+    assert admin.documents(TWIN).bought.count_documents({}) == 1

@@ -1,0 +1,229 @@
+"""Nodes confine the user of an app to the rows of its database (rule 79)."""
+
+from typing import get_args
+
+import bson
+import pytest
+from msgspec.structs import replace
+
+from tests.core.node.app_users import CLIENT_ID, TWIN, UUID, AppNodes, name_row
+from tests.core.node.three_nodes import SHARD
+from tests.core.node.users import POLICY, answer, reason_of
+from zkv.core.access.rules import AccessRules, Grant, Right, Role
+from zkv.core.formats import apps
+from zkv.core.formats.collection_ids import new_id
+from zkv.core.node.app_rights import catalogue_index
+from zkv.core.node.app_rights.request_needs import GROUPS, OPERATIONS
+from zkv.core.protocol.owners import OWNER_LEASE_MS, OwnerAnswer, OwnerQuestion
+from zkv.core.shard import atomic_batch as atomic
+from zkv.core.shard.changefeed.messages import ReadChanges
+from zkv.core.shard.commands import Delete, Increment, Put, Reason, ScanGroup
+from zkv.core.shard.grants.messages import CachedRead
+from zkv.core.shard.grants.reservations import EndReservation, Reserve
+from zkv.core.shard.large_values.read_groups import ReadPiece
+from zkv.core.shard.read_views import messages as views
+from zkv.core.shard.request_groups import Group
+from zkv.core.shard.transactions.records import CommitShard
+from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.store.layout.keys import former_key, name_key
+from zkv.ids import NodeId, TableId
+
+OWN = b"0123456789abcdef"  # a random id, as release 0.5.0 has chosen them
+FOREIGN, DROPPED, UNLISTED, TEAM = [apps.digits_of("shop") + digit * 12 for digit in (b"1", b"2", b"3", b"4")]
+NEW = new_id("shop", UUID)
+JOB = apps.queue_prefix("shop", b"mail") + b"ready/"
+HEAD = (1, SHARD, 1, 400)
+ELSEWHERE = CommitShard(TableId(1), b"z", 1_000, 1)
+FOREIGN_NAME = {"database": TWIN, "collection": "orders"}
+
+
+def filled(nodes: AppNodes) -> AppNodes:
+    nodes.store(name_row("shop", "orders", OWN), name_row(TWIN, "orders", FOREIGN), name_row("team_a", "c", TEAM))
+    nodes.store(Put(b"catalogue/d" + DROPPED, b"bank\0old"), *[Put(one + b"/d1", b"") for one in (OWN, UNLISTED)])
+    return nodes
+
+
+@pytest.fixture
+def nodes() -> AppNodes:
+    return filled(AppNodes())
+
+
+def pin(nodes: AppNodes) -> views.WritesPaused:
+    paused = answer(nodes, nodes.first, views.PauseWrites(*HEAD, 7))
+    assert isinstance(paused, views.WritesPaused)
+    answer(nodes, nodes.first, views.ResumeWrites(*HEAD, 7, paused.node, tuple(one for one, _ in paused.prepared)))
+    return paused
+
+
+def range_reads(nodes: AppNodes, start: bytes, end: bytes) -> list[Group]:
+    check = atomic.CheckRange(start, end, 99, 99)
+    return [
+        ScanGroup(*HEAD, False, start, end, b"", 10, False),
+        views.ScanPinned(*HEAD, 7, NodeId(nodes.first), start, end, 10, True),
+        nodes.batch(check),
+        WaitForChange(*HEAD, (check,)),
+        Reserve(*HEAD, 1, 1, (), (), ((start, end),)),
+    ]
+
+
+def test_each_kind_of_request_and_operation_has_a_rule() -> None:
+    assert set(GROUPS) == set(get_args(Group))
+    assert set(OPERATIONS) == set(get_args(atomic.AtomicOperation))
+
+
+@pytest.mark.parametrize(
+    ("pattern", "opens"),
+    [(one, True) for one in ("documents.shop.*", "documents.s*.*", "documents.*", "*shop.*")]
+    + [(one, False) for one in ("documents.shop.orders", "documents.shop.q*", "documents.*.orders", "shop*")],
+)
+def test_only_a_right_on_all_collections_opens_an_app(pattern: str, opens: bool) -> None:
+    rules = AccessRules(replace(POLICY, roles=(Role("reader", (Grant(Right.READ, pattern),)),)))
+    assert rules.permits_database("ann", Right.READ, "shop") == rules.permits_some_database("ann", Right.READ) == opens
+    assert not rules.permits_some_database("ann", Right.WRITE)
+
+
+@pytest.mark.parametrize(
+    ("key", "rights"),
+    [(key, "rw") for key in (JOB, apps.result_key("shop", b"f"), OWN + b"/d1", OWN + b"!3/n", NEW + b"/c")]
+    + [(key, "r") for key in (TEAM + b"/d1", apps.result_key("team_b", b"f"))]
+    + [(one + b"/d1", "") for one in (FOREIGN, DROPPED, UNLISTED)]
+    + [(key, "") for key in (apps.result_key(TWIN, b"f"), name_key(TWIN, "orders"), name_key("shop.x", "c"))]
+    + [(key, "") for key in (b"0000.shop.r.f/", b"gateways/member/a", b"00transactions/s", b"catalogue/t", b"k")],
+)
+def test_each_use_of_a_key_needs_the_right(nodes: AppNodes, key: bytes, rights: str) -> None:
+    assert apps.digits_of(TWIN) == apps.digits_of("shop")
+    check, node = atomic.CheckVersion(key, 99), pin(nodes).node
+    reads: list[Group] = [
+        nodes.read(key),
+        CachedRead(*HEAD, False, (key,), CLIENT_ID, 1),
+        ReadPiece(*HEAD, False, (key,), 1, 0),
+        views.ReadPinned(*HEAD, 7, node, (key,)),
+        nodes.batch(Put(JOB, b""), check),
+        WaitForChange(*HEAD, (check,)),
+        *range_reads(nodes, key, key + b"\0"),
+        Reserve(*HEAD, 1, 1, (key,), (), ()),
+    ]
+    assert {nodes.permits(group) for group in reads} == {"r" in rights}
+    nodes.ask(node, EndReservation(*HEAD, 1))
+    changes = (Put(key, b""), Increment(key, 1), Delete(key), atomic.ExtendTtl(key, 1))
+    writes: list[Group] = [
+        *[nodes.batch(atomic.CheckVersion(JOB, 99), one) for one in changes],
+        WaitInLine(*HEAD, (atomic.CheckVersion(JOB, 99),), key, b"t", 0),
+        Reserve(*HEAD, 1, 1, (), (key,), ()),
+    ]
+    assert {nodes.permits(group, nodes.others(node)[0]) for group in writes} == {"w" in rights}
+
+
+@pytest.mark.parametrize("prefix", [OWN, apps.app_prefix("shop"), name_key("shop", "")])
+def test_a_range_must_have_one_owner(nodes: AppNodes, prefix: bytes) -> None:
+    end = after_prefix(prefix)
+    for wider in ((prefix, b""), (prefix + b"/d", b""), (prefix, end + b"\0"), (prefix[:-1], end)):
+        assert not any(map(nodes.permits, range_reads(nodes, *wider)))
+    assert all(map(nodes.permits, range_reads(nodes, prefix, end)))
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        *[name_row("shop", "mine", one) for one in (FOREIGN, DROPPED, UNLISTED, TEAM, b"f" * 16, OWN[:4], OWN + b"1/")],
+        name_row("shop", "a\0b", OWN),
+        name_row("shop", "c", OWN, options=1),
+        name_row("shop", "c", OWN, options={"viewOn": "x"}),
+        Put(name_key("shop", "c"), b"no BSON"),
+        Increment(name_key("shop", "c"), 1),
+        atomic.Append(name_key("shop", "c"), b""),
+        Put(former_key("shop", "c"), OWN + b" " + FOREIGN),
+        Put(b"catalogue/hnshop\0c", bson.encode({"heads": [FOREIGN + b"/"], "at": 1, "renamed": 0})),
+        Put(b"catalogue/hs" + FOREIGN + b"1", bson.encode({"prefix": OWN, "cursor": ""})),
+        *[Put(b"catalogue/g" + one, b"") for one in (FOREIGN, NEW, OWN[:4], b"")],
+        *[Put(b"catalogue/d" + one, b"shop\0c") for one in (FOREIGN, DROPPED, NEW)],
+        Put(b"catalogue/d" + OWN, b"bank\0c"),
+        Put(b"catalogue/l" + OWN + b"\0\1", b"no BSON"),
+        Put(b"catalogue/x12345678shop", FOREIGN),
+        Put(OWN + b"/e", bson.encode({"type": "insert", "_id": 1, "ns": FOREIGN_NAME})),
+        Put(OWN + b"/j", bson.encode({"type": "drop", "at": 1, "ns": FOREIGN_NAME})),
+        Put(OWN + b"/r1", b"bank\0c"),
+        Put(OWN, b""),
+        Put(apps.queues_prefix("shop") + b"mail/e", b""),
+        atomic.DeleteOnward(OWN + b"/d1", -1, len(OWN) - 1),
+        atomic.RaiseVersion(JOB, 2**62),
+    ],
+    ids=lambda operation: repr(operation.key),
+)
+def test_a_write_that_would_affect_others_is_denied(nodes: AppNodes, operation: atomic.AtomicOperation) -> None:
+    assert not nodes.permits(nodes.batch(operation))
+
+
+def test_changes_and_backups_need_the_whole_table(nodes: AppNodes) -> None:
+    changes = ReadChanges(*HEAD, OWN, after_prefix(OWN), OWN, bytes(8), 1_000)
+    for group in (changes, views.SnapshotPage(*HEAD, 7, pin(nodes).node, 1), views.PinChanges(*HEAD, 8, 1_000, ())):
+        assert "it needs `read` on documents" in repr(answer(nodes, nodes.first, group))
+
+
+def test_a_new_collection_is_usable_at_once(nodes: AppNodes) -> None:
+    assert nodes.permits(nodes.batch(name_row("shop", "new", NEW), Put(NEW + b"/c", b"")))
+    assert nodes.permits(nodes.read(NEW + b"/c"))
+
+
+def test_a_prepared_name_lists_a_new_id(nodes: AppNodes) -> None:
+    nodes.store(name_row("shop", "new", UNLISTED), commit=ELSEWHERE)
+    assert nodes.permits(nodes.read(UNLISTED + b"/d1"))
+
+
+def test_a_pin_does_not_open_a_collection_that_has_vanished_since(nodes: AppNodes) -> None:
+    node = pin(nodes).node
+    nodes.store(Delete(UNLISTED + b"/d1"))
+    assert not nodes.permits(views.ReadPinned(*HEAD, 7, node, (UNLISTED + b"/d1",)))
+
+
+def test_a_snapshot_has_prepared_writes_without_showing_their_client(nodes: AppNodes) -> None:
+    nodes.store(Put(JOB, b"prepared"), commit=ELSEWHERE)
+    paused = pin(nodes)
+    assert [one.client == CLIENT_ID for one, _ in paused.prepared] == [False]
+    assert "prepared" in repr(answer(nodes, nodes.first, views.ReadPinned(*HEAD, 7, paused.node, (JOB,))))
+
+
+@pytest.mark.parametrize("lease_reads", [True, False])
+def test_an_owner_is_renewed_ahead_and_follows_a_rename(lease_reads: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(catalogue_index, "_ROWS_PER_TURN", 1)
+    nodes = filled(AppNodes(lease_reads=lease_reads))
+    other, read = nodes.others(nodes.first)[0], nodes.read(OWN + b"/d1")
+    assert nodes.permits(read, other)
+    nodes.pass_ms(2 * OWNER_LEASE_MS, step_ms=25)
+    assert reason_of(answer(nodes, other, read)) is None
+    nodes.store(Delete(name_key("shop", "orders")), name_row("bank", "c", OWN), name_row("shop", "c", UNLISTED))
+    nodes.pass_ms(OWNER_LEASE_MS, step_ms=25)
+    assert not nodes.permits(read, other)
+    assert nodes.permits(nodes.read(UNLISTED + b"/d1"), other)
+
+
+def test_an_owner_expires_without_answers(nodes: AppNodes) -> None:
+    other, read = nodes.others(nodes.first)[0], nodes.read(OWN + b"/d1", any_replica=True)
+    assert nodes.permits(read, other)
+    nodes.lost = lambda source, target, message: isinstance(message, OwnerAnswer)
+    nodes.pass_ms(OWNER_LEASE_MS, step_ms=25)
+    assert reason_of(answer(nodes, other, read)) is Reason.UNAVAILABLE
+    assert nodes.permits(nodes.read(JOB), other)
+
+
+def test_an_isolated_leader_renews_no_owner(nodes: AppNodes) -> None:
+    old = pin(nodes).node
+    read = views.ReadPinned(*HEAD, 7, old, (OWN + b"/d1",))
+    assert nodes.permits(read)
+    for other in nodes.others(old):
+        nodes.cut(old, other)
+    nodes.run(lambda: not nodes.leads(old))
+    nodes.pass_ms(OWNER_LEASE_MS, step_ms=25)
+    assert reason_of(answer(nodes, old, read)) is Reason.UNAVAILABLE
+    assert nodes.permits(nodes.read(OWN + b"/d1"), nodes.leader())
+
+
+def test_an_older_node_gets_no_question(nodes: AppNodes) -> None:
+    sent: list[tuple[str, type]] = []
+    nodes.machines[nodes.first].protocol = 6
+    nodes.pass_ms(200)
+    nodes.lost = lambda source, target, message: bool(sent.append((target, type(message))))
+    assert "protocol 7" in repr(answer(nodes, nodes.others(nodes.first)[0], nodes.read(OWN + b"/d1")))
+    nodes.pass_ms(200)
+    assert (nodes.first, OwnerQuestion) not in sent

@@ -1,0 +1,6 @@
+"""Confines a user with a right such as `documents.shop.*` to the rows of these databases (rule 79).
+
+Begin with `app_access`, which decides. `request_needs` and `row_needs` say which rights a request needs, by its keys
+and values. The key of a collection's row has only an id. `owner_leases` learns the database of that id from
+`owner_service` at the leader of the catalogue's shard, which looks it up in a `catalogue_index`.
+"""

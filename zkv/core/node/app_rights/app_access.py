@@ -1,0 +1,179 @@
+"""Decides the requests of users that have rights on some databases of the table `documents`, and not on all of it."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from zkv.core.access.rules import AccessRules, Right
+from zkv.core.formats import apps
+from zkv.core.formats.collection_ids import ID_BYTES
+from zkv.core.multiraft.multiraft import MultiRaft
+from zkv.core.node.app_rights.catalogue_index import NAMES, value_in
+from zkv.core.node.app_rights.owner_leases import OwnerLeases
+from zkv.core.node.app_rights.owner_service import OwnerService
+from zkv.core.node.app_rights.request_needs import needs_of
+from zkv.core.node.app_rights.row_needs import Forbidden, RowNeeds
+from zkv.core.node.pending_requests import peer_address
+from zkv.core.node.read_views.read_views import ReadViews
+from zkv.core.node.refusals import Refusal, reject_reason
+from zkv.core.node.transactions.status_sender import StatusSender
+from zkv.core.node.turn_mode import TurnMode
+from zkv.core.protocol.features import APP_RIGHTS
+from zkv.core.protocol.frames import Forward
+from zkv.core.protocol.owners import OwnerAnswer, OwnerQuestion
+from zkv.core.protocol.required_rights import right_for
+from zkv.core.raft.replica import Role
+from zkv.core.shard.commands import Reason
+from zkv.core.shard.key_layout import WriteBatch
+from zkv.core.shard.read_views.messages import PinnedRequest
+from zkv.core.shard.request_groups import Group, WritingGroup
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.map_follower import MapFollower
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.ids import NodeId, TableId
+
+_RETRY_MS: Final = 5
+_TURN_MS: Final = 2
+_NEVER_MS: Final = 2**62
+_NEW_LEADER: Final = Refusal(Reason.UNAVAILABLE, "the leader is new and cannot check rights yet", _RETRY_MS)
+_UNKNOWN_OWNER: Final = Refusal(
+    Reason.UNAVAILABLE,
+    f"{APP_RIGHTS.text} needs an answer from the leader of the catalogue's shard, with protocol {APP_RIGHTS.since}",
+    _RETRY_MS,
+)
+
+
+class AppAccess:
+    """The rights on databases at one node. A request never waits here: its client repeats it when an owner is unknown.
+
+    The node calls `run`, `note_changes` and `next_ms` only while `is_active`.
+    """
+
+    def __init__(
+        self,
+        host: MultiRaft[ShardStateMachine],
+        follower: MapFollower,
+        shards: StatusSender,
+        views: ReadViews,
+        *,
+        mode: TurnMode,
+        protocol_of: Callable[[NodeId], int],
+    ) -> None:
+        self.is_active = False
+        self._host = host
+        self._follower = follower
+        self._shards = shards
+        self._views = views
+        self._mode = mode
+        self._protocol_of = protocol_of
+        self._known = OwnerLeases(TableId(0))
+        self._service = OwnerService(host, shards, self._send)
+
+    def refusal(self, rules: AccessRules, user: str, group: Group, table: TableId) -> Refusal | None:
+        """Return why the user may not make this request now, or None."""
+        stored: Callable[[bytes], bytes] = _no_value
+        if isinstance(group, WritingGroup):
+            hosted = self._host.hosted.get(group.shard)
+            if hosted is None or hosted.machine is None or hosted.replica.role is not Role.LEADER:
+                return None  # only the leader accepts a write, and it checks forwarded ones
+            if reject_reason(group, hosted, hosted.machine) is not None:
+                return None  # it is rejected next, and the catalogue may have left the shard
+            if not hosted.replica.is_current:
+                return _NEW_LEADER
+            stored = partial(value_in, hosted.machine)
+        if table != self._known.table:
+            self._known = OwnerLeases(table)
+        try:
+            needs = needs_of(group, stored)
+        except Forbidden as error:
+            return _denial(user, str(error), right_for(group), apps.TABLE)
+        for right, database in sorted(needs.databases):
+            if not rules.permits_database(user, right, database):
+                return _denial(user, f"{right} rows of {database}", right, f"{apps.TABLE}.{database}.*")
+        return self._refusal_by_owners(rules, user, group, needs)
+
+    def _refusal_by_owners(self, rules: AccessRules, user: str, group: Group, needs: RowNeeds) -> Refusal | None:
+        now_ms, is_unknown = self._host.now_ms, False
+        found: list[tuple[Right, tuple[str, ...]]] = []
+        for right, prefix in sorted(needs.collections):
+            collection = prefix[:ID_BYTES]
+            if owners := self._known.owners(collection, now_ms):
+                found.append((right, owners))
+                continue
+            has_rows = self._has_rows(group, prefix)
+            if not self._known.is_unlisted(collection, user, now_ms, has_rows=has_rows):
+                is_unknown = True
+            elif has_rows:
+                found.append((right, ()))
+        if needs.listed:
+            self.is_active = True
+            index = self._service.complete_index(self._known.table)
+            if index is None:
+                is_unknown = True
+            else:
+                found += [(Right.WRITE, index.owners(collection)) for collection in needs.listed]
+        for right, owners in found:
+            if not owners or not all(rules.permits_database(user, right, owner) for owner in owners):
+                return _denial(user, f"{right} this collection", right, f"its database or on {apps.TABLE}")
+        if not is_unknown:
+            return None
+        self.is_active = True
+        self._mode.make_timers_due()
+        return _UNKNOWN_OWNER
+
+    def _has_rows(self, group: Group, prefix: bytes) -> bool:
+        """Whether a key with the prefix is among the rows from which this node would serve the request."""
+        end = after_prefix(prefix)
+        if isinstance(group, PinnedRequest):
+            return self._views.has_rows(group, prefix, end)
+        hosted = self._host.hosted.get(group.shard)
+        if hosted is None or hosted.machine is None:
+            return False
+        own = hosted.machine.descriptor
+        start, end = max(prefix, own.start), min(end, own.end or end)
+        return start < end and next(hosted.machine.rows.in_range({}, start, end), None) is not None
+
+    def receive(self, message: OwnerQuestion | OwnerAnswer, sender: NodeId) -> None:
+        """Handle a message of another node, or of this one."""
+        if isinstance(message, OwnerAnswer):
+            self._known.receive(message, self._host.now_ms)
+            return
+        self.is_active = True
+        self._service.receive(message, sender)
+        self._service.run()
+
+    def run(self) -> None:
+        """Ask and answer the questions that are due."""
+        if self._host.now_ms >= self._known.due_ms:
+            for question in self._known.questions(self._host.now_ms):
+                for node in self._shards.nodes_of(question.table, NAMES, all_voters=True):
+                    self._send(node, question)
+        self._service.run()
+        self.is_active = bool(self._known.leases) or self._service.index is not None
+
+    def note_changes(self, changes: WriteBatch) -> None:
+        """Pass the turn's row changes to the index of the catalogue."""
+        if self._service.index is not None:
+            self._service.index.note_changes(changes)
+
+    def next_ms(self) -> int:
+        """When `run` must be called next."""
+        if self._service.waiting:
+            return self._host.now_ms + _TURN_MS
+        return self._known.due_ms if self._known.leases else _NEVER_MS
+
+    def _send(self, node: NodeId, message: OwnerQuestion | OwnerAnswer) -> None:
+        if node == self._shards.me:
+            self.receive(message, node)
+            return
+        messages = self._host.effects.messages.setdefault(peer_address(self._follower.map, node), [])
+        # A node states its protocol in reply to an empty Forward.
+        messages.append(message if self._protocol_of(node) >= APP_RIGHTS.since else Forward(b"", 0, ()))
+
+
+def _no_value(key: bytes) -> bytes:
+    return b""
+
+
+def _denial(user: str, action: str, right: Right, tables: str) -> Refusal:
+    return Refusal(Reason.ACCESS_DENIED, f"user {user} has no right to {action}: it needs `{right}` on {tables}")

@@ -1,0 +1,223 @@
+"""Says which rights a key, a range or a written row of the table `documents` needs. All others are forbidden.
+
+`zkv.documents.store.layout.keys` describes the rows. Gateways act on some values with all rights. So a value that names
+a database or a collection needs the right to write there, and a value in the catalogue must be well-formed.
+"""
+
+import re
+from collections.abc import Callable
+from typing import Any, Final
+
+from zkv.core.access.rules import Right
+from zkv.core.formats import apps
+from zkv.core.formats.collection_ids import ID_BYTES, new_id
+from zkv.core.node.app_rights.stored_values import (
+    DATABASE,
+    ID,
+    database_in,
+    database_of,
+    documents_in,
+    fields_in,
+    id_in,
+    require_fields,
+)
+from zkv.core.shardmap.partitioner import after_prefix
+
+CATALOGUE: Final = b"catalogue/"
+
+# All keys that begin with a match of one of these have the same owner.
+_OF_COLLECTION: Final = re.compile(rb"(?:catalogue/(?:[dfglu]|h[sw]))?(%b)" % ID)
+_OF_APP: Final = re.compile(rb"[0-9a-f]{%d}\.(%b)\." % (apps.DIGITS, apps.NAME_PATTERN.encode()))
+_OF_DATABASE: Final = re.compile(rb"catalogue/(?:[np]|hn)(%b)\0" % DATABASE)
+
+_OUTPUT_LEASE: Final = re.compile(rb"catalogue/ltmp\.out\.[0-9a-f]{24}")  # only its database shows the random name
+# A new collection reads this mark of its name's predecessor, which can be in another database by now.
+_WATCH_MARK: Final = re.compile(rb"catalogue/hw%b" % ID)
+_VIEW_NOTES: Final = b"catalogue/j"
+
+_IN_BUCKET: Final = re.compile(rb"%b!?[0-9a-f]?/([a-z])" % ID)
+_IN_APP: Final = re.compile(rb"[0-9a-f]+\.[^./]+\.[a-z]\.[^/]*/(?![a-z])")
+_GARBAGE: Final = re.compile(rb"%b(?:[0-9a-f]?/[iu]..)?" % ID, re.DOTALL)  # a collection, or an index in one bucket
+_UUID_BYTES: Final = 16
+
+_NAME_FIELDS: Final[dict[str, type]] = {"id": bytes, "uuid": bytes, "sharded": bool, "options": dict, "earlier": list}
+_SHARDING_FIELDS: Final[dict[str, type]] = {"heads": bool, "key": dict, "unique": bool}
+_LOSS_FIELDS: Final[dict[str, type]] = {"heads": list, "at": int, "renamed": int}
+_BUILD_FIELDS: Final[dict[str, type]] = {"database": str, "collection": str, "indexes": list, "done": int, "total": int}
+_GATE_FIELDS: Final[dict[str, type]] = {"heads": list, "after": list, "names": list, "stamp": int, "lost": int}
+_EVENT_FIELDS: Final[dict[str, type]] = {"operationDescription": dict, "nsType": str, "source": dict, "uuid": bytes}
+_NOTE_TYPES: Final = ("create", "createIndexes", "dropIndexes", "drop", "rename", "shardCollection")
+_WRITE_TYPES: Final = ("insert", "update", "replace", "delete")
+
+
+class Forbidden(Exception):
+    """No right on a database permits the request. The text says what it tries to do."""
+
+
+class RowNeeds:
+    """Collects the rights that the rows of one request group need. Its methods raise Forbidden.
+
+    - `databases`: rights on databases.
+    - `collections`: rights on the database of a collection, each with a key prefix that begins with its id. An id that
+      the catalogue does not list needs no right while no row has that prefix. So a user can create a collection, and
+      find out that one was dropped long ago.
+    - `listed`: ids that the catalogue must list, in a database to which the user may write.
+
+    `stored` returns the present value of a row of the catalogue, or b"".
+    """
+
+    def __init__(self, stored: Callable[[bytes], bytes]) -> None:
+        self.databases: set[tuple[Right, str]] = set()
+        self.collections: set[tuple[Right, bytes]] = set()
+        self.listed: set[bytes] = set()
+        self._stored = stored
+        self._gained_names: list[bytes] = []
+
+    def key(self, right: Right, key: bytes) -> None:
+        """Add a key that is read, checked, reserved or deleted."""
+        if found := _IN_BUCKET.match(key):
+            self.collections.add((right, found[0]))
+        elif not (_OUTPUT_LEASE.fullmatch(key) or (right is Right.READ and _WATCH_MARK.fullmatch(key))):
+            self.prefix(right, key)
+
+    def prefix(self, right: Right, prefix: bytes) -> bytes:
+        """Add all keys that begin with `prefix`. Return the part of it that decides about their owner."""
+        if found := _OF_COLLECTION.match(prefix):
+            self.collections.add((right, found[1]))
+        elif (found := _OF_APP.match(prefix)) and found[0] == apps.app_prefix(found[1].decode()):
+            self.databases.add((right, found[1].decode()))
+        elif found := _OF_DATABASE.match(prefix):
+            self.databases.add((right, found[1].decode(errors="replace")))
+        else:
+            raise Forbidden("use keys outside its databases")
+        return found[0]
+
+    def range(self, start: bytes, end: bytes) -> None:
+        """Add the keys [start, end), which are read. An `end` of b"" means no end."""
+        kind = _IN_BUCKET.match(start)
+        if kind and b"" < end <= after_prefix(kind[0]):
+            self.collections.add((Right.READ, kind[0]))
+        elif not b"" < end <= after_prefix(self.prefix(Right.READ, start)):
+            raise Forbidden("read a range that reaches beyond one app or collection")
+
+    def append(self, prefix: bytes) -> None:
+        """Add a new row of an app, whose key begins with `prefix`."""
+        if not _IN_APP.match(prefix + b"a"):  # any byte can follow
+            raise Forbidden("append rows outside the queues of its apps")
+        self.prefix(Right.WRITE, prefix)
+
+    def put(self, key: bytes, value: bytes | None) -> None:
+        """Add a row that is stored. `value` is None if the operation does not show it."""
+        try:
+            if key.startswith(CATALOGUE):
+                self._put_in_catalogue(key, _shown(value))
+                return
+            self.key(Right.WRITE, key)
+            if found := _IN_BUCKET.match(key):
+                self._put_in_bucket(found[1], value)
+            elif not _IN_APP.match(key):
+                raise ValueError("its key is invalid")
+        except ValueError as error:
+            raise Forbidden(f"store the row {key[:100]!r} ({error})") from None
+
+    def _put_in_bucket(self, kind: bytes, value: bytes | None) -> None:
+        """Change streams take the names of their events from these three kinds of rows."""
+        if kind == b"e":
+            for description in documents_in(_shown(value)):
+                self._description(description)
+        elif kind == b"j":
+            for note in documents_in(_shown(value)):
+                self._note(note)
+        elif kind == b"r":
+            self._writes_to(database_in(_shown(value)))
+
+    def _description(self, description: dict[str, Any]) -> None:
+        if description.get("type") == "rename":
+            require_fields(description, {"type": str, "ns": dict, "to": dict}, {})
+            self._writes_to(database_of(description["ns"]))
+            self._writes_to(database_of(description["to"]))
+        elif description.get("type") not in _WRITE_TYPES or "_id" not in description or "ns" in description:
+            raise ValueError("it describes no write of a document")
+
+    def _note(self, note: dict[str, Any]) -> None:
+        kind = note.pop("type", None)
+        if kind == "gate":
+            require_fields(note, _GATE_FIELDS, {})
+            self._buckets(note["heads"])
+            names = note["names"]
+        elif kind in _NOTE_TYPES:
+            require_fields(note, {"ns": dict, "at": int}, {"uuid": bytes, "fields": dict})
+            fields = note.get("fields", {})
+            require_fields(fields, {}, _EVENT_FIELDS)
+            names = [note["ns"], fields.get("source", note["ns"])]
+        else:
+            raise ValueError("its type is unknown")
+        for name in names:
+            self._writes_to(database_of(name))
+
+    def _put_in_catalogue(self, key: bytes, value: bytes) -> None:
+        rest = key.removeprefix(CATALOGUE)
+        if key == _VIEW_NOTES:
+            self._note(fields_in(value, {"type": str, "ns": dict, "at": int, "fields": dict}, {}))
+        elif rest.startswith(b"hs"):
+            self._put_successor(key, value)
+        else:
+            self.key(Right.WRITE, key)
+            size = 2 if rest.startswith(b"h") else 1
+            self._catalogue_value(rest[:size], rest[size:], value)
+
+    def _catalogue_value(self, kind: bytes, subject: bytes, value: bytes) -> None:
+        if kind == b"n":
+            self._put_name(subject, value)
+        elif kind == b"p" and subject.count(b"\0") == 1:
+            # The list keeps the collections that were renamed into other databases.
+            added = set(value.split()) - set(self._stored(CATALOGUE + kind + subject).split())
+            self.collections.update([(Right.WRITE, id_in(former) + b"/s") for former in added])
+        elif kind == b"hn":
+            self._buckets(fields_in(value, _LOSS_FIELDS, {})["heads"])
+        elif kind == b"d" and len(subject) == ID_BYTES:
+            self.listed.add(subject)
+            self._writes_to(database_in(value))
+        elif kind == b"g" and _GARBAGE.fullmatch(subject):
+            self.listed.add(subject[:ID_BYTES])
+        elif kind == b"l" and value:
+            build = fields_in(value, _BUILD_FIELDS, {})
+            self._writes_to(database_of([build["database"], build["collection"]]))
+        elif kind not in (b"f", b"l", b"p", b"u", b"hw"):  # these values concern only their own database
+            raise ValueError("its key is invalid")
+
+    def _put_name(self, name: bytes, value: bytes) -> None:
+        row = fields_in(value, _NAME_FIELDS, _SHARDING_FIELDS)
+        collection = id_in(row["id"])
+        has_versions = all(isinstance(version, int) for version in row["earlier"])
+        if collection != row["id"] or len(row["uuid"]) != _UUID_BYTES or not has_versions or "viewOn" in row["options"]:
+            raise ValueError("it defines no collection")
+        if collection == new_id(database_in(name), bytes(row["uuid"])):
+            self.collections.add((Right.WRITE, collection))
+        else:
+            self.listed.add(collection)
+        self._gained_names.append(name)
+
+    def _put_successor(self, key: bytes, value: bytes) -> None:
+        """The key has the id of the last collection with the gained name, which can be in another database by now."""
+        self._buckets([fields_in(value, {"prefix": bytes, "cursor": str}, {})["prefix"]])
+        for name in self._gained_names:
+            for loss in documents_in(self._stored(CATALOGUE + b"hn" + name)):
+                require_fields(loss, _LOSS_FIELDS, {})
+                if key in [b"%bhs%b%d" % (CATALOGUE, id_in(head), loss["at"]) for head in loss["heads"]]:
+                    return
+        self.key(Right.WRITE, key)
+
+    def _buckets(self, prefixes: list[Any]) -> None:
+        if not prefixes:
+            raise ValueError("it names no collection")
+        self.collections.update([(Right.WRITE, id_in(prefix)) for prefix in prefixes])
+
+    def _writes_to(self, database: str) -> None:
+        self.databases.add((Right.WRITE, database))
+
+
+def _shown(value: bytes | None) -> bytes:
+    if value is None:
+        raise ValueError("it needs an ordinary put")
+    return value

@@ -1,0 +1,63 @@
+"""Decodes the values by which rows of the document store refer to databases and collections.
+
+Each function raises ValueError for a value that the store would not write.
+"""
+
+import re
+from typing import Any, Final
+
+DATABASE: Final = rb'[^/\\. "$*<>:|?\0]{1,63}'
+ID: Final = rb"[0-9a-f]{16}"
+_NAME: Final = re.compile(rb"(%b)\0(?!\.)[^\0$]+(?<!\.)" % DATABASE)
+_NAME_BYTES_MAX: Final = 255
+_BUCKET: Final = re.compile(rb"(%b)!?(?:\*|[0-9a-f]?/)?" % ID)
+
+
+def documents_in(value: bytes) -> list[dict[str, Any]]:
+    """Decode any number of BSON documents."""
+    import bson
+
+    try:
+        return bson.decode_all(value, bson.CodecOptions(datetime_conversion=bson.DatetimeConversion.DATETIME_AUTO))
+    except (bson.errors.InvalidBSON, RecursionError) as error:
+        raise ValueError("it is not BSON") from error
+
+
+def fields_in(value: bytes, required: dict[str, type], optional: dict[str, type]) -> dict[str, Any]:
+    """Decode one BSON document that has exactly these fields, with these types."""
+    (document,) = documents_in(value)
+    require_fields(document, required, optional)
+    return document
+
+
+def require_fields(document: object, required: dict[str, type], optional: dict[str, type]) -> None:
+    """Check that this is a document with exactly these fields and types."""
+    kinds = required | optional
+    if not isinstance(document, dict) or not set(required) <= set(document) <= set(kinds):
+        raise ValueError("it has other fields than expected")
+    for name, value in document.items():
+        if not isinstance(value, kinds[name]):
+            raise ValueError(f"its field {name} has the wrong type")
+
+
+def database_in(name: bytes) -> str:
+    """Return the database of a name in the form DATABASE NUL COLLECTION."""
+    if _NAME.fullmatch(name) is None or len(name) > _NAME_BYTES_MAX:
+        raise ValueError("it has an invalid name")
+    return name.decode().partition("\0")[0]
+
+
+def database_of(name: Any) -> str:
+    """Return the database of a decoded name, which is a pair or a document."""
+    if isinstance(name, list):
+        name = dict(zip(("database", "collection"), name, strict=True))
+    require_fields(name, {"database": str, "collection": str}, {})
+    return database_in(f"{name['database']}\0{name['collection']}".encode())
+
+
+def id_in(bucket: object) -> bytes:
+    """Return the id in the prefix of a bucket, or in an item of a list of former collections."""
+    found = _BUCKET.fullmatch(bucket) if type(bucket) is bytes else None
+    if found is None:
+        raise ValueError("it has an invalid id")
+    return found[1]

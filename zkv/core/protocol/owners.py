@@ -1,0 +1,27 @@
+"""Messages by which a node learns the databases of collections (rule 79). Protocol version 7.
+
+Both may be lost, delayed or duplicated.
+"""
+
+from typing import Final
+
+from zkv.core.message import Message
+from zkv.ids import TableId
+
+OWNER_LEASE_MS: Final = 3_000  # an answer counts for this long after its question was sent
+OWNER_LEASE_END_MS: Final = OWNER_LEASE_MS * 5 // 4  # by the clock of another process; both may be wrong by 10 %
+
+
+class OwnerQuestion(Message, tag=210, frozen=True, gc=False):
+    """To the leader of the catalogue's shard: which databases have these ids? `asked_ms` is by the sender's clock."""
+
+    table: TableId
+    asked_ms: int
+    ids: tuple[bytes, ...]
+
+
+class OwnerAnswer(Message, tag=211, frozen=True, gc=False):
+    """For each id, the databases in which the catalogue lists it: usually one, and none for a new id."""
+
+    question: OwnerQuestion
+    owners: tuple[tuple[str, ...], ...]

@@ -9,11 +9,13 @@ from tests.gateway.simulated import two_gateways
 from zkv.core.client.request import WRITE, AdminRequest, AtomicRequest
 from zkv.core.client.scan import VersionedRow
 from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.documents.store.layout import requests
 from zkv.errors import NoSuchTable, Timeout
 from zkv.gateway.mongo import replica_set
 from zkv.gateway.mongo.replica_set import ReplicaSet, Topology, topology_of
 
 LIST = b"gateways/listed/ours/"
+NOTICED_S = 3  # of simulated time, within which a gateway reads the rows of the others
 
 
 def test_the_view_has_the_addresses_of_all_gateways_in_one_order():
@@ -55,7 +57,7 @@ def test_a_vanished_gateway_stays_listed_as_down_for_a_while_and_a_stopped_one_l
 @pytest.mark.slow
 def test_outcomes_of_transactions_lie_beside_their_collections_unless_an_older_gateway_runs():
     async def nearby_rows(simulation: Any) -> int:
-        await asyncio.sleep(3)
+        await asyncio.sleep(NOTICED_S)
         session = await simulation.driver.mongo(1, is_hasty=False)
         await session.command({"insert": "orders", "documents": [{}]})
         await session.begin()
@@ -72,6 +74,28 @@ def test_outcomes_of_transactions_lie_beside_their_collections_unless_an_older_g
 
     with two_gateways() as simulation:
         simulation.run(check(simulation))
+
+
+@pytest.mark.slow
+def test_transactions_of_one_database_commit_in_one_shard(monkeypatch: pytest.MonkeyPatch):
+    def commit(operations: Any, size: int, original: Any = requests.commit) -> Any:
+        digits.append({operation.key[:4] for operation in operations})
+        return original(operations, size)
+
+    async def order(simulation: Any) -> None:
+        await asyncio.sleep(NOTICED_S)
+        session = await simulation.driver.mongo(1, is_hasty=False)
+        for _ in range(3):  # the first one creates the collections, and the second one looks them up
+            await session.begin()
+            for name in ("orders", "payments"):
+                await session.command({"insert": name, "documents": [{}]})
+            await session.commit()
+
+    digits: list[set[bytes]] = []
+    monkeypatch.setattr(requests, "commit", commit)
+    with two_gateways() as simulation:
+        simulation.run(order(simulation))
+    assert len(digits[-1]) == 1
 
 
 def test_a_later_primary_has_a_greater_election_id():

@@ -217,7 +217,7 @@ class Call:
     __slots__ = (
         *("command", "cursor_id", "deadline", "declared", "gateway", "is_killed", "name", "peer", "request"),
         *("began_s", "operation_id", "reads", "rights", "session", "snapshot", "transaction", "written"),
-        "is_repetition",
+        *("_transaction_store", "is_repetition"),
     )
 
     def __init__(self, gateway: Gateway, peer: Peer, request: Request, declared: Command) -> None:
@@ -228,6 +228,7 @@ class Call:
         self.name = request.name
         self.command: Mapping[str, Any] = request.body
         self.transaction: DocumentTransaction | None = None
+        self._transaction_store: DocumentStore | None = None  # the last one that the handler has got
         self.snapshot: KeptSnapshot | None = None
         self.deadline = inf
         self.cursor_id = 0
@@ -351,7 +352,7 @@ class Call:
     def store(self) -> DocumentStore:
         """The document store with the client's rights and the command's options. Pass its operations to `run`."""
         if self.transaction is not None:
-            store = self.transaction.store.acting_for(self.authority)
+            store = self._transaction_store = self.transaction.store.acting_for(self.authority)
         elif self.snapshot is not None:
             store = self.snapshot.documents.store.acting_for(self.authority)
         elif self.rights is not None:
@@ -470,6 +471,15 @@ class Call:
         elif self.snapshot is not None:
             steps = self.snapshot.documents.within(steps)
         return run_steps(self.gateway.client, steps, self.allowance, self._request_failed)
+
+    async def refresh_cache(self) -> None:
+        """Cache the collection that a command of a transaction has looked up.
+
+        Later transactions then do not read its name, whose check would give their commits a second phase.
+        """
+        if self._transaction_store is not None:
+            steps = self.gateway.store.acting_for(self.authority).refresh_cache(self._transaction_store)
+            await run_steps(self.gateway.client, steps, self.allowance)
 
     def _request_failed(self, error: ZkvError) -> None:
         if error.effect != "none":

@@ -39,6 +39,7 @@ async def run_in_transaction(call: Call) -> Reply:
         call.share_rights(opened.opened)
         reply = await HANDLERS[call.name](call)
         has_failed = "writeErrors" in reply
+        await call.refresh_cache()
         if call.cursor_id and call.name != "getMore":
             opened.cursors.append(call.cursor_id)
     finally:

@@ -16,6 +16,9 @@ from zkv.gateway.service import SETTINGS_TABLE
 @pytest.mark.parametrize(
     ("selection", "reason"),
     [
+        (Selection(apps=["shop"]), "no collection, job or result"),
+        (Selection(new_name="a.b", apps=["shop"]), "name of an app"),
+        (Selection(["documents"], apps=["shop"]), "all collections and apps"),
         (Selection(["missing"]), "no table missing.*default, orders"),
         (Selection([], ["shop.users"]), "no collection shop.users"),
         (Selection([], ["users"]), "DATABASE.COLLECTION"),

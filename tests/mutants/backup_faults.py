@@ -6,6 +6,15 @@ _WHY = "the simulator has no files of backups"
 
 FAULTS = (
     Mutant(
+        "restore keeps the cached results of replaced documents",
+        "backups",
+        "an app shows a stale page after a restore",
+        (Edit("zkv/backup/restoring.py", "self._results.delete_others(database)", "pass"),),
+        seeds=0,
+        tests=("tests/cluster/test_app_restores.py",),
+        why=_WHY,
+    ),
+    Mutant(
         "replaced tables leave the map before their switch",
         "76",
         "a key of both copies is read as absent",

@@ -53,14 +53,14 @@ class RestoredQueues:
                 except ConditionFailed:
                     self._keep_present_clock(table, row)
 
-    def note_early_jobs(self, table: ArchivedTable) -> None:
+    def note_early_jobs(self, table: ArchivedTable, prefix: bytes | None = None) -> None:
         """Remember the keys of the jobs that producers have added so far, so that no saved job overwrites them.
 
         Call this after the table's versions are raised, and before the first saved row is written. Raises ZkvError.
         """
         if table.delimiter == DELIMITER:
-            keys = [key for key, _ in self._client.scan(table=table.name)]
-            self._early_keys[table.name] = set(filter(queues.is_appended_job, keys))
+            keys = [key for key, _ in self._client.scan(table=table.name, prefix=prefix)]
+            self._early_keys.setdefault(table.name, set()).update(filter(queues.is_appended_job, keys))
 
     def adjusted(self, table: str, rows: list[ArchivedRow]) -> list[ArchivedRow]:
         """Return the saved rows as they must be written, with other keys where new jobs or clocks require them.

@@ -7,7 +7,9 @@ from typing import Final, NamedTuple
 
 import zkv
 from zkv.backup import obstacles
+from zkv.backup.app_writer import AppWriter, SavedApp
 from zkv.backup.archives import Archive
+from zkv.backup.cached_results import RestoredResults
 from zkv.backup.collection_writer import CollectionWriter, namespace_of, require_writable
 from zkv.backup.format import ArchivedAccess, ArchivedRow, ArchivedTable, Content, Header, LargePart, Rows, rows_in
 from zkv.backup.gateway_reports import describes_gateway, keeping_reports
@@ -21,6 +23,8 @@ from zkv.backup.staging import StagedTables
 from zkv.backup.tables import create_table, raise_versions, require_admin, require_nodes, restored_version_floor
 from zkv.backup.users import has_users, restore_access
 from zkv.client import documents
+from zkv.core.client.app_start import create_documents_table
+from zkv.core.formats.apps import app_prefix
 from zkv.core.formats.redis import is_redis_database
 from zkv.core.protocol.quotas import Quota
 from zkv.documents.store.layout.collection import Namespace
@@ -28,6 +32,7 @@ from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.documents.store.operations.collection_restores import SavedCatalogue, SavedCollection
 from zkv.documents.store.operations.restores import (
     SavedRow,
+    databases_in,
     follows_pieces,
     is_restored_last,
     restore_catalogue,
@@ -35,6 +40,7 @@ from zkv.documents.store.operations.restores import (
 )
 from zkv.errors import NoSuchTable, OutOfDiskSpace, TableExists, ZkvError
 from zkv.monitoring import gateways
+from zkv.net import machine
 
 _ROWS_AT_A_TIME: Final = 100
 _STAGING_HINTS: Final[dict[type, str]] = {
@@ -50,7 +56,7 @@ class Checked(NamedTuple):
 
     `tables` maps the index of each selected table in the header to its description, under the name that it will get.
     `sizes` and `clocks` have, by that name, the size of each table and the clock rows of its queues. `source` is the
-    path or URL of the backup.
+    path or URL of the backup. `collections` includes those of `apps`.
     """
 
     header: Header
@@ -61,16 +67,18 @@ class Checked(NamedTuple):
     sizes: dict[str, TableSize]
     source: str
     clocks: dict[str, list[ArchivedRow]]
+    apps: list[SavedApp]
 
 
 def check(archive: Archive, selection: Selection, report: Report, *, users: bool) -> Checked:
     """Read the whole backup to verify it, and collect what a restore needs to know before it writes.
 
     `report` gets the number of rows read so far. Without `users`, the result has no users and roles. Raises
-    InvalidRequest if the backup is damaged, or lacks a selected table or collection.
+    InvalidRequest if the backup is damaged, or lacks a selected table, collection or app.
     """
     selection.check()
     names = {namespace_of(selection.new_name or name): namespace_of(name) for name in selection.collections}
+    apps = [SavedApp(name, selection.new_name or name) for name in dict.fromkeys(selection.apps)]
     header, pieces = archive.read()
     tables, catalogue, rows = selection.tables_of(header), SavedCatalogue(), 0
     sizes, passed = {table.name: TableSize() for table in tables.values()}, archive.tell()
@@ -80,13 +88,17 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
         if piece.table in tables:
             sizes[tables[piece.table].name].add(piece, passed - before)
             clocks[tables[piece.table].name] += saved_clocks(tables[piece.table], piece)
-        if names and header.tables[piece.table].name == DOCUMENTS:
+        if (names or apps) and header.tables[piece.table].name == DOCUMENTS:
             catalogue.add((row.key, row.value) for row in (piece.rows if isinstance(piece, Rows) else [piece.row]))
+            for app in apps:
+                app.add(header.tables[piece.table], piece)
         rows += rows_in(piece)
         report(rows)
     collections = {new: catalogue.find(old) for new, old in names.items()}
+    for app in apps:
+        collections |= app.find_collections(catalogue)
     access = header.access if users else ArchivedAccess()
-    return Checked(header, tables, collections, selection.quotas_of(header), access, sizes, archive.name, clocks)
+    return Checked(header, tables, collections, selection.quotas_of(header), access, sizes, archive.name, clocks, apps)
 
 
 class Restore:
@@ -100,8 +112,8 @@ class Restore:
     `why_drops_first` has the reason, and the old tables are dropped before the first row is written. Everything that
     can be refused then comes before the first drop, and a later error says which tables are lost.
 
-    `replaced` names the tables and collections that will lose their rows. `skipped` names the tables whose saved quotas
-    will not be set.
+    `replaced` names the tables, apps and collections that will lose their rows. `skipped` names the tables whose saved
+    quotas will not be set.
     """
 
     def __init__(self, client: zkv.Client, checked: Checked, timeout_s: float, *, replace: bool) -> None:
@@ -114,9 +126,15 @@ class Restore:
             what = f"the cluster has tables of the backup already: {', '.join(self._dropped)}"
             raise TableExists(what, advice="--replace replaces them")
         self._collections = CollectionWriter(client, checked.collections)
+        self._apps = AppWriter(client, checked.apps)
+        self._results = RestoredResults(client)
         self._queues = RestoredQueues(client)
         self._quotas = restorable_quotas(client, checked.quotas, {table.name for table in checked.tables.values()})
-        self.replaced = [*self._dropped, *self._collections.present(replace=replace)]
+        self.replaced = [
+            *self._dropped,
+            *self._apps.present(replace=replace),
+            *self._collections.present(replace=replace),
+        ]
         require_nodes(client, [one for one in checked.tables.values() if one.name not in self._usable], timeout_s)
         self.skipped = [quota.name for quota in checked.quotas if quota not in self._quotas]
         self._lost: dict[str, None] = {}  # the tables that it can have dropped
@@ -172,6 +190,11 @@ class Restore:
     def prepare_tables(self) -> None:
         """Create the tables for the restored rows, with versions above all versions of the saved cluster."""
         floor = restored_version_floor(self._checked.header, int(time.time()))
+        if self._checked.apps:  # the keys and the tokens of jobs are versions
+            with suppress(TableExists):
+                self._client.ask(create_documents_table(machine.random)).result()
+            self._client.get(b"/", table=DOCUMENTS)  # waits until the map has the table
+            raise_versions(self._client, DOCUMENTS, floor, self._timeout_s)
         if self._staged is None:
             self._prepare_in_place(floor)
             return
@@ -233,20 +256,54 @@ class Restore:
             if self._staged is not None and not writer.stops:
                 catalogue = [ArchivedRow(key, value, 0, ttl_ms) for key, value, ttl_ms in rows_to_restore(last)]
                 self._write_all(writer, DOCUMENTS, catalogue)
+            if self._replace and not writer.stops:
+                self._apps.clear(self._checked.collections)
+            rows += self._write_apps(archive, writer, results=True)
             if not writer.stops:
-                self._complete(last)
+                self._show(last)
+        rows += self._write_apps(archive, writer, results=False)
+        if not writer.stops:
+            self._complete()
         return rows
 
-    def _complete(self, catalogue: list[SavedRow]) -> None:
-        """Show the written tables and collections to clients, and set the quotas.
+    def _write_apps(self, archive: Archive, writer: RowWriter, *, results: bool) -> int:
+        """Read the backup again, write the selected apps' cached results or else their jobs, and count these rows.
 
-        The users come last, because they can change the password or the rights of this client.
+        Results must precede their collections (see `cached_results`). Jobs must follow them, or a worker could change
+        a collection that is about to be replaced.
         """
+        apps = [app for app in self._checked.apps if (app.has_results if results else app.has_jobs)]
+        if not apps or writer.stops:
+            return 0
+        place, table = next(one for one in enumerate(self._checked.header.tables) if one[1].name == DOCUMENTS)
+        for app in () if results else apps:
+            self._queues.start_clocks(DOCUMENTS, app.clocks)
+            self._queues.note_early_jobs(table, app_prefix(app.name))
+        rows = 0
+        for piece in self._pieces(archive, writer):
+            for moved in [app.moved(piece, results=results) for app in apps if piece.table == place]:
+                self._write_piece(writer, table, moved, [])
+                rows += rows_in(moved)
+        writer.finish()
+        return rows
+
+    def _show(self, catalogue: list[SavedRow]) -> None:
+        """Show the written tables and collections to clients, and delete the cached results that this outdates."""
+        databases = {name.database for name in self._checked.collections} | {app.name for app in self._checked.apps}
         if self._staged is None:
             documents.run(self._client.ask, restore_catalogue(catalogue, documents.environment))
+            databases |= databases_in(catalogue)
         else:
             self._staged.switch([quota.name for quota in self._quotas])
-        self._collections.finish(replace=self._replace)
+        try:
+            self._collections.finish(replace=self._replace)
+            self._apps.create_views()
+        finally:
+            for database in sorted(databases):
+                self._results.delete_others(database)
+
+    def _complete(self) -> None:
+        """Set the quotas and then the users, which can change the password or the rights of this client."""
         restore_quotas(self._client, self._quotas, with_limits=True)
         if not self._has_restored_users:
             restore_access(self._client, self._checked.access, replace=self._replace)
@@ -257,13 +314,15 @@ class Restore:
 
         The text names the backup's file, because the newest backup of the location may be another one by then.
         """
-        if not self._checked.tables:
+        if not self._checked.tables and not self._checked.apps:
             return "each collection is restored or unchanged: repeat the command"
         state = "no table was dropped, but the restore is incomplete"
         if self._staged is not None:
             state = self._staged_state(self._staged)
         elif self._lost:
             state = f"these tables were dropped, and are incomplete: {', '.join(self._lost)}"
+        if self._checked.apps:
+            state += "; the apps can lack collections and jobs"
         return f"{state}; the same command with --replace and the backup {self._checked.source} completes the restore"
 
     def _staged_state(self, staged: StagedTables) -> str:
@@ -274,13 +333,17 @@ class Restore:
             return f"all rows are loaded, and the cluster finishes a switch that has begun, but {rest}"
         return f"no table was changed{', but the users are restored' if self._has_restored_users else ''}"
 
-    def _selected(self, archive: Archive, writer: RowWriter) -> Iterator[tuple[ArchivedTable, Content]]:
-        """Yield the selected pieces of the backup with their tables, under their new names, until the writer stops."""
+    def _pieces(self, archive: Archive, writer: RowWriter) -> Iterator[Content]:
         for piece in archive.read()[1]:
             self._collections.renew()
             writer.keep_up()
             if writer.stops:
                 return
+            yield piece
+
+    def _selected(self, archive: Archive, writer: RowWriter) -> Iterator[tuple[ArchivedTable, Content]]:
+        """Yield the selected pieces of the backup with their tables, under their new names, until the writer stops."""
+        for piece in self._pieces(archive, writer):
             if (table := self._checked.tables.get(piece.table)) is not None:
                 yield table, piece
             elif self._checked.collections and (saved := self._checked.header.tables[piece.table]).name == DOCUMENTS:
@@ -305,6 +368,8 @@ class Restore:
         The rows of the catalogue of documents are added to `last`. The rows of large documents are added to `_large`,
         because the pieces of their values must be stored first. Rows that describe gateways are not restored.
         """
+        if table.name == DOCUMENTS and DOCUMENTS not in writer.staged_names:
+            self._results.add(piece)
         if isinstance(piece, LargePart):
             writer.write_part(table.name, piece)
         elif table.name not in (DOCUMENTS, gateways.TABLE):
@@ -328,7 +393,7 @@ class Restore:
             yield
         except ZkvError as error:
             staged = self._staged
-            if staged is None:
+            if staged is None or (self._checked.apps and self._has_written):
                 stated = error.with_effect("unknown" if self._lost or self._has_written else error.effect)
             else:
                 stated = error.with_effect(

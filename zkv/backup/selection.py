@@ -7,6 +7,7 @@ from msgspec import structs
 
 from zkv.backup.format import ArchivedTable, Header, HeaderWithQuotas
 from zkv.core.client import admin
+from zkv.core.client.app_start import require_app_name
 from zkv.core.formats.redis import is_redis_database
 from zkv.core.formats.tables import is_of_gateways
 from zkv.core.protocol.quotas import Quota
@@ -16,28 +17,32 @@ from zkv.errors import InvalidRequest
 
 
 class Selection(NamedTuple):
-    """What the user has chosen to restore, by `--table`, `--collection` and `--as`.
+    """What the user has chosen to restore, by `--table`, `--collection`, `--app` and `--as`.
 
-    If both `tables` and `collections` are empty, the whole backup is selected. `new_name` is allowed only with a single
-    table or collection, which it renames.
+    If nothing is named, the whole backup is selected. `new_name` is allowed only with a single table, collection or
+    app, which it renames.
     """
 
     tables: Sequence[str] = ()
     collections: Sequence[str] = ()
     new_name: str | None = None
+    apps: Sequence[str] = ()
 
     @property
     def is_all(self) -> bool:
-        """Whether the whole backup is selected, because no table or collection is named."""
-        return not self.tables and not self.collections
+        """Whether the whole backup is selected, because no table, collection or app is named."""
+        return not (self.tables or self.collections or self.apps)
 
     def check(self) -> None:
         """Raise InvalidRequest if the options contradict each other, or if the new name of a table is not allowed."""
-        if self.collections and DOCUMENTS in self.tables:
-            what = f"the table {DOCUMENTS} has all collections"
-            raise InvalidRequest(what, advice=f"give either --table {DOCUMENTS} or --collection")
-        if self.new_name is not None and len(self.tables) + len(self.collections) != 1:
-            raise InvalidRequest("--as is the new name of one table", advice="give one --table or one --collection")
+        if (self.collections or self.apps) and DOCUMENTS in self.tables:
+            what = f"the table {DOCUMENTS} has all collections and apps"
+            raise InvalidRequest(what, advice=f"give either --table {DOCUMENTS}, or --collection and --app")
+        if self.new_name is not None and len(self.tables) + len(self.collections) + len(self.apps) != 1:
+            raise InvalidRequest("--as is the new name of one table", advice="give one --table, --collection or --app")
+        for name in self.apps:
+            require_app_name(name)
+            require_app_name(name if self.new_name is None else self.new_name)
         if self.new_name is not None and self.tables:
             _check_new_name(self.tables[0], self.new_name)
 

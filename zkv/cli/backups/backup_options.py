@@ -63,10 +63,16 @@ def note_refused(pruned: Pruned) -> None:
         note(f"zkv: {name} does not count as a backup: {why}")
 
 
-def summary(rows: int, tables: Sequence[str], users: Sequence[str], collections: Sequence[str] = ()) -> str:
+def summary(
+    rows: int, tables: Sequence[str], users: Sequence[str], collections: Sequence[str] = (), apps: Sequence[str] = ()
+) -> str:
     """Describe the content of a backup, such as "2 rows of 1 table and 3 users"."""
-    parts = [counted(len(tables), "table")] if tables or not collections else []
-    parts += [counted(len(names), noun) for names, noun in ((collections, "collection"), (users, "user")) if names]
+    parts = [counted(len(tables), "table")] if tables or not (collections or apps) else []
+    parts += [
+        counted(len(names), noun)
+        for names, noun in ((apps, "app"), (collections, "collection"), (users, "user"))
+        if names
+    ]
     return f"{counted(rows, 'row')} of {' and '.join(parts)}"
 
 

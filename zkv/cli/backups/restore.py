@@ -31,8 +31,12 @@ def restore(
         list[str] | None,
         typer.Option("--collection", metavar="DATABASE.NAME", help="Only this collection; can be repeated."),
     ] = None,
+    app: Annotated[
+        list[str] | None,
+        typer.Option("--app", metavar="NAME", help="Only this app's collections, jobs and results; can be repeated."),
+    ] = None,
     new_name: Annotated[
-        str | None, typer.Option("--as", metavar="NAME", help="Another name for the one table or collection.")
+        str | None, typer.Option("--as", metavar="NAME", help="Another name for the one table, collection or app.")
     ] = None,
     replace: Annotated[
         bool, typer.Option("--replace", help="Replace tables, users and roles of the same names, with all rows.")
@@ -53,7 +57,7 @@ def restore(
     Example: zkv restore monday.zkv
     Example: zkv restore backups/ --table orders --as old-orders
     """
-    selection = Selection(table or (), collection or (), new_name)
+    selection = Selection(table or (), collection or (), new_name, app or ())
     selection.check()
     keys = load_keys(encryption_key)
     with b.source_archive(path, keys) if to is None else nullcontext(point_archive(path, keys, to)) as archive:
@@ -98,9 +102,10 @@ def restore_archive(
     collections = [*map(str, checked.collections)]
     if as_json:
         also = {"collections": collections} if collections else {}
+        also |= {"apps": [app.name for app in checked.apps]} if checked.apps else {}
         print_json({"file": archive.name, "tables": tables, "rows": rows, "users": names, **also})
     else:
-        note(f"{b.summary(rows, tables, names, collections)} restored")
+        note(f"{b.summary(rows, tables, names, collections, [app.name for app in checked.apps])} restored")
 
 
 def _confirm(job: Restore, checked: Checked) -> None:

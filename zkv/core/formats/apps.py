@@ -45,6 +45,11 @@ def queue_prefix(app: str, queue: bytes) -> bytes:
     return queues_prefix(app) + queue + b"/."
 
 
+def results_prefix(app: str) -> bytes:
+    """The prefix of all cached results of an app."""
+    return app_prefix(app) + RESULT + b"."
+
+
 def result_key(app: str, call: bytes) -> bytes:
     """The key of the cached result of a call."""
     escaped = call.replace(b"%", b"%25").replace(b"/", b"%2F")

@@ -17,10 +17,10 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.catalogue import index_rows, random_bytes
 from zkv.documents.store.catalogue.garbage import delete_some
 from zkv.documents.store.catalogue.leases import Lease
-from zkv.documents.store.catalogue.name_rules import TEMPORARY
+from zkv.documents.store.catalogue.name_rules import TEMPORARY, is_temporary
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.unused_ids import unused_id_checks
-from zkv.documents.store.catalogue.view import VIEW_ON
+from zkv.documents.store.catalogue.view import VIEW_ON, View
 from zkv.documents.store.layout import keys as k
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace, decode_name_row, encode_name_row, with_indexes
@@ -82,6 +82,17 @@ class SavedCatalogue:
             self._sizes[collection_id + rest[: 1 + k.INDEX_NUMBER_BYTES]] += size
         elif not rest.startswith(_LEFT_OUT) and not is_of_session(key):
             self._sizes[collection_id] += size
+
+    def names_in(self, database: str) -> tuple[list[Namespace], list[View]]:
+        """Return the names of the database's collections, without temporary ones, and its views."""
+        prefix = k.name_key(database, "")
+        found = [
+            decode_name_row(Namespace(database, key.removeprefix(prefix).decode()), value, 0)
+            for key, value in sorted(self._names.items())
+            if key.startswith(prefix)
+        ]
+        names = [one.namespace for one in found if VIEW_ON not in one.options and not is_temporary(one.namespace)]
+        return names, [View(one.namespace, one.options) for one in found if VIEW_ON in one.options]
 
     def find(self, namespace: Namespace) -> SavedCollection:
         """Return the collection with this name in the backup.

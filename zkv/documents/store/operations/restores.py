@@ -82,6 +82,12 @@ def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Enviro
             yield from catalogue.write([PutWithTtl(key, value, ttl_ms) if ttl_ms else Put(key, value)])
 
 
+def databases_in(rows: Iterable[SavedRow]) -> set[str]:
+    """The databases that have a name among the rows that a restore has held back."""
+    names = [row.key.removeprefix(CATALOGUE_NAMES) for row in rows if row.key.startswith(CATALOGUE_NAMES)]
+    return {name.partition(b"\0")[0].decode() for name in names}
+
+
 def _kind(key: bytes) -> bytes:
     """The kind of a row of a collection; b"" for all other rows."""
     return kind_of(key) if is_in_bucket(key) else b""

@@ -1,10 +1,12 @@
 """`zkv queues`, and the metrics of the same queues."""
 
 import json
+import tracemalloc
 from urllib.request import urlopen
 
 import pytest
 
+from tests.cluster.waits import wait_until
 from zkv.cli.main import run
 from zkv.testing import Cluster
 
@@ -41,3 +43,30 @@ def test_queues_are_listed_and_dead_letters_changed(capsys: pytest.CaptureFixtur
         assert queues(f"discard mail unknown {ids[0]}", 3) == f"discarded {ids[0]}\n"
         assert queues("requeue mail --all").split()[1::2] == ids[1:]
         assert mail.counts() == (4, 1, 0, 0)
+
+        scans = client.app("shop").queue("scans", codec="bytes")
+        client.app("blog").queue("two\nlines").put(1)
+        for _ in range(8):
+            scans.put(b"x" * 4_000_000)
+            scans.claim().fail("unreadable")
+        assert [(one["queue"], one["dead"]) for one in json.loads(queues("--app shop --json"))] == [("scans", 8)]
+        lines = [line.split()[:2] for line in queues("--table documents").splitlines()]
+        assert lines == [["app", "queue"], ["blog", "two\\nlines"], ["shop", "scans"]]
+        queues("--app shop --table other", 2)
+
+        def has_metric() -> bool:
+            with urlopen(f"{cluster.http_url}/metrics") as response:
+                return b'zkv_queue_dead_letters{table="documents",app="shop",queue="scans"} 8' in response.read()
+
+        wait_until(has_metric, "the metrics have the app")
+        (letter,) = json.loads(queues("show scans --app shop --limit 1 --json"))
+        assert len(letter["value"]) == 4_000_000
+        queues(f"requeue scans {letter['id']} --app shop")
+        tracemalloc.start()
+        try:
+            assert queues("show scans --app shop").count("xxx...") == 7
+            assert queues("discard scans --app shop --all --yes").count("discarded") == 7
+            assert tracemalloc.get_traced_memory()[1] < 14_000_000
+        finally:
+            tracemalloc.stop()
+        assert scans.counts() == (1, 0, 0, 0)

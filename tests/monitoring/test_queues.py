@@ -3,6 +3,7 @@
 import asyncio
 from random import Random
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -11,9 +12,10 @@ from tests.gateway.http import memory_gateway
 from tests.gateway.http.memory_gateway import MemoryGateway
 from zkv.client.runners import run_async
 from zkv.core.client import admin
-from zkv.core.client.queues.rows import Record
+from zkv.core.client.queues.rows import QueueRows, Record
+from zkv.core.formats import apps
 from zkv.errors import Unavailable
-from zkv.gateway.queue_search import read_queues
+from zkv.gateway.queue_search import AppSearch, read_app_queues, read_queues
 from zkv.monitoring.queues import read_status
 
 
@@ -82,3 +84,48 @@ def test_unavailable_table_is_reported_as_incomplete(gateway: MemoryGateway, mon
     results = iter([memory_gateway.MAP, Unavailable("no leader")])
     monkeypatch.setattr(gateway.cluster, "_result", lambda request: next(results))
     assert asyncio.run(read_queues(gateway.cluster)) == [("jobs", [], False)]
+
+
+def store_app(gateway: MemoryGateway, app: str, others: int) -> None:
+    rows, job_id = QueueRows("documents", "mail", app=app), "0" * 24
+    for key in (rows.body_key(job_id), rows.dead_key(job_id)):
+        gateway.cluster.store(key, Record(job_id).encode(), "documents")
+    for number in range(others):
+        gateway.cluster.store(apps.result_key(app, b"page:%d" % number), b"=", "documents")
+        gateway.cluster.store(b"%b%012x/d1" % (apps.digits_of(app), number), b"", "documents")
+
+
+def test_queues_of_apps_cost_the_same_reads_beside_many_documents_and_results(gateway: MemoryGateway) -> None:
+    reads = set()
+    for others in (2, 300):
+        for app in ("blog", "shop"):
+            store_app(gateway, app, others)
+        gateway.cluster.used.clear()
+        _, queues, is_complete = asyncio.run(read_app_queues(gateway.cluster, AppSearch(gateway.cluster)))
+        assert [(one.app, one.name, one.counts.dead) for one in queues] == [("blog", "mail", 1), ("shop", "mail", 1)]
+        assert is_complete
+        reads.add(len(gateway.cluster.used))
+    assert len(reads) == 1
+
+
+def test_search_for_apps_continues_where_it_has_stopped(
+    gateway: MemoryGateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zkv.gateway.queue_search._APP_READS_MAX", 2)
+    for app in ("blog", "shop"):
+        store_app(gateway, app, 1)
+    search = AppSearch(gateway.cluster)
+    found = [asyncio.run(search.names())[:2] for _ in range(3)]
+    assert found == [(["shop"], False), (["blog", "shop"], True), (["blog", "shop"], True)]
+
+
+ODD_RECORDS = [msgspec.msgpack.encode(["id", 0, "9" * digits]) for digits in (400, 5_000)]
+ODD_RECORDS.append(b"\x9f\xa2id\x00\xa0\x00" + b"\x91" * 100_000)
+
+
+@pytest.mark.parametrize("value", ODD_RECORDS, ids=len)
+def test_odd_row_is_counted_without_an_age(gateway: MemoryGateway, value: bytes) -> None:
+    store(gateway, "ready", 1)
+    gateway.cluster.store(b"mail/ready/1", value, "jobs")
+    (found,) = asyncio.run(read_queues(gateway.cluster))
+    assert [(queue.length, queue.oldest_s) for queue in found.queues] == [(2, None)]

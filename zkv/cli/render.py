@@ -12,6 +12,7 @@ from zkv.core.control_characters import escaped
 from zkv.files.formats import json_field
 
 _GAP = "  "  # between two columns
+_ON_ONE_LINE = str.maketrans({"\n": "\\n", "\r": "\\r", "\t": "\\t"})
 
 
 class _Column:
@@ -20,7 +21,7 @@ class _Column:
     def __init__(self, name: str, cells: Sequence[object]) -> None:
         values = [cell for cell in cells if cell is not None]
         self.name = name
-        self.texts = [cell_text(cell) for cell in cells]
+        self.texts = [cell_text(cell).translate(_ON_ONE_LINE) for cell in cells]
         self.width = max(map(_width_of, [name, *self.texts]))
         self.is_numeric = bool(values) and all(isinstance(cell, int | float) for cell in values)
         self.is_empty = not {*self.texts} - {"", "-"}
@@ -147,6 +148,15 @@ def row_json(key: bytes, value: bytes | None) -> dict[str, object]:
 def print_json(data: object) -> None:
     """Print a JSON document on one line of stdout."""
     print(json.dumps(data, ensure_ascii=False))
+
+
+def print_json_array(items: Iterable[object]) -> None:
+    """Print a JSON array as `print_json` does, with only one item in memory."""
+    is_first = True
+    for item in items:
+        print("[" if is_first else ", ", json.dumps(item, ensure_ascii=False), sep="", end="")
+        is_first = False
+    print("[]" if is_first else "]")
 
 
 def is_terminal(stream: TextIO | None) -> bool:

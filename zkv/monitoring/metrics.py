@@ -36,6 +36,7 @@ def add_queues(metrics: Metrics, table: str, queues: Sequence[QueueStatus], *, i
     meaning = "1 if the whole table was searched for queues. Otherwise the metrics of some queues can be missing."
     metrics.add("zkv_queue_search_complete", "gauge", meaning, is_complete, table=table)
     for queue in queues:
+        of_app = {"app": queue.app} if queue.app else {}
         samples = (
             ("zkv_queue_length", "Ready, delayed and claimed jobs; estimated for a long queue.", queue.length),
             ("zkv_queue_oldest_job_seconds", "How long the oldest ready job has waited; 0 if none.", queue.oldest_s),
@@ -43,7 +44,7 @@ def add_queues(metrics: Metrics, table: str, queues: Sequence[QueueStatus], *, i
         )
         for name, meaning, value in samples:
             if value is not None:
-                metrics.add(name, "gauge", meaning, value, table=table, queue=queue.name)
+                metrics.add(name, "gauge", meaning, value, table=table, **of_app, queue=queue.name)
 
 
 def _status_of(gateway: Gateway) -> Status | None:

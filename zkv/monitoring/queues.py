@@ -1,4 +1,4 @@
-"""Finds the work queues of a table and counts their jobs, for the console, the metrics and `zkv queues`.
+"""Finds the work queues of a table or app and counts their jobs, for the console, the metrics and `zkv queues`.
 
 The cluster keeps no list of queues, so a queue is recognized by its rows, which `zkv.core.formats.queues`
 describes. Unlike `Queue.counts`, these operations never write, and read a bounded number of rows for each queue.
@@ -8,19 +8,23 @@ import re
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
+from zkv.core.client.large_values.reads import get_header, read_range
 from zkv.core.client.queues.queue import QueueCounts, counts_of
-from zkv.core.client.queues.rows import QueueRows, Span, name_of
+from zkv.core.client.queues.rows import QueueRows, Record, Span, name_of
 from zkv.core.client.scan import Scan, ScanPage, ScanRow, encode_cursor
 from zkv.core.client.steps import Steps, result_of
+from zkv.core.formats import apps
 from zkv.core.formats.queues import BODY, DELIMITER, LEASE, OF_QUEUE, OF_QUEUE_IF_EMPTY, prefix_of
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.errors import CodecError, InvalidRequest
+from zkv.errors import CodecError, InvalidRequest, ValueReplaced
 from zkv.limits import QUEUE_NAME_CHARACTERS_MAX
 
 _ROWS_PER_READ: Final = 100  # in the search for the next queue
 _COUNTED_MAX: Final = 1_000  # rows of each state, for a QueueStatus
-_ID: Final = re.compile(rb"[0-9a-f]+")
+_ID: Final = re.compile(rb"[0-9a-f]{1,12}")  # its first digits; they also bound an estimate
 
 
 class Counted(NamedTuple):
@@ -46,6 +50,7 @@ class QueueStatus(NamedTuple):
     oldest_s: float | None
     counts: QueueCounts
     at_least: list[str]
+    app: str = ""
 
 
 class _FirstRows(NamedTuple):
@@ -53,22 +58,24 @@ class _FirstRows(NamedTuple):
     is_cut: bool
 
 
-def find_queues(table: str, cursor: str | None) -> Steps[tuple[list[str], str | None]]:
+def find_queues(table: str, cursor: str | None, app: str = "") -> Steps[tuple[list[str], str | None]]:
     """Read once, and return the names of the next queues and the cursor for further ones, or None at the end.
 
     The cursor skips the remaining rows of the last key group, so a long queue costs no more to find than a short one.
     """
-    page = yield from _first_page(Scan(table, cursor=cursor, page_size=_ROWS_PER_READ, headers=True))
+    page = yield from _first_page(
+        Scan(table, prefix=_before_names(app), cursor=cursor, page_size=_ROWS_PER_READ, headers=True)
+    )
     if page.partitioner != Partitioner.RANGE:
         raise InvalidRequest(f"table {table} is a hash table, and queues are rows of a range table")
     if not page.rows and OF_QUEUE.match(position := page.position or b""):  # among the tombstones of finished jobs
-        return _valid_names([position]), cursor_after(name_of(position))
-    return _queue_names(page), _cursor_after_page(page)
+        return _valid_names([position], app), cursor_after(name_of(position))
+    return _queue_names(page, app), _cursor_after_page(page)
 
 
-def cursor_after(name: bytes) -> str:
+def cursor_after(name: bytes, app: str = "") -> str:
     """The cursor at which `find_queues` continues after this queue."""
-    return encode_cursor(_after_group(name), reverse=False)
+    return encode_cursor(_after_group(_before_names(app) + name), reverse=False)
 
 
 def count_jobs(rows: QueueRows, most: int) -> Steps[Counted]:
@@ -94,9 +101,9 @@ def count_jobs(rows: QueueRows, most: int) -> Steps[Counted]:
     return Counted(counts, at_least, _earliest_ms(rows, [*free, *ready.rows, *due.rows[:1]]))
 
 
-def read_status(table: str, name: str, wall_ms: int) -> Steps[QueueStatus]:
+def read_status(table: str, name: str, wall_ms: int, app: str = "") -> Steps[QueueStatus]:
     """Return the status of a queue at this time of day. The length of a long queue is an estimate."""
-    rows = QueueRows(table, name)
+    rows = QueueRows(table, name, app=app)
     counts, at_least, ready_ms = yield from count_jobs(rows, _COUNTED_MAX)
     length, dead = sum(counts) - counts.dead, counts.dead
     is_estimated = any(state != "dead" for state in at_least)
@@ -107,7 +114,27 @@ def read_status(table: str, name: str, wall_ms: int) -> Steps[QueueStatus]:
     oldest_s = None if counts.ready else 0.0
     if ready_ms is not None:
         oldest_s = max(wall_ms - ready_ms, 0) / 1_000
-    return QueueStatus(name, length, is_estimated, oldest_s, counts, at_least)
+    return QueueStatus(name, length, is_estimated, oldest_s, counts, at_least, app)
+
+
+def dead_records(rows: QueueRows, after: str | None) -> Steps[list[Record]]:
+    """Return the records of the next dead letters without their values, or none at the end. Raises CodecError."""
+    start = rows.dead.start if after is None else rows.dead_key(after) + b"\0"
+    found = yield from _first_rows(rows.table, Span(start, rows.dead.end), _ROWS_PER_READ)
+    return [replace(rows.record(row), id=row[0][len(rows.dead.start) :].decode(errors="replace")) for row in found.rows]
+
+
+def read_value(rows: QueueRows, job_id: str, bytes_max: int | None) -> Steps[bytes | None]:
+    """Read the value of a job, or only its first bytes. Returns None if the job does not exist any more."""
+    key = rows.body_key(job_id)
+    header = yield from result_of(get_header(key, table=rows.table))
+    with suppress(ValueReplaced):
+        return None if header is None else (yield from read_range(key, header.value, 0, bytes_max, table=rows.table))
+    return None
+
+
+def _before_names(app: str) -> bytes:
+    return apps.queues_prefix(app) if app else b""
 
 
 def _estimate(table: str, prefix: bytes) -> Steps[int]:
@@ -140,23 +167,24 @@ def _first_rows(table: str, span: Span, most: int) -> Steps[_FirstRows]:
 def _earliest_ms(rows: QueueRows, records: list[ScanRow]) -> int | None:
     times_ms = []
     for row in records:
-        with suppress(CodecError, TypeError):  # a row of another program, which can be the header of a large value
+        with suppress(CodecError):  # a row of another program
             times_ms.append(rows.record(row).ready_ms)
     return min([time_ms for time_ms in times_ms if time_ms is not None], default=None)
 
 
-def _queue_names(page: ScanPage) -> list[str]:
+def _queue_names(page: ScanPage, app: str) -> list[str]:
     """Return the queues that have rows in the page. The table can also have other key groups."""
     keys = [
         key
         for key, _, value in page.rows
         if OF_QUEUE.fullmatch(key) or (value == b"" and OF_QUEUE_IF_EMPTY.fullmatch(key))
     ]
-    return _valid_names(keys)
+    return _valid_names(keys, app)
 
 
-def _valid_names(keys: list[bytes]) -> list[str]:
-    names = {name: name.decode(errors="replace") for name in map(name_of, keys)}
+def _valid_names(keys: list[bytes], app: str) -> list[str]:
+    found = [name_of(key).removeprefix(_before_names(app)) for key in keys]
+    names = {name: name.decode(errors="replace") for name in found if name}
     return [text for name, text in names.items() if text.encode() == name and len(text) <= QUEUE_NAME_CHARACTERS_MAX]
 
 

@@ -71,6 +71,7 @@ _SAMPLES = (
         )
     ],
     Sample("GET", "/v1/console/events"),
+    Sample("GET", "/v1/console/apps"),
     Sample("GET", "/v1/console/queues", {"source": "shop", "cursor": "f"}),
     Sample("GET", "/v1/console/dead-letters", {"source": "shop", "queue": "mail", "cursor": "f"}),
     Sample("GET", "/v1/cluster/key", {"table": "shop", "key": "k"}),

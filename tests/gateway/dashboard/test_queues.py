@@ -150,3 +150,27 @@ def test_a_job_whose_lease_is_beyond_the_limit_does_not_count_as_ready(monkeypat
         gateway.cluster.store(f"mail/held/{job_id}/lease".encode(), b"", "queues")
     (item,) = get(gateway, "queues").json["items"]
     assert (item["ready"], item["claimed"], item["at_least"]) == (1, 4, ["ready", "claimed"])
+
+
+def test_users_see_only_the_queues_of_their_apps(monkeypatch: pytest.MonkeyPatch) -> None:
+    (plain,) = memory_gateway.MAP.tables
+    monkeypatch.setattr(memory_gateway, "MAP", replace(memory_gateway.MAP, tables=(replace(plain, name="documents"),)))
+    shop, blog, job_id = "documents.shop.*", "documents.blog.*", "0" * 24
+    rules = rules_of(one=(Right.READ, shop), all=(Right.READ, "documents"), part=(Right.READ, "documents.shop.users"))
+    gateway = MemoryGateway(access_of(rules))
+    for app in ("shop", "blog"):
+        rows = QueueRows("documents", "mail", app=app)
+        gateway.cluster.store(rows.body_key(job_id), app.encode(), "documents")
+        gateway.cluster.store(rows.dead_key(job_id), Record(job_id).encode(), "documents")
+    assert [get(gateway, "apps", user).json["sources"] for user in ("one", "all", "part")] == [[shop], [blog, shop], []]
+    for user in ("one", "all"):
+        assert [(one["queue"], one["dead"]) for one in get(gateway, "queues", user, source=shop).json["items"]] == [
+            ("mail", 1)
+        ]
+        (letter,) = get(gateway, "dead-letters", user, source=shop, queue="mail").json["items"]
+        assert get(gateway, "item", user, source=shop, name=letter["body"]).json["item"]["value"] == "shop"
+    foreign = rows.body_key(job_id).decode()
+    for path, query in [("queues", {}), ("dead-letters", {"queue": "mail"}), ("item", {"name": foreign})]:
+        assert get(gateway, path, "one", source=blog, **query).status == 403
+        assert get(gateway, path, "part", source=shop, **query).status == 403
+    assert get(gateway, "item", "one", source=shop, name=foreign).status == 400

@@ -23,11 +23,11 @@ from zkv.gateway.dashboard.documents import Documents
 from zkv.gateway.dashboard.history import History
 from zkv.gateway.dashboard.mongo_commands import MongoCommands
 from zkv.gateway.dashboard.overview_stream import event
-from zkv.gateway.dashboard.queues import Queues
+from zkv.gateway.dashboard.queues import Queues, app_in, source_of
 from zkv.gateway.dashboard.recent_events import RecentEvents
 from zkv.gateway.dashboard.redis_commands import RedisCommands, redis_commands
 from zkv.gateway.dashboard.redis_keys import RedisKeys
-from zkv.gateway.dashboard.rows import Rows
+from zkv.gateway.dashboard.rows import Rows, require_user_table
 from zkv.gateway.dashboard.sources import QUIET_S, Changes, Edit, Shown, Source
 from zkv.gateway.dashboard.texts import bytes_of, line_of
 from zkv.gateway.http import arguments as a
@@ -42,6 +42,7 @@ from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.rights import Rights
 from zkv.gateway.mongo.time_limits import Allowance, run_steps
+from zkv.gateway.queue_search import AppSearch
 from zkv.gateway.redis.model.tables import DATABASES, TABLES
 from zkv.gateway.redis.server.service import RedisService
 from zkv.gateway.service import Service
@@ -66,6 +67,7 @@ class Console:
 
     def __init__(self, client: AsyncClient, access: Access, siblings: Mapping[str, Service]) -> None:
         self._client = client
+        self._apps = AppSearch(client)
         self._access = access
         self.statuses = shared_statuses(client)
         self._siblings = siblings
@@ -85,6 +87,7 @@ class Console:
             get("/v1/console/hot-keys", self.hot_keys, Needs.LOGIN, "The most requested keys that the user may read."),
             get("/v1/console/history", self.history, Needs.READ_CLUSTER, "Rates and latencies of the last hour."),
             get("/v1/console/events", self.events, Needs.LOGIN, "The recent events that the user may see."),
+            get("/v1/console/apps", self.apps, Needs.LOGIN, "The apps whose work queues the user may read."),
             read("/v1/console/queues", self.queues, help="A table's work queues.", query=("source", "cursor")),
             read(
                 "/v1/console/dead-letters",
@@ -173,8 +176,16 @@ class Console:
         await self._look_for_events.get()
         return _json(self._events.shown(partial(call.may, Right.READ), machine.monotonic_s()))
 
+    async def apps(self, call: Call) -> Response:
+        """List the `sources` of the apps that the user may read. With `has_more`, a further request can find more."""
+        known = await self._apps.names()
+        reads_all = call.may(Right.READ, DOCUMENTS_TABLE)
+        sources = [source for source in map(source_of, known.names) if reads_all or call.may(Right.READ, source)]
+        problem = "Apps can be missing, because a shard does not answer." if known.is_stuck else None
+        return _json({"sources": sources, "has_more": not (known.is_complete or problem), "problem": problem})
+
     async def queues(self, call: Call) -> Response:
-        """List the next work queues of a table, with their counts."""
+        """List the next work queues of a table or app, with their counts."""
         return _json(await _open_queues(call).page(call.query.get("cursor")))
 
     async def dead_letters(self, call: Call) -> Response:
@@ -190,9 +201,13 @@ class Console:
 
         A missing item is no error, because the page reads an item again after each change.
         """
-        get, source = call.query.get, self._open(call)
+        get = call.query.get
+        is_of_app = get("kind", "rows") == "rows" and app_in(get("source", ""))
+        source = _open_queues(call) if is_of_app else self._open(call)
         if get("kind") != "redis" and not call.query.keys().isdisjoint(("element", "search", "cursor")):
             raise InvalidRequest("only a Redis key has elements")
+        if isinstance(source, Queues):
+            return _json({"item": await source.row_of_app(get("name", ""))})
         return _json({"item": await source.item(get("name", ""), get("element"), get("search", ""), get("cursor"))})
 
     async def edit(self, call: Call) -> Response:
@@ -222,7 +237,7 @@ class Console:
     def _open(self, call: Call) -> Source:
         kind, source = call.query.get("kind", "rows"), call.query.get("source", "default")
         if kind == "rows":
-            return Rows(call.open(source), source)
+            return Rows(_open_table(call, source), source)
         if kind == "redis" and source in map(str, range(DATABASES)):
             table = TABLES[int(source)]
             return RedisKeys(call.open(table), table, partial(self._redis, call, int(source)))
@@ -274,8 +289,18 @@ class Console:
 
 
 def _open_queues(call: Call) -> Queues:
-    table = call.query.get("source", "queues")
-    return Queues(call.open(table), table)
+    source = call.query.get("source", "queues")
+    if not (app := app_in(source)):
+        return Queues(_open_table(call, source), source)
+    client = call.open(DOCUMENTS_TABLE if call.may(Right.READ, DOCUMENTS_TABLE) else source)
+    call.open_own(DOCUMENTS_TABLE)
+    return Queues(client, DOCUMENTS_TABLE, app)
+
+
+def _open_table(call: Call, table: str) -> AsyncClient:
+    client = call.open(table)
+    require_user_table(table)
+    return client
 
 
 async def _change_stream(changes: Changes) -> AsyncGenerator[bytes, None]:

@@ -3,15 +3,23 @@
 const JOB_STATES = ["ready", "delayed", "claimed", "dead"];
 
 let queueTables = []; // the tables that can have queues, and that the user may read
-let selectedQueue = null; // `source` is its table, and `queue` its name
+let selectedQueue = null; // `source` is its table or app, and `queue` its name
 
 const queueLink = ({source, queue}) => `#queues?${queryOf({source, queue})}`;
 const queuePager = new Pager($("queue-list"), $("queue-progress"), $("more-queues"), "queue", undefined, queueRow, "No work queue has jobs or workers.");
 
+/** The sources of the apps that the user may read. The gateway's first search can take several requests. */
+async function readApps() {
+  let answer;
+  do answer = await ask("console/apps"); while (answer.has_more);
+  if (answer.problem) notify(answer.problem);
+  return answer.sources ?? [];
+}
+
 /** Counting reads a row for each job, so the counts are read only when the user opens the page or reloads it. */
 async function listQueues() {
   await readSources();
-  const tables = queueTables;
+  const tables = [...queueTables, ...await readApps()];
   queuePager.begin(async position => {
     const {at, cursor} = position ?? {at: 0, cursor: null}, source = tables[at];
     if (source == null) return {items: [], cursor: null};

@@ -1,27 +1,44 @@
-"""Lists the work queues of a table with their counts, and the dead letters of one queue.
+"""Lists the work queues of a table or app with their counts, and the dead letters of one queue.
 
 The console only reads, and so needs only the right `read`.
 """
+
+import re
+from typing import Final
 
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
 from zkv.core.client.queues.rows import QueueRows
 from zkv.core.client.scan import Scan
+from zkv.core.formats import apps
 from zkv.core.shard.large_values.messages import StoredValue
-from zkv.errors import CodecError
-from zkv.gateway.dashboard.rows import require_user_table
+from zkv.errors import CodecError, InvalidRequest
+from zkv.gateway.dashboard.rows import Rows
 from zkv.gateway.dashboard.sources import SearchTime, Shown, scanned_page
 from zkv.gateway.dashboard.texts import bytes_of, line_of, text_of
 from zkv.gateway.http import limits
 from zkv.gateway.redis.model.tables import first_bytes
 from zkv.monitoring.queues import count_jobs, cursor_after, find_queues
 
+_APP_SOURCE: Final = re.compile(rf"{apps.TABLE}\.({apps.NAME_PATTERN})\.\*")
+
+
+def source_of(app: str) -> str:
+    """The `source` of an app's queues, which is also the name in the right to that app."""
+    return f"{apps.TABLE}.{app}.*"
+
+
+def app_in(source: str) -> str:
+    """The app that a `source` names, or "" if it names a table."""
+    found = _APP_SOURCE.fullmatch(source)
+    return found[1] if found else ""
+
 
 class Queues:
-    """The queues of one table, opened for one request. `client` has the rights of the user."""
+    """The queues of one table or app, opened for one request. With `app`, it reads only that app's queues."""
 
-    def __init__(self, client: AsyncClient, table: str) -> None:
-        require_user_table(table)
+    def __init__(self, client: AsyncClient, table: str, app: str = "") -> None:
+        self._app = app
         self._client = client
         self._table = table
 
@@ -33,11 +50,11 @@ class Queues:
         items: list[Shown] = []
         time = SearchTime()
         while True:
-            names, cursor = await run_async(self._client.ask, find_queues(self._table, cursor))
+            names, cursor = await run_async(self._client.ask, find_queues(self._table, cursor, self._app))
             for name in names:
                 items.append(await self._counted(name))
                 if len(items) >= limits.CONSOLE_PAGE_ITEMS or time.is_over:
-                    return {"items": items, "cursor": cursor_after(name.encode())}
+                    return {"items": items, "cursor": cursor_after(name.encode(), self._app)}
             if cursor is None or time.is_over:
                 return {"items": items, "cursor": cursor}
 
@@ -46,17 +63,23 @@ class Queues:
 
         Values can be large, so a letter has only the key of its value, `body`. The page reads that row on demand.
         """
-        rows = QueueRows(self._table, bytes_of(queue).decode(errors="replace"))
+        rows = QueueRows(self._table, bytes_of(queue).decode(errors="replace"), app=self._app)
         page_size = limits.CONSOLE_PAGE_ITEMS + 1
         scan = Scan(self._table, prefix=rows.dead.start, cursor=cursor, page_size=page_size, headers=True)
         return await scanned_page(self._client, scan, lambda key, value: _letter(rows, key, value), [])
+
+    async def row_of_app(self, name: str) -> Shown | None:
+        """Return a row of the app's queues, such as the `body` of a dead letter, as `Rows.item` does."""
+        if not bytes_of(name).startswith(apps.queues_prefix(self._app)):
+            raise InvalidRequest(f"this is no row of a queue of the app {self._app}")
+        return await Rows(self._client, self._table).item(name, None, "", None)
 
     async def _counted(self, name: str) -> Shown:
         """Return a queue's name and its numbers of ready, delayed, claimed and dead jobs, as `Queue.counts` has them.
 
         `at_least` names the counts that have stopped at the console's limit.
         """
-        rows = QueueRows(self._table, name)
+        rows = QueueRows(self._table, name, app=self._app)
         counts, at_least, _ = await run_async(self._client.ask, count_jobs(rows, limits.CONSOLE_COUNTED_JOBS_MAX))
         return {"queue": line_of(name.encode()), **counts._asdict(), "at_least": at_least}
 

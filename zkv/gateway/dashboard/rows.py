@@ -39,7 +39,6 @@ class Rows:
     """A table as a `Source`. `client` has the rights of the user."""
 
     def __init__(self, client: AsyncClient, table: str) -> None:
-        require_user_table(table)
         self._client = client
         self._table = table
 

@@ -9,6 +9,7 @@ import msgspec
 from zkv import limits
 from zkv.core.client import operations as ops
 from zkv.core.client.app_start import require_app_name
+from zkv.core.client.large_values.reads import get_header
 from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, ReplyInfo
 from zkv.core.client.scan import Scan, ScanPage, ScanRow
 from zkv.core.client.steps import Steps, result_of
@@ -24,6 +25,7 @@ from zkv.errors import CodecError, ConditionFailed, InvalidRequest
 
 _CLOCK_MS: Final = limits.TTL_MS_MAX
 _TIME_BYTES: Final = 8
+_TIME_DIGITS_MAX: Final = 18
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True):
@@ -44,7 +46,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
     @property
     def ready_ms(self) -> int | None:
         """The time of day from which the job is ready, if the record has it."""
-        return int(self.note) if self.note.isdecimal() else None
+        return int(self.note) if self.note.isdecimal() and len(self.note) <= _TIME_DIGITS_MAX else None
 
     def ready_from(self, wall_ms: int) -> "Record":
         """Return the record of this job for a wait that begins at this time of day."""
@@ -110,7 +112,7 @@ class QueueRows:
         key, _, value = row
         try:
             return msgspec.msgpack.decode(value, type=Record)
-        except ValueError as error:
+        except (ValueError, TypeError, RecursionError) as error:  # TypeError: the header of a large value
             what = f"the row {key!r} in table {self.table} is no record of queue {self.name}"
             raise CodecError(what, table=self.table, key=key, advice="delete it, or use another table") from error
 
@@ -146,7 +148,7 @@ class QueueRows:
 
     def read_now_ms(self) -> Steps[int]:
         """Read the time of the queue without a write. A queue that has no clock yet is at time 0."""
-        clock = yield from result_of(ops.get_entry(self._clock, table=self.table))
+        clock = yield from result_of(get_header(self._clock, table=self.table))
         return 0 if clock is None or clock.ttl_s is None else _clock_time_ms(clock.ttl_s)
 
     def page(self, span: Span, rows_max: int) -> KeyRequest[ScanPage]:
@@ -201,7 +203,7 @@ def key_with_id(key: bytes, value: bytes) -> bytes:
     """
     try:
         return key + msgspec.msgpack.decode(value, type=Record).id.encode()
-    except ValueError:
+    except (ValueError, RecursionError):
         return key
 
 

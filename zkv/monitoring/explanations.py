@@ -195,7 +195,10 @@ class Explanations:
             return "; no split by load while leaders gather" if is_useless else "; automatic splits by load are off"
         if info.shard in status.hot_keys:
             what = "key group" if self._map.tables[info.table].delimiter else "key"
-            return f", above {status.hot_above:.0f}; a split cannot help because one {what} gets most requests"
+            why = f"one {what} gets most requests"
+            if info.partitioner == Partitioner.RANGE:
+                why += ", or most transactions would need two phases"
+            return f", above {status.hot_above:.0f}; a split cannot help because {why}"
         return f"; it splits after some time above {status.hot_above:.0f}"
 
     def _lost_replica(self, info: ShardDescriptor, name: NodeId) -> str:

@@ -6,6 +6,7 @@ import pytest
 
 from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create
 from zkv import limits
+from zkv.core.client import admin
 from zkv.core.coordinator.schedulers.merges import CHECK_MS
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m
@@ -93,3 +94,30 @@ def test_stored_size_applies_even_if_it_equals_the_default() -> None:
     cluster.advance(10_000)
     assert len(cluster.shards_of("t")) == 1
     assert CoordinatorState.load(cluster.rows).early_size == limits.SPLIT_BYTES
+
+
+@pytest.mark.parametrize(
+    ("key", "mib", "shards"),
+    [
+        (b"1234", 200, 2),
+        (b"1234000000000000a/", 200, 2),
+        (b"1234000000000000/", 200, 1),
+        (b"1234.shop.r.page/", 200, 1),
+        (b"1234.shop.r.page/", 1_100, 2),
+    ],
+)
+def test_only_the_full_split_size_divides_an_app(key: bytes, mib: int, shards: int) -> None:
+    cluster = FakeCluster("n1", "n2", "n3")
+    cluster.run_until(lambda: cluster.serves("default"))
+    command = admin.create_table("documents", 1, partitioner="range", delimiter="/").command
+    assert isinstance(command, m.CreateTable)
+    cluster.ask(command)
+    cluster.run_until(lambda: cluster.serves("documents"))
+    [info] = cluster.shards_of("documents")
+    leader = info.leader_member()
+    assert leader is not None
+    report = m.ShardStatsReport(leader.node, (m.ShardStats(info.shard, info.range_version, key, mib << 20, 0),))
+    cluster.coordinator.receive(cluster.nodes[leader.node].source, report)
+    for _ in range(10):
+        cluster.turn(500)
+    assert len(cluster.shards_of("documents")) == shards

@@ -5,7 +5,8 @@ from collections import Counter
 import pytest
 
 from tests.core.node.three_nodes import SHARD, Trio
-from zkv.core.node.stats.key_sampler import ENOUGH, FRESH_MAX, KEPT, KEY_BYTES_MAX, KeySampler, median_key
+from zkv.core.node.stats.key_sampler import FRESH_MAX, KEPT, KEY_BYTES_MAX, KeySampler
+from zkv.core.node.stats.load_split import ENOUGH, Commits, load_split_key
 from zkv.core.node.stats.request_sampler import SAMPLE_INTERVAL, RequestSampler
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckRange, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import MAJORITY, Put, ReadGroup, ScanGroup, WriteGroup
@@ -39,10 +40,16 @@ def sampled(keys: list[bytes], *, looks: int = 1) -> KeySampler:
     return samples
 
 
+def halved(samples: KeySampler, delimiter: bytes = b"") -> tuple[int, bytes]:
+    asked = RequestSampler()
+    asked.samples = samples
+    return asked.split_key(SHARD, "t", delimiter, ())
+
+
 def test_median_key_halves_requests_not_the_range() -> None:
     rare = [b"%03d" % number for number in range(0, 900, 100)]
     hot = [b"9%02d" % number for number in range(50)]
-    count, key = sampled(rare + hot).of(SHARD)
+    count, key = halved(sampled(rare + hot))
     assert count == len(rare) + len(hot)
     assert b"915" <= key <= b"925"
 
@@ -61,24 +68,24 @@ def test_median_key_halves_requests_not_the_range() -> None:
     ids=["two", "a quarter and more", "too few below", "too few above", "one", "thirds", "one has most"],
 )
 def test_median_key_with_too_small_half_is_empty(keys: list[bytes], expected: bytes) -> None:
-    assert median_key(keys) == expected
+    assert load_split_key(keys, Commits()) == expected
 
 
 def test_sample_with_too_few_keys_is_empty() -> None:
     keys = [b"%d" % number for number in range(ENOUGH)]
-    assert sampled(keys[:-1]).of(SHARD) == (0, b"")
-    assert sampled(keys).of(SHARD)[0] == ENOUGH
+    assert halved(sampled(keys[:-1])) == (0, b"")
+    assert halved(sampled(keys))[0] == ENOUGH
 
 
 def test_sample_covers_last_intervals_and_is_bounded() -> None:
     samples = sampled([b"a"] * 10_000, looks=3 * KEPT)
-    count, _ = samples.of(SHARD)
+    count, _ = halved(samples)
     assert ENOUGH <= count <= KEPT * 2 * FRESH_MAX
     for _ in range(KEPT):
         for number in range(60):
             samples.lot(SHARD).add(b"z%02d" % number)
         samples.look(LED)
-    assert samples.of(SHARD) == (60 * KEPT, b"z30")
+    assert halved(samples) == (60 * KEPT, b"z30")
 
 
 def test_sampled_keys_at_any_rate_have_even_distances() -> None:
@@ -90,22 +97,22 @@ def test_sampled_keys_at_any_rate_have_even_distances() -> None:
 
 def test_sample_after_range_change_is_reset() -> None:
     samples = sampled([b"%03d" % number for number in range(200)])
-    assert samples.of(SHARD)[1]
+    assert halved(samples)[1]
     samples.lot(SHARD).add(b"250")
     samples.look({SHARD: 2})
-    assert samples.of(SHARD) == (0, b"")
+    assert halved(samples) == (0, b"")
 
 
 def test_sample_after_leadership_loss_is_removed() -> None:
     samples = sampled([b"%03d" % number for number in range(200)])
     samples.look({})
     samples.look(LED)
-    assert samples.of(SHARD) == (0, b"")
+    assert halved(samples) == (0, b"")
 
 
 def test_long_key_in_sample_is_cut() -> None:
     long = [bytes([number]) * 4_096 for number in range(1, 100)]
-    _, key = sampled(long).of(SHARD)
+    _, key = halved(sampled(long))
     assert len(key) == KEY_BYTES_MAX
 
 
@@ -162,5 +169,5 @@ def test_atomic_batches_are_sampled_by_partition_key(machine: ShardStateMachine)
 
 def test_sampled_split_key_with_delimiter_begins_group() -> None:
     groups = sampled([b"%d/%02d" % (number % 3, number) for number in range(99)])
-    assert groups.of(SHARD, b"/")[1] in (b"1/", b"2/")
-    assert sampled([b"a/%02d" % number for number in range(99)]).of(SHARD, b"/")[1] == b""
+    assert halved(groups, b"/")[1] in (b"1/", b"2/")
+    assert halved(sampled([b"a/%02d" % number for number in range(99)]), b"/")[1] == b""

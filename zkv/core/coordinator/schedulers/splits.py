@@ -2,7 +2,7 @@
 
 The split size doubles as the cluster gets more shards (`split_size`), so that the map stays small. A shard above
 `early_size` is still split if it is written so fast that a copy of it could not catch up. A range table with
-few shards for the nodes splits at a smaller size (`spread_size`), unless balancing is off.
+few shards for the nodes splits at a smaller size (`spread_size`), unless balancing is off or that divides an app.
 
 A shard is hot if its request rate exceeds both `split_requests` and HOT_SHARE of the average rate of a node. It must be
 hot in every report of its leader for `hot_ms`, so a short burst causes no split. An evenly loaded table is split until
@@ -13,7 +13,8 @@ split, unless that key group has been cut. In a hash table, the split key moves 
 with one slot is not split.
 
 A hot shard is not split if one key gets most of its requests, if there is one node, or if balancing is off. Nodes
-whose leaders gather count as one.
+whose leaders gather count as one. Nor is it split where most commits would get two phases: its leader then reports no
+key (`node.stats.load_split`).
 
 Reports for an outdated range version are ignored. A shard is therefore never split twice for one report, and each half
 needs reports of its own.
@@ -30,6 +31,7 @@ from zkv.core.coordinator.state.indexed_map import IndexedMap, MapCursor
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.replace_plan import Cause, roll_back
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.formats.app_borders import can_divide_app
 from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.placement.shard_counts import spread_size
 from zkv.core.protocol.messages import ShardStats
@@ -38,6 +40,7 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import NodeState, Partitioner
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.core.shardmap.slots import nearest_split_key
+from zkv.core.staged_names import final_name
 from zkv.ids import ShardId, TableId
 
 CONCURRENT_SPLITS_MAX: Final = 4  # size and load splits that run at a time in the whole cluster
@@ -225,6 +228,8 @@ class SplitScheduler:
         """Whether the shard must split because its range table has too few shards, also with the `planned` splits."""
         info = shard_map.shards.get(size.shard) if size.size_split_key and shard_map.tuning.balance else None
         if info is None or info.partitioner != Partitioner.RANGE:
+            return False
+        if final_name(shard_map.tables[info.table].name) == DOCUMENTS and can_divide_app(size.size_split_key):
             return False
         shards = _planned_shard_count(planned, info.table) if planned else shard_map.shard_count(info.table)
         above = spread_size(self._early_size, self._split_size, shards, shard_map.accepting_nodes)

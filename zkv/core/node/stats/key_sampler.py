@@ -1,4 +1,4 @@
-"""A sample of the recently requested keys of each led shard, and the key that halves the sample.
+"""A sample of the recently requested keys of each led shard.
 
 Each interval keeps fewer than 2 * FRESH_MAX keys, at even distances. The sample consists of the last KEPT intervals, so
 it covers the last seconds at any request rate.
@@ -12,8 +12,6 @@ from zkv.ids import ShardId
 
 FRESH_MAX: Final = 64
 KEPT: Final = 5
-ENOUGH: Final = 40  # a smaller sample gives no split key
-SIDE_MIN: Final = 0.25  # the smallest part of the sample on either side of a split key
 KEY_BYTES_MAX: Final = 256  # a longer key is cut
 
 
@@ -74,20 +72,6 @@ class KeySampler:
         _, lots = self._lots.get(shard, (0, ()))
         return [key for lot in lots for key in lot]
 
-    def of(self, shard: ShardId, delimiter: bytes = b"", cut: tuple[bytes, ...] = ()) -> tuple[int, bytes]:
-        """The number of sampled keys (0: too few), and the key that halves them, or b"" if none does.
-
-        With a delimiter, that key is the beginning of a key group, or lies inside one of the key groups in `cut`.
-        """
-        keys = sorted(unit_start(key, delimiter, cut) for key in self.keys(shard))
-        return (len(keys), median_key(keys)) if len(keys) >= ENOUGH else (0, b"")
-
-
-def median_key(keys: list[bytes]) -> bytes:
-    """The key that cuts a sorted sample into halves; b"" if one side would have less than SIDE_MIN."""
-    middle = len(keys) // 2
-    first = next(place for place, key in enumerate(keys) if key == keys[middle])
-    after = next((place for place in range(middle, len(keys)) if keys[place] != keys[middle]), len(keys))
-    place = min((first, after), key=lambda one: abs(2 * one - len(keys)))
-    is_even = SIDE_MIN * len(keys) <= place <= (1 - SIDE_MIN) * len(keys)
-    return keys[place] if is_even else b""
+    def units(self, shard: ShardId, delimiter: bytes, cut: tuple[bytes, ...]) -> list[bytes]:
+        """For each sampled key, the lowest one that no split separates from it. See `unit_start`."""
+        return [unit_start(key, delimiter, cut) for key in self.keys(shard)]

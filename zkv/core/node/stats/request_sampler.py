@@ -5,16 +5,22 @@ of one size would always be sampled at the same position. The random numbers hav
 sampling changes no other random decision.
 """
 
+from bisect import bisect_left
 from typing import Final
 
+from zkv.core.formats.documents import DOCUMENTS
+from zkv.core.formats.redis import is_redis_database
 from zkv.core.node.stats.key_sampler import KeySampler
+from zkv.core.node.stats.load_split import ENOUGH, Commits, load_split_key
 from zkv.core.shard.atomic_batch import (
+    AtomicBatch,
     AtomicGroup,
     CheckRange,
 )
 from zkv.core.shard.commands import ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.request_groups import LeaderGroup
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import ShardId
 
 _SampledGroup = WriteGroup | AtomicGroup | ReadGroup | ScanGroup
@@ -33,6 +39,9 @@ class RequestSampler:
         self.counts: dict[ShardId, int] = {}
         self.written: dict[ShardId, int] = {}  # bytes of proposed writes; `RequestRates` clears it, too
         self.samples = KeySampler()
+        # Both get one key for each sampled write to a range table: the lowest and the highest of its commit.
+        self._lowest = KeySampler()
+        self._highest = KeySampler()
         self.every = SAMPLE_INTERVAL
         self._chance = 1
         self._left = 1  # operations until the next sampled one
@@ -53,9 +62,29 @@ class RequestSampler:
         """Count a log entry of writes with so many bytes."""
         self.written[shard] = self.written.get(shard, 0) + size
 
+    def look(self, led: dict[ShardId, int]) -> None:
+        """Begin the next interval of all samples. `led`: the shards to sample, with their range versions."""
+        for samples in (self.samples, self._lowest, self._highest):
+            samples.look(led)
+
+    def split_key(self, shard: ShardId, table: str, delimiter: bytes, cut: tuple[bytes, ...]) -> tuple[int, bytes]:
+        """The number of sampled keys (0: too few), and the key for a split by load, or b"" if there is none."""
+        keys = sorted(self.samples.units(shard, delimiter, cut))
+        if len(keys) < ENOUGH:
+            return 0, b""
+        # A Redis gateway combines unrelated writes in one batch, so its batches do not show which keys belong together.
+        commits = Commits() if is_redis_database(table) else self._commits(shard, delimiter, cut)
+        return len(keys), load_split_key(keys, commits, has_apps=table == DOCUMENTS)
+
+    def _commits(self, shard: ShardId, delimiter: bytes, cut: tuple[bytes, ...]) -> Commits:
+        """The sampled commits of a shard. A hash table has none, because its keys share a shard only by chance."""
+        lowest, highest = self._lowest.units(shard, delimiter, cut), self._highest.units(shard, delimiter, cut)
+        return Commits(zip(lowest, highest, strict=True))
+
     def _note(self, group: _SampledGroup, count: int, machine: ShardStateMachine) -> None:
         written = group.operations if isinstance(group, WriteGroup | AtomicGroup) else ()
         lot, left, chance, width = self.samples.lot(group.shard), self._left, self._chance, 2 * self.every - 1
+        places: list[int] = []
         while left <= 0:
             place = left + count - 1
             if isinstance(group, ReadGroup):
@@ -64,7 +93,33 @@ class RequestSampler:
                 lot.add(group.start)
             else:
                 operation = written[place]
+                places.append(place)
                 lot.add(operation.start if isinstance(operation, CheckRange) else machine.partition(operation.key))
             chance = (chance * _FACTOR + _SUMMAND) & _MASK
             left += 1 + (chance >> 16) % width
         self._left, self._chance = left, chance
+        if places and machine.descriptor.partitioner == Partitioner.RANGE:
+            self._note_commits(group, places)
+
+    def _note_commits(self, group: _SampledGroup, places: list[int]) -> None:
+        """Sample the commits of the operations at these ascending places of a writing request group."""
+        spans: list[tuple[bytes, bytes]] = []
+        if isinstance(group, WriteGroup):
+            spans = [(group.operations[place].key, group.operations[place].key) for place in places]
+        elif isinstance(group, AtomicGroup):
+            end = 0
+            for batch in group.batches:
+                end += len(batch.operations)
+                if sampled := bisect_left(places, end) - len(spans):
+                    spans += [_span(batch)] * sampled
+        lowest, highest = self._lowest.lot(group.shard), self._highest.lot(group.shard)
+        for first, last in spans:
+            lowest.add(first)
+            highest.add(last)
+
+
+def _span(batch: AtomicBatch) -> tuple[bytes, bytes]:
+    """The lowest and the highest key of a batch. One that has two phases already counts as a single key."""
+    operations = batch.operations[:1] if batch.is_part else batch.operations
+    keys = [one.start if isinstance(one, CheckRange) else one.key for one in operations]
+    return min(keys), max(keys)

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable
 
 from zkv import limits
+from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.deleted_versions import replica_bound
 from zkv.core.node.stats.replica_counts import Size, counts_of
@@ -17,6 +18,7 @@ from zkv.core.shardmap.key_groups import cut_groups
 from zkv.core.shardmap.messages import ClusterSettings, Partitioner
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.core.shardmap.slots import nearest_split_key
+from zkv.core.staged_names import final_name
 from zkv.ids import ShardId
 
 
@@ -50,18 +52,18 @@ class ShardStatsCollector:
         led = {info.shard: info.range_version for info, _ in shards}
         self.rates.look(self._asked.counts, led, self._host.now_ms)
         self._write_rates.look(self._asked.written, led, self._host.now_ms)
-        self._asked.samples.look(led)
+        self._asked.look(led)
         found: list[ShardStats] = []
         for info, counts in shards:
             shard, range_version = info.shard, info.range_version
             size = counts.size().size
             requests = self.rates.of(shard)
-            delimiter = self._delimiter(info)
+            name, delimiter = self._table(info)
             cut = cut_groups(info.start, info.end, delimiter)
-            sampled, by_load = self._asked.samples.of(shard, delimiter, cut)
+            sampled, by_load = self._asked.split_key(shard, name, delimiter, cut)
             asked = (requests, sampled, _rounded(info, by_load))
             if size >= 0:
-                by_size = _rounded(info, counts.spread().middle(delimiter, cut))
+                by_size = _rounded(info, counts.spread().middle(delimiter, cut, has_apps=name == DOCUMENTS))
                 found.append(ShardStats(shard, range_version, by_size, size, *asked))
             elif requests >= 0:
                 found.append(ShardStats(shard, range_version, b"", -1, *asked))
@@ -78,10 +80,11 @@ class ShardStatsCollector:
         kept = max(limits.CATCH_UP_LOG_BYTES_MAX, self._host.log_cache.kept.bytes_max)
         return tuple([shard for shard, size in written if size > kept / 2])
 
-    def _delimiter(self, info: ShardDescriptor) -> bytes:
+    def _table(self, info: ShardDescriptor) -> tuple[str, bytes]:
+        """The name and the delimiter of the shard's table; both are empty if the map lacks it."""
         shard_map = self._shard_map()
         table = shard_map.tables.get(info.table) if shard_map is not None else None
-        return table.delimiter if table is not None else b""
+        return (final_name(table.name), table.delimiter) if table is not None else ("", b"")
 
 
 def _rounded(info: ShardDescriptor, at: bytes) -> bytes:

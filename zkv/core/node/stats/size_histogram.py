@@ -1,8 +1,10 @@
 """The distribution of the bytes of a shard over its keys, with at most 2 * MARKS_MAX keys."""
 
 from bisect import bisect_right
+from itertools import pairwise
 from typing import Final
 
+from zkv.core.formats.app_borders import border_between_apps
 from zkv.core.shardmap.key_groups import unit_start
 
 MARKS_MAX: Final = 64  # when thinned; twice as many before that
@@ -25,15 +27,28 @@ class SizeHistogram:
         if len(self.marks) >= 2 * MARKS_MAX:
             self._thin()
 
-    def middle(self, delimiter: bytes = b"", cut: tuple[bytes, ...] = ()) -> bytes:
+    def middle(self, delimiter: bytes = b"", cut: tuple[bytes, ...] = (), *, has_apps: bool = False) -> bytes:
         """The known key that is nearest to the middle of the bytes, `shortened`; b"" if there is none.
 
         With a delimiter, the key is the beginning of a key group other than the first, or lies inside one of the key
-        groups in `cut`.
+        groups in `cut`. With `has_apps`, it is a border between apps if one is near.
         """
-        if self._middle is None or self._middle[0] != (delimiter, cut):  # cached: most shards change rarely
-            self._middle = ((delimiter, cut), self._find_middle(delimiter, cut))
+        arguments = (delimiter, cut, has_apps)
+        if self._middle is None or self._middle[0] != arguments:  # cached: most shards change rarely
+            middle = self._find_middle(delimiter, cut)
+            self._middle = (arguments, self._between_apps(middle) if has_apps and middle else middle)
         return self._middle[1]
+
+    def _between_apps(self, middle: bytes) -> bytes:
+        """Return the most even border between apps, if it is at `middle` or leaves each side a quarter of the bytes."""
+        near: list[tuple[int, bytes]] = []
+        before = 0
+        for (previous, size), (key, _) in pairwise(sorted(self.marks)):
+            before += size
+            border, off = border_between_apps(previous, key), abs(2 * before - self.bytes)
+            if border and (2 * off <= self.bytes or previous < middle <= key):
+                near.append((off, border))
+        return min(near)[1] if near else middle
 
     def _find_middle(self, delimiter: bytes, cut: tuple[bytes, ...]) -> bytes:
         marks, before = sorted(self.marks), 0

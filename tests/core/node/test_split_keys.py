@@ -1,0 +1,72 @@
+"""Split keys keep the key groups of a commit together, and prefer a border between apps."""
+
+from collections.abc import Sequence
+from itertools import product
+
+import pytest
+
+from tests.core.shard.shards import ALICE, Shard
+from zkv.core.node.stats.request_sampler import RequestSampler
+from zkv.core.node.stats.size_histogram import SizeHistogram
+from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup
+from zkv.core.shard.commands import MAJORITY, Put, ReadGroup
+from zkv.ids import ShardId
+
+SHARD = ShardId(1)
+QUEUE, PAGE, ORDERS, USERS = b"1111.a.q.mail/", b"1111.a.r.page/", b"1111000000000000/", b"1111ffffffffffff/"
+OTHER_QUEUE, OTHER_ORDERS = b"2222.b.q.mail/", b"2222000000000000/"
+ORDER = [ORDERS] * 4 + [QUEUE] * 2 + [PAGE]
+WORK = [[QUEUE] * 3] * 2 + [[PAGE]] * 3  # a claim, an acknowledgement and a miss
+
+
+def split_key(commits: Sequence[Sequence[bytes]], reads: Sequence[bytes] = (), table: str = "documents") -> bytes:
+    """The split key after many rounds of commits and reads. Each names the key group of each operation."""
+    machine, asked = Shard().machine, RequestSampler()
+    batches = [AtomicBatch(1, tuple(Put(group + b"%d" % n, b"") for n, group in enumerate(one))) for one in commits]
+    group = AtomicGroup(1, SHARD, 1, 1_000, ALICE, 1, MAJORITY, False, tuple(batches))
+    for _ in range(5):
+        for _ in range(4_000 // group.count):
+            asked.take(group, machine)
+            asked.take(ReadGroup(1, SHARD, 1, 1_000, False, tuple(reads)), machine)
+        asked.look({SHARD: 1})
+    count, key = asked.split_key(SHARD, table, b"/", ())
+    assert count
+    return key
+
+
+@pytest.mark.parametrize(("work", "hits"), [(0, 0), (1, 0), (4, 10), (1, 300)])
+def test_other_requests_of_an_app_do_not_outvote_its_orders(work: int, hits: int) -> None:
+    assert split_key([ORDER, *WORK * work], [b"1111.a.r.%d/" % number for number in range(hits)]) == b""
+
+
+def test_independent_collections_are_split_despite_a_rare_transaction() -> None:
+    assert split_key([[ORDERS] * 4, [USERS] * 4] * 20 + [[ORDERS, USERS]]) == USERS
+
+
+def test_a_border_that_divides_no_commit_wins_over_the_middle() -> None:
+    assert split_key([[b"a/", b"b/"]] * 4 + [[b"c/", b"d/", b"d/"]] * 4, table="t") == b"c/"
+
+
+def test_two_apps_are_split_at_the_digits() -> None:
+    assert split_key([[QUEUE]] * 5 + [[ORDERS]] + [[OTHER_ORDERS]] * 4) == b"2222"
+
+
+def test_transactions_of_random_pairs_prevent_no_split() -> None:
+    assert split_key(list(product([b"%02d/" % number for number in range(20)], repeat=2)), table="t")
+
+
+def test_combined_writes_of_a_redis_gateway_prevent_no_split() -> None:
+    assert split_key([[b"0000/", b"0001/"]], table="redis-0") == b"0001/"
+    assert split_key([[b"0000/", b"0001/"]], table="t") == b""
+
+
+@pytest.mark.parametrize(
+    ("sizes", "expected"),
+    [((50, 20, 10, 20), b"2222"), ((50, 40, 5, 5), ORDERS), ((1, 90, 4, 5), b"2222")],
+    ids=["near", "far", "far but best"],
+)
+def test_a_split_by_size_prefers_a_near_border_between_apps(sizes: tuple[int, ...], expected: bytes) -> None:
+    histogram = SizeHistogram()
+    for group, size in zip((QUEUE, ORDERS, OTHER_QUEUE, OTHER_ORDERS), sizes, strict=True):
+        histogram.add(group + b"row", size)
+    assert histogram.middle(b"/", has_apps=True) == expected

@@ -16,7 +16,7 @@ from zkv.core.shard.commands import MAJORITY, Delete, Operation, Put, ScanGroup,
 from zkv.core.shard.key_layout import SPACE_BYTES, WriteBatch
 from zkv.ids import ShardId
 
-QUEUE = QueueRows("queues", "q")
+QUEUES = {"table": QueueRows("queues", "q"), "app": QueueRows("documents", "q", app="shop")}
 
 
 def page(shard: Shard, start: bytes, end: bytes, limit: int) -> list[bytes]:
@@ -56,8 +56,10 @@ def test_scans_return_the_stored_rows(seed: int, monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("backlog", [0, 20])
-@pytest.mark.parametrize("span", [QUEUE.ready, QUEUE.timed, QUEUE.dead], ids=["ready", "timed", "dead"])
-def test_finished_jobs_are_not_passed(span: tuple[bytes, bytes], backlog: int, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("section", ["ready", "timed", "dead"])
+@pytest.mark.parametrize("owner", QUEUES)
+def test_finished_jobs_are_not_passed(owner: str, section: str, backlog: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    queue, span = QUEUES[owner], getattr(QUEUES[owner], section)
     shard, deleted, passed, scan = Shard(), list[bytes](), list[bytes](), DictRows.scan
 
     def counting_scan(rows: DictRows, start: bytes, end: bytes, **_: bool) -> Iterator[tuple[bytes, bytes]]:
@@ -70,11 +72,11 @@ def test_finished_jobs_are_not_passed(span: tuple[bytes, bytes], backlog: int, m
         shard.rows.apply(begin_turn(shard, Put(span[0] + bytes([number]), b"job")))
         if number < backlog:
             continue
-        page(shard, QUEUE.held.start, QUEUE.timed.end, 2)
+        page(shard, queue.held.start, queue.timed.end, 2)
         [job] = page(shard, *span, 1)
         assert job[-1] == number - backlog
-        lease = QUEUE.held_key(str(number * 37 % 61)) + LEASE
+        lease = queue.held_key(str(number * 37 % 61)) + LEASE
         shard.rows.apply(begin_turn(shard, Delete(job), Put(lease, b""), Delete(lease)))
         deleted += [job, lease]
-        assert not [*shard.machine.rows.in_range({}, *QUEUE.held)], "as a waiting worker checks it"
+        assert not [*shard.machine.rows.in_range({}, *queue.held)], "as a waiting worker checks it"
     assert not passed

@@ -9,7 +9,7 @@ from zkv.core.formats.redis import RedisLayout, is_redis_database
 from zkv.core.staged_names import final_name
 
 _NEVER_EVICTED: Final = {
-    DOCUMENTS: "documents and their index entries",
+    DOCUMENTS: "documents and their index entries, and the rows of apps",
     "http-requests": "the outcomes of requests with an Idempotency-Key",
     "redis-16": "Redis's scripts and functions",
     "redis-channels": "the addresses of gateways",

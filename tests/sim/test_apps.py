@@ -45,7 +45,7 @@ class Shop:
 
         async def repeat() -> None:
             await step()
-            await self.cluster.client.ask(admin.set_gathering(is_on=False))
+            await self.cluster.client.ask(admin.change_settings(balance=True))
             await self.cluster.client.ask(admin.set_load_split(20, 2))
             for _ in range(40):
                 await asyncio.gather(step(), pass_time(0.25))

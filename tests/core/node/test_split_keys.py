@@ -6,7 +6,7 @@ from itertools import product
 import pytest
 
 from tests.core.shard.shards import ALICE, Shard
-from zkv.core.node.stats.request_sampler import RequestSampler
+from zkv.core.node.stats.request_sampler import REMEMBERED_INTERVALS, RequestSampler
 from zkv.core.node.stats.size_histogram import SizeHistogram
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup
 from zkv.core.shard.commands import MAJORITY, Put, ReadGroup
@@ -19,9 +19,14 @@ ORDER = [ORDERS] * 4 + [QUEUE] * 2 + [PAGE]
 WORK = [[QUEUE] * 3] * 2 + [[PAGE]] * 3  # a claim, an acknowledgement and a miss
 
 
-def split_key(commits: Sequence[Sequence[bytes]], reads: Sequence[bytes] = (), table: str = "documents") -> bytes:
+def split_key(
+    commits: Sequence[Sequence[bytes]],
+    reads: Sequence[bytes] = (),
+    table: str = "documents",
+    asked: RequestSampler | None = None,
+) -> bytes:
     """The split key after many rounds of commits and reads. Each names the key group of each operation."""
-    machine, asked = Shard().machine, RequestSampler()
+    machine, asked = Shard().machine, asked or RequestSampler()
     batches = [AtomicBatch(1, tuple(Put(group + b"%d" % n, b"") for n, group in enumerate(one))) for one in commits]
     group = AtomicGroup(1, SHARD, 1, 1_000, ALICE, 1, MAJORITY, False, tuple(batches))
     for _ in range(5):
@@ -37,6 +42,14 @@ def split_key(commits: Sequence[Sequence[bytes]], reads: Sequence[bytes] = (), t
 @pytest.mark.parametrize(("work", "hits"), [(0, 0), (1, 0), (4, 10), (1, 300)])
 def test_other_requests_of_an_app_do_not_outvote_its_orders(work: int, hits: int) -> None:
     assert split_key([ORDER, *WORK * work], [b"1111.a.r.%d/" % number for number in range(hits)]) == b""
+
+
+def test_a_pause_of_the_orders_divides_an_app_only_if_it_is_long() -> None:
+    asked = RequestSampler()
+    assert split_key([ORDER], asked=asked) == split_key(WORK, asked=asked) == b""
+    for _ in range(REMEMBERED_INTERVALS):
+        asked.look({SHARD: 1})
+    assert split_key(WORK, asked=asked) == PAGE
 
 
 def test_independent_collections_are_split_despite_a_rare_transaction() -> None:

@@ -67,6 +67,10 @@ class KeySampler:
         """The shards that are sampled."""
         return [*self._lots]
 
+    def with_keys(self) -> list[ShardId]:
+        """The shards that have keys in any interval. One can be listed twice."""
+        return [*self._fresh, *[shard for shard, (_, lots) in self._lots.items() if any(lots)]]
+
     def keys(self, shard: ShardId) -> list[bytes]:
         """The sampled partition keys of the last intervals."""
         _, lots = self._lots.get(shard, (0, ()))

@@ -21,6 +21,11 @@ class Commits:
         self._lowest = sorted([lowest for lowest, highest in sampled if lowest != highest])
         self._highest = sorted([highest for lowest, highest in sampled if lowest != highest])
 
+    @property
+    def joins_groups(self) -> bool:
+        """Whether the sample has many commits of several key groups, and they are not rare."""
+        return len(self._lowest) >= max(ENOUGH, RARE * self._count)
+
     def divided_by(self, border: bytes) -> int:
         """How many of the commits would need two phases after a split at this key."""
         return bisect_left(self._lowest, border) - bisect_left(self._highest, border)

@@ -25,6 +25,7 @@ from zkv.ids import ShardId
 
 _SampledGroup = WriteGroup | AtomicGroup | ReadGroup | ScanGroup
 SAMPLE_INTERVAL: Final = 32  # mean number of operations for each sampled one
+REMEMBERED_INTERVALS: Final = 300  # ten minutes of reports
 _FACTOR, _SUMMAND, _MASK = 1_103_515_245, 12_345, 0x7FFF_FFFF  # the generator in the C standard
 
 
@@ -42,6 +43,7 @@ class RequestSampler:
         # Both get one key for each sampled write to a range table: the lowest and the highest of its commit.
         self._lowest = KeySampler()
         self._highest = KeySampler()
+        self._remembered: dict[ShardId, tuple[Commits, int]] = {}  # with the number of intervals for which it stays
         self.every = SAMPLE_INTERVAL
         self._chance = 1
         self._left = 1  # operations until the next sampled one
@@ -64,8 +66,12 @@ class RequestSampler:
 
     def look(self, led: dict[ShardId, int]) -> None:
         """Begin the next interval of all samples. `led`: the shards to sample, with their range versions."""
-        for samples in (self.samples, self._lowest, self._highest):
-            samples.look(led)
+        self.samples.look(led)
+        written = {shard: led[shard] for shard in self._lowest.with_keys() if shard in led}
+        self._lowest.look(written)
+        self._highest.look(written)
+        before = self._remembered.items()
+        self._remembered = {shard: (commits, left - 1) for shard, (commits, left) in before if left and shard in led}
 
     def split_key(self, shard: ShardId, table: str, delimiter: bytes, cut: tuple[bytes, ...]) -> tuple[int, bytes]:
         """The number of sampled keys (0: too few), and the key for a split by load, or b"" if there is none."""
@@ -74,7 +80,15 @@ class RequestSampler:
             return 0, b""
         # A Redis gateway combines unrelated writes in one batch, so its batches do not show which keys belong together.
         commits = Commits() if is_redis_database(table) else self._commits(shard, delimiter, cut)
+        if table == DOCUMENTS:
+            commits = self._or_remembered(shard, commits)
         return len(keys), load_split_key(keys, commits, has_apps=table == DOCUMENTS)
+
+    def _or_remembered(self, shard: ShardId, commits: Commits) -> Commits:
+        """Return the last sample with many transactions, so that reads between two bursts of them divide no app."""
+        if commits.joins_groups:
+            self._remembered[shard] = (commits, REMEMBERED_INTERVALS)
+        return self._remembered[shard][0] if shard in self._remembered else commits
 
     def _commits(self, shard: ShardId, delimiter: bytes, cut: tuple[bytes, ...]) -> Commits:
         """The sampled commits of a shard. A hash table has none, because its keys share a shard only by chance."""

@@ -48,4 +48,12 @@ FAULTS = (
         tests=("tests/core/node/test_quotas.py",),
         why="the leader skips locked rows too, so the lock must begin between its choice and the entry",
     ),
+    Mutant(
+        "the rows of an app weigh nothing",
+        "53",
+        "jobs and cached results grow in a full table",
+        (Edit("zkv/core/formats/documents.py", 'if not key.startswith(b".", apps.DIGITS):', "if True:"),),
+        tests=("tests/sim/test_apps.py",),
+        why="the simulated loads do not measure a full table of documents",
+    ),
 )

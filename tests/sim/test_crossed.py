@@ -50,6 +50,13 @@ def test_large_data_reaches_its_mechanisms(monkeypatch: pytest.MonkeyPatch) -> N
     assert not missed
 
 
+@pytest.mark.slow
+def test_app_passes_while_it_is_split_and_its_leaders_are_killed() -> None:
+    report = simulate(1, Plan(crossed=True, bursts=2, include=(matrix.APPS, matrix.LEADER_CHANGE)))
+    assert (report.result, report.failures) == ("passed", [])
+    assert {"apps orders", "apps duplicates", "apps splits", "apps merges"} <= report.outcomes.keys()
+
+
 def test_each_use_belongs_to_one_kind_of_load() -> None:
     assert sorted(use for kind in KINDS for use in kind.uses) == sorted(USES)
 

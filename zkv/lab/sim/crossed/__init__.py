@@ -4,5 +4,5 @@ A use is the load of one feature, such as locks or queues. An event is a fault o
 or a drop. A shot begins one or two events at a chosen moment, such as right after a commit entry.
 
 Begin with `run.py`. `matrix.py` names the uses and events, `events.py` implements the events, and `aiming.py` fires the
-shots. The uses and their models are in `native` and `gateways`. `coverage.py` counts which event has hit which use.
+shots. The uses are in `native`, `gateways` and `apps.py`. `coverage.py` counts which event has hit which use.
 """

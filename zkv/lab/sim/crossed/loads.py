@@ -1,10 +1,11 @@
-"""The kinds of crossed load, native or through gateways, and the choice among them for a seed."""
+"""The kinds of crossed load, native, of an app or through gateways, and the choice among them for a seed."""
 
 from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final, NamedTuple
 
 from zkv.lab.sim.crossed import matrix
+from zkv.lab.sim.crossed.apps import AppLoad, app_limits
 from zkv.lab.sim.crossed.gateways.load import GatewayLoad, gateway_limits
 from zkv.lab.sim.crossed.native.load import NativeLoad, native_limits
 from zkv.lab.sim.crossed.scene import Load, Scene
@@ -26,7 +27,8 @@ class LoadKind(NamedTuple):
 
 
 KINDS: Final = (
-    LoadKind(matrix.NATIVE_USES, 4, 0.85, native_limits, NativeLoad),
+    LoadKind(matrix.NATIVE_USES, 4, 0.8, native_limits, NativeLoad),
+    LoadKind((matrix.APPS,), 1, 0.05, app_limits, AppLoad),
     LoadKind(matrix.GATEWAY_USES, 1, 0.15, gateway_limits, GatewayLoad),
 )
 

@@ -32,7 +32,8 @@ NATIVE_USES: Final = (
 REDIS_TREES: Final = "Redis trees"
 DOCUMENTS: Final = "documents"
 GATEWAY_USES: Final = (REDIS_TREES, DOCUMENTS)
-USES: Final = (*NATIVE_USES, *GATEWAY_USES)
+APPS: Final = "apps"
+USES: Final = (*NATIVE_USES, *GATEWAY_USES, APPS)
 
 SPLIT: Final = "split"
 MERGE: Final = "merge"
@@ -79,8 +80,9 @@ REASONS: Final[dict[Cell, str]] = {
         product(NATIVE_USES, (FLUSH, RENAME)),
         "only gateways flush and rename, in tables that no other client may write",
     ),
-    (DOCUMENTS, EVICTION): "the coordinator refuses a quota that evicts documents",
-    **dict.fromkeys(product(NATIVE_USES, (WRONG_CLOCK,)), "only gateways decide by the time of day"),
+    **dict.fromkeys(product((DOCUMENTS, APPS), (EVICTION,)), "the coordinator refuses a quota that evicts documents"),
+    **dict.fromkeys(product((APPS,), (DROP, RESTORE, FLUSH, RENAME)), "the checks of apps need all their orders"),
+    **dict.fromkeys(product((*NATIVE_USES, APPS), (WRONG_CLOCK,)), "only gateways decide by the time of day"),
 }
 
 

@@ -74,7 +74,7 @@ _CALLED: Final = (
     "client/shared_methods.py",  # it makes methods
     *("client/leases.py", "client/locks.py", "client/async_locks.py", "client/renewal.py", "client/runners.py"),
     *("client/transaction.py", "client/async_transaction.py", "core/client/transactions/writes.py"),
-    "client/pipeline.py",
+    *("client/pipeline.py", "client/same_cluster.py"),
     *("client/tables.py", "client/queues.py", "client/codecs.py", "client/lock_rules.py"),  # jobs inherit from the last
     *(f"client/queues/{name}.py" for name in ("claims", "endings", "held_job", "queue", "rows", "settings")),
     *("client/lazy.py", "client/memoized.py", "client/memo_keys.py", "client/memo_entry.py"),

@@ -47,11 +47,11 @@ FAULTS = (
     Mutant(
         "parts get the keys of their jobs from the leader",
         "52",
-        "the first jobs of a large transaction come last",
+        "a large transaction fails at an older leader",
         (Edit("zkv/core/client/transactions/commits.py", "parts is None or self._knows", "self._knows"),),
         seeds=0,
         tests=("tests/core/client/test_unique_appends.py",),
-        why="the simulator does not check the order of jobs",
+        why="no load has jobs in a large transaction",
     ),
     Mutant(
         "new leader gives keys to jobs",

@@ -106,7 +106,8 @@ def transact(ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration
     attempts = attempts_of(function, timeout_s)
     last: TransactionBuffer | None = None
     for pause_s in attempts.pauses():
-        time.sleep(pause_s)
+        if pause_s:
+            time.sleep(pause_s)
         transaction, reservation = Transaction(ask, timeout_s=attempts.left_s), attempts.reservation()
         buffer = transaction._buffer
         buffer.gives_way = True

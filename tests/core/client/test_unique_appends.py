@@ -88,6 +88,17 @@ def test_large_transaction_keeps_the_order(site: Site, queue: WorkQueue[Any], va
     assert ready_ids(site, queue) == ids
 
 
+def test_transaction_in_parts_commits_at_an_older_leader(
+    site: Site, queue: WorkQueue[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zkv.core.client.transactions.commits.UNIQUE_APPENDS", Feature(0, ""))
+    for endpoint in site.client.router.endpoints.by_address.values():
+        monkeypatch.setattr(endpoint, "protocol", 6)
+    ids: list[str] = []
+    site.do(buffered(queue, range(limits.PART_OPERATIONS_MAX // 2 + 1), ids).run_commit())
+    assert ready_ids(site, queue) == ids
+
+
 def test_failed_commit_leaves_no_prepared_job(site: Site, queue: WorkQueue[Any]) -> None:
     transaction = buffered(queue, range(2), [])
     transaction.check("scattered", b"absent", None)

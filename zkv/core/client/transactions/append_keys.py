@@ -1,7 +1,7 @@
 """Gives the unique appends of a commit their keys in the client, where a leader cannot; see `unique_appends`.
 
 That takes one round of probes, which return the version counter for each prefix. A transaction in parts always needs
-it: its first part is sent last, and would get the highest keys.
+it: only appends with keys can be divided among parts and keep their order, and no part is repeated after a decline.
 """
 
 from collections.abc import Sequence

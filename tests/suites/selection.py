@@ -33,6 +33,7 @@ _UNCITED_PROMISES = (
     "tests/client/test_async_shortcuts.py",
     "tests/client/test_descriptor_limit.py",
     "tests/client/test_verbs.py",
+    "tests/cluster/test_app.py",
     "tests/conformance/test_client_guards.py",
     "tests/conformance/test_clients.py",
     "tests/documents/store/test_budget.py",

@@ -48,7 +48,7 @@ def test_job_that_is_delayed_right_after_the_creation_of_its_table_keeps_its_del
     with Cluster(nodes=1) as cluster, cluster.client(timeout_s=30) as client:
 
         def delay(job_id: str, delay_ms: int) -> None:
-            put = run_steps(client.ask, rows.enqueue(Record(job_id), delay_ms), 30)
+            (put,) = run_steps(client.ask, rows.enqueue(Record(job_id), delay_ms), 30)
             client.put(put.key, put.value, table="work")
 
         client.create_table("work", "range", delimiter="/")

@@ -13,10 +13,12 @@ from msgspec.structs import replace
 from zkv.core.client.large_values.reads import get_header, read_range
 from zkv.core.client.queues.queue import QueueCounts, counts_of
 from zkv.core.client.queues.rows import QueueRows, Record, Span, name_of
+from zkv.core.client.queues.task_rows import TaskRows, rows_of
 from zkv.core.client.scan import Scan, ScanPage, ScanRow, encode_cursor
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.formats import apps
 from zkv.core.formats.queues import BODY, DELIMITER, LEASE, OF_QUEUE, OF_QUEUE_IF_EMPTY, prefix_of
+from zkv.core.formats.tasks import NONCE_BYTES
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import CodecError, InvalidRequest, ValueReplaced
@@ -86,12 +88,17 @@ def count_jobs(rows: QueueRows, most: int) -> Steps[Counted]:
     ready = yield from _first_rows(rows.table, rows.ready, most)
     held = yield from _first_rows(rows.table, rows.held, most)
     dead = yield from _first_rows(rows.table, rows.dead, most)
-    leased = {key.removesuffix(LEASE) for key, _, _ in held.rows if key.endswith(LEASE)}
+    leased, cancelled = (yield from rows.leased(held.rows)), 0
+    if isinstance(rows, TaskRows):
+        lanes = yield from _first_rows(rows.table, rows.lanes, most)
+        cancels = yield from _first_rows(rows.table, rows.cancels, 2 * most)
+        ready, cancelled = _FirstRows(ready.rows + lanes.rows, ready.is_cut or lanes.is_cut), len(cancels.rows)
+        due, later = _without_timers(due), _without_timers(later)
     counts = counts_of(
-        ready=len(ready.rows),
+        ready=len(ready.rows) - cancelled,
         timed=len(due.rows) + len(later.rows),
         due=len(due.rows),
-        held=len(held.rows) - len(leased),
+        held=sum([not key.endswith(LEASE) for key, _, _ in held.rows]),
         leases=len(leased),
         dead=len(dead.rows),
     )
@@ -103,7 +110,7 @@ def count_jobs(rows: QueueRows, most: int) -> Steps[Counted]:
 
 def read_status(table: str, name: str, wall_ms: int, app: str = "") -> Steps[QueueStatus]:
     """Return the status of a queue at this time of day. The length of a long queue is an estimate."""
-    rows = QueueRows(table, name, app=app)
+    rows = rows_of(table, name, app)
     counts, at_least, ready_ms = yield from count_jobs(rows, _COUNTED_MAX)
     length, dead = sum(counts) - counts.dead, counts.dead
     is_estimated = any(state != "dead" for state in at_least)
@@ -128,8 +135,10 @@ def read_value(rows: QueueRows, job_id: str, bytes_max: int | None) -> Steps[byt
     """Read the value of a job, or only its first bytes. Returns None if the job does not exist any more."""
     key = rows.body_key(job_id)
     header = yield from result_of(get_header(key, table=rows.table))
+    start = NONCE_BYTES if isinstance(rows, TaskRows) else 0
+    end = None if bytes_max is None else start + bytes_max
     with suppress(ValueReplaced):
-        return None if header is None else (yield from read_range(key, header.value, 0, bytes_max, table=rows.table))
+        return None if header is None else (yield from read_range(key, header.value, start, end, table=rows.table))
     return None
 
 
@@ -162,6 +171,10 @@ def _first_rows(table: str, span: Span, most: int) -> Steps[_FirstRows]:
         found += page.rows
     is_cut = len(found) > most
     return _FirstRows(found[: most - 1 if is_cut and found[most][0].endswith(LEASE) else most], is_cut)
+
+
+def _without_timers(timed: _FirstRows) -> _FirstRows:
+    return _FirstRows([row for row in timed.rows if row[2] != b""], timed.is_cut)
 
 
 def _earliest_ms(rows: QueueRows, records: list[ScanRow]) -> int | None:

@@ -14,6 +14,7 @@ from zkv.client.queues import wall_ms
 from zkv.client.runners import run
 from zkv.core.client.app_start import require_app_name
 from zkv.core.client.queues.rows import QueueRows, Record
+from zkv.core.client.queues.task_rows import rows_of
 from zkv.core.formats import apps
 from zkv.core.formats.queues import DELIMITER
 from zkv.core.shardmap.shard_map import ShardMap
@@ -205,7 +206,7 @@ def _open(client: zkv.Client, table: str, of_app: str | None, name: str) -> Queu
     table = _table_of(table, of_app)
     if table_named(ShardMap(client.shard_map()), table).delimiter != DELIMITER:
         raise zkv.InvalidRequest(f'a queue needs a range table with the delimiter "/", and table {table} is none')
-    return QueueRows(table, name, app=of_app or "")
+    return rows_of(table, name, app=of_app or "")
 
 
 def _require_choice(ids: list[str] | None, *, every: bool) -> None:

@@ -15,13 +15,13 @@ below `ready/`, `timed/`, `held/` or `dead/`. One atomic batch moves a record, a
 
 Only leases, places and the clock have a TTL.
 
-In a queue of an app, APP_MARK follows the first "/". See `apps`.
+In a queue of an app, APP_MARK follows the first "/". See `apps`. A queue of `tasks` has further rows.
 """
 
 import re
 from typing import Final
 
-from zkv.core.formats import apps
+from zkv.core.formats import apps, tasks
 from zkv.core.formats.layout import Layout, Weight
 
 DELIMITER: Final = b"/"
@@ -37,21 +37,31 @@ VERSION: Final = b"version"
 WAITERS: Final = b"waiters"
 SECTIONS: Final = (DEAD, HELD, READY, TIMED)  # they have the records, and are in the order of their keys
 
-_ID: Final = rb"[0-9a-f]{24}"
+_ID: Final = rb"[0-9a-f]{24}(?:[0-9a-f]{8})?"  # the job of a task has the longer one
 _WAITER: Final = rb"waiter/\d+"
 _COUNTER_BYTES: Final = 20  # the longest value of a row that is bookkeeping
-_RECORD: Final = re.compile(rb"[\x91-\x94]\xb8" + _ID)  # in msgpack, it begins with the id of the job
-_RECORD_BYTES: Final = 8_192  # more than any record has with its key
+_RECORD: Final = re.compile(rb"[\x91-\x9f](?:\xb8|\xd9\x20)" + _ID)  # in msgpack, it begins with the id of the job
+RECORD_BYTES: Final = 8_192  # more than any record has with its key
 
 
 def _after_name(*patterns: bytes) -> re.Pattern[bytes]:
     return re.compile(rb"[^/]+/\.?(?:" + b"|".join(patterns) + b")")
 
 
-_IN_SECTION: Final = _after_name(*SECTIONS)
+_IN_SECTION: Final = _after_name(*SECTIONS, tasks.LANES, tasks.TURN)
 _BOOKKEEPING: Final = _after_name(CLOCK, VERSION, WAITERS, _WAITER, HELD + _ID + LEASE)
+_OF_TASKS: Final = rb"[^/]+\.%b[^/]+/\." % tasks.QUEUE_PREFIX.encode()
+_TASK_BOOKKEEPING: Final = re.compile(_OF_TASKS + b"(?:%b)" % b"|".join((*tasks.BOOKKEEPING, TIMED)))
 # These rows show that a key group is a queue. Each job has a body, which is the first row of its queue.
-OF_QUEUE: Final = _after_name(BODY + _ID, WAITERS, _WAITER)
+OF_QUEUE: Final = _after_name(
+    BODY + _ID,
+    WAITERS,
+    _WAITER,
+    tasks.CRON + rb"[0-9a-f]{8}",
+    tasks.VALUE + _ID,
+    tasks.CANCELLED + _ID,
+    tasks.WORKER + rb"[0-9a-f]{16}",
+)
 OF_QUEUE_IF_EMPTY: Final = _after_name(CLOCK, VERSION)  # only with an empty value
 
 
@@ -73,10 +83,15 @@ class QueueLayout(Layout):
         super().__init__(has_queues=True)
 
     def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
+        if _TASK_BOOKKEEPING.match(key):
+            return len(value) <= RECORD_BYTES and not self.is_record(key, value)
         return len(value) <= _COUNTER_BYTES and _BOOKKEEPING.fullmatch(key) is not None
 
+    def precedes_deletion(self, key: bytes, value: bytes) -> bool:
+        return _TASK_BOOKKEEPING.match(key) is not None and self.is_bookkeeping(key, value)
+
     def is_record(self, key: bytes, value: bytes) -> bool:
-        is_small = len(key) + len(value) <= _RECORD_BYTES
+        is_small = len(key) + len(value) <= RECORD_BYTES
         return is_small and _RECORD.match(value) is not None and is_in_section(key)
 
     def weight(self, key: bytes, value: bytes) -> Weight:
@@ -85,6 +100,6 @@ class QueueLayout(Layout):
         All job records weigh the same, so in a full table jobs can change state but not be added.
         """
         if self.is_record(key, value):
-            return Weight(_RECORD_BYTES)
+            return Weight(RECORD_BYTES)
         size = len(key) + len(value)
         return Weight(bookkeeping=size) if self.is_bookkeeping(key, value) else Weight(size)

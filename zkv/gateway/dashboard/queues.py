@@ -9,6 +9,7 @@ from typing import Final
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
 from zkv.core.client.queues.rows import QueueRows
+from zkv.core.client.queues.task_rows import rows_of
 from zkv.core.client.scan import Scan
 from zkv.core.formats import apps
 from zkv.core.shard.large_values.messages import StoredValue
@@ -63,7 +64,7 @@ class Queues:
 
         Values can be large, so a letter has only the key of its value, `body`. The page reads that row on demand.
         """
-        rows = QueueRows(self._table, bytes_of(queue).decode(errors="replace"), app=self._app)
+        rows = rows_of(self._table, bytes_of(queue).decode(errors="replace"), app=self._app)
         page_size = limits.CONSOLE_PAGE_ITEMS + 1
         scan = Scan(self._table, prefix=rows.dead.start, cursor=cursor, page_size=page_size, headers=True)
         return await scanned_page(self._client, scan, lambda key, value: _letter(rows, key, value), [])
@@ -79,7 +80,7 @@ class Queues:
 
         `at_least` names the counts that have stopped at the console's limit.
         """
-        rows = QueueRows(self._table, name, app=self._app)
+        rows = rows_of(self._table, name, app=self._app)
         counts, at_least, _ = await run_async(self._client.ask, count_jobs(rows, limits.CONSOLE_COUNTED_JOBS_MAX))
         return {"queue": line_of(name.encode()), **counts._asdict(), "at_least": at_least}
 

@@ -2,9 +2,11 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from zkv import limits
 from zkv.core.client import operations as ops
@@ -12,16 +14,17 @@ from zkv.core.client.app_start import require_app_name
 from zkv.core.client.large_values.reads import get_header
 from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, ReplyInfo
 from zkv.core.client.scan import Scan, ScanPage, ScanRow
-from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.steps import Steps, Together, result_of
 from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import apps
-from zkv.core.formats.queues import BODY, CLOCK, DEAD, DELIMITER, HELD, READY, TIMED, WAITERS, prefix_of
+from zkv.core.formats.queues import BODY, CLOCK, DEAD, DELIMITER, HELD, LEASE, READY, TIMED, WAITERS, prefix_of
 from zkv.core.formats.redis import is_redis_database
-from zkv.core.shard.atomic_batch import Append, AtomicOperation
-from zkv.core.shard.commands import MAJORITY, Failed, Put
+from zkv.core.formats.tasks import LANE_DIGITS, LANES
+from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, PutWithTtl
+from zkv.core.shard.commands import MAJORITY, Delete, Failed, Put
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.errors import CodecError, ConditionFailed, InvalidRequest
+from zkv.errors import CodecError, ConditionFailed, InvalidRequest, ZkvError
 
 _CLOCK_MS: Final = limits.TTL_MS_MAX
 _TIME_BYTES: Final = 8
@@ -35,13 +38,23 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
 
     The `note` of a dead letter is its error. That of any other job is the time of day from which it is ready, in
     decimal milliseconds, or empty if release 0.4.0 or earlier wrote it. Only statistics use that time. It has no field
-    of its own, because a node with a full table recognizes a record by its at most four fields.
+    of its own, because a node of release 0.5.0 with a full table recognizes a record by its at most four fields.
+
+    Only dead letters and the jobs of tasks have the further fields; see `formats.tasks`.
     """
 
     id: str
     attempts: int = 0
     note: str = ""
     interrupts: int = 0
+    time_ms: int = 0  # the time of day at which the job became a dead letter, or else of its claim
+    traceback: str = ""
+    task: str = ""
+    nonce: bytes = b""
+    lane: str = ""
+    data: bytes | None = None  # a copy of the body's data until the first claim, if that is short
+    worker: str = ""  # it holds the job, or has held it without storing an ending
+    is_counted: bool = False  # against the concurrency of the lane
 
     @property
     def ready_ms(self) -> int | None:
@@ -50,11 +63,20 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
 
     def ready_from(self, wall_ms: int) -> "Record":
         """Return the record of this job for a wait that begins at this time of day."""
-        return Record(self.id, self.attempts, str(wall_ms), self.interrupts)
+        return replace(self, note=str(wall_ms))
+
+    def uncharged(self) -> "Record":
+        """Return the record of this claimed job without its present attempt."""
+        return replace(self, attempts=self.attempts - 1)
+
+    def restarted(self) -> "Record":
+        """Return the record of this job before any attempt."""
+        return Record(self.id, task=self.task, nonce=self.nonce, lane=self.lane)
 
     def encode(self) -> bytes:
         """The value of the row."""
-        return msgspec.msgpack.encode(self)
+        is_short = not (self.task or self.time_ms or self.traceback)
+        return msgspec.msgpack.encode((self.id, self.attempts, self.note, self.interrupts) if is_short else self)
 
 
 class Span(NamedTuple):
@@ -62,6 +84,14 @@ class Span(NamedTuple):
 
     start: bytes
     end: bytes
+
+
+class Front(NamedTuple):
+    """The first `rows` of a span. Further ones can follow at `position`. The `condition` holds until these change."""
+
+    rows: Sequence[ScanRow]
+    position: bytes | None
+    condition: CheckRange
 
 
 class QueueRows:
@@ -116,21 +146,43 @@ class QueueRows:
             what = f"the row {key!r} in table {self.table} is no record of queue {self.name}"
             raise CodecError(what, table=self.table, key=key, advice="delete it, or use another table") from error
 
-    def enqueue(self, record: Record, delay_ms: int) -> Steps[AtomicOperation]:
-        """Return the operation that puts a record at the end of the queue, or among the delayed jobs.
+    def data_in(self, body: bytes) -> bytes:
+        """The encoded value of the job with this body."""
+        return body
 
-        The caller sends it. With a delay, this first sends requests to learn the time of the queue.
+    def enqueue(self, record: Record, delay_ms: int) -> Steps[list[AtomicOperation]]:
+        """Return the operations that put a record at the end of the queue, or among the delayed jobs.
+
+        The caller sends them. With a delay, this first sends requests to learn the time of the queue.
         """
         if not delay_ms:
-            return Append(self.ready.start, record.encode())
-        return Put(self.timed_key((yield from self._start_ms()) + delay_ms + 1, record.id), record.encode())
+            return self.to_end(record)
+        key = self.timed_key((yield from self._start_ms()) + delay_ms + 1, record.id)
+        return [Put(key, record.encode()), *self._beside_delayed(record, delay_ms, key)]
+
+    def to_end(self, record: Record) -> list[AtomicOperation]:
+        """The operations that put a record behind the waiting ones."""
+        return [Append(self.ready.start, record.encode())]
+
+    def after_delay(self, row: ScanRow) -> list[AtomicOperation]:
+        """The operations that replace a timed row when it is due."""
+        return [Append(self.ready.start, row[2])]
+
+    def discard(self, job_id: str) -> list[AtomicOperation]:
+        """The operations that end an unfinished job, beside the deletion of its record."""
+        return [Delete(self.body_key(job_id))]
+
+    def _beside_delayed(self, record: Record, delay_ms: int, key: bytes) -> list[PutWithTtl]:
+        """The further writes for a delayed record that gets this key."""
+        return []
 
     def enqueue_in(self, transaction: TransactionBuffer, record: Record, delay_ms: int) -> None:
         """Enqueue a record at the commit of a transaction. A delay counts from the beginning of that commit."""
         suffix, value = record.id.encode(), record.encode()
         if delay_ms:
+            beside = partial(self._beside_delayed, record, delay_ms)
             transaction.put_timed(
-                self.table, self.timed.start, suffix, value, clock=self._start_ms, delay_ms=delay_ms + 1
+                self.table, self.timed.start, suffix, value, clock=self._start_ms, delay_ms=delay_ms + 1, beside=beside
             )
         else:
             transaction.append_unique(self.table, self.ready.start, suffix, value)
@@ -158,6 +210,38 @@ class QueueRows:
         assert request is not None
         return request
 
+    def front(self, span: Span, rows_max: int) -> Steps[Front]:
+        """Read the first rows of a span: at least one, unless it is empty."""
+        page = yield from result_of(self.page(span, rows_max))
+        while not page.rows and page.position is not None:  # the page has ended among deleted rows
+            page = yield from result_of(self.page(Span(page.position, span.end), rows_max))
+        return Front(page.rows, page.position, unchanged(Span(span.start, page.position or span.end), page.rows))
+
+    def all_rows(self, span: Span) -> Steps[list[ScanRow]]:
+        """Read a span whose length follows the workers, and not the waiting jobs."""
+        pages = yield from Scan(self.table, start=span.start, end=span.end).pages()
+        return [row for page in pages for row in page.rows]
+
+    def leased(self, held: Sequence[ScanRow]) -> Steps[set[bytes]]:
+        """Return the keys of the records among these rows of `held` whose jobs have a lease."""
+        yield from ()
+        return {key.removesuffix(LEASE) for key, _, _ in held if key.endswith(LEASE)}
+
+    def claim(
+        self, operations: Sequence[AtomicOperation], job_ids: Sequence[str]
+    ) -> Steps[tuple[Sequence[object] | None, dict[str, bytes | None]]]:
+        """Send a batch that claims jobs, and read the bodies of these jobs in the same round trip."""
+        batch, keys = self.batch(*operations), [self.body_key(job_id) for job_id in job_ids]
+        if not keys:
+            return (yield batch), {}
+        results, *bodies = yield Together([batch, *[ops.get(key, table=self.table) for key in keys]])
+        if results is None:
+            return None, {}
+        for error in (results, *bodies):
+            if isinstance(error, ZkvError):
+                raise _perhaps_claimed(error, is_claimed=error is not results)
+        return results, dict(zip(job_ids, bodies, strict=True))
+
     def batch(self, *operations: AtomicOperation) -> AtomicRequest[Sequence[object] | None]:
         """The request for an atomic batch. Its result is that of each operation, or None if a condition fails."""
         size = sum(map(operation_bytes, operations))
@@ -180,6 +264,11 @@ class QueueRows:
         return Span(self._prefix + kind, after_prefix(self._prefix + kind))
 
 
+def unchanged(span: Span, rows: Sequence[ScanRow]) -> CheckRange:
+    """The condition that a span still has exactly these rows."""
+    return CheckRange(span.start, span.end, len(rows), max([version for _, version, _ in rows], default=0))
+
+
 def is_clock(key: bytes) -> bool:
     """Whether this is the key of the clock of a queue."""
     return key[len(prefix_of(key)) :] == CLOCK
@@ -193,6 +282,8 @@ def name_of(key: bytes) -> bytes:
 def is_appended_job(key: bytes) -> bool:
     """Whether this is the key of a ready job that was appended: it ends with a version, not with the job's id."""
     rest = key[len(prefix_of(key)) :]
+    if rest.startswith(LANES):
+        return len(rest) == len(LANES) + LANE_DIGITS + len(DELIMITER) + _TIME_BYTES
     return rest.startswith(READY) and len(rest) == len(READY) + _TIME_BYTES
 
 
@@ -222,3 +313,10 @@ def _clock_time_ms(ttl_s: float) -> int:
 
 def _results(results: Sequence[object], reply: ReplyInfo) -> Sequence[object] | None:
     return None if Failed in map(type, results) else results
+
+
+def _perhaps_claimed(error: ZkvError, *, is_claimed: bool) -> ZkvError:
+    error = error.with_effect("done" if is_claimed else error.effect)
+    if error.effect != "none":
+        error.advice = "claim again; a job that this call has claimed is free when its lease expires"
+    return error

@@ -36,7 +36,7 @@ def wait_for_row(table: str, key: bytes, version: int) -> AtomicRequest[bool]:
 
     Its result is False if that has not happened by its deadline.
     """
-    return _wait(table, CheckVersion(key, version))
+    return wait_for_any(table, CheckVersion(key, version))
 
 
 def wait_for_range(table: str, start: bytes, end: bytes, rows: Sequence[VersionedRow]) -> AtomicRequest[bool]:
@@ -44,11 +44,13 @@ def wait_for_range(table: str, start: bytes, end: bytes, rows: Sequence[Versione
 
     Its result is False if that has not happened by its deadline.
     """
-    return _wait(table, CheckRange(start, end, len(rows), max((row.version for row in rows), default=0)))
+    return wait_for_any(table, CheckRange(start, end, len(rows), max((row.version for row in rows), default=0)))
 
 
-def _wait(table: str, condition: CheckVersion | CheckRange) -> AtomicRequest[bool]:
+def wait_for_any(table: str, *conditions: CheckVersion | CheckRange) -> AtomicRequest[bool]:
+    """Return a request that waits until one of these conditions on one key group does not hold."""
+
     def convert(results: Sequence[bool], reply: ReplyInfo) -> bool:
         return any(results)
 
-    return AtomicRequest(WAIT, table, LINEARIZABLE, (condition,), convert, 64, single=False)
+    return AtomicRequest(WAIT, table, LINEARIZABLE, conditions, convert, 64 * len(conditions), single=False)

@@ -29,6 +29,7 @@ class SimOperation:
         self.is_running = True
         self.result: object = None
         self.requests = 0
+        self.round_trips = 0
         self._world = world
         self._client = client
         self._steps = steps
@@ -36,12 +37,20 @@ class SimOperation:
         self._stall_ms = stall_ms
         self._resume(None)
 
+    def kill(self) -> None:
+        """End the operation between two steps, as if its process had died."""
+        self.is_running = False
+        self._steps.close()
+
     def _resume(self, answer: object) -> None:
+        if not self.is_running:
+            return
         try:
             step = self._steps.throw(answer) if isinstance(answer, ZkvError) else self._steps.send(answer)
         except StopIteration as end:
             self.is_running, self.result = False, end.value
             return
+        self.round_trips += not isinstance(step, Pause | Unawaited)
         if isinstance(step, Pause):
             self._world.after(int(step.pause_s * 1_000 * MS), partial(self._answered, None))
         elif isinstance(step, TimeLimited):
@@ -72,7 +81,6 @@ class SimOperation:
     def _answered(self, answer: object) -> None:
         stall_ms = self._stall_ms()
         if stall_ms is None:
-            self.is_running = False
-            self._steps.close()
+            self.kill()
         else:
             self._world.after(stall_ms * MS, partial(self._resume, answer))

@@ -1,0 +1,62 @@
+"""Ticks of cron expressions, and their jobs."""
+
+from datetime import datetime, timedelta
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from tests.core.client.tasks.task_site import TaskSite
+from zkv.core.client.tasks.cron import next_tick_ms
+from zkv.core.client.tasks.options import task_options
+
+EACH = task_options("purge", cron="* * * * * *")
+EVEN = task_options("purge", cron="*/2 * * * * *")
+ODD = task_options("purge", cron="1-59/2 * * * * *")
+
+
+def seconds_during(site: TaskSite, time_ms: int) -> list[int]:
+    site.runs.clear()
+    site.pass_ms(time_ms)
+    return [job.record.ready_ms // 1_000 for _, job in site.runs]
+
+
+def test_each_tick_has_one_job_whatever_the_clocks_of_the_workers(site: TaskSite) -> None:
+    for ahead_ms in (10**10, 0, 0, -(10**10), 60_000):
+        site.work(site.dispatcher(EACH, ahead_ms=ahead_ms))
+    seconds = seconds_during(site, 4_500)
+    assert len(seconds) >= 4
+    assert seconds == [*range(seconds[0], seconds[-1] + 1)]
+    assert abs(seconds[-1] - site.wall_ms() // 1_000) <= 2
+
+
+def test_missed_ticks_make_one_job(site: TaskSite) -> None:
+    dispatcher = site.dispatcher(EVEN)
+    site.do(dispatcher.tick())
+    site.pass_ms(7_000 - site.wall_ms() % 2_000)
+    site.finish(*[site.start(site.dispatcher(EVEN).tick()) for _ in range(3)])
+    assert [job.data for job in site.claim(dispatcher)] == [b""]
+
+
+@pytest.mark.slow
+def test_old_expression_returns_only_after_the_last_new_worker(site: TaskSite) -> None:
+    for task in (EVEN, ODD, EVEN):
+        site.work(site.dispatcher(task, lease_s=1))
+        site.pass_ms(500)
+    assert [second % 2 for second in seconds_during(site, 4_500)] in ([1] * 2, [1] * 3)
+    site.workers[1].kill()
+    site.pass_ms(3_500)
+    assert [second % 2 for second in seconds_during(site, 4_500)] in ([0] * 2, [0] * 3)
+
+
+@pytest.mark.parametrize("cron", ["30 2 * * *", "15 30 2 * * *", "0 0 * * *"])
+@pytest.mark.parametrize(
+    ("zone", "day"),
+    [("Europe/Madrid", "2026-03-28"), ("Europe/Madrid", "2026-10-24"), ("America/Santiago", "2026-09-05")],
+)
+def test_daily_job_ticks_once_on_a_day_with_a_change_of_the_clocks(cron: str, zone: str, day: str) -> None:
+    noon = datetime.fromisoformat(day).replace(hour=12, tzinfo=ZoneInfo(zone))
+    times_ms = [int(noon.timestamp() + 60 * minutes) * 1_000 for minutes in range(0, 24 * 60, 10)]
+    ticks_ms = [next_tick_ms(cron, zone, time_ms) for time_ms in times_ms]
+    assert all(tick_ms > time_ms for tick_ms, time_ms in zip(ticks_ms, times_ms, strict=True))
+    days = [datetime.fromtimestamp(tick_ms / 1_000, noon.tzinfo).date() for tick_ms in sorted(set(ticks_ms))]
+    assert days == [noon.date() + timedelta(days=1), noon.date() + timedelta(days=2)]

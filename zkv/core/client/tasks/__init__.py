@@ -1,0 +1,6 @@
+"""Tasks: the jobs of an app's functions, with results, limits by key and schedules, on the work queues of `queues`.
+
+Begin with `zkv.core.formats.tasks`, which describes what is stored. `options` checks what a task declares, and `jobs`
+has the operations of producers and waiters. A worker has a `source` for each queue, which claims and ends jobs by
+`held`, keeps the limits by `lanes`, and serves the `schedules`. `overview` reads what operators see.
+"""

@@ -1,0 +1,260 @@
+"""What any process can do with the jobs of a task: enqueue, inspect, await and cancel them (rule 93)."""
+
+from contextlib import suppress
+from math import inf
+from typing import Final, Literal, NamedTuple
+
+from zkv.core.client import operations as ops
+from zkv.core.client.concurrent_steps import concurrently
+from zkv.core.client.durations import Duration, optional_seconds, seconds
+from zkv.core.client.large_values.reads import get_header
+from zkv.core.client.operations import VersionedValue
+from zkv.core.client.queues.rows import Record
+from zkv.core.client.queues.settings import Surroundings, delay_ms
+from zkv.core.client.queues.source import OUTAGE_PAUSE_S
+from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.retry_policy import is_temporary
+from zkv.core.client.scan import ScanRow
+from zkv.core.client.steps import Pause, Steps, TimeLimited, result_of
+from zkv.core.client.tasks.held import TaskJob, completion, end_of_hold
+from zkv.core.client.tasks.options import TaskOptions
+from zkv.core.client.transactions.change_waits import wait_for_any
+from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.core.formats import tasks
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
+from zkv.core.shard.commands import Delete, Put
+from zkv.errors import InvalidRequest, Timeout, Unavailable, ZkvError
+
+State = Literal["queued", "delayed", "running", "done", "dead", "cancelled", "absent"]
+_COPIED_BYTES_MAX: Final = 256  # a record has a copy of such data, so that the first claim reads no body
+_WAIT_S_MIN: Final = 0.1  # a leader answers a shorter wait almost at once, so the waiter pauses
+_WAIT_S_MAX: Final = 60.0
+_REFUSED: Final = "the job has finished, but a full table or disk has refused its result"
+
+
+class Enqueued(NamedTuple):
+    """The `id` of a job. Unless it `is_new`, an earlier job has that id, and nothing was enqueued."""
+
+    id: str
+    is_new: bool
+
+
+class JobStatus(NamedTuple):
+    """What is stored of a job. It is "absent" without a result, after its result has expired, or if it never existed.
+
+    `attempts` is 0 for a job that is queued, cancelled or absent.
+    """
+
+    state: State
+    result: bytes | None = None
+    error: str = ""
+    traceback: str = ""
+    attempts: int = 0
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether no worker will run the job."""
+        return self.state not in ("queued", "delayed", "running")
+
+
+def new_job(
+    rows: TaskRows,
+    options: TaskOptions,
+    around: Surroundings,
+    data: bytes,
+    *,
+    ready_ms: int,
+    job_id: str = "",
+    key: str = "",
+) -> tuple[Record, Put]:
+    """Return the record of a new job, and the put of its body."""
+    record = Record(
+        job_id or around.token_bytes(tasks.DIGEST_BYTES).hex() + options.tag,
+        note=str(ready_ms),
+        task=options.name,
+        nonce=around.token_bytes(tasks.NONCE_BYTES),
+        lane=tasks.lane_of(options.name, key) if options.has_limits else "",
+        data=data if len(data) <= _COPIED_BYTES_MAX else None,
+    )
+    return record, Put(rows.body_key(record.id), ops.value_bytes(record.nonce + data))
+
+
+class TaskJobs:
+    """The jobs of one task. Their data and results are bytes, which the caller encodes."""
+
+    def __init__(self, app: str, options: TaskOptions, around: Surroundings) -> None:
+        self._rows = TaskRows(app, options.queue)
+        self._options = options
+        self._around = around
+
+    def enqueue(
+        self,
+        data: bytes,
+        *,
+        key: str = "",
+        id: str | None = None,
+        delay_s: Duration = 0,
+        at_ms: int | None = None,
+        transaction: TransactionBuffer | None = None,
+    ) -> Steps[Enqueued]:
+        """Add a job, now or at the commit of a transaction. It is due after `delay_s`, or at the time of day `at_ms`.
+
+        With an `id`, nothing is added while a job with that id is unfinished, is a dead letter, or has its result.
+        """
+        rows, wall_ms = self._rows, self._around.wall_ms()
+        wait_ms = _wait_ms(delay_s, at_ms, wall_ms)
+        if not isinstance(key, str):
+            raise InvalidRequest(f"the key of a job is a str, not {type(key).__name__}")
+        job_id = "" if id is None else self._options.job_id(id)
+        record, body = new_job(
+            rows, self._options, self._around, data, ready_ms=wall_ms + wait_ms, job_id=job_id, key=key
+        )
+        unused = [body.key, rows.key(tasks.VALUE, job_id)] if job_id else []
+        writes: list[Put | Delete] = [body, Delete(rows.key(tasks.CANCELLED, job_id))] if job_id else [body]
+        try:
+            if transaction is not None:
+                return Enqueued(record.id, (yield from self._join(transaction, record, wait_ms, unused, writes)))
+            entry = yield from rows.enqueue(record, wait_ms)
+        except ZkvError as error:
+            raise error.with_effect("none") from None  # no job was put
+        results = yield rows.batch(*[CheckVersion(one, 0) for one in unused], *writes, *entry)
+        return Enqueued(record.id, results is not None)
+
+    def _join(
+        self,
+        transaction: TransactionBuffer,
+        record: Record,
+        wait_ms: int,
+        unused: list[bytes],
+        writes: list[Put | Delete],
+    ) -> Steps[bool]:
+        """Add a job to a transaction, unless one of the `unused` rows exists. They are reads of the transaction."""
+        table = self._rows.table
+        transaction.require_open()
+        if any((yield from transaction.mget(table, unused, check=True)).values()):
+            return False
+        transaction.begin_operation()
+        self._rows.enqueue_in(transaction, record, wait_ms)
+        for write in writes:
+            transaction.write(table, write)
+        transaction.end_operation()
+        return True
+
+    def acknowledge(self, job: TaskJob, result: bytes | None, transaction: TransactionBuffer) -> None:
+        """Finish a job at the commit of a transaction, which raises LeaseLost if the worker no longer holds the job."""
+        rows = self._rows if job.queue == self._options.queue else TaskRows(self._rows.app, job.queue)
+        writes = completion(rows, self._options, job.record, result)
+        transaction.begin_operation()
+        transaction.write_or_raise(rows.table, end_of_hold(rows, job), job.lost)
+        for write in writes:
+            transaction.write(rows.table, write)
+        transaction.end_operation()
+
+    def status(self, id: str) -> Steps[JobStatus]:
+        """Read the state of a job."""
+        status, _ = yield from self._status(self._options.job_id(id))
+        return status
+
+    def wait(self, id: str, timeout_s: Duration | None) -> Steps[JobStatus]:
+        """Return the status when the job has ended, or after `timeout_s`. Until then, the wait outlasts outages."""
+        job_id, limit_s = self._options.job_id(id), optional_seconds(timeout_s, "timeout_s")
+        if limit_s is not None and limit_s < 0:
+            raise InvalidRequest(f"timeout_s must be at least 0, not {timeout_s!r}")
+        end_ms = inf if limit_s is None else self._around.now_ms() + limit_s * 1_000
+        while True:
+            try:
+                status, version = yield from self._status(job_id)
+                if status.has_ended or self._around.now_ms() >= end_ms:
+                    return status
+                yield from self._await_end(job_id, version, end_ms)
+            except ZkvError as error:
+                if not is_temporary(error) or self._around.now_ms() >= end_ms:
+                    raise
+                yield Pause(OUTAGE_PAUSE_S)
+
+    def _await_end(self, job_id: str, body_version: int, end_ms: float) -> Steps[None]:
+        rows = self._rows
+        unfinished = CheckVersion(rows.body_key(job_id), body_version), CheckVersion(rows.dead_key(job_id), 0)
+        with suppress(Timeout, Unavailable):  # the next read shows whether the shard answers
+            while (left_s := (end_ms - self._around.now_ms()) / 1_000) >= _WAIT_S_MIN:
+                if (yield TimeLimited(wait_for_any(rows.table, *unfinished), min(left_s, _WAIT_S_MAX))):
+                    return
+            yield Pause(max(left_s, 0))
+
+    def cancel(self, id: str) -> Steps[bool]:
+        """Keep a queued or delayed job from running, and free its id. Returns False for a job in any other state."""
+        rows, job_id = self._rows, self._options.job_id(id)
+        while True:
+            (body,) = yield from self._read(rows.body_key(job_id))
+            state, row = yield from self._find(job_id)
+            if body is None or state in ("running", "dead"):
+                return False
+            removal = self._removal(job_id, body.value[: tasks.NONCE_BYTES], row)
+            same_job = CheckVersion(rows.body_key(job_id), body.version)
+            if (yield rows.batch(same_job, *removal, *rows.discard(job_id))) is not None:
+                return True
+
+    def _removal(self, job_id: str, nonce: bytes, row: ScanRow | None) -> list[AtomicOperation]:
+        """Delete the record of a job if it was found, and otherwise leave it to the worker that reaches it."""
+        rows = self._rows
+        if row is None or (record := rows.record(row)).nonce != nonce:
+            waits = CheckVersion(rows.held_key(job_id), 0), CheckVersion(rows.dead_key(job_id), 0)
+            return [*waits, Put(rows.cancel_key(job_id, nonce), b"")]
+        no_lease = CheckVersion(rows.key(tasks.WORKER, record.worker), 0)
+        return [Delete(row[0], row[1]), no_lease, Delete(rows.key(tasks.WHEN, job_id)), *rows.uncount(record)]
+
+    def _status(self, job_id: str) -> Steps[tuple[JobStatus, int]]:
+        """Return the status, and the version of the body. That is read first, because a result replaces it."""
+        rows = self._rows
+        while True:
+            body = yield from result_of(get_header(rows.body_key(job_id), table=rows.table))
+            if body is not None:
+                return (yield from self._unfinished(job_id)), body.version
+            keys = rows.key(tasks.VALUE, job_id), rows.key(tasks.CANCELLED, job_id)
+            value, cancelled = yield from self._read(*keys)
+            if value is not None:
+                outcome = rows.decode(keys[0], value.value, tasks.Outcome)
+                error = _REFUSED if outcome.result is None else ""
+                return JobStatus("done", outcome.result, error, attempts=outcome.attempts), 0
+            if cancelled is not None:
+                return JobStatus("cancelled"), 0
+            if (yield get_header(rows.body_key(job_id), table=rows.table)) is None:  # a new job deletes `cancelled`
+                return JobStatus("absent"), 0
+
+    def _unfinished(self, job_id: str) -> Steps[JobStatus]:
+        state, row = yield from self._find(job_id)
+        if row is None or state == "queued":
+            return JobStatus(state)
+        record = self._rows.record(row)
+        return JobStatus(state, None, record.note if state == "dead" else "", record.traceback, record.attempts)
+
+    def _find(self, job_id: str) -> Steps[tuple[State, ScanRow | None]]:
+        """Return the state of a job that has a body, and its record if the id leads to it."""
+        rows = self._rows
+        held_key, dead_key = rows.held_key(job_id), rows.dead_key(job_id)
+        held, dead, when = yield from self._read(held_key, dead_key, rows.key(tasks.WHEN, job_id))
+        if dead is not None:
+            return "dead", (dead_key, dead.version, dead.value)
+        if held is not None:
+            row = held_key, held.version, held.value
+            (lease,) = yield from self._read(rows.key(tasks.WORKER, rows.record(row).worker))
+            return "queued" if lease is None else "running", row
+        if when is not None:
+            timed_key = rows.timed.start + when.value
+            (timed,) = yield from self._read(timed_key)
+            if timed is not None:
+                return "delayed", (timed_key, timed.version, timed.value)
+        return "queued", None
+
+    def _read(self, *keys: bytes) -> Steps[list[VersionedValue | None]]:
+        return concurrently([result_of(ops.get_entry(key, table=self._rows.table)) for key in keys])
+
+
+def _wait_ms(delay_s: Duration, at_ms: int | None, wall_ms: int) -> int:
+    """A time in the past means now."""
+    wait_s = seconds(delay_s, "delay_s")
+    if at_ms is None:
+        return delay_ms(max(wait_s, 0))
+    if wait_s:
+        raise InvalidRequest("at and delay_s cannot be combined")
+    return delay_ms(max(at_ms - wall_ms, 0) / 1_000, "the time until `at`")

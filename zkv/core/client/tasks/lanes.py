@@ -1,0 +1,150 @@
+"""Limits by key: which lanes have a turn, and how many of their jobs may start (rule 91).
+
+A lane with waiting jobs always has a turn, a counted job whose end gives it one, or a timer that does. So a worker ends
+the turn of a lane that is at a limit, and nobody reads that lane meanwhile.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+
+from zkv.core.client import operations as ops
+from zkv.core.client.concurrent_steps import concurrently
+from zkv.core.client.operations import VersionedValue
+from zkv.core.client.queues.rows import Span
+from zkv.core.client.queues.settings import Surroundings
+from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.scan import ScanRow
+from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.tasks.held import HeldTasks, TaskJob
+from zkv.core.client.tasks.options import Rate, TaskOptions
+from zkv.core.formats import tasks
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion, PutWithTtl
+from zkv.core.shard.commands import Delete, Put
+
+_TURNS_AT_A_TIME: Final = 64
+_WINDOW_PARTS: Final = 32  # the starts within one part of a period count as if all were at the last one
+
+
+class Visit(NamedTuple):
+    """The `waiting` jobs of a lane that may start, and the `operations` that keep its limits in their claim.
+
+    `has_more`: further jobs could start if the worker had slots for them.
+    """
+
+    waiting: Sequence[ScanRow]
+    operations: list[AtomicOperation]
+    has_more: bool = False
+
+
+class Lanes:
+    """Visits the lanes of the known tasks in a cycle. `pending` has the next ones, in a random order."""
+
+    def __init__(self, rows: TaskRows, known: Iterable[TaskOptions], around: Surroundings, held: HeldTasks) -> None:
+        self.pending: list[str] = []
+        self._rows = rows
+        self._by_tag = {options.tag: options for options in known}
+        self._around = around
+        self._held = held
+        self._position = rows.turns.start
+        self._contended: set[str] = set()  # lanes whose last claim has failed
+
+    def look(self) -> Steps[list[CheckRange]]:
+        """Fill `pending` if it is empty. If no lane has a turn, return conditions that hold until one gets it."""
+        if not self.pending and self._position != self._rows.turns.start:
+            yield from self._read_turns(self._position)
+        return [] if self.pending else (yield from self._read_turns(self._rows.turns.start))
+
+    def _read_turns(self, first: bytes) -> Steps[list[CheckRange]]:
+        turns, conditions = self._rows.turns, []
+        start: bytes | None = first
+        while start is not None and not self.pending:
+            front = yield from self._rows.front(Span(start, turns.end), min(_TURNS_AT_A_TIME, self._around.page_rows))
+            conditions.append(front.condition)
+            lanes = [key[len(turns.start) :].decode(errors="replace") for key, _, _ in front.rows]
+            self.pending = [lane for lane in lanes if lane[: tasks.TAG_DIGITS] in self._by_tag]
+            start = None if front.position is None else self._next_known(front.position)
+        self.pending.sort(key=lambda _: self._around.random())
+        self._position = start or turns.start
+        if not self.pending:
+            self._contended.clear()
+        return conditions
+
+    def _next_known(self, position: bytes) -> bytes | None:
+        """Skip the turns of unknown tasks, of which there can be many."""
+        prefixes = [self._rows.key(tasks.TURN, tag) for tag in self._by_tag]
+        return min([max(one, position) for one in prefixes if one >= position[: len(one)]], default=None)
+
+    def visit(self, lane: str, slots: int) -> Steps[Visit]:
+        """Read a lane, and plan the claim of up to `slots` jobs.
+
+        The records are read last. So a job that arrives or returns later changes a version that the plan requires.
+        """
+        rows, options = self._rows, self._by_tag[lane[: tasks.TAG_DIGITS]]
+        turn_key, count_key, window_key = keys = [
+            rows.key(one, lane) for one in (tasks.TURN, tasks.COUNT, tasks.WINDOW)
+        ]
+        turn, count, window = yield from concurrently([result_of(ops.get_entry(key, table=rows.table)) for key in keys])
+        if turn is None:
+            return Visit((), [])
+        running = 0 if count is None else int(count.value)
+        operations: list[AtomicOperation] = [CheckVersion(count_key, _version(count))]
+        if options.concurrency is not None:
+            slots = min(slots, options.concurrency - running)
+            if slots <= 0:
+                return Visit((), [*operations, Delete(turn_key)])
+        if options.rate is not None:
+            starts = yield from self._recent_starts(window_key, window, options.rate)
+            slots = min(slots, options.rate.jobs - sum([jobs for _, jobs in starts]))
+            if slots <= 0:
+                timer = Put(rows.timed_key(starts[0][0] + options.rate.period_ms, lane), b"")
+                return Visit((), [timer, Delete(turn_key)])
+        front = yield from rows.front(rows.lane(lane), slots + 1)
+        waiting = front.rows[:slots]
+        started = sum([self._held.has_attempts(rows.record(row)) for row in waiting])
+        if started and options.rate is not None:
+            value = msgspec.msgpack.encode(tasks.Window(options.rate.period_ms, started, starts))
+            operations.append(PutWithTtl(window_key, value, options.rate.period_ms, _version(window)))
+        if started and options.concurrency is not None:
+            running += started
+            operations.append(Put(count_key, b"%d" % running))
+        if running == options.concurrency:
+            return Visit(waiting, [*operations, Delete(turn_key)])
+        has_more = len(front.rows) > slots or front.position is not None
+        if has_more or (waiting and lane in self._contended):  # steady producers must not fail each claim
+            return Visit(waiting, operations, has_more)
+        if count is not None and not running:
+            operations.append(Delete(count_key))
+        return Visit(waiting, [*operations, Delete(turn_key, turn.version)])
+
+    def claim(self, lane: str, visit: Visit, jobs: list[TaskJob]) -> Steps[None]:
+        """Commit a visit, and add its jobs to the list. Each lane has its own batch, so a lost race harms no other."""
+        if not visit.operations:
+            return
+        claimed = yield from self._held.claim(visit.waiting, visit.operations)
+        if claimed is None:
+            self._contended.add(lane)
+            yield from self._held.drop_cancelled(visit.waiting)
+        else:
+            self._contended.discard(lane)
+            jobs += claimed
+
+    def _recent_starts(self, key: bytes, row: VersionedValue | None, rate: Rate) -> Steps[list[tuple[int, int]]]:
+        """Return (time of the queue, jobs) for the starts within the last period. No time is earlier than its start."""
+        if row is None or row.ttl_s is None:
+            return []
+        window = self._rows.decode(key, row.value, tasks.Window)
+        now_ms = yield from self._rows.now_ms()
+        last_ms = now_ms - window.period_ms + round(row.ttl_s * 1_000)
+        parts: dict[int, tuple[int, int]] = {}
+        for stored_ms, jobs in (*window.earlier, (last_ms, window.last)):
+            time_ms = min(stored_ms, last_ms)  # a restore can have set the clock back
+            if time_ms + rate.period_ms > now_ms:
+                part = time_ms * _WINDOW_PARTS // rate.period_ms
+                parts[part] = time_ms, jobs + parts.get(part, (0, 0))[1]
+        return list(parts.values())
+
+
+def _version(row: VersionedValue | None) -> int:
+    return 0 if row is None else row.version

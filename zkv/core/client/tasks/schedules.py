@@ -1,0 +1,99 @@
+"""Enqueues the jobs of schedules. Every worker tries, and one batch stores a job together with its tick (rule 92)."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from zkv.core.client import admin
+from zkv.core.client import operations as ops
+from zkv.core.client.concurrent_steps import concurrently
+from zkv.core.client.queues.settings import Surroundings
+from zkv.core.client.queues.source import OUTAGE_PAUSE_S, Report
+from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.steps import Pause, Steps, result_of
+from zkv.core.client.tasks.cron import next_tick_ms
+from zkv.core.client.tasks.jobs import new_job
+from zkv.core.client.tasks.options import TaskOptions
+from zkv.core.cluster_clock import ClusterClock
+from zkv.core.formats import tasks
+from zkv.core.shard.atomic_batch import AtomicOperation
+from zkv.core.shard.commands import PutIf
+from zkv.errors import Unavailable, ZkvError
+
+_PAUSE_MS_MAX: Final = 30_000  # a worker notices within this time that a schedule or a clock has changed
+_AHEAD_MS_MAX: Final = 3_600_000  # if a schedule is served further into the future, the cluster had a wrong date
+_FORMER_MAX: Final = 8
+
+
+class Schedules:
+    """The schedules of one worker in one queue. They tick by the cluster's time of day (rule 75).
+
+    All workers follow the stored schedule. A new one replaces it at once. One that was replaced before returns only
+    when no worker has the stored one any more, so old workers do not undo a deployment.
+    """
+
+    def __init__(self, rows: TaskRows, known: Sequence[TaskOptions], around: Surroundings, machine: str) -> None:
+        here = [one for one in known if one.queue == rows.queue]
+        self.own = [(one, one.schedule) for one in here if one.schedule is not None]
+        self._rows = rows
+        self._around = around
+        self._clock = ClusterClock(machine, self._own_offset_s())
+
+    def keep_ticking(self, report: Report) -> Steps[None]:
+        """Serve the schedules without an end."""
+        while True:
+            try:
+                next_ms = yield from self.tick()
+                pause_s = min(max(next_ms - self._wall_ms(), 1), _PAUSE_MS_MAX) / 1_000
+            except ZkvError as error:
+                report(self._rows.name, error)
+                pause_s = OUTAGE_PAUSE_S
+            yield Pause(pause_s)
+
+    def tick(self) -> Steps[float]:
+        """Enqueue one job for each schedule that has ticked since its last one. Return the time of the next tick."""
+        began_s = self._around.now_ms() / 1_000
+        if self._clock.is_due(began_s, self._own_offset_s()):
+            with suppress(ZkvError):  # the time continues by the monotonic clock
+                answers = yield from result_of(admin.clocks())
+                self._clock.compare(answers, began_s, self._around.now_ms() / 1_000, self._own_offset_s())
+        if not self._clock.is_set:
+            what = "schedules wait for the cluster's time: too few hosts answer with clocks that agree"
+            raise Unavailable(what, advice="start the other hosts, or synchronize the clocks")
+        return min((yield from concurrently([self._serve(options, own) for options, own in self.own])))
+
+    def _serve(self, options: TaskOptions, own: tasks.Schedule) -> Steps[float]:
+        rows, key = self._rows, self._rows.key(tasks.CRON, options.tag)
+        while True:
+            row = yield from result_of(ops.get_entry(key, table=rows.table))
+            now_ms = self._wall_ms()
+            stored = None if row is None else rows.decode(key, row.value, tasks.Schedule)
+            job: list[AtomicOperation] = []
+            if stored is None or stored.served_ms > now_ms + _AHEAD_MS_MAX:
+                new = replace(stored or own, served_ms=now_ms)
+            elif (next_ms := next_tick_ms(stored.cron, stored.timezone, stored.served_ms)) <= now_ms:
+                record, body = new_job(rows, options, self._around, b"", ready_ms=now_ms)
+                new, job = replace(stored, served_ms=now_ms), [body, *rows.to_end(record)]
+            elif (yield from self._replaces(own, stored)):
+                former = (*[one for one in stored.former if one != own.digest], stored.digest)
+                new = replace(own, served_ms=max(stored.served_ms, now_ms), former=former[-_FORMER_MAX:])
+            else:
+                return next_ms
+            yield rows.batch(PutIf(key, msgspec.msgpack.encode(new), 0 if row is None else row.version), *job)
+
+    def _replaces(self, own: tasks.Schedule, stored: tasks.Schedule) -> Steps[bool]:
+        if own.digest not in stored.former:
+            return own.digest != stored.digest
+        rows = yield from self._rows.all_rows(self._rows.workers)
+        workers = [self._rows.decode(key, value, tasks.Worker) for key, _, value in rows]
+        declared = {digest for worker in workers for digest in worker.schedules}
+        return own.digest in declared and stored.digest not in declared
+
+    def _wall_ms(self) -> int:
+        return self._around.now_ms() + round(self._clock.offset_s * 1_000)
+
+    def _own_offset_s(self) -> float:
+        return (self._around.wall_ms() - self._around.now_ms()) / 1_000

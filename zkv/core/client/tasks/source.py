@@ -1,0 +1,156 @@
+"""A queue of tasks as the source of a worker's jobs."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from zkv.core.client.concurrent_steps import concurrently
+from zkv.core.client.durations import Duration
+from zkv.core.client.queues.due_jobs import DueJobs
+from zkv.core.client.queues.endings import Ending
+from zkv.core.client.queues.rows import unchanged
+from zkv.core.client.queues.settings import Surroundings, lease_ms
+from zkv.core.client.queues.source import Exchanged, Plan, Report, Source
+from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.scan import ScanRow
+from zkv.core.client.steps import Steps
+from zkv.core.client.tasks.held import HeldTasks, TaskJob, WorkerLease, completion, end_of_hold
+from zkv.core.client.tasks.lanes import Lanes
+from zkv.core.client.tasks.options import LEASE_S, TaskOptions
+from zkv.core.client.tasks.schedules import Schedules
+from zkv.core.formats import tasks
+from zkv.core.shard.atomic_batch import AtomicOperation
+from zkv.core.shard.commands import Delete
+from zkv.core.shard.waiting.messages import CONDITIONS_MAX
+from zkv.errors import InvalidRequest
+
+
+class TaskSource(Source[TaskJob]):
+    """Claims the jobs of the `known` tasks. If both have jobs, the lanes and the ready jobs each get half the slots.
+
+    Idle workers share a line only if they know the same tasks, because the first one watches for all of them.
+    """
+
+    def __init__(
+        self, rows: TaskRows, known: Sequence[TaskOptions], around: Surroundings, lease: WorkerLease, machine: str
+    ) -> None:
+        self._known = {options.name: options for options in known}
+        super().__init__(rows, around, rows.waiters + tasks.digest_of(repr(sorted(self._known))).encode())
+        self._rows = rows
+        self._lease = lease
+        self._held = HeldTasks(rows, self._known, around, lease)
+        self._lanes = Lanes(rows, known, around, self._held)
+        self._due_jobs = DueJobs(rows, around)
+        self._schedules = Schedules(rows, known, around, machine)
+        self._has_more = False  # the queue can have ready jobs beyond those that were read ahead
+        self._expects_turns = False
+
+    def plan(self, wanted: int, out: Exchanged[TaskJob]) -> Steps[Plan]:
+        if any(one.job.record.is_counted for one in self.ended):
+            self._expects_turns = True
+            yield from self.commit([], out)  # first, so that the visits see the lower counts
+        if not wanted:
+            return Plan([self.commit([], out)], 0)
+        needs_jobs = self._expects_turns or len(self._ahead.rows) < wanted
+        if self._ahead.is_stale or (needs_jobs and not self._lanes.pending):
+            yield from self._look(wanted)
+        slots = max(int(wanted / 2 + self._around.random()), wanted - len(self._ahead.rows))
+        lanes, self._lanes.pending = self._lanes.pending[:slots], self._lanes.pending[slots:]
+        visits = yield from concurrently([self._lanes.visit(lane, slots // len(lanes)) for lane in lanes])
+        of_lanes = sum([len(visit.waiting) for visit in visits])
+        ready = self._ahead.take(wanted - of_lanes)
+        commits = [self._lanes.claim(lane, visit, out.jobs) for lane, visit in zip(lanes, visits, strict=True)]
+        has_more = self._has_more or self._lanes.pending or any(visit.has_more for visit in visits)
+        return Plan([*commits, self.commit(ready, out)], wanted if has_more else of_lanes + len(ready))
+
+    def upkeep(self, report: Report) -> list[Steps[None]]:
+        loops = [self._lease.keep_alive(report)]
+        if self._schedules.own:
+            loops.append(self._schedules.keep_ticking(report))
+        return loops
+
+    def tick(self) -> Steps[None]:
+        if self._schedules.own:
+            yield from self._schedules.tick()
+
+    def close(self) -> Steps[None]:
+        yield from super().close()
+        yield from self._lease.end()
+
+    def _look(self, wanted: int) -> Steps[None]:
+        rows = self._rows
+        reads: list[Steps[Any]] = [rows.front(rows.ready, self._ahead.choose(wanted)), rows.front(rows.timed, 1)]
+        reads += [rows.all_rows(rows.workers), self._lanes.look()]
+        ready, timed, workers, turns = yield from concurrently(reads)
+        self._due_ms = yield from self._due_jobs.move(timed.rows)
+        has_moved = yield from self._held.recover({key for key, _, _ in workers})
+        has_moved |= self._due_ms <= self._around.now_ms()
+        self._ahead.fill(ready.rows)
+        self._has_more = has_moved or ready.position is not None or len(ready.rows) > len(self._ahead.rows)
+        self._expects_turns = has_moved or bool(self._lanes.pending)
+        yield from self._move_to_lanes()
+        self._conditions = [ready.condition, timed.condition, unchanged(rows.workers, workers), *turns][:CONDITIONS_MAX]
+        self.is_drained = not (ready.rows or self._expects_turns)
+
+    def _move_to_lanes(self) -> Steps[None]:
+        """Move aside the ready jobs of unknown tasks, and those that were enqueued before their task had limits."""
+        moves: list[AtomicOperation] = []
+        for row in self._ahead.take(len(self._ahead.rows)):
+            record = self._rows.record(row)
+            options = self._known.get(record.task)
+            if options is None or options.has_limits:
+                in_lane = replace(record, lane=tasks.lane_of(record.task, ""))
+                moves += [Delete(row[0], row[1]), *self._rows.to_end(in_lane)]
+            else:
+                self._ahead.rows.append(row)
+        if moves:
+            yield self._rows.batch(*moves)
+
+    def _acknowledgement(self, job: TaskJob, result: bytes | None) -> Sequence[AtomicOperation]:
+        return [end_of_hold(self._rows, job), *completion(self._rows, self._known[job.record.task], job.record, result)]
+
+    def _claim(self, ready: list[ScanRow], further: list[AtomicOperation]) -> Steps[list[TaskJob] | None]:
+        jobs = yield from self._held.claim(ready, further)
+        if jobs is None:
+            unclaimed = ready + self._ahead.take(len(self._ahead.rows))
+            if not (yield from self._held.drop_cancelled(unclaimed)):
+                self._ahead.lose()
+        return jobs
+
+    def _end(self, job: TaskJob, ending: Ending) -> Steps[None]:
+        return self._held.end(job, ending)
+
+    def _forget(self, job: TaskJob) -> None:
+        self._held.tokens.discard(job.token)
+
+
+def task_sources(  # noqa: PLR0913 - most of them describe the worker
+    app: str,
+    known: Sequence[TaskOptions],
+    queues: Sequence[str],
+    around: Surroundings,
+    *,
+    host: str,
+    pid: int,
+    slots: int,
+    lease_s: Duration = LEASE_S,
+    machine: str = "",
+) -> list[TaskSource]:
+    """Return the sources of one worker. It runs each known task in each queue, because a deployment can move a task.
+
+    `host`, `pid` and `slots` are for operators. `machine` identifies the worker's clock, as in `ClusterClock`.
+    """
+    by_tag: dict[str, TaskOptions] = {}
+    for options in known:
+        if (other := by_tag.setdefault(options.tag, options)) is not options:
+            what = f"the names of the tasks {other.name} and {options.name} have the same hash"
+            raise InvalidRequest(what, advice="rename one of them")
+    name, sources = around.token_bytes(8).hex(), []
+    for queue in dict.fromkeys(queues):
+        rows = TaskRows(app, queue)
+        schedules = [one.schedule.digest for one in known if one.schedule is not None and one.queue == queue]
+        worker = tasks.Worker(host, pid, slots, around.wall_ms(), schedules)
+        lease = WorkerLease(rows, around, name, worker, lease_ms(lease_s))
+        sources.append(TaskSource(rows, known, around, lease, machine or host))
+    return sources

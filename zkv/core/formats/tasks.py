@@ -1,0 +1,105 @@
+"""The further rows of a queue that has the jobs of tasks. It is a queue of an app, and its name begins with "tasks:".
+
+Its jobs have bodies and records as in `queues`, but no leases of their own. A held record names the row of its worker.
+
+A *lane* has the waiting jobs of one task and key, in order. It takes the jobs of tasks with limits, and those that a
+worker did not know. Workers read a lane only while it has a turn.
+
+    by/LANE/VERSION   the record of a job in a lane
+    cancel/ID NONCE   the job was cancelled, and the worker that reaches its record deletes both rows
+    cancelled/ID      tells waiters that the job was cancelled or discarded; it has a TTL
+    count/LANE        the number of the lane's records with `is_counted`
+    cron/TAG          a Schedule
+    timed/TIME LANE   an empty row, which gives the lane a turn when its rate allows a job again
+    turn/LANE         an empty row: a job of the lane may be able to start
+    value/ID          an Outcome; it has a TTL
+    when/ID           the key of a delayed job below `timed/`, as a hint; its TTL is the delay
+    window/LANE       a Window; its TTL is the period of the rate
+    worker/WORKER     a Worker; it has a TTL, and is the lease of all jobs that this worker holds
+
+TAG is a hash of a task's name. An ID ends with it, and a LANE begins with it. A body begins with the NONCE of its
+record, which tells apart the jobs that have had the same id. No value contains a version.
+"""
+
+from hashlib import blake2b
+from typing import Annotated, Final
+
+import msgspec
+
+QUEUE_PREFIX: Final = "tasks:"
+LANES: Final = b"by/"
+CANCEL: Final = b"cancel/"
+CANCELLED: Final = b"cancelled/"
+COUNT: Final = b"count/"
+CRON: Final = b"cron/"
+TURN: Final = b"turn/"
+VALUE: Final = b"value/"
+WHEN: Final = b"when/"
+WINDOW: Final = b"window/"
+WORKER: Final = b"worker/"
+BOOKKEEPING: Final = (CANCEL, CANCELLED, COUNT, CRON, TURN, WHEN, WINDOW, WORKER)  # a full table accepts these rows
+TAG_DIGITS: Final = 8
+DIGEST_BYTES: Final = 12
+LANE_DIGITS: Final = TAG_DIGITS + 2 * DIGEST_BYTES
+NONCE_BYTES: Final = 8
+
+
+class Outcome(msgspec.Struct, frozen=True, array_like=True):
+    """What a finished job has returned. `result` is None if a full table or disk has refused it."""
+
+    result: bytes | None
+    attempts: int
+
+
+class Window(msgspec.Struct, frozen=True, array_like=True):
+    """The starts of a lane's jobs during the last period of its rate.
+
+    The `last` jobs started when the row was written, which its TTL shows. `earlier` has (time of the queue, jobs).
+    """
+
+    period_ms: int
+    last: int
+    earlier: list[tuple[int, int]]
+
+
+class Worker(msgspec.Struct, frozen=True, array_like=True):
+    """A worker of the queue. `schedules` has the digest of each schedule in its code."""
+
+    host: str
+    pid: int
+    slots: int
+    started_ms: int
+    schedules: list[str]
+
+
+class Schedule(msgspec.Struct, frozen=True, array_like=True):
+    """The schedule that all workers follow for a task. No tick up to the time of day `served_ms` gets a further job.
+
+    `former` has the digests of the last schedules that were replaced.
+    """
+
+    task: str
+    cron: str
+    timezone: str
+    served_ms: Annotated[int, msgspec.Meta(ge=0, lt=2**47)] = 0  # a date can express it
+    former: tuple[str, ...] = ()
+
+    @property
+    def digest(self) -> str:
+        """Identifies the task with this expression and time zone."""
+        return digest_of(f"{self.task}\0{self.cron}\0{self.timezone}")
+
+
+def digest_of(text: str) -> str:
+    """The hexadecimal digits that stand for a user's text in a key."""
+    return blake2b(text.encode(errors="surrogatepass"), digest_size=DIGEST_BYTES).hexdigest()
+
+
+def tag_of(task: str) -> str:
+    """The TAG of the task with this name."""
+    return digest_of(task)[:TAG_DIGITS]
+
+
+def lane_of(task: str, key: str) -> str:
+    """The LANE of a task's jobs with this key."""
+    return tag_of(task) + digest_of(key)

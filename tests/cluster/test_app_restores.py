@@ -146,3 +146,15 @@ def test_result_that_is_computed_during_a_restore_does_not_stay(
     monkeypatch.setattr(Restore, "_show", show_after_a_visit)
     assert restore(cluster, saved, f"full.zkv {selection}") == 0
     assert_restored(client, "shop")
+
+
+def test_export_has_the_jobs_but_no_row_that_must_expire(
+    cluster: SingleNode, client: zkv.Client, tmp_path: Path
+) -> None:
+    use(shop := Shop(client, "shop"))
+    assert shop.mail.claim() is not None
+    words = [str(tmp_path / "rows.jsonl"), "--table", "documents", "--address", cluster.address]
+    assert run(["export", *words]) == 0
+    cluster.empty(client)
+    assert run(["import", *words]) == 0
+    assert (shop.page(1), shop.computed, shop.mail.counts()) == ("2", 3, (1, 0, 0, 0))

@@ -15,6 +15,8 @@ from zkv.cli.files.import_documents import collection_of
 from zkv.cli.files.import_rows import TIMEOUT_S, FileFormat, row_format
 from zkv.cli.render import note
 from zkv.core.client.scan import Scan
+from zkv.core.formats import apps
+from zkv.core.formats.queues import LEASE
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.errors import ConditionFailed, InvalidRequest
 from zkv.files.documents import write_documents
@@ -67,6 +69,8 @@ def export_rows(
     key_prefix = None if prefix is None else o.argument_bytes(prefix)
     with o.connected(address, timeout) as client:
         rows = _rows(client, Scan(table, prefix=key_prefix, headers=True))
+        if table == apps.TABLE:
+            rows = (row for row in rows if not _must_expire(row[0]))
         with writing(path) as target, progress("rows exported", None, None) as report:
             target.write(BYTE_ORDER_MARK if chosen is Format.spreadsheet else b"")
             target.writelines(_lines(client, table, chosen, counted(rows, report)))
@@ -120,6 +124,12 @@ def _rows(client: zkv.Client, scan: Scan) -> Iterator[tuple[bytes, StoredValue]]
         scan.add_page(page)
         pending = client.ask(request) if (request := scan.next_request()) is not None else None
         yield from ((key, value) for key, _, value in page.rows)
+
+
+def _must_expire(key: bytes) -> bool:
+    """Whether this is a cached result or a lease of an app. An export has no TTLs, so its import would last forever."""
+    kind = apps.kind_of(key)
+    return kind == apps.RESULT or (kind == apps.QUEUE and key.endswith(LEASE))
 
 
 def _lines(client: zkv.Client, table: str, form: Format, rows: Iterable[tuple[bytes, StoredValue]]) -> Iterator[bytes]:

@@ -54,6 +54,7 @@ nav:
       - guides/ttl-and-locks.md
       - guides/caching.md
       - guides/queues.md
+      - guides/tasks.md
       - guides/workers.md
       - guides/changefeeds.md
       - guides/documents.md

@@ -1,4 +1,4 @@
-"""`python -m tools.empty_jobs` prints the table of jobs a second in docs/guides/workers.md.
+"""`python -m tools.empty_jobs` compares the jobs a second of `zkv worker`, RQ and Celery.
 
 It needs `redis-server` and the packages rq and celery. Each queue is filled before its worker starts. A job only
 appends the id of its process to a file, so the measurement can begin when all processes have started.
@@ -60,11 +60,11 @@ class _Worker(NamedTuple):
     function: str
     command: str
     jobs: int
-    starts_at_once: bool = False  # its first job shows that all its processes have started
+    starts_at_once: bool = False  # the measurement begins at its first job, and waits for no further process
 
 
 _ON_ZKV = (
-    _Worker("zkv, function", _ZKV, "job", _ZKV_WORKER, 12_000),
+    _Worker("zkv, function", _ZKV, "job", _ZKV_WORKER, 12_000, starts_at_once=True),
     _Worker("zkv, coroutine", _ZKV, "coroutine", _ZKV_WORKER, 12_000, starts_at_once=True),
 )
 _ON_REDIS = (

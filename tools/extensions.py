@@ -75,6 +75,8 @@ _CALLED: Final = (
     *("client/leases.py", "client/locks.py", "client/async_locks.py", "client/renewal.py", "client/runners.py"),
     *("client/transaction.py", "client/async_transaction.py", "core/client/transactions/writes.py"),
     *("client/pipeline.py", "client/same_cluster.py"),
+    *(f"zkv/client/tasks/{name}.py" for name in ("decorators", "definitions", "handles", "running_job", "task")),
+    *("client/tasks/tracing.py", "client/job_log.py"),
     *("client/tables.py", "client/queues.py", "client/codecs.py", "client/lock_rules.py"),  # jobs inherit from the last
     *(f"client/queues/{name}.py" for name in ("claims", "endings", "held_job", "queue", "rows", "settings")),
     *(f"client/queues/{name}.py" for name in ("dispatcher", "due_jobs", "plain_source", "source", "task_rows")),

@@ -19,6 +19,7 @@ from zkv.errors import (
     Forked,
     HistoryGone,
     InvalidRequest,
+    JobFailed,
     LeaseLost,
     NoSuchTable,
     NotPossible,
@@ -26,6 +27,7 @@ from zkv.errors import (
     Overloaded,
     ProtocolError,
     QuotaExceeded,
+    ResultGone,
     SnapshotGone,
     StartError,
     StorageError,
@@ -63,6 +65,9 @@ if TYPE_CHECKING:
     from zkv.client.scan_iterators import AsyncScanIterator, ScanIterator
     from zkv.client.snapshots import AsyncSnapshot, Snapshot
     from zkv.client.tables import Table, TableScan, TableTransaction, TableWatch
+    from zkv.client.tasks.handles import AsyncJobHandle, JobHandle
+    from zkv.client.tasks.running_job import RunningJob, current_job
+    from zkv.client.tasks.task import AsyncTask, Task
     from zkv.client.transaction import Transaction
     from zkv.core.access.rules import AccessRules
     from zkv.core.client import operations as requests
@@ -71,11 +76,13 @@ if TYPE_CHECKING:
     from zkv.core.client.codecs import Codec
     from zkv.core.client.operations import Receipt
     from zkv.core.client.operations import VersionedValue as Entry
+    from zkv.core.client.queues.endings import Postpone
     from zkv.core.client.queues.queue import DeadLetter, QueueCounts
     from zkv.core.client.quotas import TableQuota
     from zkv.core.client.scan import VersionedRow
     from zkv.core.client.spread import spread, spread_splits
     from zkv.core.client.tables import TableChange, TableEntry
+    from zkv.core.client.tasks.jobs import JobStatus
     from zkv.core.client.transactions.snapshot_requests import SnapshotEntry
     from zkv.core.client.transactions.transaction import Appended
     from zkv.core.shardmap.messages import MapSnapshot
@@ -98,6 +105,7 @@ __all__ = [
     "AsyncDocumentCursor",
     "AsyncFoundDocuments",
     "AsyncJob",
+    "AsyncJobHandle",
     "AsyncLazyClient",
     "AsyncLease",
     "AsyncLock",
@@ -110,6 +118,7 @@ __all__ = [
     "AsyncTableScan",
     "AsyncTableTransaction",
     "AsyncTableWatch",
+    "AsyncTask",
     "AsyncTransaction",
     "AsyncValueReader",
     "AsyncValueWriter",
@@ -136,6 +145,9 @@ __all__ = [
     "InsertOneResult",
     "InvalidRequest",
     "Job",
+    "JobFailed",
+    "JobHandle",
+    "JobStatus",
     "LazyClient",
     "Lease",
     "LeaseLost",
@@ -149,6 +161,7 @@ __all__ = [
     "OutOfDiskSpace",
     "Overloaded",
     "Pipeline",
+    "Postpone",
     "ProtocolError",
     "Queue",
     "QueueCounts",
@@ -156,6 +169,8 @@ __all__ = [
     "QuotaExceeded",
     "Receipt",
     "ResultFuture",
+    "ResultGone",
+    "RunningJob",
     "ScanIterator",
     "Snapshot",
     "SnapshotEntry",
@@ -170,6 +185,7 @@ __all__ = [
     "TableScan",
     "TableTransaction",
     "TableWatch",
+    "Task",
     "Timeout",
     "TooLarge",
     "Transaction",
@@ -184,6 +200,7 @@ __all__ = [
     "__version__",
     "connect",
     "connect_async",
+    "current_job",
     "requests",
     "spread",
     "spread_splits",
@@ -214,17 +231,22 @@ _NAMES: Final = {
     "zkv.client.scan_iterators": ("AsyncScanIterator", "ScanIterator"),
     "zkv.client.snapshots": ("AsyncSnapshot", "Snapshot"),
     "zkv.client.tables": ("Table", "TableScan", "TableTransaction", "TableWatch"),
+    "zkv.client.tasks.handles": ("AsyncJobHandle", "JobHandle"),
+    "zkv.client.tasks.running_job": ("RunningJob", "current_job"),
+    "zkv.client.tasks.task": ("AsyncTask", "Task"),
     "zkv.client.transaction": ("Transaction",),
     "zkv.core.access.rules": ("AccessRules",),
     "zkv.core.client.cache.read_cache": ("CacheStatistics",),
     "zkv.core.client.changefeeds.changefeed": ("Change",),
     "zkv.core.client.codecs": ("Codec",),
     "zkv.core.client.operations": ("Receipt",),
+    "zkv.core.client.queues.endings": ("Postpone",),
     "zkv.core.client.queues.queue": ("DeadLetter", "QueueCounts"),
     "zkv.core.client.quotas": ("TableQuota",),
     "zkv.core.client.scan": ("VersionedRow",),
     "zkv.core.client.spread": ("spread", "spread_splits"),
     "zkv.core.client.tables": ("TableChange", "TableEntry"),
+    "zkv.core.client.tasks.jobs": ("JobStatus",),
     "zkv.core.client.transactions.snapshot_requests": ("SnapshotEntry",),
     "zkv.core.client.transactions.transaction": ("Appended",),
     "zkv.core.shardmap.messages": ("MapSnapshot",),

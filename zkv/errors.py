@@ -84,6 +84,29 @@ class LeaseLost(ConditionFailed):
     advice = "leave the job; if it is not finished, it is claimed again. A longer lease_s avoids this"
 
 
+class JobFailed(ZkvError):
+    """A job has no result, because it was cancelled or is a dead letter. The latter has `error` and `traceback`."""
+
+    advice = "remove the cause, and retry the job with `zkv queues requeue`"
+
+    def __init__(self, what: str, *, error: str = "", traceback: str = "", advice: str | None = None) -> None:
+        super().__init__(what, advice=advice)
+        self.error = error
+        self.traceback = traceback
+
+    def __str__(self) -> str:
+        return f"{self.what}; {self.advice}"  # the effects of the job are unknown
+
+
+class ResultGone(ZkvError):
+    """A job's result is not stored: it has expired, the table was full, or no such job was queued."""
+
+    advice = "read it sooner, or raise the task's result_ttl_s"
+
+    def __str__(self) -> str:
+        return f"{self.what}; {self.advice}"  # the effects of the job are unknown
+
+
 class Conflict(ZkvError):
     """Another write has changed what the transaction read, or another transaction uses the same rows.
 

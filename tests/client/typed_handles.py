@@ -88,3 +88,41 @@ async def memoized(client: zkv.LazyClient, async_client: zkv.AsyncLazyClient, tx
     user(1)  # type: ignore[arg-type]
     user.within(txn).invalidate(1)  # type: ignore[arg-type]
     await length.invalidate(1)  # type: ignore[arg-type]
+
+
+async def tasks(app: zkv.App, async_app: zkv.AsyncApp, txn: zkv.Transaction, async_txn: zkv.AsyncTransaction) -> None:
+    @app.task(max_attempts=12, key=lambda url, body: url, concurrency=2, rate="10/s")
+    def deliver(url: str, body: Mail) -> int:
+        return 200
+
+    @app.task
+    def book(txn: zkv.Transaction, user: User) -> None: ...
+
+    @async_app.task
+    async def greet(txn: zkv.AsyncTransaction, user: User) -> str:
+        return user.name
+
+    @app.task
+    async def count(text: str) -> int:
+        return len(text)
+
+    @app.task
+    def keep(anything: Any) -> None: ...
+
+    @app.task(cron="0 3 * * *")
+    def purge() -> None: ...
+
+    assert_type(deliver.using(id="7").enqueue("url", body=Mail("a")).result(), int)
+    assert_type(book.within(txn).enqueue(User("a")), zkv.JobHandle[None])
+    assert_type(await book.within(async_txn).enqueue(User("a")), zkv.AsyncJobHandle[None])
+    assert_type(await (await greet.enqueue(User("a"))).result(), str)
+    assert_type(greet.blocking.job("7").result(), str)
+    assert_type(count.enqueue("a").result(), int)
+    keep.enqueue(7)
+    purge.enqueue(7)  # type: ignore[call-arg]
+    deliver.enqueue("url", User("a"))  # type: ignore[arg-type]
+    deliver.enqueue("url")  # type: ignore[call-arg]
+    book.enqueue(txn)  # type: ignore[arg-type]
+    count.enqueue("a").result().upper()  # type: ignore[attr-defined]
+    greet.enqueue(User("a"))  # type: ignore[unused-coroutine]
+    app.task(attempts=3)  # type: ignore[call-overload]

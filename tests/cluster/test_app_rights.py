@@ -22,7 +22,7 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import name_key
 from zkv.documents.store.spreading.cut_requests import cut_collection
-from zkv.testing import Cluster
+from zkv.testing import Cluster, run_jobs
 
 pytestmark = pytest.mark.cluster
 TABLE = apps.TABLE
@@ -169,3 +169,13 @@ def test_a_rename_into_another_database_ends_the_right(shop: zkv.App, admin: zkv
     sold.insert_one({})  # the name is free again
     sold.drop()
     assert admin.documents(TWIN).bought.count_documents({}) == 1
+
+
+def test_tasks_need_only_the_right_to_their_app(shop: zkv.App) -> None:
+    @shop.task(concurrency=1, rate="10/s", cron="0 3 29 2 *")
+    async def book(txn: zkv.AsyncTransaction) -> int:
+        await shop.aio.collection("booked").within(txn).insert_one({})
+        return 7
+
+    job = book.using(id="a").enqueue()
+    assert (run_jobs(shop), job.result(timeout_s=0)) == (1, 7)

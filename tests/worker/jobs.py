@@ -38,6 +38,8 @@ def plain(job: zkv.Job[Order], client: zkv.Client) -> None:
     _misbehave(order.action)
     if order.action == "wait":
         client.wait(f"{order.name}/go", version=0, timeout_s=100)
+    if order.action == "close":
+        client.close()
     with client.transaction() as txn:
         txn.increment(f"{order.name}/done")
         job.ack(txn)
@@ -49,6 +51,8 @@ async def coroutine(job: zkv.AsyncJob[Order], client: zkv.AsyncClient) -> None:
     _misbehave(order.action)
     if order.action == "wait":
         await client.wait(f"{order.name}/go", version=0, timeout_s=100)
+    if order.action == "close":
+        await client.close()
     async with client.transaction() as txn:
         txn.increment(f"{order.name}/done")
         await job.ack(txn)

@@ -7,7 +7,9 @@ import pytest
 
 import zkv
 from tests.worker.jobs import Order
-from zkv.worker.job_function import JobFunction, load
+from zkv.worker.job_function import JobFunction
+from zkv.worker.loading import load
+from zkv.worker.settings import Settings
 
 
 def defined(source: str) -> JobFunction:
@@ -53,4 +55,4 @@ def test_unusable_function_is_refused(source: str, text: str) -> None:
 def test_wrong_name_is_refused(name: str, text: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "path", [*sys.path])
     with pytest.raises(zkv.InvalidRequest, match=text):
-        load(name)
+        load(Settings(target=name))

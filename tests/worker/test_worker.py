@@ -1,20 +1,16 @@
 """`zkv worker` with real processes."""
 
-import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
 from tests.worker.jobs import Order
+from tests.worker.processes import WITHIN_S, Worker, ended, logged, start_worker
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
 both_kinds = pytest.mark.parametrize("function", ["jobs:plain", "jobs:coroutine"])
-WITHIN_S = 60
-Worker = subprocess.Popen[str]
 
 
 class Site:
@@ -26,12 +22,8 @@ class Site:
         self.queue = self.client.queue(name, codec=Order)
 
     def start(self, function: str, options: str = "") -> Worker:
-        command = [sys.executable, "-m", "zkv", "worker", f"tests.worker.{function}", "--queue", self.name]
-        command += ["--address", self.cluster.address, "--keys", str(self.cluster.keys), *options.split()]
-        worker = subprocess.Popen(command, stderr=subprocess.PIPE, text=True, cwd=Path(__file__).parents[2])
-        self._stack.enter_context(worker)
-        self._stack.callback(worker.kill)
-        return worker
+        cluster = ["--address", self.cluster.address, "--keys", str(self.cluster.keys)]
+        return start_worker(self._stack, function, "--queue", self.name, *cluster, *options.split())
 
     def put(self, **actions: str) -> None:
         for name, action in actions.items():
@@ -46,22 +38,6 @@ class Site:
 
     def errors(self) -> dict[str, str]:
         return {letter.value.action: letter.error for letter in self.queue.dead_letters()}
-
-
-def ended(worker: Worker, status: int = 0) -> str:
-    """Wait until the worker and all its descendants have closed their output."""
-    log = worker.communicate(timeout=WITHIN_S)[1]
-    assert worker.returncode == status, log
-    return log
-
-
-def logged(worker: Worker, text: str) -> None:
-    assert worker.stderr is not None
-    log = ""
-    while text not in log:
-        line = worker.stderr.readline()
-        assert line, log
-        log += line
 
 
 @pytest.fixture(scope="module")
@@ -196,3 +172,11 @@ def test_value_that_does_not_decode_becomes_a_dead_letter(site: Site, function: 
     ended(site.start(function, "--burst --max-attempts 1"))
     (letter,) = site.queue.dead_letters()
     assert (letter.error.partition(":")[0], site.count("a/done")) == ("CodecError", 1)
+
+
+@both_kinds
+def test_function_serves_several_queues_and_can_close_its_client(site: Site, function: str) -> None:
+    site.put(a="close")
+    site.client.queue(f"{site.name}2", codec=Order).put(Order(name=f"{site.name}/b"))
+    ended(site.start(function, f"--burst --queue {site.name}2"))
+    assert [site.count(key) for key in ("a/begun", "a/done", "b/done")] == [1, 1, 1]

@@ -26,6 +26,7 @@ EXIT_CODES: dict[type[errors.ZkvError], int] = {
     errors.Forked: FAILED,
     errors.HistoryGone: FAILED,
     errors.InvalidRequest: USAGE,
+    errors.JobFailed: FAILED,
     errors.LeaseLost: FAILED,
     errors.NoSuchTable: FAILED,
     errors.NotPossible: FAILED,
@@ -33,6 +34,7 @@ EXIT_CODES: dict[type[errors.ZkvError], int] = {
     errors.Overloaded: FAILED,
     errors.ProtocolError: FAILED,
     errors.QuotaExceeded: FAILED,
+    errors.ResultGone: FAILED,
     errors.SnapshotGone: FAILED,
     errors.ValueReplaced: FAILED,
     errors.StartError: FAILED,
@@ -152,7 +154,7 @@ COMMANDS: Final = {
         "processes.gateway", "gateway", _PROCESSES, "Serve HTTP, Redis and MongoDB clients until SIGTERM or Ctrl-C."
     ),
     "worker": _Command(
-        "processes.worker", "worker", _PROCESSES, "Call a function for each job of a queue until SIGTERM or Ctrl-C."
+        "processes.worker", "worker", _PROCESSES, "Run the tasks of an app, or a function for each job of a queue."
     ),
     "sim": _Command("lab.sim", "sim", _TOOLS, "Simulate clusters with faults and delays from a seed."),
     "sim-placement": _Command(

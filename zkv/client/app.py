@@ -7,9 +7,12 @@ from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar,
 from zkv.client.app_connections import AppConnection
 from zkv.client.arguments import Given, KeyFile
 from zkv.client.client import Client
-from zkv.client.lazy import LazyClient
+from zkv.client.lazy import AsyncLazyClient, LazyClient, connecting_like
 from zkv.client.memoized import Memoized, result_codec
 from zkv.client.queues import PolicyOptions, Queue, work_queue
+from zkv.client.tasks.decorators import TaskDecorator
+from zkv.client.tasks.definitions import AppTasks, Hook
+from zkv.client.tasks.handles import JobHandle
 from zkv.client.transaction import Transaction
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.codecs import AnyCodec, Codec
@@ -24,8 +27,10 @@ from zkv.net.clock import now_ms
 if TYPE_CHECKING:  # bson is loaded at the first use
     from bson.codec_options import CodecOptions
 
+    from zkv.client.async_app import AsyncApp
     from zkv.client.documents import Collection
 
+H = TypeVar("H", bound=Hook)
 P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
@@ -33,7 +38,7 @@ START_WAIT_S: Final = 30
 
 
 class App:
-    """The collections, queues and cached results of one application. See docs/guides/app.md.
+    """The collections, tasks, queues and cached results of one application. See docs/guides/app.md.
 
     They share a shard until they outgrow it, so a transaction over them is one commit. An app can be made at import:
     it connects at its first request in each process, and creates what it lacks.
@@ -59,6 +64,9 @@ class App:
     def _use(self, name: str, client: Client, wait_s: Duration = START_WAIT_S) -> Self:
         self._name = name
         self._connection = AppConnection(client, AppStart(name, wait_s, now_ms, machine.random))
+        self._wait_s = wait_s
+        self._twin: AsyncApp | None = None
+        self._tasks: AppTasks = AppTasks(name, client, lambda: self._connection, lambda: self.aio._connection)
         return self
 
     @property
@@ -70,6 +78,43 @@ class App:
     def client(self) -> Client:
         """The app's client, for tables, locks and administration. Its `close` ends the app's connections."""
         return self._connection.client
+
+    @property
+    def aio(self) -> "AsyncApp":
+        """This app for coroutines. It has the same data and tasks, and a client of its own."""
+        if self._twin is None:
+            from zkv.client.async_app import AsyncApp
+
+            client = connecting_like(self.client, AsyncLazyClient())
+            twin = AsyncApp.__new__(AsyncApp)._use(self._name, client, self._wait_s)
+            twin._tasks, twin._twin, self._twin = self._tasks, self, twin
+        return self._twin
+
+    @property
+    def task(self) -> TaskDecorator:
+        """The decorator that makes a `Task` of a function or coroutine: `@app.task`, or `@app.task(queue="mail")`.
+
+        If the first parameter is annotated as a transaction, the worker passes one, whose commit acknowledges the job.
+
+        - `name`: unique in the app; by default that of the function. `queue`: by default "default".
+        - `max_attempts` (20), and `backoff_s` (1), which doubles after each. `final`: errors that end the retries.
+        - `time_limit_s` of an attempt. `result_ttl_s`: how long a result is kept (a day).
+        - `concurrency` and `rate`, such as "10/s": limits in the whole cluster, for each value of `key(*arguments)`.
+        - `cron` and `timezone` ("UTC"): a schedule.
+        """
+        return TaskDecorator(self._tasks, {})
+
+    def around_job(self, hook: H) -> H:
+        """Decorate a generator that gets each RunningJob, and yields once while it runs. It cannot suppress an error.
+
+        A function that returns a context manager serves too. The first hook is the outermost.
+        """
+        self._tasks.add_hook(hook)
+        return hook
+
+    def job(self, id: str) -> JobHandle[Any]:
+        """Return the handle of a job of any task by its `JobHandle.id`. This sends no request."""
+        return JobHandle(self._tasks.task_of(id), id)
 
     def collection(self, name: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "Collection":
         """Return a collection of documents, which its first insert creates. See `Client.documents`."""

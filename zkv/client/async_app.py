@@ -10,10 +10,13 @@ from zkv.client.app_connections import AsyncAppConnection
 from zkv.client.arguments import Given, KeyFile
 from zkv.client.async_queues import AsyncQueue
 from zkv.client.async_transaction import AsyncTransaction
-from zkv.client.lazy import AsyncLazyClient
+from zkv.client.lazy import AsyncLazyClient, LazyClient, connecting_like
 from zkv.client.memoized import AsyncMemoized, result_codec
 from zkv.client.queues import PolicyOptions, work_queue
 from zkv.client.shared_methods import twin_of
+from zkv.client.tasks.decorators import AsyncTaskDecorator
+from zkv.client.tasks.definitions import AppTasks, Hook
+from zkv.client.tasks.handles import AsyncJobHandle
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.codecs import AnyCodec, Codec
 from zkv.core.client.durations import Duration
@@ -29,6 +32,7 @@ if TYPE_CHECKING:  # bson is loaded at the first use
 
     from zkv.client.async_documents import AsyncCollection
 
+H = TypeVar("H", bound=Hook)
 P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
@@ -53,6 +57,9 @@ class AsyncApp:
     def _use(self, name: str, client: AsyncClient, wait_s: Duration = START_WAIT_S) -> Self:
         self._name = name
         self._connection = AsyncAppConnection(client, AppStart(name, wait_s, now_ms, machine.random))
+        self._wait_s = wait_s
+        self._twin: App | None = None
+        self._tasks: AppTasks = AppTasks(name, client, lambda: self.blocking._connection, lambda: self._connection)
         return self
 
     @property
@@ -64,6 +71,26 @@ class AsyncApp:
     def client(self) -> AsyncClient:
         """The app's client, for tables, locks and administration. Its `close` ends the app's connections."""
         return self._connection.client
+
+    @property
+    def blocking(self) -> App:
+        """This app for plain functions. It has the same data and tasks, and a client of its own."""
+        if self._twin is None:
+            twin = App.__new__(App)._use(self._name, connecting_like(self.client, LazyClient()), self._wait_s)
+            twin._tasks, twin._twin, self._twin = self._tasks, self, twin
+        return self._twin
+
+    @property
+    def task(self) -> AsyncTaskDecorator:
+        """The decorator that makes an `AsyncTask` of a function or coroutine. It has the options of `App.task`."""
+        return AsyncTaskDecorator(self._tasks, {})
+
+    def around_job(self, hook: H) -> H:
+        self._tasks.add_hook(hook)
+        return hook
+
+    def job(self, id: str) -> AsyncJobHandle[Any]:
+        return AsyncJobHandle(self._tasks.task_of(id), id)
 
     def collection(self, name: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "AsyncCollection":
         collection = self.client.documents(self._name, codec_options=codec_options)[name]

@@ -24,6 +24,10 @@ def _unawaited(*arguments: object) -> list[str] | None:
     return next((one._buffer.unawaited for one in arguments if isinstance(one, TransactionWrites)), None)
 
 
+# Without one of these calls, the end of its block would acknowledge the job.
+_awaited_before_end = awaited_before_commit("job", lambda job, *_: job._job.unawaited)
+
+
 @twin_of(Job)
 class AsyncJob(JobAttributes[T], AsyncRenewed):
     """`Job` for asyncio. A cancellation of the `async with` block releases the job."""
@@ -43,12 +47,15 @@ class AsyncJob(JobAttributes[T], AsyncRenewed):
             if lease_s is not None:
                 self._restart_renewal()
 
+    @_awaited_before_end
     async def retry(self, *, delay_s: Duration | None = None, error: str = "") -> None:
         await run_async(self._ask, self._job.retry(delay_s, error))
 
+    @_awaited_before_end
     async def fail(self, error: str = "") -> None:
         await run_async(self._ask, self._job.fail(error))
 
+    @_awaited_before_end
     async def release(self) -> None:
         await run_async(self._ask, self._job.release())
 

@@ -1,7 +1,9 @@
 """Clients that connect at their first request, so that a module can make them and their handles when it is imported."""
 
 import asyncio
+from collections.abc import Sequence
 from functools import partial
+from typing import TypeVar
 from weakref import WeakSet
 
 from zkv.client import guards
@@ -11,10 +13,11 @@ from zkv.client.async_io import AsyncIo
 from zkv.client.cache import ClientCache
 from zkv.client.client import Client
 from zkv.client.io_thread import IoThread
-from zkv.client.socket_loop import open_sockets
+from zkv.client.socket_loop import open_sockets, target_of
 from zkv.core.client.durations import Duration
 from zkv.errors import InvalidRequest
 
+L = TypeVar("L", "LazyClient", "AsyncLazyClient")
 _clients: "WeakSet[LazyClient | AsyncLazyClient]" = WeakSet()
 
 
@@ -97,6 +100,23 @@ class AsyncLazyClient(AsyncClient):
         if (opened := self._ios.pop(place, None)) is not None:
             opened[0].close()
             _forget_cluster(self)
+
+
+def connecting_like(client: Client | AsyncClient, lazy: L) -> L:
+    """Give a new lazy client the cluster, login and timeout of `client`, and return it."""
+    lazy._timeout_ms = client._timeout_ms
+    if isinstance(client, LazyClient | AsyncLazyClient):
+        lazy._open_sockets = client._open_sockets
+    else:
+        lazy._open_sockets = partial(client._io._sockets.reopened)
+    return lazy
+
+
+def addresses_of(client: Client | AsyncClient) -> Sequence[str]:
+    """Return the addresses at which the client looks for its cluster. This does not connect."""
+    if isinstance(client, LazyClient | AsyncLazyClient):
+        return target_of(client._open_sockets.args[0], None)[0]
+    return client._io._sockets.router.endpoints.seed_addresses
 
 
 def disconnect_all() -> None:

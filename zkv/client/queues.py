@@ -1,12 +1,12 @@
 """Work queues of the synchronous client. The rules are in `zkv.core.client.queues`."""
 
-import logging
 from collections.abc import Callable, Iterator
 from functools import cached_property
 from threading import get_ident
 from types import TracebackType
 from typing import Final, Generic, Self, TypedDict, TypeVar
 
+from zkv.client.job_log import job_logger
 from zkv.client.open_blocks import require_no_transaction
 from zkv.client.renewal import Renewed
 from zkv.client.runners import Ask, run
@@ -14,6 +14,7 @@ from zkv.client.same_cluster import AnyAsk
 from zkv.client.transaction import Transaction
 from zkv.core.client.codecs import AnyCodec
 from zkv.core.client.durations import Duration
+from zkv.core.client.queues.endings import Postpone
 from zkv.core.client.queues.held_job import HeldJob
 from zkv.core.client.queues.queue import DeadLetter, QueueCounts, WorkQueue
 from zkv.core.client.queues.settings import Policy, Surroundings
@@ -24,7 +25,7 @@ from zkv.net import machine
 from zkv.net.clock import now_ms
 
 T = TypeVar("T")
-_LOG: Final = logging.getLogger("zkv.queue")
+_LOG: Final = job_logger("zkv.queue")
 
 
 class PolicyOptions(TypedDict, total=False):
@@ -79,7 +80,7 @@ class JobAttributes(Generic[T]):
         Every Exception is suppressed, but no interrupt, such as KeyboardInterrupt or a cancellation.
         """
         job = f"job {self.id} of queue {self._queue.name}"
-        if isinstance(error, Exception):
+        if isinstance(error, Exception) and not isinstance(error, Postpone):
             _LOG.error("%s has failed in attempt %d", job, self.attempt, exc_info=error)
         if self._job.failure is not None:
             _LOG.warning("%s was not finished at the end of its block: %s", job, self._job.failure)
@@ -222,8 +223,12 @@ def work_queue(
     name: str, table: str, codec: AnyCodec, policy: Policy, connection: Callable[[], int] = lambda: 0, *, app: str = ""
 ) -> WorkQueue[T]:
     """Create the core's handle of a queue, with the clock and random numbers of this machine. Nothing is sent."""
-    around = Surroundings(now_ms, machine.random, machine.token_bytes, wall_ms=wall_ms, connection=connection)
-    return WorkQueue(name, table, codec, policy, around, app=app)
+    return WorkQueue(name, table, codec, policy, surroundings(connection), app=app)
+
+
+def surroundings(connection: Callable[[], int] = lambda: 0) -> Surroundings:
+    """Return the clocks and random numbers of this machine."""
+    return Surroundings(now_ms, machine.random, machine.token_bytes, wall_ms=wall_ms, connection=connection)
 
 
 def wall_ms() -> int:

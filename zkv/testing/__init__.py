@@ -2,15 +2,16 @@
 
 `Cluster` starts coordinators, nodes and gateways on free ports, and can kill, pause and restart each of them.
 `fixtures` provides it to pytest as `zkv_cluster`. The fixture `zkv_client` gives each test empty data in one
-`zkv_shared_cluster`.
+`zkv_shared_cluster`. `run_jobs` runs the due jobs of an app in the test's own process.
 """
 
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from zkv.testing.cluster import Cluster
+    from zkv.testing.due_jobs import run_jobs, run_jobs_async
 
-__all__ = ["Cluster"]
+__all__ = ["Cluster", "run_jobs", "run_jobs_async"]
 
 
 def __getattr__(name: str) -> object:
@@ -19,4 +20,8 @@ def __getattr__(name: str) -> object:
         from zkv.testing.cluster import Cluster
 
         return Cluster
+    if name in __all__:
+        from zkv.testing import due_jobs
+
+        return getattr(due_jobs, name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -1,0 +1,122 @@
+"""What `@app.task` reads from a function, and what it refuses. No test here reaches a cluster."""
+
+from dataclasses import dataclass
+from datetime import UTC, date, datetime
+from functools import wraps
+from typing import Any
+
+import pytest
+
+import zkv
+from zkv.client.tasks.definitions import TaskDefinition
+from zkv.client.tasks.signature import Call
+
+
+@dataclass
+class Event:
+    day: date
+
+
+def timed(function):
+    return wraps(function)(lambda *args: function(*args))
+
+
+def with_database(function):
+    return wraps(function)(lambda event: function("database", event))
+
+
+def task_of(source: str, **options: Any) -> zkv.Task[..., Any]:
+    names = dict(globals())
+    exec(source, names)
+    task = zkv.App("shop").task(**options)(names["f"])
+    names["Later"] = Event
+    return task
+
+
+def defined(source: str, **options: Any) -> TaskDefinition:
+    return task_of(source, **options)._definition
+
+
+EVENT = Event(date(2030, 1, 2))
+
+
+@pytest.mark.parametrize(
+    ("source", "args", "kwargs"),
+    [
+        ("def f(a: Event, b: bytes, c): ...", (EVENT, b"\xff", {"k": [1]}), {}),
+        ("def f(a: int = 1, b: Event | None = None): ...", (), {"b": EVENT}),
+        ("def f(a: int, /, *more: Event, k: str, **rest: date): ...", (1, EVENT), {"k": "", "x": EVENT.day}),
+        ("def f(txn: 'zkv.Transaction', a: 'list[Later]'): ...", ([EVENT],), {}),
+        ("@timed\nasync def f(txn: zkv.AsyncTransaction, a: Event): ...", (EVENT,), {}),
+        ("@with_database\ndef f(database: zkv.Client, event: Event): ...", (EVENT,), {}),
+    ],
+)
+def test_arguments_keep_their_types(source: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+    signature, call = defined(source).signature, Call(args, kwargs, {})
+    assert signature.decode(signature.encode(call)) == call
+
+
+def test_later_version_reads_arguments_by_name() -> None:
+    data = defined("def f(a: int, b: int): ...").signature.encode(Call((1, 2), {}, {}))
+    assert defined("def f(b: int, a: int, c: int = 0): ...").signature.decode(data).args == (2, 1)
+    with pytest.raises(zkv.InvalidRequest, match="no parameter b"):
+        defined("def f(a: int): ...").signature.decode(data)
+
+
+@pytest.mark.parametrize(
+    ("args", "text"),
+    [((), "missing"), ((1, 2, 3), "too many"), (("1",), "argument a of task f"), ((1, EVENT), "argument b of task f")],
+)
+def test_wrong_argument_is_refused(args: tuple[Any, ...], text: str) -> None:
+    with pytest.raises(zkv.InvalidRequest, match=text):
+        defined("def f(a: int, b=None): ...").signature.encode(Call(args, {}, {}))
+
+
+@pytest.mark.parametrize(
+    ("source", "stored"),
+    [
+        ("def f(a) -> None: ...", None),
+        ("def f(a):\n  if a: return\n  print(a)", None),
+        ("async def f(a):\n  async with a: await a", None),
+        ("def f(a): return a or None", b"null"),
+        ("def f(a) -> int | None: ...", b"null"),
+    ],
+)
+def test_only_a_task_with_a_result_stores_one(source: str, stored: bytes | None) -> None:
+    assert defined(source).signature.encode_result(None) == stored
+
+
+def test_key_gets_all_arguments_by_position() -> None:
+    task = defined("def f(a: str, b: str = 'y'): ...", key=lambda one, two: one + two, concurrency=1)
+    assert task.key_of(Call((), {"a": "x"}, {})) == "xy"
+
+
+@pytest.mark.parametrize(
+    ("source", "options", "text"),
+    [
+        ("def f(): yield", {}, "generator"),
+        ("def f(a: zkv.Client): ...", {}, "argument a of task f cannot be stored"),
+        ("def f(a, txn: zkv.Transaction): ...", {}, "first parameter"),
+        ("async def f(txn: zkv.Transaction): ...", {}, "AsyncTransaction"),
+        ("def f(a): ...", {"cron": "* * * * *"}, "schedule cannot give"),
+        ("def f(): ...", {"retries": 3}, "no option retries"),
+        ("def f(): ...", {"final": "KeyError"}, "final"),
+        ("def f(): ...", {"time_limit_s": 0}, "time_limit_s"),
+    ],
+)
+def test_unusable_task_is_refused(source: str, options: dict[str, Any], text: str) -> None:
+    with pytest.raises(zkv.InvalidRequest, match=text):
+        defined(source, **options)
+
+
+def test_name_is_unique_in_both_forms_of_the_app() -> None:
+    app = zkv.App("shop")
+    app.task(timed)
+    with pytest.raises(zkv.InvalidRequest, match="already"):
+        app.aio.task(timed)
+
+
+@pytest.mark.parametrize("options", [{"at": datetime(2030, 1, 2)}, {"at": datetime.now(UTC), "delay_s": 1}])
+def test_unclear_time_is_refused(options: dict[str, Any]) -> None:
+    with pytest.raises(zkv.InvalidRequest, match="at"):
+        task_of("def f(): ...").using(**options)

@@ -1,0 +1,159 @@
+"""What an app knows about its tasks. The blocking and the asyncio form of the app share it."""
+
+import inspect
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import cached_property
+from math import inf
+from typing import Any, TypeAlias, TypedDict
+
+from zkv.client.aio import AsyncClient
+from zkv.client.app_connections import AppConnection, AsyncAppConnection
+from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.client import Client
+from zkv.client.queues import surroundings
+from zkv.client.tasks.running_job import RunningJob
+from zkv.client.tasks.signature import Call, TaskSignature
+from zkv.client.transaction import Transaction
+from zkv.core.client.durations import Duration, optional_seconds
+from zkv.core.client.tasks.jobs import TaskJobs
+from zkv.core.client.tasks.options import task_options
+from zkv.errors import InvalidRequest
+
+Hook: TypeAlias = Callable[[RunningJob], Iterator[None] | AbstractContextManager[Any]]
+
+
+class TaskArguments(TypedDict, total=False):
+    """The options of `app.task`."""
+
+    name: str
+    queue: str
+    max_attempts: int
+    backoff_s: Duration
+    final: type[BaseException] | tuple[type[BaseException], ...]
+    time_limit_s: Duration | None
+    result_ttl_s: Duration
+    key: Callable[..., str | int] | None
+    concurrency: int | None
+    rate: str | None
+    cron: str | None
+    timezone: str
+
+
+class AppTasks:
+    """The tasks and hooks of the app `name`.
+
+    The app was made with `client`. `blocking` and `aio` return the connections of its two forms.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        client: Client | AsyncClient,
+        blocking: Callable[[], AppConnection],
+        aio: Callable[[], AsyncAppConnection],
+    ) -> None:
+        self.name = name
+        self.client = client
+        self.blocking = blocking
+        self.aio = aio
+        self.by_name: dict[str, TaskDefinition] = {}
+        self.hooks: list[Callable[[RunningJob], Any]] = []
+
+    def add(self, function: Callable[..., Any], arguments: TaskArguments) -> "TaskDefinition":
+        """Register a task. Raises InvalidRequest."""
+        task = TaskDefinition(self, function, arguments)
+        if task.name in self.by_name:
+            raise InvalidRequest(f"app {self.name} has a task {task.name} already", advice="give one of them a `name`")
+        self.by_name[task.name] = task
+        return task
+
+    def add_hook(self, hook: Callable[[RunningJob], Any]) -> None:
+        """Register a hook. Raises InvalidRequest."""
+        if not callable(hook) or wraps_coroutine(hook) or inspect.isasyncgenfunction(inspect.unwrap(hook)):
+            raise InvalidRequest(f"{hook!r} cannot wrap jobs", advice="use a plain `def` with one `yield`")
+        self.hooks.append(contextmanager(hook) if inspect.isgeneratorfunction(hook) else hook)
+
+    def task_of(self, job_id: str) -> "TaskDefinition":
+        """Return the task that a job's id names. Raises InvalidRequest if there is none."""
+        for task in self.by_name.values():
+            if task.options.has_job(job_id):
+                return task
+        advice = "import the module of its task; for an id that was given to `using`, call `task.job`"
+        raise InvalidRequest(f"{job_id!r} is not the id of a job of any task of app {self.name}", advice=advice)
+
+
+class TaskDefinition:
+    """A function with its checked options. Raises InvalidRequest."""
+
+    def __init__(self, app: AppTasks, function: Callable[..., Any], arguments: TaskArguments) -> None:
+        if not callable(function):
+            raise InvalidRequest(f"a task is a function, not {function!r}", advice="give options by keyword")
+        given: dict[str, Any] = dict(arguments)
+        if unknown := given.keys() - TaskArguments.__optional_keys__:
+            advice = f"the options are {', '.join(TaskArguments.__annotations__)}"
+            raise InvalidRequest(f"a task has no option {min(unknown)}", advice=advice)
+        self.app = app
+        self.function = function
+        self.name: str = given.pop("name", getattr(function, "__name__", ""))
+        require_no_generator(self.name, function)
+        self.final = _error_classes(given.pop("final", ()))
+        self.time_limit_s = optional_seconds(given.pop("time_limit_s", None), "time_limit_s")
+        if self.time_limit_s is not None and not 0 < self.time_limit_s < inf:
+            raise InvalidRequest(f"time_limit_s must be above 0 and finite, not {self.time_limit_s}")
+        self._key = given.pop("key", None)
+        if self._key is not None and not callable(self._key):
+            raise InvalidRequest(f"key must be a function of the task's arguments, not {self._key!r}")
+        self._has_schedule = given.get("cron") is not None
+        self.options = task_options(self.name, has_key=self._key is not None, **given)
+        self.jobs = TaskJobs(app.name, self.options, surroundings())
+        with suppress(NameError, AttributeError):  # the module can define a type after the task
+            self.signature = self._read_signature()
+
+    @cached_property
+    def signature(self) -> TaskSignature:
+        """The parameters and the result. Raises InvalidRequest."""
+        try:
+            return self._read_signature()
+        except (NameError, AttributeError) as error:
+            what = f"an annotation of task {self.name} cannot be evaluated: {error}"
+            raise InvalidRequest(what, advice="import its type outside of `if TYPE_CHECKING`") from error
+
+    def key_of(self, call: Call) -> str:
+        """Return the key whose limits apply to a call."""
+        if self._key is None:
+            return ""
+        whole = self.signature.with_defaults(call)
+        key = self._key(*whole.args, **whole.kwargs)
+        if not isinstance(key, str | int):
+            raise InvalidRequest(f"the key of task {self.name} must be a str or an int, not {type(key).__name__}")
+        return str.__str__(key) if isinstance(key, str) else str(int(key))  # an enum counts as its value
+
+    def _read_signature(self) -> TaskSignature:
+        signature = TaskSignature(self.name, self.function)
+        kind = AsyncTransaction if wraps_coroutine(self.function) else Transaction
+        if signature.transaction not in (None, kind):
+            what = f"task {self.name} takes the wrong kind of transaction"
+            raise InvalidRequest(what, advice=f"annotate it as zkv.{kind.__name__}")
+        if self._has_schedule and signature.required:
+            what = f"a schedule cannot give task {self.name} its argument {signature.required[0]}"
+            raise InvalidRequest(what, advice="give the parameter a default")
+        return signature
+
+
+def require_no_generator(name: str, function: Callable[..., Any]) -> None:
+    """Raise InvalidRequest if the function of a job is a generator."""
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise InvalidRequest(f"{name} is a generator, so a call would not run it", advice="remove its `yield`")
+
+
+def wraps_coroutine(function: Callable[..., Any]) -> bool:
+    """Whether this is an `async def`, or a decorated one."""
+    return inspect.iscoroutinefunction(inspect.unwrap(function, stop=inspect.iscoroutinefunction))
+
+
+def _error_classes(given: Any) -> tuple[type[BaseException], ...]:
+    classes = given if isinstance(given, tuple) else (given,)
+    if not all(isinstance(one, type) and issubclass(one, BaseException) for one in classes):
+        raise InvalidRequest(f"final must be a class of exceptions or a tuple of them, not {given!r}")
+    return classes

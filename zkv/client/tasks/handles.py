@@ -1,0 +1,82 @@
+"""The handle of one job of a task: its status, its result, and its cancellation."""
+
+from typing import Generic, TypeVar, cast
+
+from zkv.client.runners import run, run_async
+from zkv.client.shared_methods import twin_of
+from zkv.client.tasks.definitions import TaskDefinition
+from zkv.core.client.durations import Duration
+from zkv.core.client.steps import Steps
+from zkv.core.client.tasks.jobs import JobStatus
+from zkv.errors import JobFailed, ResultGone, Timeout
+
+R_co = TypeVar("R_co", covariant=True)
+
+
+class _Handle(Generic[R_co]):
+    """The base of JobHandle and AsyncJobHandle, with all that sends no request."""
+
+    def __init__(self, task: TaskDefinition, job_id: str, *, is_new: bool = False) -> None:
+        self._task = task
+        self._id = job_id
+        self._is_new = is_new
+
+    @property
+    def id(self) -> str:
+        """The id by which `app.job` and `task.job` return this job in any process."""
+        return self._id
+
+    @property
+    def is_new(self) -> bool:
+        """Whether the call that returned this handle has queued the job, and has not found one with its id."""
+        return self._is_new
+
+    def __repr__(self) -> str:
+        return f"<job {self._id} of task {self._task.name}>"
+
+    def _result(self, timeout_s: Duration | None) -> Steps[R_co]:
+        status = yield from self._task.jobs.wait(self._id, timeout_s)
+        name, signature = f"job {self._id} of task {self._task.name}", self._task.signature
+        if not status.has_ended:
+            raise Timeout(f"{name} is still {status.state}", advice="wait again, and check that a worker runs its task")
+        if status.state == "dead":
+            raise JobFailed(f"{name} has failed: {status.error}", error=status.error, traceback=status.traceback)
+        if status.state == "cancelled":
+            raise JobFailed(f"{name} was cancelled", advice="queue it again if it should run")
+        if status.result is None and signature.has_result:
+            raise ResultGone(f"{name} has no result: {status.error or 'that has expired, or the job was never queued'}")
+        return cast(R_co, signature.decode_result(status.result))
+
+
+class JobHandle(_Handle[R_co]):
+    """A job of a task. `Task.enqueue`, `Task.job` and `App.job` return it."""
+
+    def status(self) -> JobStatus:
+        """Return the present state of the job, with the error of a dead letter."""
+        return run(self._task.app.blocking().ask, self._task.jobs.status(self._id))
+
+    def result(self, *, timeout_s: Duration | None = None) -> R_co:
+        """Wait for the end of the job, and return its result. Without `timeout_s`, it waits forever.
+
+        Raises Timeout, JobFailed for a dead letter or a cancelled job, and ResultGone. For a task without a result, it
+        returns None as soon as no job has this id.
+        """
+        return run(self._task.app.blocking().ask, self._result(timeout_s))
+
+    def cancel(self) -> bool:
+        """Keep a waiting job from running. Returns False if it is running or has ended."""
+        return run(self._task.app.blocking().ask, self._task.jobs.cancel(self._id))
+
+
+@twin_of(JobHandle)
+class AsyncJobHandle(_Handle[R_co]):
+    """`JobHandle` for asyncio."""
+
+    async def status(self) -> JobStatus:
+        return await run_async(self._task.app.aio().ask, self._task.jobs.status(self._id))
+
+    async def result(self, *, timeout_s: Duration | None = None) -> R_co:
+        return await run_async(self._task.app.aio().ask, self._result(timeout_s))
+
+    async def cancel(self) -> bool:
+        return await run_async(self._task.app.aio().ask, self._task.jobs.cancel(self._id))

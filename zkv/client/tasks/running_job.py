@@ -1,0 +1,41 @@
+"""What the code of a task, and the hooks around it, can know about the job that runs."""
+
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Any, Final
+
+from zkv.errors import InvalidRequest
+
+
+@dataclass(slots=True)
+class RunningJob:
+    """One attempt of a job: its `id`, the names of its `task` and `queue`, and its `args` and `kwargs`.
+
+    `attempt` counts from 1 to `max_attempts`.
+    """
+
+    id: str
+    task: str
+    queue: str
+    attempt: int
+    max_attempts: int
+    args: tuple[Any, ...]
+    kwargs: dict[str, Any]
+    _due_ms: int = field(repr=False)
+
+    @property
+    def due(self) -> datetime:
+        """The time from which this attempt has waited for a worker."""
+        return datetime.fromtimestamp(self._due_ms / 1_000, UTC)
+
+
+RUNNING: Final = ContextVar[RunningJob | None]("zkv.job", default=None)
+
+
+def current_job() -> RunningJob:
+    """Return the job whose task makes this call. Raises InvalidRequest outside of a job."""
+    job = RUNNING.get()
+    if job is None:
+        raise InvalidRequest("no job of a task is running here", advice="use `enqueue` in place of a direct call")
+    return job

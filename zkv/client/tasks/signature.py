@@ -1,0 +1,169 @@
+"""Converts the arguments and the result of a task to bytes and back, by the annotations of its function.
+
+A call is stored as JSON with the names of its arguments. So a later version of the function can reorder its
+parameters, and add some with defaults.
+"""
+
+import dis
+import inspect
+from collections.abc import Callable
+from inspect import Parameter
+from itertools import pairwise
+from types import GenericAlias, NoneType, SimpleNamespace
+from typing import Any, Final, NamedTuple, get_type_hints
+
+import msgspec
+
+from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.transaction import Transaction
+from zkv.core.client.codecs import ValueCodec
+from zkv.core.formats import apps
+from zkv.errors import CodecError, InvalidRequest
+
+_VARIADIC: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
+
+
+class Call(NamedTuple):
+    """The arguments of a job, and the headers of the trace in which it was queued."""
+
+    args: tuple[Any, ...]
+    kwargs: dict[str, Any]
+    trace: dict[str, str]
+
+
+class _StoredCall(msgspec.Struct, omit_defaults=True):
+    args: dict[str, msgspec.Raw] = {}
+    trace: dict[str, str] = {}
+
+
+_DECODER: Final = msgspec.json.Decoder(_StoredCall)
+
+
+class _Part:
+    """One argument, or the result. Its errors name it."""
+
+    def __init__(self, name: str, kind: Any) -> None:
+        self._name = name
+        try:
+            self._codec = ValueCodec[Any](apps.TABLE, "json" if kind in (Any, object) else kind)
+        except InvalidRequest as error:
+            advice = "annotate it with a type that JSON can hold, such as a dataclass or a pydantic model"
+            raise InvalidRequest(f"{name} cannot be stored: {error.what}", advice=advice) from error
+
+    def encode(self, value: object) -> bytes:
+        try:
+            return self._codec.encode(b"", value)
+        except CodecError as error:
+            what = f"{self._name} cannot be stored: {error.__cause__}"
+            raise CodecError(what, advice="give it a value of its annotated type") from error.__cause__
+
+    def decode(self, data: bytes) -> Any:
+        try:
+            return self._codec.decode(b"", data)
+        except CodecError as error:
+            what = f"{self._name} cannot be read: {error.__cause__}"
+            raise CodecError(what, advice="let its annotation accept what earlier versions stored") from error.__cause__
+
+
+class TaskSignature:
+    """The parameters of a task. `transaction` is the class of the first one, if the worker passes it a transaction.
+
+    Raises NameError if an annotation names a type that is not defined yet, and InvalidRequest if it cannot be stored.
+    """
+
+    def __init__(self, name: str, function: Callable[..., Any]) -> None:
+        self._name = name
+        signature, hints = _declared(function)
+        parameters = list(signature.parameters.values())
+        self.transaction: type[Transaction | AsyncTransaction] | None = None
+        if parameters and hints.get(parameters[0].name) in (Transaction, AsyncTransaction):
+            self.transaction = hints[parameters.pop(0).name]
+        self._signature = signature.replace(parameters=parameters)
+        self._parts = {one.name: self._part(one, hints.get(one.name, Any)) for one in parameters}
+        self.required = [one.name for one in parameters if one.default is one.empty and one.kind not in _VARIADIC]
+        self._positional = [one.name for one in parameters if one.kind <= Parameter.POSITIONAL_OR_KEYWORD]
+        self._result = _Part(f"the result of task {name}", hints.get("return", Any))
+        self.has_result = hints["return"] is not NoneType if "return" in hints else _returns_a_value(function)
+
+    def encode(self, call: Call) -> bytes:
+        """Return the stored form of a call. Raises InvalidRequest if an argument is missing, unknown or wrong."""
+        given = self._bound(call).arguments
+        args = {name: msgspec.Raw(self._parts[name].encode(value)) for name, value in given.items()}
+        return msgspec.json.encode(_StoredCall(args, call.trace))
+
+    def decode(self, data: bytes) -> Call:
+        """Return a stored call. The job of a schedule has no data."""
+        stored = _DECODER.decode(data or b"{}")
+        if unknown := stored.args.keys() - self._parts.keys():
+            advice = "keep a parameter until its last job has finished"
+            raise InvalidRequest(f"task {self._name} has no parameter {min(unknown)}", advice=advice)
+        values: Any = {name: self._parts[name].decode(bytes(raw)) for name, raw in stored.args.items()}
+        if list(values) == self._positional:
+            return Call(tuple(values.values()), {}, stored.trace)
+        bound = inspect.BoundArguments(self._signature, values)
+        return Call(bound.args, bound.kwargs, stored.trace)
+
+    def with_defaults(self, call: Call) -> Call:
+        """Return the call with all of its arguments, and by position where that is possible."""
+        bound = self._bound(call)
+        bound.apply_defaults()
+        return Call(bound.args, bound.kwargs, call.trace)
+
+    def encode_result(self, value: object) -> bytes | None:
+        """Return the stored form of a result, or None if the task has none. Raises CodecError."""
+        return None if value is None and not self.has_result else self._result.encode(value)
+
+    def decode_result(self, data: bytes | None) -> Any:
+        """Return a stored result. Raises CodecError."""
+        return self._result.decode(data) if data else None
+
+    def _bound(self, call: Call) -> inspect.BoundArguments:
+        try:
+            return self._signature.bind(*call.args, **call.kwargs)
+        except TypeError as error:
+            what = f"task {self._name} cannot be called with these arguments: {error}"
+            raise InvalidRequest(what, advice=f"its parameters are {self._signature}") from None
+
+    def _part(self, parameter: Parameter, kind: Any) -> _Part:
+        name = f"argument {parameter.name} of task {self._name}"
+        if kind in (Transaction, AsyncTransaction):
+            raise InvalidRequest(f"{name} is a transaction", advice="make it the first parameter")
+        if parameter.kind is Parameter.VAR_POSITIONAL:
+            kind = GenericAlias(tuple, (kind, ...))
+        elif parameter.kind is Parameter.VAR_KEYWORD:
+            kind = GenericAlias(dict, (str, kind))
+        return _Part(name, kind)
+
+
+def _declared(function: Callable[..., Any]) -> tuple[inspect.Signature, dict[str, Any]]:
+    """Return the parameters that a caller must give, and their types.
+
+    They are those of the outermost wrapper that names its parameters, because a decorator can supply an argument.
+    """
+    signature = inspect.signature(inspect.unwrap(function, stop=_names_its_parameters), follow_wrapped=False)
+    written = {name: one.annotation for name, one in signature.parameters.items()}
+    written["return"] = signature.return_annotation
+    annotated = SimpleNamespace(__annotations__={n: kind for n, kind in written.items() if kind is not Parameter.empty})
+    inner = inspect.unwrap(function)
+    names = getattr(getattr(inner, "func", inner), "__globals__", {})  # `func` is that of a partial
+    return signature, get_type_hints(annotated, names, include_extras=True)
+
+
+def _returns_a_value(function: Callable[..., Any]) -> bool:
+    """Whether a function without a return annotation has a `return` of anything but None."""
+    code = getattr(inspect.unwrap(function), "__code__", None)
+    if code is None:
+        return True
+    for before, step in pairwise(dis.get_instructions(code)):
+        follows_none = before.opname == "LOAD_CONST" and before.argval is None and not step.is_jump_target
+        if step.opname == "RETURN_VALUE" and not follows_none:
+            return True
+        if step.opname == "RETURN_CONST" and step.argval is not None:  # in Python 3.12 and 3.13
+            return True
+    return False
+
+
+def _names_its_parameters(wrapper: Callable[..., Any]) -> bool:
+    if hasattr(wrapper, "__signature__"):
+        return True
+    return inspect.isfunction(wrapper) and not wrapper.__code__.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS)

@@ -1,0 +1,141 @@
+"""A task as its callers use it: they queue jobs, at once or in a transaction."""
+
+from datetime import datetime
+from functools import update_wrapper
+from math import ceil
+from typing import Any, Generic, NamedTuple, ParamSpec, Self, TypeVar, overload
+
+from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.runners import run, run_async
+from zkv.client.shared_methods import twin_of
+from zkv.client.tasks import tracing
+from zkv.client.tasks.definitions import TaskDefinition
+from zkv.client.tasks.handles import AsyncJobHandle, JobHandle
+from zkv.client.tasks.signature import Call
+from zkv.client.transaction import Transaction
+from zkv.client.unawaited_writes import awaited_before_commit
+from zkv.core.client.durations import Duration, seconds
+from zkv.core.client.steps import Steps
+from zkv.core.client.tasks.jobs import Enqueued
+from zkv.errors import InvalidRequest
+
+P = ParamSpec("P")
+R_co = TypeVar("R_co", covariant=True)
+
+
+class _Choices(NamedTuple):
+    """What `using` and `within` have chosen for the next jobs."""
+
+    id: str | None = None
+    at_ms: int | None = None
+    delay_s: float = 0
+    txn: Transaction | AsyncTransaction | None = None
+
+
+class TaskAttributes(Generic[P, R_co]):
+    """The base of Task and AsyncTask, with all that sends no request."""
+
+    def __init__(self, definition: TaskDefinition, choices: _Choices | None = None) -> None:
+        self._definition = definition
+        self._choices = choices or _Choices()
+        update_wrapper(self, definition.function, updated=())
+
+    @property
+    def name(self) -> str:
+        """The name by which stored jobs refer to the task."""
+        return self._definition.name
+
+    @property
+    def blocking(self) -> "Task[P, R_co]":
+        """This task for a caller that blocks."""
+        return Task(self._definition, self._choices)
+
+    @property
+    def aio(self) -> "AsyncTask[P, R_co]":
+        """This task for a caller that awaits."""
+        return AsyncTask(self._definition, self._choices)
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        return self._definition.function(*args, **kwargs)
+
+    def using(self, *, id: str | None = None, at: datetime | None = None, delay_s: Duration | None = None) -> Self:
+        """Return this task with options for `enqueue`.
+
+        - `id`: no second job is queued while a job of this task with this id is unfinished, or its result is kept.
+        - `at` or `delay_s`: the job does not run earlier. `at` needs a time zone. A time in the past means now.
+        """
+        choices = self._choices if id is None else self._choices._replace(id=id)
+        if at is not None and delay_s is not None:
+            raise InvalidRequest("a job takes either `at` or `delay_s`, not both")
+        if at is not None:
+            if not isinstance(at, datetime) or at.utcoffset() is None:
+                raise InvalidRequest(f"at must be a datetime with a time zone, not {at!r}")
+            choices = choices._replace(at_ms=ceil(at.timestamp() * 1_000), delay_s=0)
+        if delay_s is not None:
+            choices = choices._replace(at_ms=None, delay_s=max(seconds(delay_s, "delay_s"), 0))
+        return type(self)(self._definition, choices)
+
+    @overload
+    def within(self, txn: Transaction) -> "Task[P, R_co]": ...
+    @overload
+    def within(self, txn: AsyncTransaction) -> "AsyncTask[P, R_co]": ...
+    def within(self, txn: Transaction | AsyncTransaction) -> "Task[P, R_co] | AsyncTask[P, R_co]":
+        """Return this task in a transaction, whose commit queues the jobs: `mail.within(txn).enqueue(order)`.
+
+        In an AsyncTransaction, `enqueue` is awaited. Use a job's handle only after the commit.
+        """
+        app, choices = self._definition.app, self._choices._replace(txn=txn)
+        if isinstance(txn, Transaction):
+            txn._admit(app.blocking().ask)
+            return Task(self._definition, choices)
+        if isinstance(txn, AsyncTransaction):
+            txn._admit(app.aio().ask)
+            return AsyncTask(self._definition, choices)
+        raise InvalidRequest(f"within needs a transaction, not {type(txn).__name__}")
+
+    def _enqueue(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Steps[Enqueued]:
+        task, choices, call = self._definition, self._choices, Call(args, kwargs, tracing.current_headers())
+        return task.jobs.enqueue(
+            task.signature.encode(call),
+            key=task.key_of(call),
+            id=choices.id,
+            at_ms=choices.at_ms,
+            delay_s=choices.delay_s,
+            transaction=None if choices.txn is None else choices.txn._buffer,
+        )
+
+
+class Task(TaskAttributes[P, R_co]):
+    """A function that workers run. `App.task` makes it. A direct call runs the function here, without a job."""
+
+    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R_co]:
+        """Queue a job with these arguments. Raises InvalidRequest if they do not fit the function's annotations.
+
+        After an error with the effect "unknown", the job may exist.
+        """
+        steps = self._enqueue(args, kwargs)
+        job = run(self._definition.app.blocking().started().ask, steps)
+        return JobHandle(self._definition, job.id, is_new=job.is_new)
+
+    def job(self, id: str) -> JobHandle[R_co]:
+        """Return the handle of a job, by its own id or by the one that was given to `using`. This sends no request."""
+        return JobHandle(self._definition, self._definition.options.job_id(id))
+
+
+def _unawaited(task: TaskAttributes[..., Any], *_: object) -> list[str] | None:
+    return None if task._choices.txn is None else task._choices.txn._buffer.unawaited
+
+
+@twin_of(Task)
+class AsyncTask(TaskAttributes[P, R_co]):
+    """`Task` for callers that await. Its function need not be a coroutine."""
+
+    @awaited_before_commit("task", _unawaited)
+    async def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncJobHandle[R_co]:
+        steps = self._enqueue(args, kwargs)
+        client = await self._definition.app.aio().started()
+        job = await run_async(client.ask, steps)
+        return AsyncJobHandle(self._definition, job.id, is_new=job.is_new)
+
+    def job(self, id: str) -> AsyncJobHandle[R_co]:
+        return AsyncJobHandle(self._definition, self._definition.options.job_id(id))

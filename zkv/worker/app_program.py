@@ -1,0 +1,208 @@
+"""The program of `zkv worker MODULE`: the tasks of an app."""
+
+import inspect
+import os
+import socket
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from zkv.client.aio import AsyncClient
+from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.lazy import addresses_of
+from zkv.client.queues import surroundings
+from zkv.client.socket_loop import target_of
+from zkv.client.tasks import tracing
+from zkv.client.tasks.definitions import AppTasks, TaskDefinition
+from zkv.client.tasks.running_job import RUNNING, RunningJob
+from zkv.client.tasks.signature import Call
+from zkv.client.transaction import Transaction
+from zkv.core.client.queues.endings import Ending, ending_of
+from zkv.core.client.queues.source import Source
+from zkv.core.client.tasks.held import TaskJob
+from zkv.core.client.tasks.source import task_sources
+from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.errors import InvalidRequest
+from zkv.worker.attempt import Attempt
+from zkv.worker.log import LOG
+from zkv.worker.settings import Settings
+
+_CONCURRENCY: Final = 10
+_CLIENT_CODE: Final = str(Path(inspect.getfile(AsyncClient)).parent) + os.sep
+_DECODER: Final = msgspec.msgpack.Decoder(TaskJob)
+
+
+class AppProgram:
+    """The tasks of an app in the queues that the settings name, or in all. Raises InvalidRequest."""
+
+    def __init__(self, app: AppTasks, settings: Settings) -> None:
+        _refuse_unused_options(app, settings)
+        known = list(dict.fromkeys(task.options.queue for task in app.by_name.values()))
+        if not known:
+            raise InvalidRequest(f"app {app.name} has no tasks", advice="import the modules that define them")
+        self.queues: Sequence[str] = settings.queues or known
+        self.concurrency = settings.concurrency or _CONCURRENCY
+        self._app = app
+        self._lease_s = settings.lease_s
+        self._tasks = list(app.by_name.values())
+        self.callees = {task.name: _TaskCallee(task, settings.time_limit_s) for task in self._tasks}
+
+    def sources(self) -> Sequence[Source[Any]]:
+        from zkv.server.metrics import machine_id  # runners do without this import
+
+        for queue in set(self.queues) - {task.options.queue for task in self._tasks}:
+            LOG.warning("no task has the queue %s, so it can have only jobs from earlier versions of the app", queue)
+        return task_sources(
+            self._app.name,
+            [task.options for task in self._tasks],
+            self.queues,
+            surroundings(),
+            host=socket.gethostname(),
+            pid=os.getpid(),
+            slots=self.concurrency,
+            lease_s=self._lease_s,
+            machine=machine_id(),
+        )
+
+    def callee_of(self, job: TaskJob) -> "_TaskCallee":
+        return self.callees[job.record.task]
+
+    def connect(self) -> object:
+        return self._app.blocking().started()
+
+    async def connect_async(self) -> AsyncClient:
+        await self._app.aio().client.shard_map()  # this reports an outage sooner than the app's start
+        return await self._app.aio().started()
+
+
+class _TaskCallee:
+    def __init__(self, task: TaskDefinition, time_limit_s: float | None) -> None:
+        self.task = task
+        self.name = task.name
+        self.title = f"task {task.name}"
+        self.is_async = task.signature.transaction is AsyncTransaction or inspect.iscoroutinefunction(task.function)
+        self.time_limit_s = min(filter(None, (task.time_limit_s, time_limit_s)), default=None)
+
+    def lend(self, job: TaskJob) -> bytes:
+        return msgspec.msgpack.encode(job)
+
+    def take_back(self, job: TaskJob) -> None:
+        """Do nothing, because the supervisor renews the leases of tasks all the time."""
+
+    def attempt(self, claim: bytes) -> Attempt:
+        return _TaskAttempt(self, _DECODER.decode(claim))
+
+
+class _TaskAttempt(Attempt):
+    def __init__(self, callee: _TaskCallee, job: TaskJob) -> None:
+        title = f"job {job.record.id} of {callee.title}"
+        super().__init__(callee.task.function, title, job.record.attempts, callee.time_limit_s)
+        self._task = callee.task
+        self._job = job
+        self._final = callee.task.final
+        self._result: bytes | None = None
+        self._transaction: TransactionBuffer | None = None
+
+    def _run(self) -> None:
+        with self._in_hooks() as call:
+            if self._task.signature.transaction is None:
+                self._keep(self._call(*call.args, **call.kwargs))
+            else:
+                self._task.app.blocking().started().transact(self._transact)
+
+    async def _run_async(self) -> None:
+        with self._in_hooks() as call:
+            if self._task.signature.transaction is None:
+                self._keep(await self._limited(self._call_async(*call.args, **call.kwargs)))
+            else:
+                client = await self._task.app.aio().started()
+                await self._limited(client.transact(self._transact_async))
+
+    def _transact(self, txn: Transaction) -> None:
+        with self._acknowledging(txn) as call:
+            self._keep(self._call(txn, *call.args, **call.kwargs))
+
+    async def _transact_async(self, txn: AsyncTransaction) -> None:
+        with self._acknowledging(txn) as call:
+            self._keep(await self._call_async(txn, *call.args, **call.kwargs))
+
+    @contextmanager
+    def _acknowledging(self, txn: Transaction | AsyncTransaction) -> Iterator[Call]:
+        """Add the acknowledgement after the block. A repeated block gets new arguments, since it can change them."""
+        buffer, self._transaction = txn._buffer, None
+        buffer.is_of_running_task = True
+        yield self._task.signature.decode(self._job.data)
+        buffer.is_of_running_task = False
+        if self._unawaited:
+            txn.cancel()
+        if not buffer.is_finished:
+            self._task.jobs.acknowledge(self._job, self._result, buffer)
+            self._transaction = buffer
+
+    @contextmanager
+    def _in_hooks(self) -> Iterator[Call]:
+        """Run the block as the current job, in its span and the app's hooks."""
+        task, record, options = self._task, self._job.record, self._task.options
+        call = task.signature.decode(self._job.data)
+        job = RunningJob(
+            record.id,
+            task.name,
+            self._job.queue,
+            record.attempts,
+            options.policy.max_attempts,
+            call.args,
+            call.kwargs,
+            record.ready_ms or 0,
+        )
+        RUNNING.set(job)
+        if not task.app.hooks and not tracing.is_in_use():
+            yield call
+            return
+        with ExitStack() as stack:
+            if tracing.is_in_use():
+                stack.enter_context(tracing.continued(call.trace, job))
+            for hook in task.app.hooks:
+                stack.enter_context(_Unsuppressing(hook(job)))
+            yield call
+
+    def _keep(self, returned: object) -> None:
+        try:
+            self._result = self._task.signature.encode_result(returned)
+        except InvalidRequest as error:
+            self._final += (type(error),)  # a further attempt would repeat the job's effects, and fail likewise
+            raise
+
+    def _must_await(self, code: Any) -> bool:
+        """A task must also await each call of zkv. Otherwise it would be acknowledged without that write or job."""
+        return code.co_filename.startswith(_CLIENT_CODE) or super()._must_await(code)
+
+    def _ending(self, error: BaseException | None) -> Ending:
+        return ending_of(
+            error, result=self._result, final=self._final, unawaited=self._unawaited, transaction=self._transaction
+        )
+
+
+class _Unsuppressing:
+    """The context manager of a hook. If it could suppress an error, a job that has failed would be acknowledged."""
+
+    def __init__(self, inner: Any) -> None:
+        self._inner = inner
+
+    def __enter__(self) -> None:
+        self._inner.__enter__()
+
+    def __exit__(self, *error: object) -> None:
+        self._inner.__exit__(*error)
+
+
+def _refuse_unused_options(app: AppTasks, settings: Settings) -> None:
+    for option in ("table", "max_attempts", "backoff"):
+        if option in settings.given:
+            advice = "leave it out; `@app.task` takes max_attempts and backoff_s"
+            raise InvalidRequest(f"--{option.replace('_', '-')} does not apply to the tasks of an app", advice=advice)
+    if "address" in settings.given and set(addresses_of(app.client)).isdisjoint(target_of((), None)[0]):
+        what = f"--address does not apply, because the code of app {app.name} names another address"
+        raise InvalidRequest(what, advice="remove one of the two")

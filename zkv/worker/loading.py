@@ -1,0 +1,99 @@
+"""Imports the user's module and connects to the cluster. Both wait for the end of an outage."""
+
+import asyncio
+import os
+import sys
+import time
+from collections.abc import Awaitable, Callable
+from importlib import import_module
+from types import ModuleType
+from typing import TypeVar
+
+from zkv.client.app import App
+from zkv.client.async_app import AsyncApp
+from zkv.client.tasks.definitions import AppTasks
+from zkv.client.tasks.task import TaskAttributes
+from zkv.core.client.queues.source import OUTAGE_PAUSE_S
+from zkv.core.client.retry_policy import is_temporary
+from zkv.errors import InvalidRequest, ZkvError
+from zkv.worker.app_program import AppProgram
+from zkv.worker.job_function import JobFunction
+from zkv.worker.log import OutageLog, set_up_logging
+from zkv.worker.program import Program
+from zkv.worker.queue_program import QueueProgram
+from zkv.worker.settings import Settings
+
+T = TypeVar("T")
+
+
+def load(settings: Settings) -> Program:
+    """Import the target, also from the current directory, and set up logging. Raises InvalidRequest."""
+    name, colon, attribute = settings.target.partition(":")
+    if not all(part.isidentifier() for part in name.split(".")) or (colon and not attribute.isidentifier()):
+        raise InvalidRequest(f"a worker runs MODULE, MODULE:APP or MODULE:FUNCTION, not {settings.target!r}")
+    module = _imported(name)
+    set_up_logging()
+    if not attribute:
+        return AppProgram(_only_app(module), settings)
+    found = getattr(module, attribute, None)
+    if isinstance(found, App | AsyncApp):
+        return AppProgram(found._tasks, settings)
+    if isinstance(found, TaskAttributes):
+        raise InvalidRequest(f"{attribute} is a task of an app", advice=f"run `zkv worker {name}`")
+    if not callable(found):
+        raise InvalidRequest(f"module {name} has no function or app {attribute}")
+    return QueueProgram(JobFunction(settings.target, found), settings)
+
+
+def when_available(connect: Callable[[], T]) -> T:
+    """Repeat a call until the cluster answers it, and return its result."""
+    outage = OutageLog()
+    while True:
+        try:
+            return connect()
+        except ZkvError as error:
+            _require_temporary(error, outage)
+        time.sleep(OUTAGE_PAUSE_S)
+
+
+async def when_available_async(connect: Callable[[], Awaitable[T]]) -> T:
+    """`when_available` for asyncio."""
+    outage = OutageLog()
+    while True:
+        try:
+            return await connect()
+        except ZkvError as error:
+            _require_temporary(error, outage)
+        await asyncio.sleep(OUTAGE_PAUSE_S)
+
+
+def _require_temporary(error: ZkvError, outage: OutageLog) -> None:
+    if not is_temporary(error):
+        raise error
+    outage.warn("the worker waits for the cluster", error)
+
+
+def _imported(name: str) -> ModuleType:
+    sys.path.insert(0, os.getcwd())
+    try:
+        return when_available(lambda: import_module(name))
+    except ModuleNotFoundError as error:
+        advice = "install it, or start the worker in the directory that has it"
+        if name.endswith(".py"):
+            advice = "name it as MODULE or MODULE:FUNCTION, without .py"
+        raise InvalidRequest(f"{name} cannot be imported: {error}", advice=advice) from error
+
+
+def _only_app(module: ModuleType) -> AppTasks:
+    """Return the app that the module has, or whose tasks it has. `isinstance` would evaluate its lazy objects."""
+    values = list(vars(module).values())
+    apps: set[AppTasks] = {one._tasks for one in values if issubclass(type(one), App | AsyncApp)}
+    apps |= {one._definition.app for one in values if issubclass(type(one), TaskAttributes)}
+    with_tasks = [app for app in apps if app.by_name]
+    if not with_tasks:
+        advice = "define them by `@app.task`, or name a function as MODULE:FUNCTION"
+        raise InvalidRequest(f"module {module.__name__} has no app with tasks", advice=advice)
+    if len(with_tasks) > 1:
+        what = f"module {module.__name__} has several apps with tasks"
+        raise InvalidRequest(what, advice="run a worker for each, and name its variable as MODULE:APP")
+    return with_tasks[0]

@@ -13,7 +13,7 @@ from tests.docs.pages import ROOT
 @pytest.mark.release
 def test_each_load_passes_its_checks_and_only_an_app_commits_in_one_phase() -> None:
     pytest.importorskip("psutil")
-    options = "--drivers app,tables --callers 2 --jobs 200 --seconds 0.1 --warmup 0 --rounds 1"
+    options = "--drivers app,tasks,tables --callers 2 --jobs 200 --seconds 0.1 --warmup 0 --rounds 1"
     output = subprocess.check_output([sys.executable, "-m", "tools.application", *options.split()], cwd=ROOT)
     medians = json.loads(output.splitlines()[-1])
     assert (medians["order 2 app"]["one_phase"], medians["order 2 tables"]["one_phase"]) == (1, 0)

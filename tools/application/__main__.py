@@ -31,12 +31,13 @@ from tools.application.driver import LOADS, Driver
 from tools.application.loads import Plan, measure
 from tools.application.on_mongodb import Mongodb
 from tools.application.on_postgres import PolledPostgres, Postgres
-from tools.application.on_zkv import App, Tables
+from tools.application.on_zkv import App, Tables, Tasks
 from tools.application.store import Statistics, Store
 from zkv.lab.bench.rounds import alternating
 
 _DRIVERS: Final[dict[str, type[Driver]]] = {
     "app": App,
+    "tasks": Tasks,
     "tables": Tables,
     "postgres": Postgres,
     "postgres-polled": PolledPostgres,

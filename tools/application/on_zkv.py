@@ -7,7 +7,7 @@ from typing import Any, Final
 from unittest.mock import patch
 
 import zkv
-from tools.application.driver import CALLER_LOADS, STORED, TTL_S, CollectionDriver, order_of
+from tools.application.driver import CALLER_LOADS, STORED, TTL_S, WORKER_LOADS, CollectionDriver, order_of
 from tools.application.jobs import job_of, run_job
 from tools.application.store import Statistics, Store
 from zkv.core.client.transactions.commits import Commits
@@ -113,3 +113,21 @@ class App(Tables):
         self._owner = app = client.app(self.name)
         self.orders, self._queue = app.collection("orders"), app.queue("jobs")
         self._cached = app.memoize(ttl_s=TTL_S, name="page")(self.render)
+
+
+class Tasks(App):
+    """zkv with an app whose jobs are those of a task."""
+
+    loads = ("enqueue", "order", *WORKER_LOADS)
+
+    async def _use(self, client: zkv.AsyncClient) -> None:
+        await super()._use(client)
+        assert isinstance(self._owner, zkv.AsyncApp)
+        self._task, self._queue = self._owner.task(run_job), self._owner.queue("tasks:default")
+
+    async def enqueue(self, number: int, txn: zkv.AsyncTransaction | None = None) -> None:
+        task = self._task if txn is None else self._task.within(txn)
+        await task.enqueue(job_of(number))
+
+    def worker(self, slots: int) -> list[str]:
+        return f"-m zkv worker tools.application.task_worker --concurrency {slots}".split()

@@ -8,9 +8,10 @@ from uuid import uuid4
 
 import pytest
 from fastapi.testclient import TestClient
-from shop import app
+from shop import app, shop
 
 import zkv
+from zkv.testing import run_jobs
 
 TEA = {"name": "Tea", "cents": 450, "stock": 5}
 ORDER = {"sku": "tea", "quantity": 2, "email": "ada@example.org"}
@@ -37,23 +38,23 @@ def test_new_product_replaces_its_cached_absence(web: TestClient) -> None:
     assert "Mate" in web.get("/products/mate").text
 
 
-def test_repeated_order_counts_once(web: TestClient, zkv_client: zkv.Client) -> None:
+def test_repeated_order_counts_once(web: TestClient) -> None:
     path = f"/orders/{uuid4()}"
     placed = web.put(path, json=ORDER).json()
     assert placed["cents"] == 900
     assert web.put(path, json=ORDER).json() == web.get(path).json() == placed
     assert "3 in stock" in web.get("/products/tea").text
-    assert zkv_client.queue("mail").counts().ready == 1
+    assert run_jobs(shop) == 1
 
 
 def test_refused_order_leaves_nothing(web: TestClient, zkv_client: zkv.Client) -> None:
     assert web.put(f"/orders/{uuid4()}", json=ORDER | {"quantity": 6}).status_code == 409
     assert zkv_client.documents("shop").orders.count_documents({}) == 0
-    assert zkv_client.queue("mail").counts().ready == 0
+    assert run_jobs(shop) == 0
 
 
 def test_worker_sends_the_mail(web: TestClient, zkv_client: zkv.Client) -> None:
     web.put(f"/orders/{uuid4()}", json=ORDER)
-    worker = [sys.executable, "-m", "zkv", "worker", "shop:send_mail", "--queue", "mail", "--burst"]
+    worker = [sys.executable, "-m", "zkv", "worker", "shop", "--burst"]
     subprocess.run(worker, cwd=Path(__file__).parent, check=True)
     assert [mail["text"] for mail in zkv_client.documents("shop").sent_mails.find()] == ["You ordered 2 x Tea."]

@@ -146,7 +146,7 @@ def test_each_order_has_one_finished_job_and_no_page_is_stale(shop: Shop) -> Non
         no_jobs = zkv.QueueCounts(ready=0, delayed=0, claimed=0, dead=0)
         documents, ids = client.documents("shop"), [UUID(int=number) for number in range(ORDERS)]
         wait_until(lambda: documents.sent_mails.count_documents({}) >= ORDERS, "all mails are sent", within_s=300)
-        assert client.queue("mail").counts() == no_jobs
+        assert client.app("shop").queue("tasks:default").counts() == no_jobs
         assert sorted(order["_id"].as_uuid() for order in documents.orders.find()) == ids
         assert sorted(mail["order_id"].as_uuid() for mail in documents.sent_mails.find()) == ids
     assert [shop.sold_by_page(sku) for sku in range(PRODUCTS)] == [ORDERS // PRODUCTS] * PRODUCTS

@@ -118,6 +118,7 @@ nav:
           - internals/rules/tables.md
           - internals/rules/election-times.md
           - internals/rules/caches-and-queues.md
+          - internals/rules/tasks.md
           - internals/rules/gateways.md
           - internals/rules/documents.md
           - internals/rules/redis.md

@@ -80,7 +80,10 @@ _CALLED: Final = (
     *("client/tables.py", "client/queues.py", "client/codecs.py", "client/lock_rules.py"),  # jobs inherit from the last
     *(f"client/queues/{name}.py" for name in ("claims", "endings", "held_job", "queue", "rows", "settings")),
     *(f"client/queues/{name}.py" for name in ("dispatcher", "due_jobs", "plain_source", "source", "task_rows")),
-    *(f"client/tasks/{name}.py" for name in ("cron", "jobs", "lanes", "options", "overview", "schedules", "source")),
+    *(
+        f"client/tasks/{name}.py"
+        for name in ("cron", "jobs", "subqueues", "options", "overview", "schedules", "source")
+    ),
     "client/concurrent_steps.py",
     *("client/lazy.py", "client/memoized.py", "client/memo_keys.py", "client/memo_entry.py"),
     "client/files.py",

@@ -17,6 +17,7 @@ from zkv.client.queues import wall_ms
 from zkv.core.client.queues.rows import QueueRows
 from zkv.core.formats import apps
 from zkv.documents.store.layout.collection import Namespace
+from zkv.testing import run_jobs
 from zkv.testing.single_node import SingleNode
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
@@ -158,3 +159,28 @@ def test_export_has_the_jobs_but_no_row_that_must_expire(
     cluster.empty(client)
     assert run(["import", *words]) == 0
     assert (shop.page(1), shop.computed, shop.mail.counts()) == ("2", 3, (1, 0, 0, 0))
+
+
+def test_restored_tasks_keep_their_results_limits_and_order(
+    cluster: SingleNode, client: zkv.Client, tmp_path: Path
+) -> None:
+    app, calls = client.app("shop"), []
+
+    @app.task(concurrency=1, rate="4/h")
+    def step(number: int) -> int:
+        if number == 1:
+            raise zkv.Postpone(2_000)
+        calls.append(number)
+        return number
+
+    done, postponed, cancelled, _ = [step.enqueue(number) for number in range(4)]
+    run_jobs(app)
+    assert cancelled.cancel()
+    assert run(["backup", str(tmp_path / "tasks.zkv"), "--address", cluster.address]) == 0
+    cluster.empty(client)
+    assert restore(cluster, tmp_path, "tasks.zkv --app shop") == 0
+    for number in (4, 5):
+        step.enqueue(number)
+    assert (done.result(timeout_s=0), postponed.status().state, run_jobs(app)) == (0, "delayed", 0)
+    assert postponed.cancel()
+    assert (run_jobs(app), calls) == (2, [0, 3, 4])

@@ -90,9 +90,9 @@ def count_jobs(rows: QueueRows, most: int) -> Steps[Counted]:
     dead = yield from _first_rows(rows.table, rows.dead, most)
     leased, cancelled = (yield from rows.leased(held.rows)), 0
     if isinstance(rows, TaskRows):
-        lanes = yield from _first_rows(rows.table, rows.lanes, most)
+        subqueues = yield from _first_rows(rows.table, rows.subqueues, most)
         cancels = yield from _first_rows(rows.table, rows.cancels, 2 * most)
-        ready, cancelled = _FirstRows(ready.rows + lanes.rows, ready.is_cut or lanes.is_cut), len(cancels.rows)
+        ready, cancelled = _FirstRows(ready.rows + subqueues.rows, ready.is_cut or subqueues.is_cut), len(cancels.rows)
         due, later = _without_timers(due), _without_timers(later)
     counts = counts_of(
         ready=len(ready.rows) - cancelled,

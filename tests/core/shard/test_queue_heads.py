@@ -8,6 +8,7 @@ import pytest
 from tests.core.shard.shards import ALICE, DictRows, Shard
 from zkv import limits
 from zkv.core.client.queues.rows import QueueRows
+from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.formats.queues import LEASE
 from zkv.core.node.read_service import read_page
 from zkv.core.raft.messages import Entry, EntryKind
@@ -17,6 +18,13 @@ from zkv.core.shard.key_layout import SPACE_BYTES, WriteBatch
 from zkv.ids import ShardId
 
 QUEUES = {"table": QueueRows("queues", "q"), "app": QueueRows("documents", "q", app="shop")}
+TASKS = TaskRows("shop", "q")
+SECTIONS = {
+    f"{owner} {name}": (queue, getattr(queue, name))
+    for owner, queue in QUEUES.items()
+    for name in ("ready", "timed", "dead")
+}
+SECTIONS |= {"subqueue": (TASKS, TASKS.subqueue("a")), "wakeups": (TASKS, TASKS.wakeups)}
 
 
 def page(shard: Shard, start: bytes, end: bytes, limit: int) -> list[bytes]:
@@ -41,6 +49,7 @@ def test_scans_return_the_stored_rows(seed: int, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(queue_heads, "_HEADS_MAX", rng.choice([3, 99]))
     monkeypatch.setattr(queue_heads, "_BYTES_MAX", rng.choice([400, 99_999]))
     kinds = (b"body/", b"dead/", b"held/", b"other", b"ready/", b"timed/", b"timed0")
+    kinds += (b"by/", b"by/a/", b"by/b/", b"wakeup/")
     keys = [name + kind + job for name in (b"q/", b"r/.") for kind in kinds for job in (b"", b"\0", b"a", b"a/lease")]
     for _ in range(300):
         key, exists, limit = rng.choice(keys), rng.random() < 0.5, rng.choice([1, 3, 99])
@@ -56,10 +65,9 @@ def test_scans_return_the_stored_rows(seed: int, monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("backlog", [0, 20])
-@pytest.mark.parametrize("section", ["ready", "timed", "dead"])
-@pytest.mark.parametrize("owner", QUEUES)
-def test_finished_jobs_are_not_passed(owner: str, section: str, backlog: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    queue, span = QUEUES[owner], getattr(QUEUES[owner], section)
+@pytest.mark.parametrize("section", SECTIONS)
+def test_finished_jobs_are_not_passed(section: str, backlog: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    queue, span = SECTIONS[section]
     shard, deleted, passed, scan = Shard(), list[bytes](), list[bytes](), DictRows.scan
 
     def counting_scan(rows: DictRows, start: bytes, end: bytes, **_: bool) -> Iterator[tuple[bytes, bytes]]:

@@ -48,7 +48,7 @@ def _after_name(*patterns: bytes) -> re.Pattern[bytes]:
     return re.compile(rb"[^/]+/\.?(?:" + b"|".join(patterns) + b")")
 
 
-_IN_SECTION: Final = _after_name(*SECTIONS, tasks.LANES, tasks.TURN)
+_IN_SECTION: Final = _after_name(*SECTIONS, tasks.SUBQUEUES, tasks.WAKEUP)
 _BOOKKEEPING: Final = _after_name(CLOCK, VERSION, WAITERS, _WAITER, HELD + _ID + LEASE)
 _OF_TASKS: Final = rb"[^/]+\.%b[^/]+/\." % tasks.QUEUE_PREFIX.encode()
 _TASK_BOOKKEEPING: Final = re.compile(_OF_TASKS + b"(?:%b)" % b"|".join((*tasks.BOOKKEEPING, TIMED)))

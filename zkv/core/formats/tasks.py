@@ -2,22 +2,22 @@
 
 Its jobs have bodies and records as in `queues`, but no leases of their own. A held record names the row of its worker.
 
-A *lane* has the waiting jobs of one task and key, in order. It takes the jobs of tasks with limits, and those that a
-worker did not know. Workers read a lane only while it has a turn.
+A *subqueue* has the waiting jobs of one task and key, in order. It takes the jobs of tasks with limits, and those that
+a worker did not know. Workers read a subqueue only while it has a *wakeup*.
 
-    by/LANE/VERSION   the record of a job in a lane
-    cancel/ID NONCE   the job was cancelled, and the worker that reaches its record deletes both rows
-    cancelled/ID      tells waiters that the job was cancelled or discarded; it has a TTL
-    count/LANE        the number of the lane's records with `is_counted`
-    cron/TAG          a Schedule
-    timed/TIME LANE   an empty row, which gives the lane a turn when its rate allows a job again
-    turn/LANE         an empty row: a job of the lane may be able to start
-    value/ID          an Outcome; it has a TTL
-    when/ID           the key of a delayed job below `timed/`, as a hint; its TTL is the delay
-    window/LANE       a Window; its TTL is the period of the rate
-    worker/WORKER     a Worker; it has a TTL, and is the lease of all jobs that this worker holds
+    by/SUBQUEUE/VERSION  the record of a job in a subqueue
+    cancel/ID NONCE      the job was cancelled, and the worker that reaches its record deletes both rows
+    cancelled/ID         tells waiters that the job was cancelled or discarded; it has a TTL
+    count/SUBQUEUE       the number of the subqueue's records with `is_counted`
+    cron/TAG             a Schedule
+    timed/TIME SUBQUEUE  an empty row, which becomes a wakeup when the rate allows a job again
+    value/ID             an Outcome; it has a TTL
+    wakeup/SUBQUEUE      an empty row: a job of the subqueue may be able to start
+    when/ID              the key of a delayed job below `timed/`, as a hint; its TTL is the delay
+    window/SUBQUEUE      a Window; its TTL is the period of the rate
+    worker/WORKER        a Worker; it has a TTL, and is the lease of all jobs that this worker holds
 
-TAG is a hash of a task's name. An ID ends with it, and a LANE begins with it. A body begins with the NONCE of its
+TAG is a hash of a task's name. An ID ends with it, and a SUBQUEUE begins with it. A body begins with the NONCE of its
 record, which tells apart the jobs that have had the same id. No value contains a version.
 """
 
@@ -27,20 +27,20 @@ from typing import Annotated, Final
 import msgspec
 
 QUEUE_PREFIX: Final = "tasks:"
-LANES: Final = b"by/"
+SUBQUEUES: Final = b"by/"
 CANCEL: Final = b"cancel/"
 CANCELLED: Final = b"cancelled/"
 COUNT: Final = b"count/"
 CRON: Final = b"cron/"
-TURN: Final = b"turn/"
+WAKEUP: Final = b"wakeup/"
 VALUE: Final = b"value/"
 WHEN: Final = b"when/"
 WINDOW: Final = b"window/"
 WORKER: Final = b"worker/"
-BOOKKEEPING: Final = (CANCEL, CANCELLED, COUNT, CRON, TURN, WHEN, WINDOW, WORKER)  # a full table accepts these rows
+BOOKKEEPING: Final = (CANCEL, CANCELLED, COUNT, CRON, WAKEUP, WHEN, WINDOW, WORKER)  # a full table accepts these rows
 TAG_DIGITS: Final = 8
 DIGEST_BYTES: Final = 12
-LANE_DIGITS: Final = TAG_DIGITS + 2 * DIGEST_BYTES
+SUBQUEUE_DIGITS: Final = TAG_DIGITS + 2 * DIGEST_BYTES
 NONCE_BYTES: Final = 8
 
 
@@ -52,7 +52,7 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Window(msgspec.Struct, frozen=True, array_like=True):
-    """The starts of a lane's jobs during the last period of its rate.
+    """The starts of a subqueue's jobs during the last period of its rate.
 
     The `last` jobs started when the row was written, which its TTL shows. `earlier` has (time of the queue, jobs).
     """
@@ -100,6 +100,6 @@ def tag_of(task: str) -> str:
     return digest_of(task)[:TAG_DIGITS]
 
 
-def lane_of(task: str, key: str) -> str:
-    """The LANE of a task's jobs with this key."""
+def subqueue_of(task: str, key: str) -> str:
+    """The SUBQUEUE of a task's jobs with this key."""
     return tag_of(task) + digest_of(key)

@@ -11,7 +11,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.formats.queues import APP_MARK, DELIMITER, SECTIONS
-from zkv.core.formats.tasks import LANES, TURN
+from zkv.core.formats.tasks import SUBQUEUES, WAKEUP
 from zkv.core.shard.key_layout import SPACE_BYTES, KvReader
 
 _BOUNDS: Final = (*SECTIONS, SECTIONS[-1].replace(DELIMITER, b"0"))  # of the sections, after a queue's "NAME/"
@@ -64,7 +64,7 @@ class QueueHeads:
             if head is None:
                 yield from engine.scan(start, stop)
             else:
-                self.heads[first] = self.heads.pop(first)  # many short lanes must not displace a head that is in use
+                self.heads[first] = self.heads.pop(first)  # new subqueues must not displace a head in use
                 yield from self._scan_section(engine, head, start, stop, learns=learns)
             start = stop
 
@@ -134,8 +134,8 @@ def _section(key: bytes) -> tuple[bytes, bytes]:
     name_end = key.find(DELIMITER, SPACE_BYTES) + 1
     if name_end and key.startswith(APP_MARK, name_end):
         name_end += len(APP_MARK)
-        if key.startswith((LANES, TURN), name_end):  # each lane is a section, and the turns are one
-            last = key.find(DELIMITER, name_end + len(LANES))
+        if key.startswith((SUBQUEUES, WAKEUP), name_end):  # each subqueue is a section, and the wakeups are one
+            last = key.find(DELIMITER, name_end + len(SUBQUEUES))
             return (key[: last + 1], key[:last] + b"0") if last > 0 else (b"", b"")
     place = bisect_left(_BOUNDS, key[name_end:] + b"\0")
     if not name_end or not 0 < place < len(_BOUNDS):

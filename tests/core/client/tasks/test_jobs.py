@@ -59,7 +59,7 @@ def test_waiter_learns_of_each_end_without_polling(site: TaskSite, ending: Endin
     (job_id,) = site.enqueue(MAIL, at_ms=0)
     waiter = site.start(site.jobs(MAIL).wait(job_id, None))
     assert site.do(site.jobs(MAIL).wait(job_id, 2)).state == "queued"
-    assert waiter.round_trips == 3
+    assert waiter.round_trips == 4
     if ending is None:
         site.do(site.jobs(MAIL).cancel(job_id))
     else:
@@ -76,7 +76,7 @@ def test_data_and_result_can_be_large_values(site: TaskSite) -> None:
     assert site.do(site.jobs(task).wait(job_id, 20)).result == data
 
 
-@pytest.mark.parametrize("task", [MAIL, SERIAL], ids=["ready", "in a lane"])
+@pytest.mark.parametrize("task", [MAIL, SERIAL], ids=["ready", "in a subqueue"])
 @pytest.mark.parametrize("delay_s", [0, 3_600])
 def test_cancelled_job_never_runs_and_frees_its_id(site: TaskSite, task, delay_s: int) -> None:
     jobs, transaction = site.jobs(task), TransactionBuffer()
@@ -89,7 +89,7 @@ def test_cancelled_job_never_runs_and_frees_its_id(site: TaskSite, task, delay_s
     assert (site.values(), site.kinds()) == ([2], set())
 
 
-def test_dead_letter_is_requeued_into_its_lane_or_discarded(site: TaskSite) -> None:
+def test_dead_letter_is_requeued_into_its_subqueue_or_discarded(site: TaskSite) -> None:
     (job_id,) = site.enqueue(SERIAL, key="k")
     site.work(site.dispatcher(SERIAL), end=lambda _: Ending(Way.DEAD, "error", "é" * 9_000 + "end"))
     queue = site.as_queue()
@@ -99,7 +99,7 @@ def test_dead_letter_is_requeued_into_its_lane_or_discarded(site: TaskSite) -> N
         assert (letter.task, letter.value, letter.attempts, letter.traceback[-4:]) == ("serial", b"0", 1, "éend")
         assert letter.failed_at == pytest.approx(site.wall_ms() / 1_000, abs=1)
         assert site.do(end(job_id))
-    assert site.runs[0][1].record.lane == site.runs[1][1].record.lane
+    assert site.runs[0][1].record.subqueue == site.runs[1][1].record.subqueue
     assert site.do(site.jobs(SERIAL).status(job_id)).state == "cancelled"
     with pytest.raises(InvalidRequest, match="only the jobs of tasks"):
         site.do(queue.claim(0))

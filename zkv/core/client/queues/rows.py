@@ -20,7 +20,7 @@ from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import apps
 from zkv.core.formats.queues import BODY, CLOCK, DEAD, DELIMITER, HELD, LEASE, READY, TIMED, WAITERS, prefix_of
 from zkv.core.formats.redis import is_redis_database
-from zkv.core.formats.tasks import LANE_DIGITS, LANES
+from zkv.core.formats.tasks import SUBQUEUE_DIGITS, SUBQUEUES
 from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, PutWithTtl
 from zkv.core.shard.commands import MAJORITY, Delete, Failed, Put
 from zkv.core.shardmap.partitioner import after_prefix
@@ -51,10 +51,10 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
     traceback: str = ""
     task: str = ""
     nonce: bytes = b""
-    lane: str = ""
+    subqueue: str = ""
     data: bytes | None = None  # a copy of the body's data until the first claim, if that is short
     worker: str = ""  # it holds the job, or has held it without storing an ending
-    is_counted: bool = False  # against the concurrency of the lane
+    is_counted: bool = False  # against the concurrency of the subqueue
 
     @property
     def ready_ms(self) -> int | None:
@@ -71,7 +71,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
 
     def restarted(self) -> "Record":
         """Return the record of this job before any attempt."""
-        return Record(self.id, task=self.task, nonce=self.nonce, lane=self.lane)
+        return Record(self.id, task=self.task, nonce=self.nonce, subqueue=self.subqueue)
 
     def encode(self) -> bytes:
         """The value of the row."""
@@ -282,8 +282,8 @@ def name_of(key: bytes) -> bytes:
 def is_appended_job(key: bytes) -> bool:
     """Whether this is the key of a ready job that was appended: it ends with a version, not with the job's id."""
     rest = key[len(prefix_of(key)) :]
-    if rest.startswith(LANES):
-        return len(rest) == len(LANES) + LANE_DIGITS + len(DELIMITER) + _TIME_BYTES
+    if rest.startswith(SUBQUEUES):
+        return len(rest) == len(SUBQUEUES) + SUBQUEUE_DIGITS + len(DELIMITER) + _TIME_BYTES
     return rest.startswith(READY) and len(rest) == len(READY) + _TIME_BYTES
 
 

@@ -1,7 +1,7 @@
 """The keys of one queue of tasks, and the moves of its records. `zkv.core.formats.tasks` describes the rows.
 
 Each move is a list of operations for one batch, to which the caller adds the deletion of the old record. A move that
-can let a job of a lane start gives that lane a turn.
+can let a job of a subqueue start gives that subqueue a wakeup.
 """
 
 from collections.abc import Sequence
@@ -31,7 +31,7 @@ class TaskRows(QueueRows):
     def __init__(self, app: str, queue: str) -> None:
         super().__init__(apps.TABLE, tasks.QUEUE_PREFIX + queue, app=app)
         self.queue = queue
-        self.lanes, self.turns, self.cancels = map(self._span, (tasks.LANES, tasks.TURN, tasks.CANCEL))
+        self.subqueues, self.wakeups, self.cancels = map(self._span, (tasks.SUBQUEUES, tasks.WAKEUP, tasks.CANCEL))
         self.workers, self.schedules = map(self._span, (tasks.WORKER, tasks.CRON))
 
     def key(self, kind: bytes, name: str) -> bytes:
@@ -42,9 +42,9 @@ class TaskRows(QueueRows):
         """The key of the row that keeps workers from claiming this job."""
         return self.key(tasks.CANCEL, job_id + nonce.hex())
 
-    def lane(self, lane: str) -> Span:
-        """The records of a lane. The jobs without a lane are the ready ones."""
-        return self._span(tasks.LANES + lane.encode() + DELIMITER) if lane else self.ready
+    def subqueue(self, subqueue: str) -> Span:
+        """The records of a subqueue. The jobs without a subqueue are the ready ones."""
+        return self._span(tasks.SUBQUEUES + subqueue.encode() + DELIMITER) if subqueue else self.ready
 
     def decode(self, key: bytes, value: bytes, kind: type[T]) -> T:
         """Decode a row that is no record. Raises CodecError if another program has written it."""
@@ -58,39 +58,39 @@ class TaskRows(QueueRows):
         workers = {key for key, _, _ in (yield from self.all_rows(self.workers))} if held else set()
         return {row[0] for row in held if self.key(tasks.WORKER, self.record(row).worker) in workers}
 
-    def turn(self, lane: str) -> list[Put]:
-        """Give a lane a turn. Ready jobs need none."""
-        return [Put(self.key(tasks.TURN, lane), b"")] if lane else []
+    def wakeup(self, subqueue: str) -> list[Put]:
+        """Give a subqueue a wakeup. Ready jobs need none."""
+        return [Put(self.key(tasks.WAKEUP, subqueue), b"")] if subqueue else []
 
     def uncount(self, record: Record) -> list[Increment | Put]:
-        """Let a job no longer count against the concurrency of its lane."""
+        """Let a job no longer count against the concurrency of its subqueue."""
         if not record.is_counted:
             return []
-        return [Increment(self.key(tasks.COUNT, record.lane), -1), *self.turn(record.lane)]
+        return [Increment(self.key(tasks.COUNT, record.subqueue), -1), *self.wakeup(record.subqueue)]
 
     def to_end(self, record: Record) -> list[AtomicOperation]:
         assert not record.is_counted
-        return [Append(self.lane(record.lane).start, record.encode()), *self.turn(record.lane)]
+        return [Append(self.subqueue(record.subqueue).start, record.encode()), *self.wakeup(record.subqueue)]
 
     def to_front(self, record: Record) -> list[AtomicOperation]:
         """Put a job that was claimed before the waiting ones."""
-        key = self.lane(record.lane).start + _FRONT + (record.id + record.nonce.hex()).encode()
+        key = self.subqueue(record.subqueue).start + _FRONT + (record.id + record.nonce.hex()).encode()
         waiting = replace(record, is_counted=False)
-        return [Put(key, waiting.encode()), *(self.uncount(record) or self.turn(record.lane))]
+        return [Put(key, waiting.encode()), *(self.uncount(record) or self.wakeup(record.subqueue))]
 
     def enqueue_in(self, transaction: TransactionBuffer, record: Record, delay_ms: int) -> None:
-        if delay_ms or not record.lane:
+        if delay_ms or not record.subqueue:
             super().enqueue_in(transaction, record, delay_ms)
             return
-        transaction.append_unique(self.table, self.lane(record.lane).start, record.id.encode(), record.encode())
-        transaction.write(self.table, *self.turn(record.lane))
+        transaction.append_unique(self.table, self.subqueue(record.subqueue).start, record.id.encode(), record.encode())
+        transaction.write(self.table, *self.wakeup(record.subqueue))
 
     def _beside_delayed(self, record: Record, delay_ms: int, key: bytes) -> list[PutWithTtl]:
         return [PutWithTtl(self.key(tasks.WHEN, record.id), key.removeprefix(self.timed.start), delay_ms)]
 
     def after_delay(self, row: ScanRow) -> list[AtomicOperation]:
         if not row[2]:
-            return [*self.turn(row[0][-tasks.LANE_DIGITS :].decode(errors="replace"))]
+            return [*self.wakeup(row[0][-tasks.SUBQUEUE_DIGITS :].decode(errors="replace"))]
         record = self.record(row)
         return self.to_front(record) if record.is_counted else self.to_end(record)
 

@@ -1,4 +1,4 @@
-"""The jobs of tasks that one worker holds: their claims, their shared lease and their endings (rule 90).
+"""The jobs of tasks that one worker holds: their claims, their shared lease and their endings (rule 80).
 
 Each ending requires the version of the held record. Another worker changes that record only when the lease is gone.
 """
@@ -192,7 +192,7 @@ class HeldTasks:
         return [letter, *rows.uncount(record)]
 
     def _again(self, record: Record, options: TaskOptions, delay_ms: int) -> Steps[Sequence[AtomicOperation]]:
-        """With a concurrency of 1, a delayed job stays counted, so that no later job of its lane overtakes it."""
+        """With a concurrency of 1, a delayed job stays counted, so that no later job of its subqueue overtakes it."""
         rows, keeps_order = self._rows, options.concurrency == 1
         record = record.ready_from(self._around.wall_ms() + delay_ms)
         if not keeps_order:

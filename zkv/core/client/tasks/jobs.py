@@ -1,4 +1,4 @@
-"""What any process can do with the jobs of a task: enqueue, inspect, await and cancel them (rule 93)."""
+"""What any process can do with the jobs of a task: enqueue, inspect, await and cancel them (rule 83)."""
 
 from contextlib import suppress
 from math import inf
@@ -73,7 +73,7 @@ def new_job(
         note=str(ready_ms),
         task=options.name,
         nonce=around.token_bytes(tasks.NONCE_BYTES),
-        lane=tasks.lane_of(options.name, key) if options.has_limits else "",
+        subqueue=tasks.subqueue_of(options.name, key) if options.has_limits else "",
         data=data if len(data) <= _COPIED_BYTES_MAX else None,
     )
     return record, Put(rows.body_key(record.id), ops.value_bytes(record.nonce + data))
@@ -204,22 +204,30 @@ class TaskJobs:
         return [Delete(row[0], row[1]), no_lease, Delete(rows.key(tasks.WHEN, job_id)), *rows.uncount(record)]
 
     def _status(self, job_id: str) -> Steps[tuple[JobStatus, int]]:
-        """Return the status, and the version of the body. That is read first, because a result replaces it."""
-        rows = self._rows
+        """Return the status, and the version of the body.
+
+        "queued" and "absent" rest on missing rows, so they count only if the body has not changed during the reads.
+        """
+        version = yield from self._body_version(job_id)
         while True:
-            body = yield from result_of(get_header(rows.body_key(job_id), table=rows.table))
-            if body is not None:
-                return (yield from self._unfinished(job_id)), body.version
-            keys = rows.key(tasks.VALUE, job_id), rows.key(tasks.CANCELLED, job_id)
-            value, cancelled = yield from self._read(*keys)
-            if value is not None:
-                outcome = rows.decode(keys[0], value.value, tasks.Outcome)
-                error = _REFUSED if outcome.result is None else ""
-                return JobStatus("done", outcome.result, error, attempts=outcome.attempts), 0
-            if cancelled is not None:
-                return JobStatus("cancelled"), 0
-            if (yield get_header(rows.body_key(job_id), table=rows.table)) is None:  # a new job deletes `cancelled`
-                return JobStatus("absent"), 0
+            status = yield from (self._unfinished(job_id) if version else self._finished(job_id))
+            earlier = version
+            if status.state in ("queued", "absent"):
+                version = yield from self._body_version(job_id)
+            if version == earlier:
+                return status, version
+
+    def _body_version(self, job_id: str) -> Steps[int]:
+        body = yield from result_of(get_header(self._rows.body_key(job_id), table=self._rows.table))
+        return 0 if body is None else body.version
+
+    def _finished(self, job_id: str) -> Steps[JobStatus]:
+        value_key = self._rows.key(tasks.VALUE, job_id)
+        value, cancelled = yield from self._read(value_key, self._rows.key(tasks.CANCELLED, job_id))
+        if value is None:
+            return JobStatus("absent" if cancelled is None else "cancelled")
+        outcome = self._rows.decode(value_key, value.value, tasks.Outcome)
+        return JobStatus("done", outcome.result, _REFUSED if outcome.result is None else "", attempts=outcome.attempts)
 
     def _unfinished(self, job_id: str) -> Steps[JobStatus]:
         state, row = yield from self._find(job_id)

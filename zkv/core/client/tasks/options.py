@@ -38,7 +38,7 @@ class TaskOptions(NamedTuple):
 
     @property
     def has_limits(self) -> bool:
-        """Whether its jobs wait in lanes."""
+        """Whether its jobs wait in subqueues."""
         return self.concurrency is not None or self.rate is not None
 
     def has_job(self, job_id: str) -> bool:

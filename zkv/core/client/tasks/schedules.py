@@ -1,4 +1,4 @@
-"""Enqueues the jobs of schedules. Every worker tries, and one batch stores a job together with its tick (rule 92)."""
+"""Enqueues the jobs of schedules. Every worker tries, and one batch stores a job together with its tick (rule 82)."""
 
 from collections.abc import Sequence
 from contextlib import suppress

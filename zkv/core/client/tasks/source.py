@@ -16,9 +16,9 @@ from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps
 from zkv.core.client.tasks.held import HeldTasks, TaskJob, WorkerLease, completion, end_of_hold
-from zkv.core.client.tasks.lanes import Lanes
 from zkv.core.client.tasks.options import LEASE_S, TaskOptions
 from zkv.core.client.tasks.schedules import Schedules
+from zkv.core.client.tasks.subqueues import Subqueues
 from zkv.core.formats import tasks
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Delete
@@ -27,7 +27,7 @@ from zkv.errors import InvalidRequest
 
 
 class TaskSource(Source[TaskJob]):
-    """Claims the jobs of the `known` tasks. If both have jobs, the lanes and the ready jobs each get half the slots.
+    """Claims the jobs of the `known` tasks. Subqueues and ready jobs each get half the slots if both need them.
 
     Idle workers share a line only if they know the same tasks, because the first one watches for all of them.
     """
@@ -40,29 +40,33 @@ class TaskSource(Source[TaskJob]):
         self._rows = rows
         self._lease = lease
         self._held = HeldTasks(rows, self._known, around, lease)
-        self._lanes = Lanes(rows, known, around, self._held)
+        self._subqueues = Subqueues(rows, known, around, self._held)
         self._due_jobs = DueJobs(rows, around)
         self._schedules = Schedules(rows, known, around, machine)
         self._has_more = False  # the queue can have ready jobs beyond those that were read ahead
-        self._expects_turns = False
+        self._expects_wakeups = False
 
     def plan(self, wanted: int, out: Exchanged[TaskJob]) -> Steps[Plan]:
         if any(one.job.record.is_counted for one in self.ended):
-            self._expects_turns = True
+            self._expects_wakeups = True
             yield from self.commit([], out)  # first, so that the visits see the lower counts
         if not wanted:
             return Plan([self.commit([], out)], 0)
-        needs_jobs = self._expects_turns or len(self._ahead.rows) < wanted
-        if self._ahead.is_stale or (needs_jobs and not self._lanes.pending):
+        needs_jobs = self._expects_wakeups or len(self._ahead.rows) < wanted
+        if self._ahead.is_stale or (needs_jobs and not self._subqueues.pending):
             yield from self._look(wanted)
         slots = max(int(wanted / 2 + self._around.random()), wanted - len(self._ahead.rows))
-        lanes, self._lanes.pending = self._lanes.pending[:slots], self._lanes.pending[slots:]
-        visits = yield from concurrently([self._lanes.visit(lane, slots // len(lanes)) for lane in lanes])
-        of_lanes = sum([len(visit.waiting) for visit in visits])
-        ready = self._ahead.take(wanted - of_lanes)
-        commits = [self._lanes.claim(lane, visit, out.jobs) for lane, visit in zip(lanes, visits, strict=True)]
-        has_more = self._has_more or self._lanes.pending or any(visit.has_more for visit in visits)
-        return Plan([*commits, self.commit(ready, out)], wanted if has_more else of_lanes + len(ready))
+        subqueues, self._subqueues.pending = self._subqueues.pending[:slots], self._subqueues.pending[slots:]
+        visits = yield from concurrently(
+            [self._subqueues.visit(subqueue, slots // len(subqueues)) for subqueue in subqueues]
+        )
+        of_subqueues = sum([len(visit.waiting) for visit in visits])
+        ready = self._ahead.take(wanted - of_subqueues)
+        commits = [
+            self._subqueues.claim(subqueue, visit, out.jobs) for subqueue, visit in zip(subqueues, visits, strict=True)
+        ]
+        has_more = self._has_more or self._subqueues.pending or any(visit.has_more for visit in visits)
+        return Plan([*commits, self.commit(ready, out)], wanted if has_more else of_subqueues + len(ready))
 
     def upkeep(self, report: Report) -> list[Steps[None]]:
         loops = [self._lease.keep_alive(report)]
@@ -81,27 +85,29 @@ class TaskSource(Source[TaskJob]):
     def _look(self, wanted: int) -> Steps[None]:
         rows = self._rows
         reads: list[Steps[Any]] = [rows.front(rows.ready, self._ahead.choose(wanted)), rows.front(rows.timed, 1)]
-        reads += [rows.all_rows(rows.workers), self._lanes.look()]
-        ready, timed, workers, turns = yield from concurrently(reads)
+        reads += [rows.all_rows(rows.workers), self._subqueues.look()]
+        ready, timed, workers, wakeups = yield from concurrently(reads)
         self._due_ms = yield from self._due_jobs.move(timed.rows)
         has_moved = yield from self._held.recover({key for key, _, _ in workers})
         has_moved |= self._due_ms <= self._around.now_ms()
         self._ahead.fill(ready.rows)
         self._has_more = has_moved or ready.position is not None or len(ready.rows) > len(self._ahead.rows)
-        self._expects_turns = has_moved or bool(self._lanes.pending)
-        yield from self._move_to_lanes()
-        self._conditions = [ready.condition, timed.condition, unchanged(rows.workers, workers), *turns][:CONDITIONS_MAX]
-        self.is_drained = not (ready.rows or self._expects_turns)
+        self._expects_wakeups = has_moved or bool(self._subqueues.pending)
+        yield from self._move_to_subqueues()
+        self._conditions = [ready.condition, timed.condition, unchanged(rows.workers, workers), *wakeups][
+            :CONDITIONS_MAX
+        ]
+        self.is_drained = not (ready.rows or self._expects_wakeups)
 
-    def _move_to_lanes(self) -> Steps[None]:
+    def _move_to_subqueues(self) -> Steps[None]:
         """Move aside the ready jobs of unknown tasks, and those that were enqueued before their task had limits."""
         moves: list[AtomicOperation] = []
         for row in self._ahead.take(len(self._ahead.rows)):
             record = self._rows.record(row)
             options = self._known.get(record.task)
             if options is None or options.has_limits:
-                in_lane = replace(record, lane=tasks.lane_of(record.task, ""))
-                moves += [Delete(row[0], row[1]), *self._rows.to_end(in_lane)]
+                in_subqueue = replace(record, subqueue=tasks.subqueue_of(record.task, ""))
+                moves += [Delete(row[0], row[1]), *self._rows.to_end(in_subqueue)]
             else:
                 self._ahead.rows.append(row)
         if moves:

@@ -1,4 +1,4 @@
-"""The crossed load of an app. It runs `AppOrders` with the shipped asyncio client, and without gateways."""
+"""The crossed load of an app. It runs `AppOrders` with the shipped asyncio client and `AppTasks`, without gateways."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -16,6 +16,7 @@ from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.coverage import Place
 from zkv.lab.sim.crossed.points import Points
 from zkv.lab.sim.crossed.scene import Event, Moment, Scene, Table
+from zkv.lab.sim.crossed.tasks import AppTasks
 from zkv.lab.sim.gateways.processes import GatewayProcesses
 
 _SCALE: Final = Scale(pause_s=0.3, padding=0, key_uses=0)
@@ -48,6 +49,7 @@ class AppLoad:
         self._scene = scene
         self._processes = GatewayProcesses(scene.world, scene.report, scene.testbed.new_program, 0, ())
         self._uses = [_AimedOrders(self._processes.driver, scene) for _ in uses]
+        self._tasks: list[AppTasks] = []
         self._stopping = asyncio.Event()
         self._running: asyncio.Task[None] | None = None
 
@@ -69,6 +71,7 @@ class AppLoad:
     def start(self) -> None:
         """Start the clients."""
         self._running = self._processes.begin(kinds.run(self._uses, self._stopping))
+        self._tasks = [AppTasks(self._scene) for _ in self._uses]
 
     def stop(self) -> None:
         """Let the clients go on until each border has changed, and one of them twice. Then tell them to stop."""
@@ -76,11 +79,15 @@ class AppLoad:
             "the splits of the app", lambda: all(use.failures or use.changes > len(use.borders) for use in self._uses)
         )
         self._processes.program.loop.call_soon(self._stopping.set)
+        for tasks in self._tasks:
+            tasks.stop()
 
     def check(self) -> None:
         """Wait for the clients, and add each failure to the run's report."""
         assert self._running is not None, "the uses have begun"
         self._processes.wait_for(self._running)
+        for tasks in self._tasks:
+            tasks.check()
         for failure in self._processes.complete(kinds.finish(self._uses)):
             self._scene.report.fail(failure)
         self._processes.report_unhandled_errors()

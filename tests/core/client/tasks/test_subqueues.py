@@ -70,7 +70,7 @@ def test_new_limit_applies_to_the_jobs_of_older_producers(site: TaskSite) -> Non
     assert len(site.claim(site.dispatcher(PAIRS))) == 2
 
 
-def test_backlog_of_ready_jobs_and_lanes_share_the_slots(site: TaskSite) -> None:
+def test_backlog_of_ready_jobs_and_subqueues_share_the_slots(site: TaskSite) -> None:
     free = task_options("free")
     site.enqueue(free, 40)
     site.enqueue(SERIAL, 40)
@@ -108,7 +108,7 @@ def test_claim_between_the_steps_of_another_keeps_the_limit(site: TaskSite, limi
 
 
 @pytest.mark.parametrize("place", range(5))
-def test_job_that_arrives_during_a_visit_keeps_the_turn(site: TaskSite, place: int) -> None:
+def test_job_that_arrives_during_a_visit_keeps_the_wakeup(site: TaskSite, place: int) -> None:
     site.enqueue(PAIRS)
     dispatcher = site.dispatcher(PAIRS)
     first = interrupted(site, dispatcher.exchange(9), place, lambda: site.enqueue(PAIRS))
@@ -121,3 +121,10 @@ def test_job_is_either_claimed_or_cancelled(site: TaskSite, place: int) -> None:
     cancel = site.jobs(PAIRS).cancel(job_id)
     assert interrupted(site, cancel, place, lambda: jobs.extend(site.claim(site.dispatcher(PAIRS)))) is False
     assert len(jobs) == 1
+
+
+@pytest.mark.parametrize("place", range(2))
+def test_job_that_ends_during_a_read_is_not_shown_as_queued(site: TaskSite, place: int) -> None:
+    (job_id,), dispatcher = site.enqueue(PAIRS), site.dispatcher(PAIRS)
+    dispatcher.finish(site.claim(dispatcher)[0], Ending(Way.DONE, result=b"7"))
+    assert interrupted(site, site.jobs(PAIRS).status(job_id), place, lambda: site.claim(dispatcher)).state == "done"

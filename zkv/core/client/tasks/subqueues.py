@@ -1,7 +1,7 @@
-"""Limits by key: which lanes have a turn, and how many of their jobs may start (rule 91).
+"""Limits by key: which subqueues have a wakeup, and how many of their jobs may start (rule 81).
 
-A lane with waiting jobs always has a turn, a counted job whose end gives it one, or a timer that does. So a worker ends
-the turn of a lane that is at a limit, and nobody reads that lane meanwhile.
+A subqueue with waiting jobs always has a wakeup, a counted job whose end gives it one, or a timer that does. So a
+worker deletes the wakeup of a subqueue that is at a limit, and nobody reads that subqueue meanwhile.
 """
 
 from collections.abc import Iterable, Sequence
@@ -23,12 +23,12 @@ from zkv.core.formats import tasks
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import Delete, Put
 
-_TURNS_AT_A_TIME: Final = 64
+_WAKEUPS_AT_A_TIME: Final = 64
 _WINDOW_PARTS: Final = 32  # the starts within one part of a period count as if all were at the last one
 
 
 class Visit(NamedTuple):
-    """The `waiting` jobs of a lane that may start, and the `operations` that keep its limits in their claim.
+    """The `waiting` jobs of a subqueue that may start, and the `operations` that keep its limits in their claim.
 
     `has_more`: further jobs could start if the worker had slots for them.
     """
@@ -38,8 +38,8 @@ class Visit(NamedTuple):
     has_more: bool = False
 
 
-class Lanes:
-    """Visits the lanes of the known tasks in a cycle. `pending` has the next ones, in a random order."""
+class Subqueues:
+    """Visits the subqueues of the known tasks in a cycle. `pending` has the next ones, in a random order."""
 
     def __init__(self, rows: TaskRows, known: Iterable[TaskOptions], around: Surroundings, held: HeldTasks) -> None:
         self.pending: list[str] = []
@@ -47,60 +47,64 @@ class Lanes:
         self._by_tag = {options.tag: options for options in known}
         self._around = around
         self._held = held
-        self._position = rows.turns.start
-        self._contended: set[str] = set()  # lanes whose last claim has failed
+        self._position = rows.wakeups.start
+        self._contended: set[str] = set()  # subqueues whose last claim has failed
 
     def look(self) -> Steps[list[CheckRange]]:
-        """Fill `pending` if it is empty. If no lane has a turn, return conditions that hold until one gets it."""
-        if not self.pending and self._position != self._rows.turns.start:
-            yield from self._read_turns(self._position)
-        return [] if self.pending else (yield from self._read_turns(self._rows.turns.start))
+        """Fill `pending` if it is empty. If there is no wakeup, return conditions that hold until there is one."""
+        if not self.pending and self._position != self._rows.wakeups.start:
+            yield from self._read_wakeups(self._position)
+        return [] if self.pending else (yield from self._read_wakeups(self._rows.wakeups.start))
 
-    def _read_turns(self, first: bytes) -> Steps[list[CheckRange]]:
-        turns, conditions = self._rows.turns, []
+    def _read_wakeups(self, first: bytes) -> Steps[list[CheckRange]]:
+        wakeups, conditions = self._rows.wakeups, []
         start: bytes | None = first
         while start is not None and not self.pending:
-            front = yield from self._rows.front(Span(start, turns.end), min(_TURNS_AT_A_TIME, self._around.page_rows))
+            front = yield from self._rows.front(
+                Span(start, wakeups.end), min(_WAKEUPS_AT_A_TIME, self._around.page_rows)
+            )
             conditions.append(front.condition)
-            lanes = [key[len(turns.start) :].decode(errors="replace") for key, _, _ in front.rows]
-            self.pending = [lane for lane in lanes if lane[: tasks.TAG_DIGITS] in self._by_tag]
+            subqueues = [key[len(wakeups.start) :].decode(errors="replace") for key, _, _ in front.rows]
+            self.pending = [subqueue for subqueue in subqueues if subqueue[: tasks.TAG_DIGITS] in self._by_tag]
             start = None if front.position is None else self._next_known(front.position)
         self.pending.sort(key=lambda _: self._around.random())
-        self._position = start or turns.start
+        self._position = start or wakeups.start
         if not self.pending:
             self._contended.clear()
         return conditions
 
     def _next_known(self, position: bytes) -> bytes | None:
-        """Skip the turns of unknown tasks, of which there can be many."""
-        prefixes = [self._rows.key(tasks.TURN, tag) for tag in self._by_tag]
+        """Skip the wakeups of unknown tasks, of which there can be many."""
+        prefixes = [self._rows.key(tasks.WAKEUP, tag) for tag in self._by_tag]
         return min([max(one, position) for one in prefixes if one >= position[: len(one)]], default=None)
 
-    def visit(self, lane: str, slots: int) -> Steps[Visit]:
-        """Read a lane, and plan the claim of up to `slots` jobs.
+    def visit(self, subqueue: str, slots: int) -> Steps[Visit]:
+        """Read a subqueue, and plan the claim of up to `slots` jobs.
 
         The records are read last. So a job that arrives or returns later changes a version that the plan requires.
         """
-        rows, options = self._rows, self._by_tag[lane[: tasks.TAG_DIGITS]]
-        turn_key, count_key, window_key = keys = [
-            rows.key(one, lane) for one in (tasks.TURN, tasks.COUNT, tasks.WINDOW)
+        rows, options = self._rows, self._by_tag[subqueue[: tasks.TAG_DIGITS]]
+        wakeup_key, count_key, window_key = keys = [
+            rows.key(one, subqueue) for one in (tasks.WAKEUP, tasks.COUNT, tasks.WINDOW)
         ]
-        turn, count, window = yield from concurrently([result_of(ops.get_entry(key, table=rows.table)) for key in keys])
-        if turn is None:
+        wakeup, count, window = yield from concurrently(
+            [result_of(ops.get_entry(key, table=rows.table)) for key in keys]
+        )
+        if wakeup is None:
             return Visit((), [])
         running = 0 if count is None else int(count.value)
         operations: list[AtomicOperation] = [CheckVersion(count_key, _version(count))]
         if options.concurrency is not None:
             slots = min(slots, options.concurrency - running)
             if slots <= 0:
-                return Visit((), [*operations, Delete(turn_key)])
+                return Visit((), [*operations, Delete(wakeup_key)])
         if options.rate is not None:
             starts = yield from self._recent_starts(window_key, window, options.rate)
             slots = min(slots, options.rate.jobs - sum([jobs for _, jobs in starts]))
             if slots <= 0:
-                timer = Put(rows.timed_key(starts[0][0] + options.rate.period_ms, lane), b"")
-                return Visit((), [timer, Delete(turn_key)])
-        front = yield from rows.front(rows.lane(lane), slots + 1)
+                timer = Put(rows.timed_key(starts[0][0] + options.rate.period_ms, subqueue), b"")
+                return Visit((), [timer, Delete(wakeup_key)])
+        front = yield from rows.front(rows.subqueue(subqueue), slots + 1)
         waiting = front.rows[:slots]
         started = sum([self._held.has_attempts(rows.record(row)) for row in waiting])
         if started and options.rate is not None:
@@ -110,24 +114,24 @@ class Lanes:
             running += started
             operations.append(Put(count_key, b"%d" % running))
         if running == options.concurrency:
-            return Visit(waiting, [*operations, Delete(turn_key)])
+            return Visit(waiting, [*operations, Delete(wakeup_key)])
         has_more = len(front.rows) > slots or front.position is not None
-        if has_more or (waiting and lane in self._contended):  # steady producers must not fail each claim
+        if has_more or (waiting and subqueue in self._contended):  # steady producers must not fail each claim
             return Visit(waiting, operations, has_more)
         if count is not None and not running:
             operations.append(Delete(count_key))
-        return Visit(waiting, [*operations, Delete(turn_key, turn.version)])
+        return Visit(waiting, [*operations, Delete(wakeup_key, wakeup.version)])
 
-    def claim(self, lane: str, visit: Visit, jobs: list[TaskJob]) -> Steps[None]:
-        """Commit a visit, and add its jobs to the list. Each lane has its own batch, so a lost race harms no other."""
+    def claim(self, subqueue: str, visit: Visit, jobs: list[TaskJob]) -> Steps[None]:
+        """Commit a visit, and add its jobs to the list. Each has its own batch, so a lost race harms no other."""
         if not visit.operations:
             return
         claimed = yield from self._held.claim(visit.waiting, visit.operations)
         if claimed is None:
-            self._contended.add(lane)
+            self._contended.add(subqueue)
             yield from self._held.drop_cancelled(visit.waiting)
         else:
-            self._contended.discard(lane)
+            self._contended.discard(subqueue)
             jobs += claimed
 
     def _recent_starts(self, key: bytes, row: VersionedValue | None, rate: Rate) -> Steps[list[tuple[int, int]]]:

@@ -1,0 +1,111 @@
+"""Faults in the jobs of tasks."""
+
+from tests.mutants.mutant import Edit, Mutant
+
+_TESTS = {"80": "dispatcher", "81": "subqueues", "82": "schedules", "83": "jobs"}
+
+
+def _fault(name: str, rule: str, breaks: str, module: str, old: str, new: str) -> Mutant:
+    edit = Edit(f"zkv/core/client/tasks/{module}.py", old, new)
+    tests = (f"tests/core/client/tasks/test_{_TESTS[rule]}.py",)
+    return Mutant(name, rule, breaks, (edit,), seeds=0, tests=tests, why="few seeds have tasks; a test forces the case")
+
+
+FAULTS = (
+    _fault(
+        "task ends without its held record",
+        "80",
+        "a task has its effects twice",
+        "held",
+        "job.record.id), job.token)",
+        "job.record.id))",
+    ),
+    _fault(
+        "job is taken from a live worker",
+        "80",
+        "a job runs twice at a time",
+        "held",
+        "[] if lease_key in workers else [unheld, CheckVersion(lease_key, 0),",
+        "[unheld,",
+    ),
+    _fault(
+        "claim does not require the count of its subqueue",
+        "81",
+        "a key exceeds its concurrency",
+        "subqueues",
+        "[CheckVersion(count_key, _version(count))]",
+        "[]",
+    ),
+    _fault(
+        "claim does not require the window of its subqueue",
+        "81",
+        "a key exceeds its rate",
+        "subqueues",
+        ", _version(window)))",
+        "))",
+    ),
+    _fault(
+        "wakeup ends although a job has arrived",
+        "81",
+        "a job never runs",
+        "subqueues",
+        "Delete(wakeup_key, wakeup.version)",
+        "Delete(wakeup_key)",
+    ),
+    _fault(
+        "retry of a serial job frees its key",
+        "81",
+        "a later job overtakes it",
+        "held",
+        "options.concurrency == 1",
+        "False",
+    ),
+    _fault(
+        "job of a tick is stored without its schedule",
+        "82",
+        "a tick has a job for each worker",
+        "schedules",
+        "row.version), *job)",
+        "row.version))\n            if job:\n                yield rows.batch(*job)",
+    ),
+    _fault(
+        "schedule follows the clock of its worker",
+        "82",
+        "a wrong clock doubles or blocks ticks",
+        "schedules",
+        "round(self._clock.offset_s * 1_000)",
+        "round(self._own_offset_s() * 1_000)",
+    ),
+    _fault(
+        "old worker restores its schedule",
+        "82",
+        "a deployment is undone",
+        "schedules",
+        "own.digest in declared and stored.digest not in declared",
+        "own.digest in declared",
+    ),
+    _fault(
+        "id is free while its result is kept",
+        "83",
+        "a job runs twice",
+        "jobs",
+        "[body.key, rows.key(tasks.VALUE, job_id)]",
+        "[body.key]",
+    ),
+    _fault(
+        "claim ignores a cancellation",
+        "83",
+        "a cancelled job runs",
+        "held",
+        ", CheckVersion(rows.cancel_key(record.id, record.nonce), 0)]",
+        "]",
+    ),
+    _fault(
+        "waiter ignores dead letters",
+        "83",
+        "a waiter never returns",
+        "jobs",
+        "body_version), CheckVersion(rows.dead_key(job_id), 0)",
+        "body_version),",
+    ),
+)

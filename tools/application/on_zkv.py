@@ -3,7 +3,7 @@
 import inspect
 import time
 from contextlib import AsyncExitStack, ExitStack
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 from unittest.mock import patch
 
 import zkv
@@ -107,7 +107,7 @@ class Tables(CollectionDriver):
 class App(Tables):
     """zkv with an app, which has a collection, a queue and cached results."""
 
-    loads = CALLER_LOADS
+    loads: ClassVar[tuple[str, ...]] = CALLER_LOADS
 
     async def _use(self, client: zkv.AsyncClient) -> None:
         self._owner = app = client.app(self.name)

@@ -2,12 +2,10 @@
 
 import re
 
-from zkv.core.client import admin
-from zkv.core.client.steps import Steps
 from zkv.core.protocol import versions
 from zkv.errors import NotPossible, Unavailable
 from zkv.monitoring.cluster_state import ClusterState
-from zkv.monitoring.gateways import TABLE, read_gateways
+from zkv.monitoring.gateways import TABLE
 
 
 def reminder(state: ClusterState) -> str | None:
@@ -39,18 +37,6 @@ def require_release(state: ClusterState, release: str) -> None:
     if state.gateways is None:
         advice = "use a login with the right `read` on that table, or see `zkv status` for its shards"
         raise Unavailable(f"the gateways are unknown: the table {TABLE} cannot be read", advice=advice)
-
-
-def all_have_reached(cluster: int, release: str, protocol: int) -> Steps[bool]:
-    """Whether no listed gateway is older than `release`, and no node or coordinator is older than `protocol`.
-
-    Processes that are down count too. Raises ZkvError.
-    """
-    gateways = yield from read_gateways(cluster)
-    if any(_number(gateway.report.version) < _number(release) for gateway in gateways):
-        return False
-    statuses = yield admin.status()
-    return any(status and status.get("cluster_protocol", 0) >= protocol for status in statuses.values())
 
 
 def _releases(state: ClusterState) -> dict[str, str]:

@@ -33,14 +33,6 @@ def older_coordinator(feature: Feature) -> str:
     return f"{feature.text} needs protocol {feature.since} everywhere: upgrade the coordinators first"
 
 
-def unknown_version(feature: Feature, processes: list[str]) -> str:
-    """Return why the coordinator refuses a feature while these processes have not stated their versions."""
-    return (
-        f"{feature.text} needs protocol {feature.since} everywhere, and the version of {', '.join(processes)} is "
-        "unknown: start or remove it first"
-    )
-
-
 def not_stated(node: str) -> str:
     """Return why a request waits for a node whose version is unknown."""
     return f"{node} has not stated protocol {OLDEST_PROTOCOL} or later, which this request needs"

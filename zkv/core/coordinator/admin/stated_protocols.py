@@ -5,14 +5,11 @@ here is either an accepted one or 0, which means that the process has not reache
 """
 
 from collections.abc import Mapping
-from typing import Final
 
 from zkv.core.coordinator.nodes.liveness import NodeConnection
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.coordinator_group import CoordinatorHello
 from zkv.ids import NodeId
-
-STATED_MS: Final = 3_000  # a new leader waits this long for the versions of all processes
 
 
 def stated_protocols(

@@ -10,6 +10,7 @@ import pytest
 import zkv
 from tests.cluster.users import PASSWORD, target
 from tests.core.node.app_users import TWIN
+from zkv.cli.main import run
 from zkv.client import documents
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import make_verifier
@@ -123,6 +124,21 @@ def test_large_values_and_snapshots(shop: zkv.App) -> None:
     assert [job.value for job in queue.jobs(timeout_s=0)] == [large]
     validation = documents.new_store().validate(Namespace("shop", "files"))  # it reads a snapshot
     assert documents.run(shop.client.ask, validation)["valid"]
+
+
+def test_the_command_shows_only_the_queues_of_the_app(
+    shop: zkv.App, cluster: Cluster, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def queues(words: str) -> tuple[bool, bool]:
+        return run(["queues", *words.split(), "--address", target(cluster)]) == 0, bool(capsys.readouterr().out)
+
+    shop.queue("failing").put(1)
+    for job in shop.queue("failing").jobs(timeout_s=0):
+        job.fail("no route")
+    for words in ("", "show failing", "requeue failing --all"):
+        assert queues(f"{words} --app shop") == (True, True)
+        assert queues(f"{words} --app {TWIN}") == (False, False)
+    assert queues("--table documents") == (False, False)
 
 
 def test_a_reader_only_reads(shop: zkv.App, cluster: Cluster) -> None:

@@ -3,6 +3,7 @@
 from tests.mutants import (
     age_faults,
     app_right_faults,
+    attempt_faults,
     backup_faults,
     catch_up_faults,
     changefeed_faults,
@@ -70,6 +71,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *holder_faults.FAULTS,
     *reservation_faults.FAULTS,
     *readiness_faults.FAULTS,
+    *attempt_faults.FAULTS,
     *backup_faults.FAULTS,
     *sweeper_faults.FAULTS,
     *app_right_faults.FAULTS,

@@ -144,6 +144,8 @@ def test_worker_outlasts_outages_at_its_start_and_later(site: Site) -> None:
     site.cluster.start(*names)
     queue.put(f"{site.name}/b")
     site.wait("b/done")
+    worker.terminate()
+    assert "can be claimed" not in ended(worker)
 
 
 def test_runner_that_is_killed_at_each_start_ends_the_worker(site: Site) -> None:

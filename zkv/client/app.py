@@ -80,8 +80,13 @@ class App:
         return self._connection.client
 
     @property
+    def blocking(self) -> "App":
+        """This app for plain functions. That of an AsyncApp has the same data and tasks, and a client of its own."""
+        return self
+
+    @property
     def aio(self) -> "AsyncApp":
-        """This app for coroutines. It has the same data and tasks, and a client of its own."""
+        """This app for coroutines. That of an App has the same data and tasks, and a client of its own."""
         if self._twin is None:
             from zkv.client.async_app import AsyncApp
 

@@ -81,6 +81,11 @@ class AsyncApp:
         return self._twin
 
     @property
+    def aio(self) -> "AsyncApp":
+        """This app itself."""
+        return self
+
+    @property
     def task(self) -> AsyncTaskDecorator:
         """The decorator that makes an `AsyncTask` of a function or coroutine. It has the options of `App.task`."""
         return AsyncTaskDecorator(self._tasks, {})

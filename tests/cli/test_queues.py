@@ -2,6 +2,7 @@
 
 import json
 import tracemalloc
+from unittest.mock import ANY
 from urllib.request import urlopen
 
 import pytest
@@ -35,6 +36,7 @@ def test_queues_are_listed_and_dead_letters_changed(capsys: pytest.CaptureFixtur
         assert float(samples[f"zkv_queue_oldest_job_seconds{labels}"]) > 0
 
         letter = {"id": ids[1], "attempts": 1, "error": "no\nroute", "value": '{"to":"ada"}'}
+        letter |= {"task": "", "failed_at": ANY, "traceback": ""}
         assert json.loads(queues(f"show mail --limit 1 --after {ids[0]} --json")) == [letter]
         assert queues("show mail").count("no route") == 4
         for words in ("requeue mail", "discard mail --all", "--table other discard mail --all --yes"):

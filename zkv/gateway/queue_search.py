@@ -1,4 +1,4 @@
-"""Reads the work queues of all tables and apps for the metrics, within a budget."""
+"""Reads the work queues of all tables and apps for the metrics and the console, within a budget."""
 
 import asyncio
 from contextlib import suppress
@@ -69,6 +69,12 @@ class AppSearch:
                 self._start, self._found, self._earlier = b"", set(), self._found
                 return
             self._start = start
+
+
+async def read_all_queues(client: AsyncClient, search: AppSearch) -> list[TableQueues]:
+    """Search the queues of all tables and apps."""
+    of_tables, of_apps = await asyncio.gather(read_queues(client), read_app_queues(client, search))
+    return [*of_tables, of_apps]
 
 
 async def read_app_queues(client: AsyncClient, search: AppSearch) -> TableQueues:

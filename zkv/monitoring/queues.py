@@ -131,6 +131,13 @@ def dead_records(rows: QueueRows, after: str | None) -> Steps[list[Record]]:
     return [replace(rows.record(row), id=row[0][len(rows.dead.start) :].decode(errors="replace")) for row in found.rows]
 
 
+def dead_record(rows: QueueRows, job_id: str) -> Steps[Record | None]:
+    """Return the record of one dead letter, if there is one. Raises CodecError."""
+    key = rows.dead_key(job_id)
+    found = yield from _first_rows(rows.table, Span(key, key + b"\0"), 1)
+    return rows.record(found.rows[0]) if found.rows else None
+
+
 def read_value(rows: QueueRows, job_id: str, bytes_max: int | None) -> Steps[bytes | None]:
     """Read the value of a job, or only its first bytes. Returns None if the job does not exist any more."""
     key = rows.body_key(job_id)

@@ -181,6 +181,15 @@ def test_jobs_whose_workers_die_become_dead_letters(site: Site) -> None:
     assert site.do(queue.counts()).dead == 2
 
 
+@pytest.mark.parametrize("change", ["requeue", "discard"])
+def test_a_dead_letter_with_another_version_stays(site: Site, change: str) -> None:
+    queue = site.queue()
+    job = site.held(queue)
+    site.do(job.fail("no route"))
+    assert site.do(getattr(queue, change)(job.record.id, 1)) is False
+    assert site.do(queue.counts()).dead == 1
+
+
 def test_interrupted_block_does_not_count_as_an_attempt(site: Site) -> None:
     queue = site.queue(attempts=1)
     site.do(site.held(queue).leave(KeyboardInterrupt()))

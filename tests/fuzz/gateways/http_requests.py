@@ -74,6 +74,14 @@ _SAMPLES = (
     Sample("GET", "/v1/console/apps"),
     Sample("GET", "/v1/console/queues", {"source": "shop", "cursor": "f"}),
     Sample("GET", "/v1/console/dead-letters", {"source": "shop", "queue": "mail", "cursor": "f"}),
+    Sample(
+        "POST",
+        "/v1/console/dead-letters",
+        {"source": "shop", "queue": "mail"},
+        body={"action": "retry", "name": "a", "seen": ""},
+    ),
+    Sample("GET", "/v1/console/dead-counts"),
+    Sample("GET", "/v1/console/tasks", {"source": "documents.shop.*", "queue": "tasks:default"}),
     Sample("GET", "/v1/cluster/key", {"table": "shop", "key": "k"}),
     *[Sample("GET", path) for path in ("/v1/cluster/events", "/", "/healthz", "/metrics", "/openapi.json")],
 )

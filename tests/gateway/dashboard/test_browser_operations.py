@@ -48,6 +48,7 @@ def test_queues_and_their_dead_letters(cluster: Cluster, browser: Any) -> None:
         for delay_s in (0, 0, 0, 600):
             mail.put({}, delay_s=delay_s)
         assert mail.claim(timeout_s=60) is not None
+        failed_at = {letter.id: letter.failed_at for letter in mail.dead_letters()}
         client.queue("payroll").put({})
     own = [MARKUP, "shop-jobs", "2", "1", "1", "55"]
     for user, queues in [("operator", [["payroll", "queues", "1", "0", "0", "0"], own]), ("shop", [own])]:
@@ -57,10 +58,10 @@ def test_queues_and_their_dead_letters(cluster: Cluster, browser: Any) -> None:
         wait_until(lambda page=page: not page.all("#more-queues"), "all tables are read")
         assert cells(page, "#queue-list tr") == queues
     page.find("#queue-list a", MARKUP).click()
-    page.find("#letters .foot", "50 dead letters so far")
-    page.find("#letters .foot button", "More").click()
     page.find("#letters .foot", "55 dead letters")
-    assert {tuple(row[1:]) for row in cells(page, "#letters tbody tr")} == {("1", MARKUP)}
+    letters = cells(page, "#letters tbody tr")
+    assert {tuple(row[2:]) for row in letters} == {("1", MARKUP, "")}
+    assert [failed_at[row[0]] for row in letters] == sorted(failed_at.values(), reverse=True)
     page.find("#letters td button").click()
     page.find("dialog pre.error", MARKUP)
     page.find("dialog pre.json", '{\n  "to": "<img')

@@ -23,7 +23,7 @@ from zkv.gateway.dashboard.documents import Documents
 from zkv.gateway.dashboard.history import History
 from zkv.gateway.dashboard.mongo_commands import MongoCommands
 from zkv.gateway.dashboard.overview_stream import event
-from zkv.gateway.dashboard.queues import Queues, app_in, source_of
+from zkv.gateway.dashboard.queues import LetterChange, Queues, app_in, source_of
 from zkv.gateway.dashboard.recent_events import RecentEvents
 from zkv.gateway.dashboard.redis_commands import RedisCommands, redis_commands
 from zkv.gateway.dashboard.redis_keys import RedisKeys
@@ -42,7 +42,7 @@ from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.rights import Rights
 from zkv.gateway.mongo.time_limits import Allowance, run_steps
-from zkv.gateway.queue_search import AppSearch
+from zkv.gateway.queue_search import AppSearch, read_all_queues
 from zkv.gateway.redis.model.tables import DATABASES, TABLES
 from zkv.gateway.redis.server.service import RedisService
 from zkv.gateway.service import Service
@@ -51,15 +51,16 @@ from zkv.net import machine
 
 _HEADERS: Final = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"}
 _SOURCE: Final = ("kind", "source")
-_LOOK_AGE_S: Final = 2.0  # requests for events within this time share one look at the cluster
+_LOOK_AGE_S: Final = 2.0  # requests for events or dead letters within this time share one look at the cluster
 _edit = a.decoder(Edit)
+_letter_change = a.decoder(LetterChange)
 
 
 class Console:
     """The handlers of the console's routes, and the background tasks that record rates and events.
 
-    Invariant: a handler reads a table only through a client or session that has the rights of the user. The statuses
-    and events are shared by all users, so their handlers filter what they return.
+    Invariant: a handler reads a table only through a client or session that has the rights of the user. The statuses,
+    events and counts of dead letters are shared by all users, so their handlers filter what they return.
 
     `siblings` has the other services of the process by protocol, once they have started. `statuses` is the latest
     status of each process; the other routes of the HTTP service use it too.
@@ -68,6 +69,7 @@ class Console:
     def __init__(self, client: AsyncClient, access: Access, siblings: Mapping[str, Service]) -> None:
         self._client = client
         self._apps = AppSearch(client)
+        self._all_queues = SharedResult(partial(read_all_queues, client, self._apps), _LOOK_AGE_S)
         self._access = access
         self.statuses = shared_statuses(client)
         self._siblings = siblings
@@ -94,6 +96,21 @@ class Console:
                 self.dead_letters,
                 help="A page of the dead letters of a work queue.",
                 query=("source", "queue", "cursor"),
+            ),
+            Route(
+                "POST",
+                "/v1/console/dead-letters",
+                self.change_dead_letter,
+                Right.WRITE,
+                "Retry or discard a dead letter, unless it has changed since.",
+                query=("source", "queue"),
+            ),
+            get("/v1/console/dead-counts", self.dead_counts, Needs.LOGIN, "The user's queues that have dead letters."),
+            read(
+                "/v1/console/tasks",
+                self.tasks,
+                help="The workers, running jobs and schedules of a queue of tasks.",
+                query=("source", "queue"),
             ),
             read("/v1/console/items", self.page, help="A page of a search.", query=(*_SOURCE, "search", "cursor")),
             read("/v1/console/changes", self.changes, help="Changes by name, as events.", query=(*_SOURCE, "search")),
@@ -179,8 +196,7 @@ class Console:
     async def apps(self, call: Call) -> Response:
         """List the `sources` of the apps that the user may read. With `has_more`, a further request can find more."""
         known = await self._apps.names()
-        reads_all = call.may(Right.READ, DOCUMENTS_TABLE)
-        sources = [source for source in map(source_of, known.names) if reads_all or call.may(Right.READ, source)]
+        sources = [source for source in map(source_of, known.names) if _may_use_queues(call, Right.READ, source)]
         problem = "Apps can be missing, because a shard does not answer." if known.is_stuck else None
         return _json({"sources": sources, "has_more": not (known.is_complete or problem), "problem": problem})
 
@@ -189,8 +205,30 @@ class Console:
         return _json(await _open_queues(call).page(call.query.get("cursor")))
 
     async def dead_letters(self, call: Call) -> Response:
-        """List the next dead letters of a work queue."""
-        return _json(await _open_queues(call).dead_letters(call.query.get("queue", ""), call.query.get("cursor")))
+        """List the next dead letters of a work queue, and say whether the user may change them."""
+        page = await _open_queues(call).dead_letters(call.query.get("queue", ""), call.query.get("cursor"))
+        return _json({**page, "may_write": _may_use_queues(call, Right.WRITE, call.query.get("source", "queues"))})
+
+    async def change_dead_letter(self, call: Call) -> Response:
+        """Apply the LetterChange in the request's body, and return the letter's name. Raises ConditionFailed."""
+        queues, change = _open_queues(call), a.from_json(call.request.body, _letter_change)
+        await queues.change(call.query.get("queue", ""), change)
+        return _json({"name": change.name})
+
+    async def dead_counts(self, call: Call) -> Response:
+        """List the queues with dead letters that the user may read. Unless `is_complete`, there can be further ones."""
+        tables, items = await self._all_queues.get(), []
+        for found in tables:
+            for queue in found.queues:
+                source = source_of(queue.app) if queue.app else found.table
+                if queue.counts.dead and _may_use_queues(call, Right.READ, source):
+                    names = {"source": source, "queue": line_of(queue.name.encode())}
+                    items.append({**names, "dead": queue.counts.dead, "at_least": queue.at_least})
+        return _json({"items": items, "is_complete": all(found.is_complete for found in tables)})
+
+    async def tasks(self, call: Call) -> Response:
+        """List the workers, running jobs and schedules of a queue of tasks."""
+        return _json(await _open_queues(call).activity(call.query.get("queue", "")))
 
     async def page(self, call: Call) -> Response:
         """Return the next page of the rows, Redis keys or documents that the query's `search` finds in its source."""
@@ -288,11 +326,16 @@ class Console:
         return redis_commands(service.session, database, call.login, call.request.host)
 
 
+def _may_use_queues(call: Call, right: Right, source: str) -> bool:
+    return call.may(right, source) or (bool(app_in(source)) and call.may(right, DOCUMENTS_TABLE))
+
+
 def _open_queues(call: Call) -> Queues:
     source = call.query.get("source", "queues")
     if not (app := app_in(source)):
         return Queues(_open_table(call, source), source)
-    client = call.open(DOCUMENTS_TABLE if call.may(Right.READ, DOCUMENTS_TABLE) else source)
+    assert isinstance(call.route.right, Right)
+    client = call.open(DOCUMENTS_TABLE if call.may(call.route.right, DOCUMENTS_TABLE) else source)
     call.open_own(DOCUMENTS_TABLE)
     return Queues(client, DOCUMENTS_TABLE, app)
 

@@ -134,10 +134,10 @@ const sourceLabel = ({kind, source}) => kind === "redis" ? `database ${source}` 
 
 // Lists ---------------------------------------------------------------------------------------------------------------
 
-/** Fills a list page by page. Each request does bounded work, so a search can need many. */
+/** Fills a list page by page. Each request does bounded work, so a search can need many. `order` compares two shown elements. */
 class Pager {
   constructor(list, status, more, one, many, show, empty = "Nothing found.") {
-    Object.assign(this, {list, status, more, one, many, show, empty, run: null});
+    Object.assign(this, {list, status, more, one, many, show, empty, size: PAGE_ITEMS, order: null, run: null});
     more.onclick = () => { if (this.run.isBusy) this.run.isStopped = true; else this.next(); };
   }
 
@@ -154,7 +154,7 @@ class Pager {
   }
 
   async next() {
-    const run = Object.assign(this.run, {isBusy: true, isStopped: false, problem: null}), wanted = this.list.children.length + PAGE_ITEMS;
+    const run = Object.assign(this.run, {isBusy: true, isStopped: false, problem: null}), wanted = this.list.children.length + this.size;
     for (let requests = 1; run.isBusy; requests++) {
       this.describe();
       const answer = await run.read(run.cursor);
@@ -162,6 +162,7 @@ class Pager {
       if (answer.detail) run.problem = problemText(answer); else run.cursor = answer.cursor;
       const items = (answer.items ?? []).filter(item => item.name == null || (!run.names.has(item.name) && run.names.add(item.name)));
       this.list.append(...items.map(this.show));
+      if (this.order) this.list.append(...[...this.list.children].sort(this.order));
       run.isBusy = Boolean(run.cursor) && !run.problem && !run.isStopped && this.list.children.length < wanted && requests < PAGE_REQUESTS;
     }
     this.describe();

@@ -267,6 +267,7 @@ function showLists() {
 function refreshOverview() {
   if (!isOverviewSeen()) return;
   showLists();
+  showDeadCounts();
   if (seesCluster) showHistory();
 }
 

@@ -1,10 +1,18 @@
-// The work queues with their counts, and the dead letters of the selected queue.
+// The work queues with their counts, and the workers and dead letters of the selected queue.
 
 const JOB_STATES = ["ready", "delayed", "claimed", "dead"];
+const LETTERS_SORTED = 1_000; // they are stored by id, so the page reads so many at a time, and sorts them
+const DEAD_COUNTS_SHOWN = 5;
+const DEAD_COUNTS_EVERY_MS = 30_000;
 
 let queueTables = []; // the tables that can have queues, and that the user may read
 let selectedQueue = null; // `source` is its table or app, and `queue` its name
 
+const appIn = source => /^documents\.(.+)\.\*$/.exec(source)?.[1];
+const ownerLabel = source => appIn(source) ? `app ${appIn(source)}` : source;
+const isOfTasks = ({source, queue}) => Boolean(appIn(source)) && queue.startsWith("tasks:");
+const countText = (item, state) => number(item[state]) + (item.at_least.includes(state) ? "+" : "");
+const dateText = seconds => seconds == null ? "–" : new Date(seconds * 1_000).toLocaleString("sv"); // local time, as 2030-12-31 23:59:59
 const queueLink = ({source, queue}) => `#queues?${queryOf({source, queue})}`;
 const queuePager = new Pager($("queue-list"), $("queue-progress"), $("more-queues"), "queue", undefined, queueRow, "No work queue has jobs or workers.");
 
@@ -33,42 +41,127 @@ async function listQueues() {
 function queueRow(item) {
   const href = queueLink(item);
   const counts = JOB_STATES.map(state => element(
-    "td", number(item[state]) + (item.at_least.includes(state) ? "+" : ""), `number ${!item[state] ? "quiet" : state === "dead" ? "bad" : ""}`));
+    "td", countText(item, state), `number ${!item[state] ? "quiet" : state === "dead" ? "bad" : ""}`));
   const name = element("td", Object.assign(stored("a", item.queue), {href}), "", {title: item.queue});
-  const row = element("tr", [name, element("td", item.source), ...counts], "opens", {onclick: () => { location.hash = href; }});
+  const row = element("tr", [name, element("td", ownerLabel(item.source)), ...counts], "opens", {onclick: () => { location.hash = href; }});
   markSelectedQueue(row);
   return row;
 }
 
 const markSelectedQueue = row => markCurrent(row, selectedQueue && row.querySelector("a").getAttribute("href") === queueLink(selectedQueue));
 
+async function showActivity() {
+  const queue = selectedQueue;
+  $("activity").hidden = !(queue && isOfTasks(queue));
+  $("activity").replaceChildren();
+  if ($("activity").hidden) return;
+  const answer = await ask("console/tasks", queue);
+  if (queue !== selectedQueue) return;
+  if (answer.detail) return $("activity").replaceChildren(element("p", problemText(answer), "bad"));
+  const list = (title, name, columns, empty) => {
+    const table = element("table", "", name);
+    fill(table, columns, answer[name], empty);
+    return element("div", [element("h2", title), table]);
+  };
+  const column = (name, kind) => [name, row => row[name], kind], since = ["since", row => dateText(row.started_at)];
+  const workers = ["workers", row => [row.workers, row.workers ? "" : "bad"], "number"];
+  $("activity").replaceChildren(
+    answer.is_cut ? element("p", "These lists are too long to be shown in full.", "quiet") : "",
+    list("Workers", "workers", [column("worker"), since, column("slots", "number"), column("running", "number")], ["No worker serves this queue.", "bad"]),
+    list("Schedules", "schedules", [column("task"), column("cron", "stored"), column("timezone"), ["next", row => dateText(row.next_at)], workers], "None."),
+    list("Running jobs", "running", [column("task"), since, column("attempt", "number"), column("worker"), column("id", "stored")], "None."));
+}
+
+// Dead letters --------------------------------------------------------------------------------------------------------
+
+/** The overview names the queues that have the most dead letters. */
+async function showDeadCounts() {
+  const {items, is_complete} = await ask("console/dead-counts");
+  if (!items) return;
+  const lines = items.sort((one, other) => other.dead - one.dead).slice(0, DEAD_COUNTS_SHOWN).map(item => [
+    `${countText(item, "dead")} in `, Object.assign(stored("a", item.queue), {href: queueLink(item)}), ` (${ownerLabel(item.source)})`]);
+  const further = items.length - lines.length;
+  if (further || !is_complete) lines.push(element("a", further ? `More in ${counted(further, "other queue")}` : "Other queues can have more", "", {href: "#queues"}));
+  $("dead-counts").querySelector("ul").replaceChildren(...lines.map(line => element("li", line)));
+  $("dead-counts").hidden = !items.length;
+}
+
 function listDeadLetters() {
   if (!selectedQueue) return $("letters").replaceChildren(element("p", "Select a queue to see its dead letters.", "empty"));
-  const {source, queue} = selectedQueue;
+  const queue = selectedQueue;
   const body = element("tbody"), status = element("span", "", "quiet", {role: "status"}), more = button("");
-  const head = element("thead", element("tr", [element("th", "id"), element("th", "attempts", "number"), element("th", "error")]));
+  const unread = element("span", "Those that are not listed yet can be newer.", "quiet", {hidden: true});
+  const titles = ["id", "failed", isOfTasks(queue) && "task", "attempts", "error", ""].filter(title => title !== false);
+  const head = element("thead", element("tr", titles.map(title => element("th", title, title === "attempts" ? "number" : ""))));
   $("letters").replaceChildren(
-    element("div", element("h2", ["Dead letters of ", stored("span", queue)]), "bar"),
-    element("div", element("table", [head, body]), "scroll"), element("div", [status, more], "bar foot"));
-  const row = letter => element("tr", [
-    element("td", stored("button", letter.name)), element("td", number(letter.attempts), "number"), stored("td", letter.error),
-  ], "opens", {onclick: () => openDeadLetter(source, letter)});
-  new Pager(body, status, more, "dead letter", undefined, row, "This queue has no dead letters.")
-    .begin(cursor => ask("console/dead-letters", {source, queue, cursor}));
+    element("div", element("h2", ["Dead letters of ", stored("span", queue.queue)]), "bar"),
+    element("div", element("table", [head, body]), "scroll"), element("div", [status, unread, more], "bar foot"));
+  let mayWrite = false;
+  const row = letter => letterRow(queue, letter, mayWrite, () => letters.describe());
+  const letters = new Pager(body, status, more, "dead letter", undefined, row, "This queue has no dead letters.");
+  Object.assign(letters, {size: LETTERS_SORTED, order: (one, other) => other.failedAt - one.failedAt});
+  letters.begin(async cursor => {
+    const answer = await ask("console/dead-letters", {...queue, cursor});
+    mayWrite = answer.may_write;
+    unread.hidden = !answer.cursor;
+    return answer;
+  });
+}
+
+function letterRow(queue, letter, mayWrite, removed) {
+  const change = action => async event => {
+    event.stopPropagation();
+    if (event.detail > 1) return; // the second click of a double click can hit the next row
+    row.inert = true;
+    const isDone = await changeDeadLetter(queue, letter, action);
+    row.inert = false;
+    if (!isDone) return;
+    row.remove();
+    removed();
+    listQueues();
+  };
+  const actions = mayWrite && letter.seen && [button("Retry", change("retry")), button("Discard", change("discard"), "danger")];
+  const row = element("tr", [
+    element("td", stored("button", letter.name)), element("td", dateText(letter.failed_at)), isOfTasks(queue) && stored("td", letter.task ?? ""),
+    element("td", number(letter.attempts), "number"), stored("td", letter.error, "error"), element("td", actions, "actions"),
+  ], "opens", {failedAt: letter.failed_at ?? 0, onclick: () => openDeadLetter(queue.source, letter)});
+  return row;
+}
+
+async function changeDeadLetter(queue, {name, seen}, action) {
+  if (action === "discard" && !await confirmed("Discard this job?", stored("p", name), "Discard")) return false;
+  const answer = await ask("console/dead-letters", queue, {action, name, seen});
+  if (answer.detail) {
+    const close = button("Close", () => { closeDialog(dialog); reloadQueues(); });
+    const dialog = openDialog("The request has failed", [element("p", problemText(answer)), close], "question");
+  } else notify(action === "retry" ? "Queued again." : "Discarded.");
+  return !answer.detail;
 }
 
 async function openDeadLetter(source, letter) {
   const {item, ...problem} = await readItem({kind: "rows", source}, letter.body);
   if (!item) return notify(problem.detail ? problemText(problem) : "This job does not exist any more.");
-  const attempts = letter.attempts != null && element("p", `It failed after ${counted(letter.attempts, "attempt")}.`, "quiet");
-  editInDialog(["Job ", stored("span", letter.name)], {item, fields: [attempts, letter.error && element("pre", letter.error, "error")]});
+  const when = letter.failed_at == null ? "" : ` at ${dateText(letter.failed_at)}`;
+  const attempts = letter.attempts != null && element("p", `It failed${when} after ${counted(letter.attempts, "attempt")}.`, "quiet");
+  const traceback = letter.traceback && element("pre", letter.traceback, "traceback");
+  const title = ["Job ", stored("span", letter.name), letter.task && ` of task ${letter.task}`];
+  editInDialog(title, {item, fields: [attempts, letter.error && element("pre", letter.error, "error"), traceback]});
+  if (traceback) traceback.scrollTop = traceback.scrollHeight;
 }
 
 /** `isEntered`: the user comes from another page. */
 function showQueues(query, isEntered) {
   selectedQueue = query.has("queue") ? {source: query.get("source"), queue: query.get("queue")} : null;
   if (isEntered) listQueues(); else [...$("queue-list").rows].forEach(markSelectedQueue);
+  showActivity();
   listDeadLetters();
 }
 
-$("reload-queues").addEventListener("click", () => { listQueues(); listDeadLetters(); });
+function reloadQueues() {
+  listQueues();
+  showActivity();
+  listDeadLetters();
+}
+
+$("reload-queues").addEventListener("click", reloadQueues);
+setInterval(() => isOverviewSeen() && showDeadCounts(), DEAD_COUNTS_EVERY_MS);

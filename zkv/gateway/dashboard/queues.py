@@ -1,27 +1,40 @@
-"""Lists the work queues of a table or app with their counts, and the dead letters of one queue.
-
-The console only reads, and so needs only the right `read`.
-"""
+"""Lists the work queues of a table or app with their workers and dead letters, and retries or discards those."""
 
 import re
-from typing import Final
+from typing import Final, Literal
+
+import msgspec
 
 from zkv.client.aio import AsyncClient
+from zkv.client.queues import work_queue
 from zkv.client.runners import run_async
-from zkv.core.client.queues.rows import QueueRows
-from zkv.core.client.queues.task_rows import rows_of
+from zkv.core.client.large_values.reads import get_header
+from zkv.core.client.queues.queue import WorkQueue
+from zkv.core.client.queues.rows import QueueRows, name_of
+from zkv.core.client.queues.settings import policy_of
+from zkv.core.client.queues.task_rows import TaskRows, rows_of
 from zkv.core.client.scan import Scan
 from zkv.core.formats import apps
 from zkv.core.shard.large_values.messages import StoredValue
 from zkv.errors import CodecError, InvalidRequest
 from zkv.gateway.dashboard.rows import Rows
-from zkv.gateway.dashboard.sources import SearchTime, Shown, scanned_page
-from zkv.gateway.dashboard.texts import bytes_of, line_of, text_of
+from zkv.gateway.dashboard.sources import SearchTime, Shown, changed, scanned_page
+from zkv.gateway.dashboard.texts import bytes_of, digest_of, line_of, text_of
 from zkv.gateway.http import limits
 from zkv.gateway.redis.model.tables import first_bytes
 from zkv.monitoring.queues import count_jobs, cursor_after, find_queues
+from zkv.monitoring.tasks import read_activity
 
 _APP_SOURCE: Final = re.compile(rf"{apps.TABLE}\.({apps.NAME_PATTERN})\.\*")
+_POLICY: Final = policy_of(30, 1, 0)  # only claims use it
+
+
+class LetterChange(msgspec.Struct, forbid_unknown_fields=True):
+    """What the user does with the dead letter that was listed with this `name` and `seen`."""
+
+    action: Literal["retry", "discard"]
+    name: str
+    seen: str
 
 
 def source_of(app: str) -> str:
@@ -64,16 +77,42 @@ class Queues:
 
         Values can be large, so a letter has only the key of its value, `body`. The page reads that row on demand.
         """
-        rows = rows_of(self._table, bytes_of(queue).decode(errors="replace"), app=self._app)
+        rows = self._rows(bytes_of(queue))
         page_size = limits.CONSOLE_PAGE_ITEMS + 1
         scan = Scan(self._table, prefix=rows.dead.start, cursor=cursor, page_size=page_size, headers=True)
         return await scanned_page(self._client, scan, lambda key, value: _letter(rows, key, value), [])
 
+    async def change(self, queue: str, change: LetterChange) -> None:
+        """Retry or discard a dead letter. Raises ConditionFailed unless it is still the one that the user has seen."""
+        rows, job_id = self._rows(bytes_of(queue)), bytes_of(change.name).decode(errors="replace")
+        letter = await self._client.ask(get_header(rows.dead_key(job_id), table=self._table))
+        if letter is not None and digest_of(first_bytes(letter.value)) == change.seen:
+            jobs: WorkQueue[bytes] = work_queue(rows.name, self._table, "bytes", _POLICY, app=self._app)
+            end = jobs.requeue if change.action == "retry" else jobs.discard
+            if await run_async(self._client.ask, end(job_id, letter.version)):
+                return
+        raise changed("was retried or discarded")
+
+    async def activity(self, queue: str) -> Shown:
+        """Return the fields of the Activity of a queue of tasks."""
+        rows = self._rows(bytes_of(queue))
+        if not isinstance(rows, TaskRows):
+            raise InvalidRequest(f"queue {rows.name} is no queue of the tasks of an app")
+        return (await run_async(self._client.ask, read_activity(rows)))._asdict()
+
     async def row_of_app(self, name: str) -> Shown | None:
-        """Return a row of the app's queues, such as the `body` of a dead letter, as `Rows.item` does."""
-        if not bytes_of(name).startswith(apps.queues_prefix(self._app)):
+        """Return a row of the app's queues as `Rows.item` does. Of the `body` of a job, it has only the job's value."""
+        key, prefix = bytes_of(name), apps.queues_prefix(self._app)
+        if not key.startswith(prefix):
             raise InvalidRequest(f"this is no row of a queue of the app {self._app}")
-        return await Rows(self._client, self._table).item(name, None, "", None)
+        rows = self._rows(name_of(key).removeprefix(prefix))
+        item = await Rows(self._client, self._table).item(name, None, "", None)
+        if item is not None and key.startswith(rows.body_key("")):
+            item["value"] = text_of(rows.data_in(bytes_of(str(item["value"]))))
+        return item
+
+    def _rows(self, queue: bytes) -> QueueRows:
+        return rows_of(self._table, queue.decode(errors="replace"), app=self._app)
 
     async def _counted(self, name: str) -> Shown:
         """Return a queue's name and its numbers of ready, delayed, claimed and dead jobs, as `Queue.counts` has them.
@@ -86,7 +125,7 @@ class Queues:
 
 
 def _letter(rows: QueueRows, key: bytes, value: StoredValue) -> Shown:
-    """Return a dead letter's entry in a list: its job id, attempts and error, and the key of its value.
+    """Return a dead letter's entry in a list. Its `name` is the job's id, and `body` the key of its value.
 
     A row that is no record of a job gets an entry too, because the count of dead letters includes it.
     """
@@ -95,5 +134,13 @@ def _letter(rows: QueueRows, key: bytes, value: StoredValue) -> Shown:
         record = rows.record((key, 0, first_bytes(value)))
     except CodecError:
         return {"name": job_id, "attempts": None, "error": "This row is no record of a job.", "body": line_of(key)}
-    error = text_of(record.note.encode())
-    return {"name": job_id, "attempts": record.attempts, "error": error, "body": line_of(rows.body_key(record.id))}
+    return {
+        "name": job_id,
+        "attempts": record.attempts,
+        "error": text_of(record.note.encode()),
+        "body": line_of(rows.body_key(record.id)),
+        "task": line_of(record.task.encode()),
+        "failed_at": record.time_ms / 1_000 or None,
+        "traceback": text_of(record.traceback.encode()),
+        "seen": digest_of(first_bytes(value)),
+    }

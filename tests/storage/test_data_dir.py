@@ -86,11 +86,11 @@ def set_format(path: Path, number: object, **more: object) -> None:
     ("number", "words"),
     [
         (
-            7,
-            "is of format 7, written by a newer zkv; this version reads up to 6.*the version that wrote it",
+            8,
+            "is of format 8, written by a newer zkv; this version reads up to 7.*the version that wrote it",
         ),
-        (8, "is of format 8, written by a newer zkv"),
-        (0, "is of format 0; this version of zkv reads 1 to 6.*a version in between.*rejoins"),
+        (9, "is of format 9, written by a newer zkv"),
+        (0, "is of format 0; this version of zkv reads 1 to 7.*a version in between.*rejoins"),
         ("two", "cannot be read"),
     ],
 )

@@ -84,7 +84,8 @@ _CALLED: Final = (
         f"client/tasks/{name}.py"
         for name in ("cron", "jobs", "subqueues", "options", "overview", "schedules", "source")
     ),
-    "client/concurrent_steps.py",
+    *("client/concurrent_steps.py", "client/queues/read_ahead.py"),
+    *("client/app.py", "client/app_connections.py", "client/app_start.py"),
     *("client/lazy.py", "client/memoized.py", "client/memo_keys.py", "client/memo_entry.py"),
     "client/files.py",
     *(f"large_values/{name}.py" for name in ("files", "reads", "whole_reads")),

@@ -7,7 +7,7 @@ from importlib import import_module
 
 import zkv
 
-OPTIONAL = {"rocksdict", "matplotlib", "redis", "grpc", "obstore"}  # not installed everywhere
+OPTIONAL = {"rocksdict", "matplotlib", "redis", "grpc", "obstore", "django", "django_tasks"}  # not installed everywhere
 
 
 def missing_package(module: str) -> str | None:

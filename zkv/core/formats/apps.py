@@ -5,6 +5,7 @@ a document, a job and a cached result until the shard is split between them.
 
     DIGITS . NAME . q . QUEUE / . ...  the rows of a work queue
     DIGITS . NAME . r . CALL /         a cached result; each is a key group, so a split can divide the results
+    DIGITS . NAME . a . JOB /          the attempts of the job of a Django task; it has a TTL
     DIGITS RANDOM / ...                a collection that was created in the database NAME
 
 The digits only place rows. Two names can have the same digits, so they never show to whom a row belongs.
@@ -22,6 +23,7 @@ DIGITS: Final = 4
 NAME_PATTERN: Final = r"[A-Za-z0-9_-]{1,63}"  # what both a MongoDB database and the pattern of a right can contain
 QUEUE: Final = b"q"
 RESULT: Final = b"r"
+ATTEMPTS: Final = b"a"
 _KEY: Final = re.compile(rb"[0-9a-f]{%d}\.(%b)\.([a-z])\." % (DIGITS, NAME_PATTERN.encode()))
 
 
@@ -56,6 +58,11 @@ def result_key(app: str, call: bytes) -> bytes:
     return b"%b%b.%b/" % (app_prefix(app), RESULT, escaped)
 
 
+def attempts_key(app: str, job_id: str) -> bytes:
+    """The key of the attempts of the job of a Django task."""
+    return b"%b%b.%b/" % (app_prefix(app), ATTEMPTS, job_id.encode())
+
+
 def app_of(key: bytes) -> str:
     """The name of the app that has this queue row or cached result, or "" for any other key of the table."""
     found = _KEY.match(key)
@@ -63,6 +70,6 @@ def app_of(key: bytes) -> str:
 
 
 def kind_of(key: bytes) -> bytes:
-    """QUEUE or RESULT for a row of an app, and b"" for any other key of the table."""
+    """QUEUE, RESULT or ATTEMPTS for a row of an app, and b"" for any other key of the table."""
     found = _KEY.match(key)
     return found[2] if found else b""

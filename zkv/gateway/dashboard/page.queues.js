@@ -68,7 +68,7 @@ async function showActivity() {
   $("activity").replaceChildren(
     answer.is_cut ? element("p", "These lists are too long to be shown in full.", "quiet") : "",
     list("Workers", "workers", [column("worker"), since, column("slots", "number"), column("running", "number")], ["No worker serves this queue.", "bad"]),
-    list("Schedules", "schedules", [column("task"), column("cron", "stored"), column("timezone"), ["next", row => dateText(row.next_at)], workers], "None."),
+    list("Schedules", "schedules", [column("task"), column("cron", "stored"), column("timezone"), ["next, in local time", row => dateText(row.next_at)], workers], "None."),
     list("Running jobs", "running", [column("task"), since, column("attempt", "number"), column("worker"), column("id", "stored")], "None."));
 }
 

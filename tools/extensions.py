@@ -82,7 +82,7 @@ _CALLED: Final = (
     *(f"client/queues/{name}.py" for name in ("dispatcher", "due_jobs", "plain_source", "source", "task_rows")),
     *(
         f"client/tasks/{name}.py"
-        for name in ("cron", "jobs", "subqueues", "options", "overview", "schedules", "source")
+        for name in ("cron", "jobs", "subqueues", "options", "overview", "rates", "schedules", "source")
     ),
     *("client/concurrent_steps.py", "client/queues/read_ahead.py"),
     *("client/app.py", "client/app_connections.py", "client/app_start.py"),

@@ -83,3 +83,9 @@ async def act_async(action: str) -> int:
 @app.task(max_attempts=1, time_limit_s=0.1)
 async def block() -> None:
     signal.pause()
+
+
+@app.task(queue="bulk")
+def until_urgent() -> None:
+    if urgent.using(id="late").enqueue().status().state != "done":
+        until_urgent.enqueue()

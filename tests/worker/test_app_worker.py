@@ -97,3 +97,19 @@ def test_option_without_effect_is_refused(start: Start) -> None:
     assert AppProgram(shop.app._tasks, settings).queues == ["default", "bulk", "urgent"]
     with pytest.raises(zkv.InvalidRequest, match="--address does not apply"):
         AppProgram(zkv.App("shop", "127.0.0.1:1")._tasks, settings)  # it does not connect
+
+
+def test_burst_serves_an_earlier_queue_that_was_empty(start: Start) -> None:
+    shop.until_urgent.enqueue()
+    ended(start("--burst --concurrency 1 --queue urgent --queue bulk"))
+
+
+def test_jobs_that_wait_for_a_process_do_not_start_together(zkv_client: zkv.Client) -> None:
+    paced = zkv.App("slow").task(name="paced")(lambda: 0.0)
+    jobs = [paced.enqueue() for _ in range(2)]
+    with ExitStack() as stack:
+        ended(start_worker(stack, "slow_import", "--burst"))
+        assert "done" in [job.status().state for job in jobs]
+        start_worker(stack, "slow_import")
+        first, second = (job.result(timeout_s=WITHIN_S) for job in jobs)
+    assert abs(second - first) > 0.5

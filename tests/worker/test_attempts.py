@@ -10,6 +10,7 @@ from functools import wraps
 import pytest
 
 import zkv
+from tests.cluster.waits import wait_until
 from zkv.testing import run_jobs, run_jobs_async
 
 pytestmark = [pytest.mark.cluster, pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")]
@@ -243,3 +244,48 @@ def test_block_keeps_a_job_whose_call_was_not_awaited(app: zkv.App, call: str) -
         assert f"`job.{call}` was not awaited" in letter.error
 
     asyncio.run(main())
+
+
+def test_error_in_a_block_does_not_silently_discard_the_writes_of_a_task(app: zkv.App) -> None:
+    @app.task(max_attempts=1)
+    def book(txn: zkv.Transaction) -> None:
+        txn.increment("booked")
+        with suppress(KeyError), txn:
+            raise KeyError
+
+    @app.task(max_attempts=1)
+    async def book_async(txn: zkv.AsyncTransaction) -> None:
+        txn.increment("booked")
+        with suppress(KeyError):
+            async with txn:
+                raise KeyError
+
+    jobs = book.enqueue(), book_async.enqueue()
+    run_jobs(app, raises=False)
+    assert all("cannot commit its transaction" in job.status().error for job in jobs)
+
+
+def test_job_that_was_never_queued_has_not_returned_none(app: zkv.App) -> None:
+    task = app.task(coroutine)
+    with app.client.transaction() as txn:
+        discarded = task.within(txn).enqueue()
+        txn.cancel()
+    job = app.transact(lambda txn: task.within(txn).enqueue())
+    assert (run_jobs(app), job.result(), app.job(job.id).result()) == (1, None, None)
+    for absent in (discarded, task.job("chosen")):
+        with pytest.raises(zkv.ResultGone, match="never queued"):
+            absent.result()
+    task.using(id="chosen").enqueue()
+    found = task.job("chosen")
+    with pytest.raises(zkv.Timeout):
+        found.result(timeout_s=0)
+    assert (run_jobs(app), found.result()) == (1, None)
+
+
+def test_job_of_a_tick_has_the_key_of_the_default_arguments(app: zkv.App) -> None:
+    @app.task(cron="* * * * * *", key=lambda tenant: tenant, rate="1/h")
+    def report(tenant: str = "main") -> None: ...
+
+    wait_until(lambda: run_jobs(app), "a tick")
+    report.enqueue()
+    assert run_jobs(app) == 0

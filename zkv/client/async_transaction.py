@@ -18,7 +18,7 @@ from zkv.core.client.transactions import reserved_attempt
 from zkv.core.client.transactions.hot_rows import HotRows
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.retry_rules import Attempts
-from zkv.core.client.transactions.transaction import TransactionBuffer, scan_range
+from zkv.core.client.transactions.transaction import TransactionBuffer, commit_in_task_error, scan_range
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest
 from zkv.net import machine
@@ -77,6 +77,8 @@ class AsyncTransaction(TransactionWrites):
         self._admitted.append(ask)
 
     async def __aenter__(self) -> Self:
+        if self._buffer.is_of_running_task:
+            raise commit_in_task_error()
         self._blocks.append(TransactionBlock(asyncio.current_task()))
         return self
 

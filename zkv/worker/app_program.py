@@ -14,13 +14,14 @@ from zkv.client.aio import AsyncClient
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.lazy import addresses_of
 from zkv.client.queues import surroundings
+from zkv.client.runners import run, run_async
 from zkv.client.socket_loop import target_of
 from zkv.client.tasks import tracing
 from zkv.client.tasks.definitions import AppTasks, TaskDefinition
 from zkv.client.tasks.running_job import RUNNING, RunningJob
 from zkv.client.tasks.signature import Call
 from zkv.client.transaction import Transaction
-from zkv.core.client.queues.endings import Ending, ending_of
+from zkv.core.client.queues.endings import Ending, Way, ending_of
 from zkv.core.client.queues.source import Source
 from zkv.core.client.tasks.held import TaskJob
 from zkv.core.client.tasks.source import task_sources
@@ -57,7 +58,7 @@ class AppProgram:
             LOG.warning("no task has the queue %s, so it can have only jobs from earlier versions of the app", queue)
         return task_sources(
             self._app.name,
-            [task.options for task in self._tasks],
+            [task.worker_options() for task in self._tasks],
             self.queues,
             surroundings(),
             host=socket.gethostname(),
@@ -105,8 +106,13 @@ class _TaskAttempt(Attempt):
         self._final = callee.task.final
         self._result: bytes | None = None
         self._transaction: TransactionBuffer | None = None
+        self._may_start = True
 
     def _run(self) -> None:
+        if self._task.options.rate is not None:
+            self._may_start = run(self._task.app.blocking().ask, self._task.jobs.confirm_start(self._job))
+        if not self._may_start:
+            return
         with self._in_hooks() as call:
             if self._task.signature.transaction is None:
                 self._keep(self._call(*call.args, **call.kwargs))
@@ -114,6 +120,10 @@ class _TaskAttempt(Attempt):
                 self._task.app.blocking().started().transact(self._transact)
 
     async def _run_async(self) -> None:
+        if self._task.options.rate is not None:
+            self._may_start = await run_async(self._task.app.aio().ask, self._task.jobs.confirm_start(self._job))
+        if not self._may_start:
+            return
         with self._in_hooks() as call:
             if self._task.signature.transaction is None:
                 self._keep(await self._limited(self._call_async(*call.args, **call.kwargs)))
@@ -180,6 +190,8 @@ class _TaskAttempt(Attempt):
         return code.co_filename.startswith(_CLIENT_CODE) or super()._must_await(code)
 
     def _ending(self, error: BaseException | None) -> Ending:
+        if not self._may_start:
+            return Ending(Way.RELEASED)
         return ending_of(
             error, result=self._result, final=self._final, unawaited=self._unawaited, transaction=self._transaction
         )

@@ -17,7 +17,7 @@ from zkv.client.tasks.signature import Call, TaskSignature
 from zkv.client.transaction import Transaction
 from zkv.core.client.durations import Duration, optional_seconds
 from zkv.core.client.tasks.jobs import TaskJobs
-from zkv.core.client.tasks.options import task_options
+from zkv.core.client.tasks.options import TaskOptions, task_options
 from zkv.errors import InvalidRequest
 
 Hook: TypeAlias = Callable[[RunningJob], Iterator[None] | AbstractContextManager[Any]]
@@ -118,6 +118,10 @@ class TaskDefinition:
         except (NameError, AttributeError) as error:
             what = f"an annotation of task {self.name} cannot be evaluated: {error}"
             raise InvalidRequest(what, advice="import its type outside of `if TYPE_CHECKING`") from error
+
+    def worker_options(self) -> TaskOptions:
+        """Return the options with the key of scheduled jobs. That needs the signature, and so the whole module."""
+        return self.options._replace(tick_key=self.key_of(Call((), {}, {}))) if self._has_schedule else self.options
 
     def key_of(self, call: Call) -> str:
         """Return the key whose limits apply to a call."""

@@ -8,18 +8,26 @@ from zkv.client.tasks.definitions import TaskDefinition
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
 from zkv.core.client.tasks.jobs import JobStatus
+from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import JobFailed, ResultGone, Timeout
 
 R_co = TypeVar("R_co", covariant=True)
 
 
 class _Handle(Generic[R_co]):
-    """The base of JobHandle and AsyncJobHandle, with all that sends no request."""
+    """The base of JobHandle and AsyncJobHandle, with all that sends no request.
 
-    def __init__(self, task: TaskDefinition, job_id: str, *, is_new: bool = False) -> None:
+    `job_id` can be an id of the caller's choice. `transaction` is the one whose commit queues the job.
+    """
+
+    def __init__(
+        self, task: TaskDefinition, job_id: str, *, is_new: bool = False, transaction: TransactionBuffer | None = None
+    ) -> None:
         self._task = task
-        self._id = job_id
+        self._id = task.options.job_id(job_id)
         self._is_new = is_new
+        self._transaction = transaction if is_new else None
+        self._was_queued = self._id == job_id and self._transaction is None
 
     @property
     def id(self) -> str:
@@ -35,8 +43,9 @@ class _Handle(Generic[R_co]):
         return f"<job {self._id} of task {self._task.name}>"
 
     def _result(self, timeout_s: Duration | None) -> Steps[R_co]:
-        status = yield from self._task.jobs.wait(self._id, timeout_s)
         name, signature = f"job {self._id} of task {self._task.name}", self._task.signature
+        self._was_queued |= self._transaction is not None and self._transaction.may_have_effect
+        status = yield from self._task.jobs.wait(self._id, timeout_s, self._note_queued)
         if not status.has_ended:
             raise Timeout(f"{name} is still {status.state}", advice="wait again, and check that a worker runs its task")
         if status.state == "dead":
@@ -45,7 +54,13 @@ class _Handle(Generic[R_co]):
             raise JobFailed(f"{name} was cancelled", advice="queue it again if it should run")
         if status.result is None and signature.has_result:
             raise ResultGone(f"{name} has no result: {status.error or 'that has expired, or the job was never queued'}")
+        if status.state == "absent" and not self._was_queued:
+            what = f"{name} was never queued, or has finished without a result"
+            raise ResultGone(what, advice="let the task return a value, which shows that it has run")
         return cast(R_co, signature.decode_result(status.result))
+
+    def _note_queued(self) -> None:
+        self._was_queued = True
 
 
 class JobHandle(_Handle[R_co]):
@@ -59,7 +74,7 @@ class JobHandle(_Handle[R_co]):
         """Wait for the end of the job, and return its result. Without `timeout_s`, it waits forever.
 
         Raises Timeout, JobFailed for a dead letter or a cancelled job, and ResultGone. For a task without a result, it
-        returns None as soon as no job has this id.
+        returns None as soon as no job has this id, but raises ResultGone if nothing shows that the job was queued.
         """
         return run(self._task.app.blocking().ask, self._result(timeout_s))
 

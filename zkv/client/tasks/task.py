@@ -17,6 +17,7 @@ from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.steps import Steps
 from zkv.core.client.tasks.jobs import Enqueued
+from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import InvalidRequest
 
 P = ParamSpec("P")
@@ -30,6 +31,10 @@ class _Choices(NamedTuple):
     at_ms: int | None = None
     delay_s: float = 0
     txn: Transaction | AsyncTransaction | None = None
+
+    @property
+    def buffer(self) -> TransactionBuffer | None:
+        return None if self.txn is None else self.txn._buffer
 
 
 class TaskAttributes(Generic[P, R_co]):
@@ -101,7 +106,7 @@ class TaskAttributes(Generic[P, R_co]):
             id=choices.id,
             at_ms=choices.at_ms,
             delay_s=choices.delay_s,
-            transaction=None if choices.txn is None else choices.txn._buffer,
+            transaction=choices.buffer,
         )
 
 
@@ -115,11 +120,11 @@ class Task(TaskAttributes[P, R_co]):
         """
         steps = self._enqueue(args, kwargs)
         job = run(self._definition.app.blocking().started().ask, steps)
-        return JobHandle(self._definition, job.id, is_new=job.is_new)
+        return JobHandle(self._definition, job.id, is_new=job.is_new, transaction=self._choices.buffer)
 
     def job(self, id: str) -> JobHandle[R_co]:
         """Return the handle of a job, by its own id or by the one that was given to `using`. This sends no request."""
-        return JobHandle(self._definition, self._definition.options.job_id(id))
+        return JobHandle(self._definition, id)
 
 
 def _unawaited(task: TaskAttributes[..., Any], *_: object) -> list[str] | None:
@@ -135,7 +140,7 @@ class AsyncTask(TaskAttributes[P, R_co]):
         steps = self._enqueue(args, kwargs)
         client = await self._definition.app.aio().started()
         job = await run_async(client.ask, steps)
-        return AsyncJobHandle(self._definition, job.id, is_new=job.is_new)
+        return AsyncJobHandle(self._definition, job.id, is_new=job.is_new, transaction=self._choices.buffer)
 
     def job(self, id: str) -> AsyncJobHandle[R_co]:
-        return AsyncJobHandle(self._definition, self._definition.options.job_id(id))
+        return AsyncJobHandle(self._definition, id)

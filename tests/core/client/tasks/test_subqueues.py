@@ -65,6 +65,20 @@ def test_rate_holds_in_each_period_and_counts_retries(site: TaskSite) -> None:
     assert site.kinds() == set()
 
 
+def test_late_start_counts_against_the_rate_at_its_own_time(site: TaskSite) -> None:
+    task = task_options("paced", rate="2/s")
+    site.enqueue(task, 4)
+    dispatcher = site.dispatcher(task)
+    late, later = site.claim(dispatcher)
+    site.pass_ms(700)
+    assert site.do(site.jobs(task).confirm_start(late))
+    site.pass_ms(400)
+    (prompt,) = site.claim(dispatcher)
+    assert [site.do(site.jobs(task).confirm_start(job)) for job in (prompt, later)] == [True, False]
+    site.pass_ms(700)
+    assert site.do(site.jobs(task).confirm_start(later))
+
+
 def test_new_limit_applies_to_the_jobs_of_older_producers(site: TaskSite) -> None:
     site.enqueue(task_options("pairs"), 5)
     assert len(site.claim(site.dispatcher(PAIRS))) == 2

@@ -1,13 +1,14 @@
 """Fills the idle slots of a worker from its queues, and stores how their jobs have ended."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Generic, TypeVar
 
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.queues.endings import Ending
 from zkv.core.client.queues.source import JOBS_MAX, Ended, Exchanged, Plan, Report, Source
 from zkv.core.client.steps import Steps
-from zkv.errors import ZkvError
+from zkv.errors import OutOfDiskSpace, QuotaExceeded, ZkvError
 
 J = TypeVar("J")
 
@@ -83,7 +84,8 @@ class Dispatcher(Generic[J]):
     def tick(self) -> Steps[None]:
         """Enqueue the jobs of the schedules that are due, once."""
         for source in self._sources:
-            yield from source.tick()
+            with suppress(QuotaExceeded, OutOfDiskSpace):  # the waiting jobs must run, because that makes room
+                yield from source.tick()
 
     def close(self) -> Steps[None]:
         """Remove the worker's rows. Jobs of tasks that it still holds become free."""

@@ -30,12 +30,17 @@ _JITTER: Final = 0.25  # a retry comes up to this part of its backoff earlier or
 
 
 class TaskJob(msgspec.Struct, frozen=True, array_like=True):
-    """One attempt of a job. `token` is the version of its held record. `data` is empty for the job of a tick."""
+    """One attempt of a job. `token` is the version of its held record. `data` is empty for the job of a tick.
+
+    The times are those of the monotonic clock, which all processes of a worker share.
+    """
 
     record: Record
     token: int
     data: bytes
     queue: str
+    claim_sent_ms: int
+    claim_answered_ms: int
 
     def lost(self) -> LeaseLost:
         """The error of an ending that comes too late."""
@@ -126,6 +131,7 @@ class HeldTasks:
                 operations.append(Put(rows.held_key(held.id), held.encode()))
             else:
                 operations.append(dead_letter(rows, record, LEASE_EXPIRED, wall_ms))
+        sent_ms = self._around.now_ms()
         try:
             results, bodies = yield from rows.claim(operations, [held.id for _, held, data in claims if data is None])
         except ZkvError as error:
@@ -134,11 +140,11 @@ class HeldTasks:
             raise
         if results is None:
             return None
-        jobs = []
+        jobs, now_ms = [], self._around.now_ms()
         for place, held, data in claims:
             body = bodies[held.id] if data is None else held.nonce + data
             if body is not None and body.startswith(held.nonce):  # otherwise another worker has finished it meanwhile
-                jobs.append(TaskJob(held, cast(int, results[place]), rows.data_in(body), rows.queue))
+                jobs.append(TaskJob(held, cast(int, results[place]), rows.data_in(body), rows.queue, sent_ms, now_ms))
         self.tokens.update([job.token for job in jobs])
         return jobs
 

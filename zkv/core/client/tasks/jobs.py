@@ -1,5 +1,6 @@
 """What any process can do with the jobs of a task: enqueue, inspect, await and cancel them (rule 83)."""
 
+from collections.abc import Callable
 from contextlib import suppress
 from math import inf
 from typing import Final, Literal, NamedTuple
@@ -18,6 +19,7 @@ from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Pause, Steps, TimeLimited, result_of
 from zkv.core.client.tasks.held import TaskJob, completion, end_of_hold
 from zkv.core.client.tasks.options import TaskOptions
+from zkv.core.client.tasks.rates import count_late_start
 from zkv.core.client.transactions.change_waits import wait_for_any
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import tasks
@@ -140,9 +142,22 @@ class TaskJobs:
         transaction.end_operation()
         return True
 
+    def confirm_start(self, job: TaskJob) -> Steps[bool]:
+        """Return whether the task's rate lets a claimed job start now. Only a late start needs requests."""
+        assert self._options.rate is not None
+        try:
+            return (yield from count_late_start(self._rows_of(job), self._options.rate, job, self._around))
+        except ZkvError as error:
+            if is_temporary(error):
+                return False
+            raise
+
+    def _rows_of(self, job: TaskJob) -> TaskRows:
+        return self._rows if job.queue == self._options.queue else TaskRows(self._rows.app, job.queue)
+
     def acknowledge(self, job: TaskJob, result: bytes | None, transaction: TransactionBuffer) -> None:
         """Finish a job at the commit of a transaction, which raises LeaseLost if the worker no longer holds the job."""
-        rows = self._rows if job.queue == self._options.queue else TaskRows(self._rows.app, job.queue)
+        rows = self._rows_of(job)
         writes = completion(rows, self._options, job.record, result)
         transaction.begin_operation()
         transaction.write_or_raise(rows.table, end_of_hold(rows, job), job.lost)
@@ -155,8 +170,13 @@ class TaskJobs:
         status, _ = yield from self._status(self._options.job_id(id))
         return status
 
-    def wait(self, id: str, timeout_s: Duration | None) -> Steps[JobStatus]:
-        """Return the status when the job has ended, or after `timeout_s`. Until then, the wait outlasts outages."""
+    def wait(
+        self, id: str, timeout_s: Duration | None, on_found: Callable[[], None] = lambda: None
+    ) -> Steps[JobStatus]:
+        """Return the status when the job has ended, or after `timeout_s`. Until then, the wait outlasts outages.
+
+        It calls `on_found` when it reads the job's body, because a finished job can leave no row.
+        """
         job_id, limit_s = self._options.job_id(id), optional_seconds(timeout_s, "timeout_s")
         if limit_s is not None and limit_s < 0:
             raise InvalidRequest(f"timeout_s must be at least 0, not {timeout_s!r}")
@@ -164,6 +184,8 @@ class TaskJobs:
         while True:
             try:
                 status, version = yield from self._status(job_id)
+                if version:
+                    on_found()
                 if status.has_ended or self._around.now_ms() >= end_ms:
                     return status
                 yield from self._await_end(job_id, version, end_ms)

@@ -35,6 +35,7 @@ class TaskOptions(NamedTuple):
     rate: Rate | None
     schedule: tasks.Schedule | None
     result_ttl_ms: int
+    tick_key: str = ""  # the key of the jobs of its schedule
 
     @property
     def has_limits(self) -> bool:

@@ -75,7 +75,7 @@ class Schedules:
             if stored is None or stored.served_ms > now_ms + _AHEAD_MS_MAX:
                 new = replace(stored or own, served_ms=now_ms)
             elif (next_ms := next_tick_ms(stored.cron, stored.timezone, stored.served_ms)) <= now_ms:
-                record, body = new_job(rows, options, self._around, b"", ready_ms=now_ms)
+                record, body = new_job(rows, options, self._around, b"", ready_ms=now_ms, key=options.tick_key)
                 new, job = replace(stored, served_ms=now_ms), [body, *rows.to_end(record)]
             elif (yield from self._replaces(own, stored)):
                 former = (*[one for one in stored.former if one != own.digest], stored.digest)

@@ -7,8 +7,6 @@ worker deletes the wakeup of a subqueue that is at a limit, and nobody reads tha
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-import msgspec
-
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.operations import VersionedValue
@@ -18,13 +16,13 @@ from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.tasks.held import HeldTasks, TaskJob
-from zkv.core.client.tasks.options import Rate, TaskOptions
+from zkv.core.client.tasks.options import TaskOptions
+from zkv.core.client.tasks.rates import put_window, recent_starts
 from zkv.core.formats import tasks
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion, PutWithTtl
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.commands import Delete, Put
 
 _WAKEUPS_AT_A_TIME: Final = 64
-_WINDOW_PARTS: Final = 32  # the starts within one part of a period count as if all were at the last one
 
 
 class Visit(NamedTuple):
@@ -99,7 +97,7 @@ class Subqueues:
             if slots <= 0:
                 return Visit((), [*operations, Delete(wakeup_key)])
         if options.rate is not None:
-            starts = yield from self._recent_starts(window_key, window, options.rate)
+            starts = yield from recent_starts(rows, window_key, window, options.rate)
             slots = min(slots, options.rate.jobs - sum([jobs for _, jobs in starts]))
             if slots <= 0:
                 timer = Put(rows.timed_key(starts[0][0] + options.rate.period_ms, subqueue), b"")
@@ -108,8 +106,7 @@ class Subqueues:
         waiting = front.rows[:slots]
         started = sum([self._held.has_attempts(rows.record(row)) for row in waiting])
         if started and options.rate is not None:
-            value = msgspec.msgpack.encode(tasks.Window(options.rate.period_ms, started, starts))
-            operations.append(PutWithTtl(window_key, value, options.rate.period_ms, _version(window)))
+            operations.append(put_window(window_key, window, tasks.Window(options.rate.period_ms, started, starts)))
         if started and options.concurrency is not None:
             running += started
             operations.append(Put(count_key, b"%d" % running))
@@ -133,21 +130,6 @@ class Subqueues:
         else:
             self._contended.discard(subqueue)
             jobs += claimed
-
-    def _recent_starts(self, key: bytes, row: VersionedValue | None, rate: Rate) -> Steps[list[tuple[int, int]]]:
-        """Return (time of the queue, jobs) for the starts within the last period. No time is earlier than its start."""
-        if row is None or row.ttl_s is None:
-            return []
-        window = self._rows.decode(key, row.value, tasks.Window)
-        now_ms = yield from self._rows.now_ms()
-        last_ms = now_ms - window.period_ms + round(row.ttl_s * 1_000)
-        parts: dict[int, tuple[int, int]] = {}
-        for stored_ms, jobs in (*window.earlier, (last_ms, window.last)):
-            time_ms = min(stored_ms, last_ms)  # a restore can have set the clock back
-            if time_ms + rate.period_ms > now_ms:
-                part = time_ms * _WINDOW_PARTS // rate.period_ms
-                parts[part] = time_ms, jobs + parts.get(part, (0, 0))[1]
-        return list(parts.values())
 
 
 def _version(row: VersionedValue | None) -> int:

@@ -69,12 +69,20 @@ FAULTS = (
         "False",
     ),
     _fault(
-        "job of a tick is stored without its schedule",
+        "job of a tick does not require its schedule",
         "82",
         "a tick has a job for each worker",
         "schedules",
-        "row.version), *job)",
-        "row.version))\n            if job:\n                yield rows.batch(*job)",
+        "check=True",
+        "check=False",
+    ),
+    _fault(
+        "schedule ignores its ticks in other queues",
+        "82",
+        "a moved task runs twice",
+        "schedules",
+        "max(stored.served_ms, last.served_ms)",
+        "stored.served_ms",
     ),
     _fault(
         "schedule follows the clock of its worker",

@@ -26,6 +26,8 @@ from typing import Annotated, Final
 
 import msgspec
 
+from zkv.core.formats import apps
+
 QUEUE_PREFIX: Final = "tasks:"
 SUBQUEUES: Final = b"by/"
 CANCEL: Final = b"cancel/"
@@ -98,6 +100,11 @@ def digest_of(text: str) -> str:
 def tag_of(task: str) -> str:
     """The TAG of the task with this name."""
     return digest_of(task)[:TAG_DIGITS]
+
+
+def last_tick_key(app: str, tag: str) -> bytes:
+    """The key of a task's Schedule as of its last tick. It is outside the queues, between which a task can move."""
+    return b"%bs.%b/" % (apps.app_prefix(app), tag.encode())
 
 
 def subqueue_of(task: str, key: str) -> str:

@@ -37,6 +37,22 @@ def test_missed_ticks_make_one_job(site: TaskSite) -> None:
     assert [job.data for job in site.claim(dispatcher)] == [b""]
 
 
+def test_task_that_moves_to_another_queue_has_one_job_for_each_tick(site: TaskSite) -> None:
+    old, _ = (site.work(site.dispatcher(task)) for task in (EACH, EACH._replace(queue="other")))
+    seconds = seconds_during(site, 3_500 - site.wall_ms() % 1_000)
+    old.kill()
+    seconds += seconds_during(site, 2_000)
+    assert seconds == [*range(seconds[0], site.wall_ms() // 1_000 + 1)]
+
+
+def test_tick_that_is_missed_during_a_move_runs_in_the_new_queue(site: TaskSite) -> None:
+    old, new = site.dispatcher(EACH), site.dispatcher(EACH._replace(queue="other"))
+    for dispatcher in (old, old, new):
+        site.pass_ms(1_500 - site.wall_ms() % 1_000)
+        site.do(dispatcher.tick())
+    assert len(site.claim(old)) == len(site.claim(new)) == 1
+
+
 @pytest.mark.slow
 def test_old_expression_returns_only_after_the_last_new_worker(site: TaskSite) -> None:
     for task in (EVEN, ODD, EVEN):

@@ -1,4 +1,4 @@
-"""Enqueues the jobs of schedules. Every worker tries, and one batch stores a job together with its tick (rule 82)."""
+"""Enqueues the jobs of schedules. Every worker tries, and one commit stores a job with its tick (rule 82)."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -8,7 +8,6 @@ import msgspec
 from msgspec.structs import replace
 
 from zkv.core.client import admin
-from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.queues.settings import Surroundings
 from zkv.core.client.queues.source import OUTAGE_PAUSE_S, Report
@@ -17,15 +16,16 @@ from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.tasks.cron import next_tick_ms
 from zkv.core.client.tasks.jobs import new_job
 from zkv.core.client.tasks.options import TaskOptions
+from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.cluster_clock import ClusterClock
 from zkv.core.formats import tasks
-from zkv.core.shard.atomic_batch import AtomicOperation
-from zkv.core.shard.commands import PutIf
-from zkv.errors import Unavailable, ZkvError
+from zkv.core.shard.commands import Put
+from zkv.errors import Conflict, Unavailable, ZkvError
 
 _PAUSE_MS_MAX: Final = 30_000  # a worker notices within this time that a schedule or a clock has changed
 _AHEAD_MS_MAX: Final = 3_600_000  # if a schedule is served further into the future, the cluster had a wrong date
 _FORMER_MAX: Final = 8
+_NO_TICK: Final = tasks.Schedule("", "", "")
 
 
 class Schedules:
@@ -67,22 +67,33 @@ class Schedules:
 
     def _serve(self, options: TaskOptions, own: tasks.Schedule) -> Steps[float]:
         rows, key = self._rows, self._rows.key(tasks.CRON, options.tag)
+        last_key = tasks.last_tick_key(rows.app, options.tag)
         while True:
-            row = yield from result_of(ops.get_entry(key, table=rows.table))
+            transaction = TransactionBuffer()
+            found = yield from transaction.mget(rows.table, [key, last_key], check=True)
             now_ms = self._wall_ms()
-            stored = None if row is None else rows.decode(key, row.value, tasks.Schedule)
-            job: list[AtomicOperation] = []
+            stored, last = self._decode(key, found[key]), self._decode(last_key, found[last_key])
+            if last is None or last.served_ms > now_ms + _AHEAD_MS_MAX:
+                last = _NO_TICK
             if stored is None or stored.served_ms > now_ms + _AHEAD_MS_MAX:
-                new = replace(stored or own, served_ms=now_ms)
-            elif (next_ms := next_tick_ms(stored.cron, stored.timezone, stored.served_ms)) <= now_ms:
+                new = replace(stored or own, served_ms=last.served_ms if last.digest == own.digest else now_ms)
+            elif (next_ms := _next_ms(stored, last)) <= now_ms:
+                new = replace(stored, served_ms=now_ms)
                 record, body = new_job(rows, options, self._around, b"", ready_ms=now_ms, key=options.tick_key)
-                new, job = replace(stored, served_ms=now_ms), [body, *rows.to_end(record)]
+                rows.enqueue_in(transaction, record, 0)
+                transaction.write(rows.table, body)
+                transaction.write(rows.table, Put(last_key, msgspec.msgpack.encode(new)))
             elif (yield from self._replaces(own, stored)):
                 former = (*[one for one in stored.former if one != own.digest], stored.digest)
                 new = replace(own, served_ms=max(stored.served_ms, now_ms), former=former[-_FORMER_MAX:])
             else:
                 return next_ms
-            yield rows.batch(PutIf(key, msgspec.msgpack.encode(new), 0 if row is None else row.version), *job)
+            transaction.write(rows.table, Put(key, msgspec.msgpack.encode(new)))
+            with suppress(Conflict):
+                yield transaction.commit()
+
+    def _decode(self, key: bytes, value: bytes | None) -> tasks.Schedule | None:
+        return None if value is None else self._rows.decode(key, value, tasks.Schedule)
 
     def _replaces(self, own: tasks.Schedule, stored: tasks.Schedule) -> Steps[bool]:
         if own.digest not in stored.former:
@@ -97,3 +108,8 @@ class Schedules:
 
     def _own_offset_s(self) -> float:
         return (self._around.wall_ms() - self._around.now_ms()) / 1_000
+
+
+def _next_ms(stored: tasks.Schedule, last: tasks.Schedule) -> float:
+    """The first tick that has no job, in this queue or in the one of the task's `last` tick."""
+    return next_tick_ms(stored.cron, stored.timezone, max(stored.served_ms, last.served_ms))

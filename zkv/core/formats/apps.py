@@ -6,6 +6,7 @@ a document, a job and a cached result until the shard is split between them.
     DIGITS . NAME . q . QUEUE / . ...  the rows of a work queue
     DIGITS . NAME . r . CALL /         a cached result; each is a key group, so a split can divide the results
     DIGITS . NAME . a . JOB /          the attempts of the job of a Django task; it has a TTL
+    DIGITS . NAME . s . TAG /          the last tick of a task's schedule; see `tasks`
     DIGITS RANDOM / ...                a collection that was created in the database NAME
 
 The digits only place rows. Two names can have the same digits, so they never show to whom a row belongs.
@@ -70,6 +71,6 @@ def app_of(key: bytes) -> str:
 
 
 def kind_of(key: bytes) -> bytes:
-    """QUEUE, RESULT or ATTEMPTS for a row of an app, and b"" for any other key of the table."""
+    """The letter of a row of an app, such as QUEUE, and b"" for any other key of the table."""
     found = _KEY.match(key)
     return found[2] if found else b""

@@ -16,7 +16,7 @@ from zkv.core.access.rules import Right
 from zkv.core.access.scram import make_verifier
 from zkv.core.client.users import requests as users
 from zkv.core.formats import apps
-from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS, StandIn
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.changes.reused_names import watch_row
 from zkv.documents.store.layout import limits
@@ -176,9 +176,9 @@ def test_a_rename_into_another_database_ends_the_right(shop: zkv.App, admin: zkv
     source, new, sold = Namespace("shop", "sold"), Namespace(TWIN, "bought"), shop.collection("sold")
     sold.insert_one({})
     second_name = name_key("shop", "second")
-    shop.client.put(second_name, shop.client.get(name_key(*source), table=TABLE), table=TABLE)
-    of_user = documents.new_store().acting_for(StandIn(ALL_RIGHTS, source, source))
-    documents.run(admin.ask, of_user.rename_collection(source, new))
+    with pytest.raises(zkv.ConditionFailed):
+        shop.client.put(second_name, shop.client.get(name_key(*source), table=TABLE), table=TABLE)
+    documents.run(admin.ask, documents.new_store().rename_collection(source, new))
     with pytest.raises(zkv.AccessDeniedError):
         shop.transact(lambda txn: sold.within(txn).insert_one({}))
     assert admin.get(second_name, table=TABLE) is None

@@ -3,6 +3,7 @@
 from tests.mutants.mutant import Edit, Mutant
 
 _RIGHTS = "zkv/core/node/app_rights/"
+_LISTINGS = "tests/core/node/test_single_listings.py"
 
 
 def _fault(name: str, edit: Edit, test: str = "tests/core/node/test_app_rights.py") -> Mutant:
@@ -11,6 +12,15 @@ def _fault(name: str, edit: Edit, test: str = "tests/core/node/test_app_rights.p
 
 
 FAULTS = (
+    _fault(
+        "app lists an id twice", Edit(_RIGHTS + "single_listings.py", "collection in released or", "True or"), _LISTINGS
+    ),
+    _fault(
+        "app creates an id twice",
+        Edit(_RIGHTS + "single_listings.py", "if collection in self._pending", "if False"),
+        _LISTINGS,
+    ),
+    _fault("app writes into a restore", Edit(_RIGHTS + "catalogue_index.py", "else RESTORING", "else ()"), _LISTINGS),
     _fault(
         "owner of a collection never expires",
         Edit(_RIGHTS + "owner_leases.py", " or now_ms >= lease.asked_ms + OWNER_LEASE_MS", ""),
@@ -23,11 +33,11 @@ FAULTS = (
     ),
     _fault(
         "snapshot shows the clients of other apps",
-        Edit("zkv/core/node/read_views/read_views.py", "masked(one) if table == masked_table else one", "one"),
+        Edit("zkv/core/node/read_views/read_views.py", "masked_table in (table, pin.table)", "masked_table == table"),
     ),
     _fault(
         "rename returns before the old right ends",
-        Edit("zkv/documents/store/catalogue/new_owners.py", "OWNER_LEASE_END_MS / 1_000", "0"),
+        Edit("zkv/documents/store/operations/collection_commands.py", "OWNER_LEASE_END_MS / 1_000", "0"),
         "tests/documents/store/test_rows_of_apps.py",
     ),
 )

@@ -25,11 +25,13 @@ from zkv.backup.users import has_users, restore_access
 from zkv.client import documents
 from zkv.core.client.app_start import create_documents_table
 from zkv.core.formats.apps import app_prefix
+from zkv.core.formats.documents import RESTORE_MARK
 from zkv.core.formats.redis import is_redis_database
 from zkv.core.protocol.quotas import Quota
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.documents.store.operations.collection_restores import SavedCatalogue, SavedCollection
+from zkv.documents.store.operations.restored_ids import id_in, reserve_ids
 from zkv.documents.store.operations.restores import (
     SavedRow,
     databases_in,
@@ -38,7 +40,7 @@ from zkv.documents.store.operations.restores import (
     restore_catalogue,
     rows_to_restore,
 )
-from zkv.errors import NoSuchTable, OutOfDiskSpace, TableExists, ZkvError
+from zkv.errors import AccessDeniedError, NoSuchTable, OutOfDiskSpace, TableExists, ZkvError
 from zkv.monitoring import gateways
 from zkv.net import machine
 
@@ -56,7 +58,8 @@ class Checked(NamedTuple):
 
     `tables` maps the index of each selected table in the header to its description, under the name that it will get.
     `sizes` and `clocks` have, by that name, the size of each table and the clock rows of its queues. `source` is the
-    path or URL of the backup. `collections` includes those of `apps`.
+    path or URL of the backup. `collections` includes those of `apps`. `ids` has the ids of all collections in a
+    selected table `documents`.
     """
 
     header: Header
@@ -68,6 +71,7 @@ class Checked(NamedTuple):
     source: str
     clocks: dict[str, list[ArchivedRow]]
     apps: list[SavedApp]
+    ids: set[bytes]
 
 
 def check(archive: Archive, selection: Selection, report: Report, *, users: bool) -> Checked:
@@ -83,11 +87,14 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
     tables, catalogue, rows = selection.tables_of(header), SavedCatalogue(), 0
     sizes, passed = {table.name: TableSize() for table in tables.values()}, archive.tell()
     clocks: dict[str, list[ArchivedRow]] = {name: [] for name in sizes}
+    ids: set[bytes] = set()
     for piece in pieces:
         before, passed = passed, archive.tell()
         if piece.table in tables:
             sizes[tables[piece.table].name].add(piece, passed - before)
             clocks[tables[piece.table].name] += saved_clocks(tables[piece.table], piece)
+            if tables[piece.table].name == DOCUMENTS and tables[piece.table].delimiter and isinstance(piece, Rows):
+                ids.update(filter(None, [id_in(row.key, row.value) for row in piece.rows]))
         if (names or apps) and header.tables[piece.table].name == DOCUMENTS:
             catalogue.add((row.key, row.value) for row in (piece.rows if isinstance(piece, Rows) else [piece.row]))
             for app in apps:
@@ -98,7 +105,8 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
     for app in apps:
         collections |= app.find_collections(catalogue)
     access = header.access if users else ArchivedAccess()
-    return Checked(header, tables, collections, selection.quotas_of(header), access, sizes, archive.name, clocks, apps)
+    quotas = selection.quotas_of(header)
+    return Checked(header, tables, collections, quotas, access, sizes, archive.name, clocks, apps, ids)
 
 
 class Restore:
@@ -233,6 +241,14 @@ class Restore:
                 self._start_queue_clocks(table)
                 raise_versions(self._client, table.name, floor, self._timeout_s)
                 self._queues.note_early_jobs(table)
+            if self._checked.ids:
+                self._reserve_ids()
+
+    def _reserve_ids(self) -> None:
+        self._has_written = with_users = True
+        with suppress(AccessDeniedError):
+            with_users = has_users(self._client)
+        documents.run(self._client.ask, reserve_ids(self._checked.ids, has_users=with_users))
 
     def write(self, archive: Archive, writer: RowWriter, report: Report) -> int:
         """Write the selected rows of the backup, and return their number. `report` gets the number so far.
@@ -292,6 +308,8 @@ class Restore:
         databases = {name.database for name in self._checked.collections} | {app.name for app in self._checked.apps}
         if self._staged is None:
             documents.run(self._client.ask, restore_catalogue(catalogue, documents.environment))
+            if self._checked.ids:
+                self._client.delete(RESTORE_MARK, table=DOCUMENTS)
             databases |= databases_in(catalogue)
         else:
             self._staged.switch([quota.name for quota in self._quotas])

@@ -1,17 +1,19 @@
 """Nodes confine the user of an app to the rows of its database (rule 79)."""
 
+from functools import reduce
 from typing import get_args
 
 import bson
 import pytest
 from msgspec.structs import replace
 
-from tests.core.node.app_users import CLIENT_ID, TWIN, UUID, AppNodes, name_row
+from tests.core.node.app_users import CLIENT_ID, ELSEWHERE, TWIN, UUID, AppNodes, name_row
 from tests.core.node.three_nodes import SHARD
 from tests.core.node.users import POLICY, answer, reason_of
 from zkv.core.access.rules import AccessRules, Grant, Right, Role
 from zkv.core.formats import apps
 from zkv.core.formats.collection_ids import new_id
+from zkv.core.formats.documents import RIGHTS_PROBE
 from zkv.core.node.app_rights import catalogue_index
 from zkv.core.node.app_rights.request_needs import GROUPS, OPERATIONS
 from zkv.core.protocol.owners import OWNER_LEASE_MS, OwnerAnswer, OwnerQuestion
@@ -23,7 +25,7 @@ from zkv.core.shard.grants.reservations import EndReservation, Reserve
 from zkv.core.shard.large_values.read_groups import ReadPiece
 from zkv.core.shard.read_views import messages as views
 from zkv.core.shard.request_groups import Group
-from zkv.core.shard.transactions.records import CommitShard
+from zkv.core.shard.transactions.records import Participant
 from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.layout.keys import former_key, name_key
@@ -34,7 +36,7 @@ FOREIGN, DROPPED, UNLISTED, TEAM = [apps.digits_of("shop") + digit * 12 for digi
 NEW = new_id("shop", UUID)
 JOB = apps.queue_prefix("shop", b"mail") + b"ready/"
 HEAD = (1, SHARD, 1, 400)
-ELSEWHERE = CommitShard(TableId(1), b"z", 1_000, 1)
+OWN_NAME = {"database": "shop", "collection": "orders"}
 FOREIGN_NAME = {"database": TWIN, "collection": "orders"}
 
 
@@ -145,6 +147,14 @@ def test_a_range_must_have_one_owner(nodes: AppNodes, prefix: bytes) -> None:
         Put(OWN + b"/j", bson.encode({"type": "drop", "at": 1, "ns": FOREIGN_NAME})),
         Put(OWN + b"/r1", b"bank\0c"),
         Put(OWN, b""),
+        Delete(OWN),
+        Put(OWN + b"/j", b""),
+        *[
+            Put(OWN + b"/e", bson.encode({"type": "insert", "_id": 1, "step": [1, b"d", first, b""]}))
+            for first in (FOREIGN + b"/e", OWN, 1)
+        ],
+        Put(b"catalogue/j", bson.encode({"type": "rename", "at": 1, "ns": OWN_NAME, "fields": {}})),
+        name_row("shop", "deep", NEW, options=reduce(lambda inner, _: {"a": inner}, range(250), dict[str, object]())),
         Put(apps.queues_prefix("shop") + b"mail/e", b""),
         atomic.DeleteOnward(OWN + b"/d1", -1, len(OWN) - 1),
         atomic.RaiseVersion(JOB, 2**62),
@@ -177,8 +187,18 @@ def test_a_pin_does_not_open_a_collection_that_has_vanished_since(nodes: AppNode
     assert not nodes.permits(views.ReadPinned(*HEAD, 7, node, (UNLISTED + b"/d1",)))
 
 
-def test_a_snapshot_has_prepared_writes_without_showing_their_client(nodes: AppNodes) -> None:
-    nodes.store(Put(JOB, b"prepared"), commit=ELSEWHERE)
+def test_a_transaction_must_name_shards_that_can_end_it(nodes: AppNodes) -> None:
+    prepare = nodes.batch(Put(JOB, b""), commit=replace(ELSEWHERE, table=TableId(99), map_version=2**60))
+    assert reason_of(answer(nodes, nodes.first, prepare)) is Reason.UNAVAILABLE
+    for participant in (Participant(TableId(99), b"", b""), Participant(TableId(1), b"b", b"a")):
+        group = nodes.batch(Put(JOB, b""))
+        commit = replace(group, batches=(replace(group.batches[0], participants=(participant,)),))
+        assert reason_of(answer(nodes, nodes.first, commit)) is not None
+
+
+@pytest.mark.parametrize("table", [1, 2])
+def test_a_snapshot_has_prepared_writes_without_showing_their_client(nodes: AppNodes, table: TableId) -> None:
+    nodes.store(Put(JOB, b"prepared"), commit=replace(ELSEWHERE, table=table))
     paused = pin(nodes)
     assert [one.client == CLIENT_ID for one, _ in paused.prepared] == [False]
     assert "prepared" in repr(answer(nodes, nodes.first, views.ReadPinned(*HEAD, 7, paused.node, (JOB,))))
@@ -227,3 +247,10 @@ def test_an_older_node_gets_no_question(nodes: AppNodes) -> None:
     assert "protocol 7" in repr(answer(nodes, nodes.others(nodes.first)[0], nodes.read(OWN + b"/d1")))
     nodes.pass_ms(200)
     assert (nodes.first, OwnerQuestion) not in sent
+
+
+def test_only_the_probe_is_denied_without_an_audit_event(nodes: AppNodes, monkeypatch: pytest.MonkeyPatch) -> None:
+    events: list[object] = []
+    monkeypatch.setattr(nodes.machines[nodes.first].node.access.clients, "record", events.append)
+    assert (nodes.permits(nodes.read(RIGHTS_PROBE)), len(events)) == (False, 0)
+    assert (nodes.permits(nodes.read(RIGHTS_PROBE + b"g")), len(events)) == (False, 1)

@@ -203,7 +203,7 @@ def test_node_without_its_access_policy_admits_no_user(trio: KeepingTrio) -> Non
         node.from_client(CLIENT, UserRequest(token=token, request=RequestFrame(CLUSTER, 1, (put,))))
     trio.turn()
     assert [reply.detail for reply in trio.answers[trio.third]] == [NOT_LOGGED_IN.detail, LOGGED_OUT.detail]
-    assert node.access.refusal("forwarded user", put, CLIENT).reason == Reason.ACCESS_DENIED
+    assert node.access.admitted("forwarded user", put, CLIENT).reason == Reason.ACCESS_DENIED
 
 
 def deletion_report(trio: KeepingTrio, replica: ReplicaId) -> m.ReplicaDeleted:

@@ -16,6 +16,7 @@ from zkv.core.access.rules import Right
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
 from zkv.core.client.request import READ, SCAN, KeyRequest
 from zkv.core.shard.changefeed.records import position_after, position_of
+from zkv.core.shard.commands import Put
 from zkv.documents.errors import Code
 from zkv.documents.store.catalogue import catalogue
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, parse_token
@@ -315,3 +316,13 @@ def test_a_resume_token_has_no_key_of_another_collection(secured: Secured) -> No
     (event,) = secured.ok("browser", resumed(token.without_keys().encode(), 1))["cursor"]["firstBatch"]
     shown = parse_token(event["_id"])
     assert (event["documentKey"], shown) == ({"_id": 1}, shown.without_keys())
+
+
+@pytest.mark.parametrize(("kind", "value"), [(b"/n", b"x"), (b"/n", b"9" * 30), (b"/c", b"x")])
+def test_a_malformed_row_hides_no_database(secured: Secured, kind: bytes, value: bytes) -> None:
+    for name in ("crm", "shop"):
+        secured.insert(f"{name}.people", {"_id": 1})
+    collection = decode_name_row(None, secured.memory.rows[name_key("crm", "people")][1], 0).id
+    secured.memory.write([Put(collection + kind, value)])
+    listed = secured.ok("admin", {"listDatabases": 1, "$db": "admin"})["databases"]
+    assert [(one["sizeOnDisk"] > 0, one["empty"]) for one in listed] == [(False, False), (True, False)]

@@ -8,6 +8,10 @@ from zkv.core.formats.layout import Layout, Weight
 from zkv.core.formats.queues import QueueLayout
 
 DOCUMENTS: Final = apps.TABLE
+RESTORE_MARK: Final = b"catalogue/e"  # exists while a restore writes collections that have no names yet
+RIGHTS_PROBE: Final = (
+    b"catalogue/"  # never exists; a read shows whether the user has the whole table, and is not audited
+)
 _DATA: Final = re.compile(rb"[0-9a-f]{16,17}/(?:[diu]|o(?!\xff{3}))")  # not the pieces of sessions
 _SESSION: Final = re.compile(rb"[0-9a-f]{16}!?[0-9a-f]?/s")
 

@@ -10,6 +10,9 @@ from zkv.ids import TableId
 
 OWNER_LEASE_MS: Final = 3_000  # an answer counts for this long after its question was sent
 OWNER_LEASE_END_MS: Final = OWNER_LEASE_MS * 5 // 4  # by the clock of another process; both may be wrong by 10 %
+UNLISTED_BUDGET_MS: Final = 2_000  # a request for an unlisted id waits at most this long; then its client repeats it
+UNLISTED_END_MS: Final = (OWNER_LEASE_MS + UNLISTED_BUDGET_MS) * 5 // 4
+RESTORING: Final = ("",)  # the owners of each unlisted id during a restore
 
 
 class OwnerQuestion(Message, tag=210, frozen=True, gc=False):

@@ -304,7 +304,8 @@ def shifted_key(key: bytes, by_ms: int) -> bytes:
     time, job_id = key[len(start) :][:_TIME_BYTES], key[len(start) + _TIME_BYTES :]
     if not key.startswith(start) or not job_id:
         return key
-    return start + max(int.from_bytes(time) + by_ms, 0).to_bytes(_TIME_BYTES) + job_id
+    due_ms = min(max(int.from_bytes(time) + by_ms, 0), 256**_TIME_BYTES - 1)
+    return start + due_ms.to_bytes(_TIME_BYTES) + job_id
 
 
 def _clock_time_ms(ttl_s: float) -> int:

@@ -4,6 +4,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from zkv.core.access.rules import AccessRules, Right
 from zkv.core.formats import apps
 from zkv.core.formats.collection_ids import ID_BYTES
@@ -13,17 +15,19 @@ from zkv.core.node.app_rights.owner_leases import OwnerLeases
 from zkv.core.node.app_rights.owner_service import OwnerService
 from zkv.core.node.app_rights.request_needs import needs_of
 from zkv.core.node.app_rights.row_needs import Forbidden, RowNeeds
+from zkv.core.node.app_rights.single_listings import SingleListings
 from zkv.core.node.pending_requests import peer_address
-from zkv.core.node.read_views.read_views import ReadViews
 from zkv.core.node.refusals import Refusal, reject_reason
+from zkv.core.node.request_service import RequestService
 from zkv.core.node.transactions.status_sender import StatusSender
 from zkv.core.node.turn_mode import TurnMode
 from zkv.core.protocol.features import APP_RIGHTS
 from zkv.core.protocol.frames import Forward
-from zkv.core.protocol.owners import OwnerAnswer, OwnerQuestion
+from zkv.core.protocol.owners import RESTORING, UNLISTED_BUDGET_MS, OwnerAnswer, OwnerQuestion
 from zkv.core.protocol.required_rights import right_for
 from zkv.core.raft.replica import Role
-from zkv.core.shard.commands import Reason
+from zkv.core.shard.atomic_batch import AtomicGroup
+from zkv.core.shard.commands import ReadGroup, Reason, ScanGroup
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.core.shard.read_views.messages import PinnedRequest
 from zkv.core.shard.request_groups import Group, WritingGroup
@@ -36,11 +40,17 @@ _RETRY_MS: Final = 5
 _TURN_MS: Final = 2
 _NEVER_MS: Final = 2**62
 _NEW_LEADER: Final = Refusal(Reason.UNAVAILABLE, "the leader is new and cannot check rights yet", _RETRY_MS)
+_UNKNOWN_TABLE: Final = Refusal(Reason.UNAVAILABLE, "this node does not know a table of the transaction yet", _RETRY_MS)
+_RESTORE_RUNS: Final = Refusal(
+    Reason.UNAVAILABLE, "a restore is writing the collections; if it has failed, repeat it with --replace", 100
+)
 _UNKNOWN_OWNER: Final = Refusal(
     Reason.UNAVAILABLE,
     f"{APP_RIGHTS.text} needs an answer from the leader of the catalogue's shard, with protocol {APP_RIGHTS.since}",
     _RETRY_MS,
 )
+
+_Owners = list[tuple[Right, tuple[str, ...]]]  # each right is needed on all of its databases
 
 
 class AppAccess:
@@ -54,7 +64,7 @@ class AppAccess:
         host: MultiRaft[ShardStateMachine],
         follower: MapFollower,
         shards: StatusSender,
-        views: ReadViews,
+        requests: RequestService,
         *,
         mode: TurnMode,
         protocol_of: Callable[[NodeId], int],
@@ -63,38 +73,75 @@ class AppAccess:
         self._host = host
         self._follower = follower
         self._shards = shards
-        self._views = views
+        self._requests = requests
         self._mode = mode
         self._protocol_of = protocol_of
         self._known = OwnerLeases(TableId(0))
         self._service = OwnerService(host, shards, self._send)
 
-    def refusal(self, rules: AccessRules, user: str, group: Group, table: TableId) -> Refusal | None:
-        """Return why the user may not make this request now, or None."""
+    def admitted(self, rules: AccessRules, user: str, group: Group, table: TableId) -> Group | Refusal:
+        """Return the request as the node may serve it, or why the user may not make it now."""
         stored: Callable[[bytes], bytes] = _no_value
         if isinstance(group, WritingGroup):
             hosted = self._host.hosted.get(group.shard)
             if hosted is None or hosted.machine is None or hosted.replica.role is not Role.LEADER:
-                return None  # only the leader accepts a write, and it checks forwarded ones
+                return group  # only the leader accepts a write, and it checks forwarded ones
             if reject_reason(group, hosted, hosted.machine) is not None:
-                return None  # it is rejected next, and the catalogue may have left the shard
+                return group  # it is rejected next, and the catalogue may have left the shard
             if not hosted.replica.is_current:
                 return _NEW_LEADER
             stored = partial(value_in, hosted.machine)
         if table != self._known.table:
             self._known = OwnerLeases(table)
         try:
-            needs = needs_of(group, stored)
+            if isinstance(group, AtomicGroup) and group.is_part and not self._knows_other_shards(group):
+                return _UNKNOWN_TABLE
+            return self._admitted_rows(rules, user, group, needs_of(group, stored))
         except Forbidden as error:
             return _denial(user, str(error), right_for(group), apps.TABLE)
+
+    def _knows_other_shards(self, group: AtomicGroup) -> bool:
+        """Whether the parts name only shards that will answer. Other locks and commit records would stay forever."""
+        shard_map = self._follower.map
+        assert shard_map is not None
+        for batch in group.batches:
+            commit = batch.commit_shard
+            is_unknown = commit is not None and commit.table not in shard_map.tables
+            if commit is not None and is_unknown and not self._shards.is_dropped(commit.table, commit.map_version):
+                return False
+            for one in batch.participants:
+                if b"" < one.end <= one.start:
+                    raise Forbidden("commit a transaction with an empty range")
+                if one.table not in shard_map.tables and not self._shards.is_gone(one.table):
+                    return False
+        return True
+
+    def _admitted_rows(self, rules: AccessRules, user: str, group: Group, needs: RowNeeds) -> Group | Refusal:
         for right, database in sorted(needs.databases):
             if not rules.permits_database(user, right, database):
                 return _denial(user, f"{right} rows of {database}", right, f"{apps.TABLE}.{database}.*")
-        return self._refusal_by_owners(rules, user, group, needs)
+        found, is_unknown = self._leased_owners(user, group, needs)
+        has_unlisted = len(found) < len(needs.collections)
+        index = self._service.complete_index(self._known.table) if needs.changes_listings else None
+        if index is not None:
+            self.is_active = True
+            found += [(Right.WRITE, index.owners(collection)) for collection in needs.listed]
+        if refusal := _refusal_by_owners(rules, user, found):
+            return refusal
+        if is_unknown or (needs.changes_listings and index is None):
+            self.is_active = True
+            self._mode.make_timers_due()
+            return _UNKNOWN_OWNER
+        if index is not None and isinstance(group, WritingGroup):
+            group = SingleListings(index, self._requests.unapplied_writes(group.shard)).checked(group)
+        if has_unlisted and isinstance(group, WritingGroup | ReadGroup | ScanGroup):
+            return replace(group, budget_ms=min(group.budget_ms, UNLISTED_BUDGET_MS))
+        return group
 
-    def _refusal_by_owners(self, rules: AccessRules, user: str, group: Group, needs: RowNeeds) -> Refusal | None:
+    def _leased_owners(self, user: str, group: Group, needs: RowNeeds) -> tuple[_Owners, bool]:
+        """Return the owners of the collections, and whether any is unknown. An unlisted id without rows has no item."""
         now_ms, is_unknown = self._host.now_ms, False
-        found: list[tuple[Right, tuple[str, ...]]] = []
+        found: _Owners = []
         for right, prefix in sorted(needs.collections):
             collection = prefix[:ID_BYTES]
             if owners := self._known.owners(collection, now_ms):
@@ -105,27 +152,13 @@ class AppAccess:
                 is_unknown = True
             elif has_rows:
                 found.append((right, ()))
-        if needs.listed:
-            self.is_active = True
-            index = self._service.complete_index(self._known.table)
-            if index is None:
-                is_unknown = True
-            else:
-                found += [(Right.WRITE, index.owners(collection)) for collection in needs.listed]
-        for right, owners in found:
-            if not owners or not all(rules.permits_database(user, right, owner) for owner in owners):
-                return _denial(user, f"{right} this collection", right, f"its database or on {apps.TABLE}")
-        if not is_unknown:
-            return None
-        self.is_active = True
-        self._mode.make_timers_due()
-        return _UNKNOWN_OWNER
+        return found, is_unknown
 
     def _has_rows(self, group: Group, prefix: bytes) -> bool:
         """Whether a key with the prefix is among the rows from which this node would serve the request."""
         end = after_prefix(prefix)
         if isinstance(group, PinnedRequest):
-            return self._views.has_rows(group, prefix, end)
+            return self._requests.read_views.has_rows(group, prefix, end)
         hosted = self._host.hosted.get(group.shard)
         if hosted is None or hosted.machine is None:
             return False
@@ -169,6 +202,15 @@ class AppAccess:
         messages = self._host.effects.messages.setdefault(peer_address(self._follower.map, node), [])
         # A node states its protocol in reply to an empty Forward.
         messages.append(message if self._protocol_of(node) >= APP_RIGHTS.since else Forward(b"", 0, ()))
+
+
+def _refusal_by_owners(rules: AccessRules, user: str, found: _Owners) -> Refusal | None:
+    for right, owners in found:
+        if owners == RESTORING:
+            return _RESTORE_RUNS
+        if not owners or not all(rules.permits_database(user, right, owner) for owner in owners):
+            return _denial(user, f"{right} this collection", right, f"its database or on {apps.TABLE}")
+    return None
 
 
 def _no_value(key: bytes) -> bytes:

@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
+from zkv import limits
 from zkv.core.access.rules import Right
 from zkv.core.formats import apps
 from zkv.core.formats.collection_ids import ID_BYTES, new_id
@@ -38,6 +39,7 @@ _VIEW_NOTES: Final = b"catalogue/j"
 _IN_BUCKET: Final = re.compile(rb"%b!?[0-9a-f]?/([a-z])" % ID)
 _IN_APP: Final = re.compile(rb"[0-9a-f]+\.[^./]+\.[a-z]\.[^/]*/(?![a-z])")
 _GARBAGE: Final = re.compile(rb"%b(?:[0-9a-f]?/[iu]..)?" % ID, re.DOTALL)  # a collection, or an index in one bucket
+_STEP: Final = re.compile(rb"%b!?[0-9a-f]?/e.{0,32}" % ID, re.DOTALL)
 _UUID_BYTES: Final = 16
 
 _NAME_FIELDS: Final[dict[str, type]] = {"id": bytes, "uuid": bytes, "sharded": bool, "options": dict, "earlier": list}
@@ -73,8 +75,13 @@ class RowNeeds:
         self._stored = stored
         self._gained_names: list[bytes] = []
 
+    @property
+    def changes_listings(self) -> bool:
+        """Whether the group stores a name, or the mark of a drop or of garbage."""
+        return bool(self.listed or self._gained_names)
+
     def key(self, right: Right, key: bytes) -> None:
-        """Add a key that is read, checked, reserved or deleted."""
+        """Add a key that is read, checked or reserved."""
         if found := _IN_BUCKET.match(key):
             self.collections.add((right, found[0]))
         elif not (_OUTPUT_LEASE.fullmatch(key) or (right is Right.READ and _WATCH_MARK.fullmatch(key))):
@@ -100,6 +107,12 @@ class RowNeeds:
         elif not b"" < end <= after_prefix(self.prefix(Right.READ, start)):
             raise Forbidden("read a range that reaches beyond one app or collection")
 
+    def delete(self, key: bytes) -> None:
+        """Add a row that is deleted, or gets another TTL."""
+        self.key(Right.WRITE, key)
+        if not (key.startswith(CATALOGUE) or _IN_BUCKET.match(key) or _IN_APP.match(key)):
+            raise Forbidden(f"delete the row {key[:100]!r} (its key is invalid)")
+
     def append(self, prefix: bytes) -> None:
         """Add a new row of an app, whose key begins with `prefix`."""
         if not _IN_APP.match(prefix + b"a"):  # any byte can follow
@@ -114,19 +127,24 @@ class RowNeeds:
                 return
             self.key(Right.WRITE, key)
             if found := _IN_BUCKET.match(key):
-                self._put_in_bucket(found[1], value)
+                self._put_in_bucket(found[0], value)
             elif not _IN_APP.match(key):
                 raise ValueError("its key is invalid")
         except ValueError as error:
             raise Forbidden(f"store the row {key[:100]!r} ({error})") from None
 
-    def _put_in_bucket(self, kind: bytes, value: bytes | None) -> None:
+    def _put_in_bucket(self, prefix: bytes, value: bytes | None) -> None:
         """Change streams take the names of their events from these three kinds of rows."""
+        bucket, kind = prefix[:-1], prefix[-1:]
         if kind == b"e":
             for description in documents_in(_shown(value)):
                 self._description(description)
+                if "step" in description:
+                    self._step(bucket, description["step"])
         elif kind == b"j":
-            for note in documents_in(_shown(value)):
+            if not value:
+                raise ValueError("it has no note")
+            for note in documents_in(value):
                 self._note(note)
         elif kind == b"r":
             self._writes_to(database_in(_shown(value)))
@@ -138,6 +156,17 @@ class RowNeeds:
             self._writes_to(database_of(description["to"]))
         elif description.get("type") not in _WRITE_TYPES or "_id" not in description or "ns" in description:
             raise ValueError("it describes no write of a document")
+
+    def _step(self, bucket: bytes, step: Any) -> None:
+        """The streams of all databases follow the keys in the step of a transaction."""
+        if not isinstance(step, list) or len(step) not in (4, 6) or {*map(type, step[1:])} != {bytes}:
+            raise ValueError("its step is invalid")
+        keys = [key for key in step[2:] if key]
+        is_short = len(bucket + step[1]) <= limits.KEY_BYTES_MAX
+        if not isinstance(step[0], int) or not is_short or not all(map(_STEP.fullmatch, keys)):
+            raise ValueError("its step is invalid")
+        for key in keys:
+            self.key(Right.WRITE, key)
 
     def _note(self, note: dict[str, Any]) -> None:
         kind = note.pop("type", None)
@@ -158,7 +187,10 @@ class RowNeeds:
     def _put_in_catalogue(self, key: bytes, value: bytes) -> None:
         rest = key.removeprefix(CATALOGUE)
         if key == _VIEW_NOTES:
-            self._note(fields_in(value, {"type": str, "ns": dict, "at": int, "fields": dict}, {}))
+            note = fields_in(value, {"type": str, "ns": dict, "at": int, "fields": dict}, {})
+            if note["type"] != "drop":
+                raise ValueError("it describes no drop of a view")
+            self._note(note)
         elif rest.startswith(b"hs"):
             self._put_successor(key, value)
         else:

@@ -10,6 +10,7 @@ DATABASE: Final = rb'[^/\\. "$*<>:|?\0]{1,63}'
 ID: Final = rb"[0-9a-f]{16}"
 _NAME: Final = re.compile(rb"(%b)\0(?!\.)[^\0$]+(?<!\.)" % DATABASE)
 _NAME_BYTES_MAX: Final = 255
+_DEPTH_MAX: Final = 200  # each client must be able to decode the rows of the catalogue
 _BUCKET: Final = re.compile(rb"(%b)!?(?:\*|[0-9a-f]?/)?" % ID)
 
 
@@ -27,7 +28,22 @@ def fields_in(value: bytes, required: dict[str, type], optional: dict[str, type]
     """Decode one BSON document that has exactly these fields, with these types."""
     (document,) = documents_in(value)
     require_fields(document, required, optional)
+    _require_depth(document, _DEPTH_MAX)
     return document
+
+
+def _require_depth(value: Any, left: int) -> None:
+    import bson
+
+    if not left:
+        raise ValueError("it is nested too deeply")
+    if isinstance(value, bson.DBRef | bson.Code):
+        value = value.as_doc() if isinstance(value, bson.DBRef) else value.scope
+    if isinstance(value, dict):
+        value = list(value.values())
+    if isinstance(value, list):
+        for inner in value:
+            _require_depth(inner, left - 1)
 
 
 def require_fields(document: object, required: dict[str, type], optional: dict[str, type]) -> None:

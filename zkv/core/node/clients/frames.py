@@ -85,15 +85,15 @@ class ClientFrames:
     def _submit_permitted(self, groups: Iterable[Group], route: ReplyRoute, user: str, *, forward: bool) -> None:
         for group in groups:
             pinned = self._service.read_views.table_of(group) if isinstance(group, PinnedRequest) else None
-            refusal = self._access.refusal(user, group, route.origin, pinned)
-            if refusal is not None:
-                self._refuse([group], route, refusal)
+            admitted = self._access.admitted(user, group, route.origin, pinned)
+            if isinstance(admitted, Refusal):
+                self._refuse([group], route, admitted)
             elif isinstance(group, PauseWrites):
                 self._service.read_views.masked_table = self._access.masked_table(user)
                 self._submit(group, route, forward=forward)
                 self._service.read_views.masked_table = None
             else:
-                self._submit(group, route, forward=forward)
+                self._submit(admitted, route, forward=forward)
 
     def _refuse(self, groups: Iterable[Group], route: ReplyRoute, refusal: Refusal) -> None:
         for group in groups:

@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from zkv.core.access.rules import AccessPolicy, Right
-from zkv.core.formats.documents import DOCUMENTS
+from zkv.core.formats.documents import DOCUMENTS, RIGHTS_PROBE
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.app_rights.app_access import AppAccess
 from zkv.core.node.refusals import Refusal
@@ -15,7 +15,7 @@ from zkv.core.protocol.access_messages import PolicyAnswer, PolicyRequest
 from zkv.core.protocol.client_access import LOGIN_ENDED, NO_LOGIN, ClientAccess, no_right, refused_event
 from zkv.core.protocol.required_rights import right_for
 from zkv.core.raft.ready import Rng
-from zkv.core.shard.commands import Reason
+from zkv.core.shard.commands import ReadGroup, Reason
 from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -94,8 +94,8 @@ class UserAccess:
         rules = self.clients.rules
         return partial(rules.permits, rules.user_of(token), Right.READ)
 
-    def refusal(self, user: str, group: Group, origin: bytes, pinned: TableId | None = None) -> Refusal | None:
-        """Why the user may not make this request. None: it may, or the node does not know the shard.
+    def admitted(self, user: str, group: Group, origin: bytes, pinned: TableId | None = None) -> Group | Refusal:
+        """Return the request to submit, also if the node does not know the shard, or why the user may not make it.
 
         `pinned` is the table of the request's pin, which outlasts a merge of its shard.
         """
@@ -106,18 +106,19 @@ class UserAccess:
         table_id = pinned if info is None else info.table
         table = shard_map.tables.get(table_id) if shard_map is not None and table_id is not None else None
         if table is None:
-            return None if info is None else _UNKNOWN_TABLE
+            return group if info is None else _UNKNOWN_TABLE
         right = right_for(group)
         if self.clients.rules.permits(user, right, table.name):
-            return None
+            return group
         rules = self.clients.rules
         if table.name == DOCUMENTS and table.delimiter == b"/" and rules.permits_some_database(user, right):
-            refusal = self._apps.refusal(rules, user, group, table.table)
+            result = self._apps.admitted(rules, user, group, table.table)
         else:
-            refusal = Refusal(Reason.ACCESS_DENIED, no_right(user, right, table.name))
-        if refusal is not None and refusal.reason is Reason.ACCESS_DENIED:
+            result = Refusal(Reason.ACCESS_DENIED, no_right(user, right, table.name))
+        is_probe = isinstance(group, ReadGroup) and table.name == DOCUMENTS and group.keys == (RIGHTS_PROBE,)
+        if isinstance(result, Refusal) and result.reason is Reason.ACCESS_DENIED and not is_probe:
             self.clients.record(refused_event(origin, user, right, table.name))
-        return refusal
+        return result
 
     def masked_table(self, user: str) -> TableId | None:
         """The table `documents`, unless the user may read all of it. See `ReadViews.masked_table`."""

@@ -89,7 +89,7 @@ class ReadViews:
     pin is valid only if the shard's log has not grown meanwhile. `shard in read_views` tells whether the shard's writes
     are paused.
 
-    `masked_table` is set during the `pause` of a user. Its reply masks the transactions that commit in that table.
+    `masked_table` is set during the `pause` of a user. Its reply masks the transactions that use that table.
     """
 
     def __init__(
@@ -287,8 +287,12 @@ class ReadViews:
             )
         shard = pin.shard
         prepared = tuple([(transaction, parts[0].held.table) for transaction, parts in shard.prepared.items()])
-        prepared = tuple([(masked(one) if table == masked_table else one, table) for one, table in prepared])
-        commits = tuple(map(masked, shard.commits)) if pin.table == masked_table else shard.commits
+        prepared = tuple(
+            [(masked(one) if masked_table in (table, pin.table) else one, table) for one, table in prepared]
+        )
+        commits = () if pin.table == masked_table else shard.commits
+        if masked_table is not None:  # a client of protocol 6 compares the ids only as they are
+            commits += tuple(map(masked, shard.commits))
         paused = (group.id, self._me, shard.counter, prepared, commits)
         changes = (*paused, not isinstance(shard, PinnedChanges), shard.has_old_records)
         if isinstance(group, PinChangesAndClock):

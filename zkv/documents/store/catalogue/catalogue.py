@@ -272,8 +272,8 @@ class Catalogue:
 
     def remove(self, collection: Collection, *, also: Sequence[AtomicOperation] = ()) -> Steps[bool]:
         """Drop the collection in this state, and commit `also` with that. Returns False if it changed meanwhile."""
-        # The versions of the index rows show that the collection still has this name.
-        operations = [Delete(name_key(*collection.namespace)), *_removal(collection, self.stamp()), *also]
+        name = Delete(name_key(*collection.namespace), collection.name_versions[-1])
+        operations = [name, *_removal(collection, self.stamp()), *also]
         return (yield from self._change(collection, operations, losers=[collection]))
 
     def rename(self, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[Collection | None]:

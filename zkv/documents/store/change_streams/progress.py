@@ -35,6 +35,11 @@ class Progress:
         self._merged: str | Change = ""  # the last place that `_returned` is known to cover
         self._held: dict[bytes, int] = {}  # the versions of rows, by their keys
 
+    @property
+    def restart(self) -> str:
+        """The cursor from which a resumed stream would read."""
+        return _text(self._restart)
+
     def is_new(self, change: Change) -> bool:
         """Whether the change is new to the stream, which has passed it neither before a resume nor on a detour."""
         return not self._returned or position_at(self._returned, change.key) <= position_of(change.version, change.key)

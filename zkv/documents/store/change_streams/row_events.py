@@ -81,6 +81,17 @@ class RowEvents:
         other.unreturned = self.unreturned
         return other
 
+    def half_read(self) -> set[bytes]:
+        """The ids of the collections with an event that lacks rows."""
+        return {key[:COLLECTION_ID_BYTES] for key in (*self._described, *self._noted, *self._dropped)}
+
+    def forget(self, collection: bytes) -> None:
+        """Give up the half-read events of a collection."""
+        self._described = {key: some for key, some in self._described.items() if not key.startswith(collection)}
+        self._noted.pop(collection, None)
+        self._dropped.pop(collection, None)
+        self.unreturned.pop(collection, None)
+
     def add(self, key: bytes, value: bytes | None, *, is_new: bool = True) -> list[Event]:
         """Take a changed row, and return the events that it completes. Most rows complete none.
 

@@ -28,6 +28,7 @@ from zkv.documents.meter import each
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.clock_comparison import compare_clocks, require_reliable_time
+from zkv.documents.store.change_streams.last_names import LastNames
 from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
@@ -45,6 +46,7 @@ from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, SLASH, key_group_of
+from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retention_times import KEEP_CHANGES_S
@@ -119,7 +121,7 @@ def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[ResumeToken]:
         raise history_lost("no change stream had run on these collections by that time, so their changes are not kept")
     yield from require_reliable_time(state, stamp)
     _, prefix, cursor = max(found)
-    search = _Search(state, scope, stamp)
+    search = _Search(state, scope, stamp, cursor)
     feed, end = RowFeed(prefix, cursor), (yield from present_cursor(state, prefix))
     if decode_cursor(end)[0] != decode_cursor(cursor)[0]:
         raise history_lost("the table of the documents was replaced after that time")
@@ -144,14 +146,14 @@ class _Search:
     collections that had lost their names by then.
     """
 
-    def __init__(self, state: StoreState, scope: Scope, stamp: int) -> None:
+    def __init__(self, state: StoreState, scope: Scope, stamp: int, cursor: str) -> None:
         self.skipped: dict[bytes, bytes] = {}
         self.ended: set[bytes] = set()
-        self._state = state
+        self._cursor = cursor
         self._scope = scope
         self._stamp = stamp
         self._rows = RowEvents()
-        self._present: dict[bytes, Namespace] = {}
+        self._names = LastNames(state.catalogue, scope)
         self._read: dict[bytes, bytes] = {}  # by bucket, the position after all of its rows so far
         self._reached: set[bytes] = set()  # the buckets with an event from the time on
         self._last_seen: Event | None = None  # an event whose stamp is the time less one increment
@@ -169,6 +171,14 @@ class _Search:
         After the bucket's first event from that time on, its start moves no further. Raises DocumentError if the start
         is ambiguous.
         """
+        try:
+            yield from self._add(change)
+        except (DocumentError, *OF_MALFORMED_ROWS) as error:
+            is_decided = isinstance(error, DocumentError) and error.code == Code.ChangeStreamHistoryLost
+            if is_decided or not (yield from self._names.is_foreign(change, self._cursor)):
+                raise
+
+    def _add(self, change: Change) -> Steps[None]:
         key_group = key_group_of(change.key) + SLASH
         self._read[key_group] = position_of(change.version + 1)
         for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
@@ -178,7 +188,7 @@ class _Search:
                 raise history_lost(f"{self._scope} was dropped or renamed around that time; open the stream, then read")
             elif event.stamp:
                 self._reached.add(key_group)
-            elif key_group not in self._reached and (yield from self._can_concern(event)):
+            elif key_group not in self._reached and (yield from self._can_concern(event, change)):
                 self._untimed.add(key_group)
             if key_group in self._untimed and key_group in self._reached:
                 raise _untimed()
@@ -217,7 +227,7 @@ class _Search:
             return False
         if event.type == DROP_DATABASE:
             return bool(record["database"] == scope.database)
-        return any(scope.has(Namespace(**record[name])) for name in ("ns", "to") if name in record)
+        return self._names_scope(event)
 
     def _skip(self, event: Event, key_group: bytes) -> None:
         """Move the start of the stream past an event that is before the wanted time.
@@ -236,11 +246,14 @@ class _Search:
                 self.skipped[one] = self._read[one]
                 self._untimed.discard(one)
 
-    def _can_concern(self, event: Event) -> Steps[bool]:
-        if event.collection not in self._present:
-            self._present |= yield from self._state.catalogue.all_ids()
-        name = self._present.get(event.collection)
-        return name is None or event.type == RENAME or self._scope.has(name)
+    def _can_concern(self, event: Event, change: Change) -> Steps[bool]:
+        if "ns" in event.record:
+            return self._names_scope(event)
+        name = self._names.listed.get(event.collection) or (yield from self._names.at(change, self._cursor))
+        return name is not None and self._scope.has(name)
+
+    def _names_scope(self, event: Event) -> bool:
+        return any(self._scope.has(Namespace(**event.record[name])) for name in ("ns", "to") if name in event.record)
 
 
 def _are_one_operation(first: Event, second: Event) -> bool:
@@ -249,7 +262,7 @@ def _are_one_operation(first: Event, second: Event) -> bool:
     A stream one increment later skips all of them, as it skips a whole transaction in MongoDB.
     """
     if "lsid" in first.record:
-        return all(first.record[name] == second.record.get(name) for name in ("lsid", "txn"))
+        return all(first.record.get(name) == second.record.get(name) for name in ("lsid", "txn"))
     return not first.key and not second.key
 
 

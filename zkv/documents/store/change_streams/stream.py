@@ -1,7 +1,7 @@
 """Runs a change stream: returns the changes of a collection, a database or the cluster as MongoDB's events."""
 
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, cast
 
 from bson.binary import UUID_SUBTYPE, Binary
@@ -22,11 +22,12 @@ from zkv.documents.store.change_streams.event_fields import (
     name_fields,
     transaction_fields,
 )
+from zkv.documents.store.change_streams.last_names import LastNames
 from zkv.documents.store.change_streams.options import FINAL, Scope, StreamOptions, history_lost
 from zkv.documents.store.change_streams.order_across_buckets import NO_LIMIT, ChangeQueue, Detour, detours_at
 from zkv.documents.store.change_streams.progress import Progress
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
-from zkv.documents.store.change_streams.rights_after_rename import ProvenNames, earlier_name
+from zkv.documents.store.change_streams.rights_after_rename import ProvenNames
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
 from zkv.documents.store.change_streams.start_at_time import present_cursor, start_at, store_checkpoint
 from zkv.documents.store.change_streams.transaction_order import CommitDetour, Commits
@@ -48,6 +49,7 @@ from zkv.documents.store.layout.keys import (
     is_in_bucket,
     key_group_of,
 )
+from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.foreign_collections import Foreign
@@ -89,7 +91,9 @@ class ChangeStream:
                 )
             )
         self._gates: set[tuple[bytes, int]] = set()  # collection and stamp of each gate that has had its detours
-        self._last_names = {start.prefix: Namespace(*options.scope)} if start.prefix else {}  # by collection
+        self._last_names = LastNames(state.catalogue, options.scope)
+        self._last_names.listed = {start.prefix: Namespace(*options.scope)} if start.prefix else {}
+        self._batch: Sequence[Change] = ()  # the last one of `_feed`
         self._names: dict[bytes, Namespace] = {}  # by key group, at the position of the stream
         self._ready: deque[tuple[bytes, ResumeToken]] = deque()
         self._ready_bytes = 0
@@ -142,19 +146,21 @@ class ChangeStream:
             if not isinstance(queue, Detour | CommitDetour):
                 batch = yield from self._feed.next_batch(timeout_s)
                 queue.changes.extend(batch.changes)
-                self._behind = batch.cursor
+                self._behind, self._batch = batch.cursor, batch.changes
             elif not (yield from queue.read()):
                 self._detours.pop()
             self._readable.clear()
             self._proven.begin_batch()
+            self._last_names.begin_batch()
         for _ in range(min(limits.CHANGES_AT_ONCE, len(queue.changes))):
             if queue is not self._queue or self._is_ended or not queue.changes:
                 break
-            if queue.events or self._begin_change(queue):
+            if queue.events or (yield from self._begin_unless_malformed(queue)):
                 yield from self._add_next(queue)
         if queue.changes or queue is not self._main:
             tick()
             return
+        yield from self._forget_foreign_events()
         self._progress.end_batch(self._behind, is_settled=queue.rows.is_settled)
         self._commits.end_batch(self._behind)
         if not self._ready and not self._is_ended:
@@ -163,6 +169,30 @@ class ChangeStream:
     @property
     def _queue(self) -> ChangeQueue:
         return self._detours[-1] if self._detours else self._main
+
+    def _forget_foreign_events(self) -> Steps[None]:
+        """Give up the half-read events of other collections. Their rest may never come, and tokens wait for it."""
+        batch, self._batch = self._batch, ()
+        half_read = self._main.rows.half_read()
+        for change in reversed(batch) if half_read else ():
+            if (collection := change.key[:COLLECTION_ID_BYTES]) in half_read:
+                half_read.remove(collection)
+                if (yield from self._is_foreign(change)):
+                    self._main.rows.forget(collection)
+                    self._progress.hold(change, self._main.rows.unreturned.values())
+
+    def _begin_unless_malformed(self, queue: ChangeQueue) -> Steps[bool]:
+        """As `_begin_change`, but a malformed row of another collection has no events."""
+        change = queue.changes[0]
+        try:
+            return self._begin_change(queue)
+        except (DocumentError, *OF_MALFORMED_ROWS):
+            if not (yield from self._is_foreign(change)):
+                raise
+        return True
+
+    def _is_foreign(self, change: Change) -> Steps[bool]:
+        return not self._prefix and (yield from self._last_names.is_foreign(change, self._progress.restart))
 
     def _begin_change(self, queue: ChangeQueue) -> bool:
         """Compute the events of the queue's first change, put them into `queue.events`, and return True.
@@ -224,7 +254,7 @@ class ChangeStream:
         if queue.events:
             event, left = self._as_shown(queue.events[0]), len(queue.events) - 1
             namespace = yield from self._name(event, change)
-            if self._concerns(event, namespace) and (yield from self._permits(event, change, namespace)):
+            if namespace and self._concerns(event, namespace) and (yield from self._permits(event, change, namespace)):
                 if left:
                     token = progress.within(change, queue.event_count - left)
                 else:
@@ -336,8 +366,8 @@ class ChangeStream:
             raise history_lost(f"it is not known which name {namespace} had at a change: open a new change stream")
         return self._may_read(name)
 
-    def _name(self, event: Event, change: Change) -> Steps[Namespace]:
-        """The name that the collection had at the event; for a rename, its source."""
+    def _name(self, event: Event, change: Change) -> Steps[Namespace | None]:
+        """The name that the collection had at the event; for a rename, its source. None: see `LastNames.at`."""
         key_group = key_group_of(change.key)
         if event.type == RENAME:
             self._names[key_group] = Namespace(**event.record["to"])
@@ -345,11 +375,9 @@ class ChangeStream:
             self._names[key_group] = Namespace(**event.record["ns"])
         if "ns" in event.record:
             return Namespace(**event.record["ns"])
-        if key_group not in self._names:
-            # In this order, a rename between the two reads has left the earlier name.
-            last = yield from self._last_name(event.collection)
-            self._names[key_group] = (yield from earlier_name(key_group + SLASH, change.version)) or last
-        return self._names[key_group]
+        if key_group not in self._names and (name := (yield from self._last_names.at(change, self._progress.restart))):
+            self._names[key_group] = name
+        return self._names.get(key_group)
 
     def _forget_name(self, key_group: bytes) -> None:
         """Drop the cached name after a row which shows that the collection may have been renamed.
@@ -358,18 +386,9 @@ class ChangeStream:
         """
         collection = key_group[:COLLECTION_ID_BYTES]
         if not self._prefix:
-            self._last_names.pop(collection, None)
+            self._last_names.listed.pop(collection, None)
         if key_group.replace(ROOT, b"") not in (collection, collection + b"0"):
             self._names.pop(key_group, None)
-
-    def _last_name(self, collection: bytes) -> Steps[Namespace]:
-        if collection not in self._last_names:
-            self._last_names |= yield from self._state.catalogue.all_ids()
-        found = self._last_names.get(collection)
-        if found is None:
-            what = "a collection of the change stream was dropped too long ago"
-            raise DocumentError(what, Code.ChangeStreamHistoryLost, details=FINAL)
-        return found
 
     def _uuid(self, collection: bytes) -> Steps[bytes | None]:
         """The UUID of a collection, or None if release 0.3.0 has dropped it or the user may not read its name."""

@@ -134,6 +134,12 @@ def stamp_in(key: bytes, value: object) -> int:
     return int(first.get("stamp") or first.get("at", 0))
 
 
+def dropped_name_in(key: bytes, value: object) -> Namespace | None:
+    """The name of the collection, if the changed row has the note of its drop."""
+    first = _first_note(key, value)
+    return Namespace(**first["ns"]) if first.get("type") == DROP else None
+
+
 def _first_note(key: bytes, value: object) -> Document:
     if not key.endswith(NOTES) or key.partition(SLASH)[2] != NOTES or not isinstance(value, bytes):
         return {}

@@ -8,6 +8,7 @@ stores that position for `startAfter`.
 Release 0.3.0 writes none of these rows. The collections that it creates count as unrelated.
 """
 
+import re
 from typing import Final
 
 from bson import Int64
@@ -65,10 +66,10 @@ def gain_rows(
     if gate.after:
         former, now_ms = gate.after[0][:COLLECTION_ID_BYTES], wall_ms(stamp)
         until = yield from _read(_watch_key(former))
-        if until and int(until) > now_ms:
+        if re.fullmatch(rb"\d{1,15}", until) and int(until) > now_ms:  # after a rename, another app can write it
             start = encode({"prefix": collection.id, "cursor": (yield from present_position(collection.id))})
             rows.append(PutWithTtl(_successor_key(former, loss["at"]), start, _TTL_MS))
-            rows.append(PutWithTtl(_watch_key(collection.id), until, int(until) - now_ms))
+            rows.append(PutWithTtl(_watch_key(collection.id), until, min(int(until) - now_ms, 2 * _TTL_MS)))
     return rows
 
 

@@ -3,6 +3,7 @@
 Only some callers of the store can send requests together: see `runs_together` of DocumentStore.
 """
 
+import struct
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
@@ -14,7 +15,15 @@ from zkv.errors import ZkvError
 
 T = TypeVar("T")
 # The user of one database can store any bytes in its collections. That must not stop the work for other databases.
-OF_MALFORMED_ROWS: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
+OF_MALFORMED_ROWS: Final = (
+    ArithmeticError,
+    AttributeError,
+    LookupError,
+    RecursionError,
+    TypeError,
+    ValueError,
+    struct.error,
+)
 
 
 def at_once(run: Callable[[], T]) -> Steps[T]:

@@ -3,12 +3,13 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+from zkv.core.client.steps import Pause
+from zkv.core.protocol.owners import OWNER_LEASE_END_MS
 from zkv.documents.collation import parse_collation
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.capped.options import cap_changes, refuse_in_transaction, with_checked_cap
-from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
+from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.garbage import delete_some
-from zkv.documents.store.catalogue.new_owners import end_former_rights
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.validators import IMAGES, OPTIONS, check_options
 from zkv.documents.store.catalogue.view import View
@@ -16,6 +17,7 @@ from zkv.documents.store.changes.collection_event_notes import modification_note
 from zkv.documents.store.indexes.option_changes import modified_indexes
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.keys import name_key
 from zkv.documents.store.layout.requests import Steps, unfinished
 from zkv.documents.store.views import definitions as views
 
@@ -84,11 +86,13 @@ def drop_collection(state: StoreState, namespace: Namespace) -> Steps[Document]:
     return {"nIndexesWas": len(dropped.ready_indexes) + 1, "ns": str(namespace)}
 
 
-def rename_collection(state: StoreState, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[None]:
+def rename_collection(
+    state: StoreState, source: Namespace, target: Namespace, *, replaces: bool, has_users: bool
+) -> Steps[None]:
     """Rename a collection. With `replaces`, a collection that already has the target name is dropped."""
     replaced = yield from state.catalogue.rename(source, target, replaces=replaces)
-    if source.database != target.database and state.catalogue.authority is not ALL_RIGHTS:  # the cluster has users
-        yield from unfinished(end_former_rights(state.catalogue, target), "the collection has its new name")
+    if source.database != target.database and has_users:
+        yield from unfinished(_await_owner_leases(target), "the collection has its new name")
     yield from delete_some(state, [replaced.id] if replaced is not None else [])
 
 
@@ -122,3 +126,9 @@ def list_indexes(state: StoreState, namespace: Namespace) -> Steps[list[Document
     if collection is None:
         raise DocumentError(f"ns does not exist: {namespace}", Code.NamespaceNotFound)
     return [collection.listed_id_index, *[index.listed for index in collection.ready_indexes]]
+
+
+def _await_owner_leases(target: Namespace) -> Steps[None]:
+    """Wait until no node knows the old database of a renamed collection (rule 79)."""
+    yield from read_rows([name_key(*target)])  # it waits until the catalogue's shard has applied the rename
+    yield Pause(OWNER_LEASE_END_MS / 1_000)

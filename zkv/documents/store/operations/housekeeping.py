@@ -6,6 +6,7 @@ handled. A job with a `rotation` covers only the next collections of that, and o
 
 from collections.abc import Sequence
 
+from zkv.core.formats.documents import RIGHTS_PROBE
 from zkv.documents.store.catalogue import garbage
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.garbage import discard_abandoned_pieces
@@ -40,6 +41,7 @@ def collect_garbage(state: StoreState, rotation: Rotation | None = None) -> Step
 def collect_permitted_garbage(state: StoreState, database: str) -> Steps[None]:
     """Run `collect_garbage`, or the part of it that a right on this database permits."""
     try:
+        yield from read_rows([RIGHTS_PROBE])
         yield from collect_garbage(state)
     except AccessDeniedError:
         outputs = drop_abandoned_outputs(state, state.catalogue.all_names(database))

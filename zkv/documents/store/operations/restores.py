@@ -8,9 +8,11 @@ overwritten.
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
+from zkv.core.formats.documents import RESTORE_MARK
 from zkv.core.shard.atomic_batch import PutWithTtl
-from zkv.core.shard.commands import Put, PutIf
+from zkv.core.shard.commands import Delete, Put, PutIf
 from zkv.documents.environment import Environment
+from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.changes.feed import RESTORED
@@ -30,6 +32,7 @@ from zkv.documents.store.layout.keys import (
     key_group_of,
     kind_of,
 )
+from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.views.definitions import drop_name
@@ -67,7 +70,7 @@ def rows_to_restore(rows: Iterable[SavedRow]) -> list[SavedRow]:
     return [
         row._replace(value=RESTORED) if _kind(row.key) == HAS_ROOT else row
         for row in sorted(rows, key=lambda row: row.key.startswith(CATALOGUE_NAMES))
-        if _kind(row.key) not in (COPIES, NOTES) and not row.key.startswith(_OF_STREAMS)
+        if _kind(row.key) not in (COPIES, NOTES) and not row.key.startswith((*_OF_STREAMS, RESTORE_MARK))
     ]
 
 
@@ -77,9 +80,16 @@ def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Enviro
     for key, value, ttl_ms in rows_to_restore(rows):
         if key.startswith(CATALOGUE_NAMES):
             while not (yield from catalogue.write([PutIf(key, value, 0)])):
-                yield from drop_name(catalogue, Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")))
+                yield from _free_name(catalogue, key)
         else:
             yield from catalogue.write([PutWithTtl(key, value, ttl_ms) if ttl_ms else Put(key, value)])
+
+
+def _free_name(catalogue: Catalogue, key: bytes) -> Steps[None]:
+    try:
+        yield from drop_name(catalogue, Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")))
+    except (DocumentError, *OF_MALFORMED_ROWS):  # no client can use it, and it must not stop the restore
+        yield from catalogue.write([Delete(key)])
 
 
 def databases_in(rows: Iterable[SavedRow]) -> set[str]:

@@ -13,7 +13,7 @@ from zkv.documents.store.catalogue.validators import IMAGES
 from zkv.documents.store.indexes.specs import check_id_index
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.limits import NAMESPACE_BYTES_MAX
-from zkv.documents.store.layout.parallel import at_once
+from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS, at_once
 from zkv.documents.store.operations.statistics_stages import scaled
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.command_fields import (
@@ -119,7 +119,8 @@ async def rename_collection(call: Call) -> Reply:
     """Rename a collection, also into another database."""
     source, target = _namespace(call.text("renameCollection")), _namespace(call.text("to"))
     drops_target = bool(call.command.get("dropTarget"))
-    await call.run(call.store.rename_collection(source, target, drop_target=drops_target))
+    has_users = call.rights is not None
+    await call.run(call.store.rename_collection(source, target, drop_target=drops_target, has_users=has_users))
     return {"ok": 1.0}
 
 
@@ -159,8 +160,8 @@ async def list_databases(call: Call) -> Reply:
     databases: list[dict[str, Any]] = [{"name": name} for name in names]
     if not call.command.get("nameOnly"):
         for one in databases:
-            size = (await _database_stats(call, one["name"]))["dataSize"]
-            one |= {"sizeOnDisk": bson.Int64(size), "empty": not size}
+            size = await _estimated_size(call, one["name"])
+            one |= {"sizeOnDisk": bson.Int64(size or 0), "empty": size == 0}
     listed = await _matching(call, databases)
     if call.command.get("nameOnly"):
         return {"databases": listed, "ok": 1.0}
@@ -229,6 +230,19 @@ async def database_stats(call: Call) -> Reply:
     """Number and size of the documents of the database."""
     call.authority.require(Right.READ, Namespace(call.database, ALL))  # otherwise the sums would omit collections
     return {"db": call.database, **_scaled(call, await _database_stats(call, call.database)), "ok": 1.0}
+
+
+async def _estimated_size(call: Call, database: str) -> int | None:
+    """Return the size of a database, or None if it has malformed rows. These must not hide the other databases."""
+    try:
+        size: int = (await _database_stats(call, database))["dataSize"]
+    except OF_MALFORMED_ROWS:
+        return None
+    except DocumentError as error:
+        if error.code in (Code.MaxTimeMSExpired, Code.Interrupted):
+            raise
+        return None
+    return size if 0 <= size < 2**50 else None
 
 
 async def _database_stats(call: Call, database: str) -> dict[str, Any]:

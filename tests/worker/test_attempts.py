@@ -289,3 +289,24 @@ def test_job_of_a_tick_has_the_key_of_the_default_arguments(app: zkv.App) -> Non
     wait_until(lambda: run_jobs(app), "a tick")
     report.enqueue()
     assert run_jobs(app) == 0
+
+
+def test_handle_finds_a_job_in_the_former_queue_of_its_task(app: zkv.App) -> None:
+    before, deployed = app.task(queue="slow")(coroutine), zkv.App(app.name)
+    deployed.task(queue="fast")(coroutine).enqueue()
+    waiting, cancelled = deployed.job(before.enqueue().id), deployed.job(before.using(id="chosen").enqueue().id)
+    with pytest.raises(zkv.Timeout, match="still queued"):
+        waiting.result(timeout_s=0)
+    assert (cancelled.cancel(), cancelled.status().state) == (True, "cancelled")
+    assert (run_jobs(app), waiting.result()) == (1, None)
+
+
+def test_job_of_a_commit_without_a_reply_has_not_returned_none(app: zkv.App) -> None:
+    txn = app.client.transaction()
+    job = app.task(coroutine).within(txn).enqueue()
+    commit = txn._buffer.run_commit()
+    next(commit)
+    with pytest.raises(zkv.Timeout):
+        commit.throw(zkv.Timeout("the request was lost", effect="unknown"))
+    with pytest.raises(zkv.ResultGone):
+        job.result()

@@ -42,10 +42,19 @@ class _Handle(Generic[R_co]):
     def __repr__(self) -> str:
         return f"<job {self._id} of task {self._task.name}>"
 
+    def _status(self) -> Steps[JobStatus]:
+        jobs = yield from self._task.jobs.in_queue_of(self._id)
+        return (yield from jobs.status(self._id))
+
+    def _cancel(self) -> Steps[bool]:
+        jobs = yield from self._task.jobs.in_queue_of(self._id)
+        return (yield from jobs.cancel(self._id))
+
     def _result(self, timeout_s: Duration | None) -> Steps[R_co]:
         name, signature = f"job {self._id} of task {self._task.name}", self._task.signature
-        self._was_queued |= self._transaction is not None and self._transaction.may_have_effect
-        status = yield from self._task.jobs.wait(self._id, timeout_s, self._note_queued)
+        self._was_queued |= self._transaction is not None and self._transaction.has_committed
+        jobs = yield from self._task.jobs.in_queue_of(self._id)
+        status = yield from jobs.wait(self._id, timeout_s, self._note_queued)
         if not status.has_ended:
             raise Timeout(f"{name} is still {status.state}", advice="wait again, and check that a worker runs its task")
         if status.state == "dead":
@@ -68,7 +77,7 @@ class JobHandle(_Handle[R_co]):
 
     def status(self) -> JobStatus:
         """Return the present state of the job, with the error of a dead letter."""
-        return run(self._task.app.blocking().ask, self._task.jobs.status(self._id))
+        return run(self._task.app.blocking().ask, self._status())
 
     def result(self, *, timeout_s: Duration | None = None) -> R_co:
         """Wait for the end of the job, and return its result. Without `timeout_s`, it waits forever.
@@ -80,7 +89,7 @@ class JobHandle(_Handle[R_co]):
 
     def cancel(self) -> bool:
         """Keep a waiting job from running. Returns False if it is running or has ended."""
-        return run(self._task.app.blocking().ask, self._task.jobs.cancel(self._id))
+        return run(self._task.app.blocking().ask, self._cancel())
 
 
 @twin_of(JobHandle)
@@ -88,10 +97,10 @@ class AsyncJobHandle(_Handle[R_co]):
     """`JobHandle` for asyncio."""
 
     async def status(self) -> JobStatus:
-        return await run_async(self._task.app.aio().ask, self._task.jobs.status(self._id))
+        return await run_async(self._task.app.aio().ask, self._status())
 
     async def result(self, *, timeout_s: Duration | None = None) -> R_co:
         return await run_async(self._task.app.aio().ask, self._result(timeout_s))
 
     async def cancel(self) -> bool:
-        return await run_async(self._task.app.aio().ask, self._task.jobs.cancel(self._id))
+        return await run_async(self._task.app.aio().ask, self._cancel())

@@ -17,8 +17,9 @@ a worker did not know. Workers read a subqueue only while it has a *wakeup*.
     window/SUBQUEUE      a Window; its TTL is the period of the rate
     worker/WORKER        a Worker; it has a TTL, and is the lease of all jobs that this worker holds
 
-TAG is a hash of a task's name. An ID ends with it, and a SUBQUEUE begins with it. A body begins with the NONCE of its
-record, which tells apart the jobs that have had the same id. No value contains a version.
+TAG is a hash of a task's name. An ID ends with a hash of its queue's name and the TAG, and a SUBQUEUE begins with the
+TAG. A body begins with the NONCE of its record, which tells apart the jobs that have had the same id. No value contains
+a version.
 """
 
 from hashlib import blake2b
@@ -42,6 +43,7 @@ WORKER: Final = b"worker/"
 BOOKKEEPING: Final = (CANCEL, CANCELLED, COUNT, CRON, WAKEUP, WHEN, WINDOW, WORKER)  # a full table accepts these rows
 TAG_DIGITS: Final = 8
 DIGEST_BYTES: Final = 12
+_UNIQUE_DIGITS: Final = 20  # at the beginning of an ID
 SUBQUEUE_DIGITS: Final = TAG_DIGITS + 2 * DIGEST_BYTES
 NONCE_BYTES: Final = 8
 
@@ -100,6 +102,11 @@ def digest_of(text: str) -> str:
 def tag_of(task: str) -> str:
     """The TAG of the task with this name."""
     return digest_of(task)[:TAG_DIGITS]
+
+
+def job_id(unique: str, queue: str, tag: str) -> str:
+    """The ID that begins as the hexadecimal digits `unique` do, for a job in this queue."""
+    return unique[:_UNIQUE_DIGITS] + digest_of(queue)[_UNIQUE_DIGITS:] + tag
 
 
 def last_tick_key(app: str, tag: str) -> bytes:

@@ -50,7 +50,7 @@ class TaskOptions(NamedTuple):
         """Return the id of the job that a caller means by a job's id, or by an id of its own choice."""
         if not isinstance(given, str) or not given:
             raise InvalidRequest(f"the id of a job is a str that is not empty, not {given!r}")
-        return given if self.has_job(given) else tasks.digest_of(given) + self.tag
+        return given if self.has_job(given) else tasks.job_id(tasks.digest_of(given), self.queue, self.tag)
 
 
 def task_options(  # noqa: PLR0913 - they are the options of the decorator

@@ -67,3 +67,19 @@ def test_no_included_batch_changes_its_checkpoint() -> None:
         found.apply(LogBatch((LogItem(ONE, state.start, state.hard_state, tuple(state.entries)),)))
         found.apply_after_checkpoint(LogBatch(tuple(items)))
         assert found.replicas == right.replicas, steps
+
+
+@pytest.mark.parametrize(("first", "last"), [(148, 148), (149, 149), (149, 150), (150, 150), (151, 151)])
+def test_replaced_entries_are_left_out_if_only_the_checkpoint_has_the_new_ones(
+    tmp_path: Path, first: int, last: int
+) -> None:
+    """A replica logs no entry that arrives in the turn of its snapshot or deletion. A crash precedes that record."""
+    found = reopened(tmp_path, (LogItem(ONE, entries=entries(first, last, 4), commit=147),))
+    assert found == RecoveredReplica((144, 4), VOTE, list(CHECKPOINT.entries), 149)
+
+
+def test_a_new_leader_can_send_entries_of_earlier_terms_after_a_checkpoint() -> None:
+    replay = Replay()
+    replay.apply(LogBatch((LogItem(ONE, (1, 1), VOTE, entries(2, 2, 1) + entries(3, 5, 4), 2),)))
+    replay.apply_after_checkpoint(LogBatch((LogItem(ONE, entries=entries(3, 3, 2), commit=3),)))
+    assert replay.replicas[ONE] == RecoveredReplica((1, 1), VOTE, [*entries(2, 2, 1), *entries(3, 3, 2)], 3)

@@ -1,6 +1,7 @@
 """Rebuilds the state of each replica from the log records, in order (rules 2, 3, 5, 21)."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from itertools import pairwise
 
 from zkv.core.raft.messages import Entry, HardState, LogBatch, LogItem
 from zkv.ids import ReplicaId
@@ -49,8 +50,12 @@ class Replay:
         Releases up to 0.5.0 wrote a batch there that the checkpoint included already. To apply it again changes
         nothing, unless a later leader has shortened a log within it. The replaced entries can then begin beyond the
         end of the checkpoint, and are left out. Any other gap is still an error.
+
+        If the replacing entries arrived in the turn of a snapshot or deletion, only the checkpoint has them. A batch
+        that then leaves an impossible log is ignored for that replica.
         """
         terms = {replica: state.hard_state.term for replica, state in self.replicas.items()}
+        saved = {replica: replace(state, entries=[*state.entries]) for replica, state in self.replicas.items()}
         for item in batch.items:
             state = self.replicas.get(item.replica)
             if state is not None and item.entries and item.start is None:
@@ -58,6 +63,11 @@ class Replay:
                 if leaves_gap and item.entries[-1].term < terms.get(item.replica, 0):
                     continue
             self.apply(LogBatch((item,)))
+            if item.start is not None or item.deleted:
+                saved.pop(item.replica, None)
+        for replica, checkpoint in saved.items():
+            if _has_replaced_entries(self.replicas[replica], checkpoint):
+                self.replicas[replica] = checkpoint
 
     def check(self) -> None:
         """Raise CorruptionError if a replica's commit index is beyond its last entry. Call it after all batches."""
@@ -66,6 +76,16 @@ class Replay:
                 raise CorruptionError(
                     f"entry {state.commit} of replica {replica} is committed, but the log ends at {state.last_index}"
                 )
+
+
+def _has_replaced_entries(state: RecoveredReplica, checkpoint: RecoveredReplica) -> bool:
+    """Whether entries from before the checkpoint's term have overwritten committed ones, or follow a higher term."""
+    if not state.entries or state.entries[-1].term >= checkpoint.hard_state.term:
+        return False
+    committed = checkpoint.commit - checkpoint.start[0]
+    if state.entries[:committed] != checkpoint.entries[:committed]:
+        return True
+    return any(earlier.term > later.term for earlier, later in pairwise(state.entries))
 
 
 def _apply(state: RecoveredReplica, item: LogItem) -> None:

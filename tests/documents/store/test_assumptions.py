@@ -11,6 +11,7 @@ from tests.documents.store.application import ROWS, Application
 from zkv.client import documents
 from zkv.core.client import admin
 from zkv.core.client.request import CommitRequest
+from zkv.documents.store.layout.collection import Namespace
 
 
 def application(site: Site) -> Application:
@@ -104,3 +105,15 @@ def test_dropped_table_is_created_again(reads: bool) -> None:
     app.ask(admin.drop_table("documents")).result()
     app.transact(lambda txn: (app.order(txn), reads and app.shop.orders.within(txn).find_one()))
     assert app.counts() == (1, 2, 2)
+
+
+def test_collection_that_is_no_longer_capped_takes_inserts(app: Application) -> None:
+    of_other_client(app).drop()
+    creation = documents.new_store().create_collection(Namespace(app.name, "orders"), {"capped": True, "size": 4_096})
+    documents.run(app.ask, creation)
+    app.shop.orders.insert_one({})
+    with pytest.raises(zkv.DocumentError, match="capped"):
+        app.transact(app.order)
+    of_other_client(app).drop()
+    app.transact(app.order)
+    assert of_other_client(app).count_documents({}) == 1

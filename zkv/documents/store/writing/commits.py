@@ -194,6 +194,8 @@ def commit_changes(
     if not changes and not recorded:
         return
     if changes and (cap := cap_of(collection)) is not None:
+        if state.is_in_transaction:
+            yield from confirm(collection)
         refuse_in_transaction(state)
         with in_queue(state, collection) as wait:
             yield from wait

@@ -133,3 +133,40 @@ def test_a_result_type_that_cannot_be_stored_is_refused_at_once():
 
     with pytest.raises(zkv.InvalidRequest, match="give memoize a `codec`"):
         zkv.App("shop").memoize(ttl_s=1)(page)
+
+
+def test_a_running_app_creates_its_dropped_table_again(client):
+    shop = Shop(client.app("dropped"))
+    shop.order(1)
+    for use in (
+        lambda: shop.page("ada"),
+        lambda: shop.mail.put(1),
+        lambda: client.transact(lambda txn: shop.mail.put(1, txn=txn)),
+        lambda: client.transact(lambda txn: Shop(client.app("unused")).page.within(txn).invalidate("ada")),
+    ):
+        client.drop_table("documents")
+        assert "documents" not in client.tables()
+        use()
+        assert "documents" in client.tables()
+
+
+def test_a_running_async_app_creates_its_dropped_table_again(node):
+    app = zkv.AsyncApp("dropped", node.address, timeout_s=30)
+    mail = app.queue("mail")
+
+    @app.memoize(ttl_s=600, name="page")
+    async def page():
+        return 1
+
+    async def invalidate(txn):
+        page.within(txn).invalidate()
+
+    async def main():
+        await mail.put(1)
+        for use in (page, mail.counts, lambda: app.client.transact(invalidate)):
+            await app.client.drop_table("documents")
+            assert "documents" not in await app.client.tables()
+            await use()
+            assert "documents" in await app.client.tables()
+
+    asyncio.run(main())

@@ -1,33 +1,50 @@
-"""The client as the handles of an app use it: the first request on each connection waits for the app's start."""
+"""The client as the handles of an app use it: requests wait for the app's start.
+
+The app starts at the first request on each connection, and again after its table was dropped.
+"""
 
 from collections.abc import Awaitable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeVar
 
 from zkv.client import runners
 from zkv.client.future import ResultFuture
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.durations import Duration
 from zkv.core.client.request import Request
+from zkv.core.formats import apps
 
 if TYPE_CHECKING:
     from zkv.client.aio import AsyncClient
     from zkv.client.client import Client
 
 T = TypeVar("T")
+C = TypeVar("C", bound="Client | AsyncClient")
 
 
-class AppConnection:
-    """The blocking client of an app."""
+class _Connection(Generic[C]):
+    """Knows whether an app must start, with either client."""
 
-    def __init__(self, client: "Client", start: AppStart) -> None:
+    def __init__(self, client: C, start: AppStart) -> None:
         self.client = client
         self._start = start
         self._started: int | None = None  # the client's connection on which the start has succeeded
 
+    def knows_table(self) -> bool:
+        """Whether the client has a shard map with the table of apps. This sends no request."""
+        for io in self.client._connections:
+            shard_map = io.map_cache.map
+            if shard_map is not None and apps.TABLE in shard_map.tables_by_name:
+                return True
+        return False
+
+
+class AppConnection(_Connection["Client"]):
+    """The blocking client of an app."""
+
     def started(self) -> "Client":
         """Return the client, once the app has started."""
         client = self.client
-        if self._started != (connection := client._connection):
+        if self._started != (connection := client._connection) or not self.knows_table():
             runners.run(client.ask, self._start.steps())
             self._started = connection
         return client
@@ -45,25 +62,20 @@ class AppConnection:
         self.started().delete(key, table=table)
 
 
-class AsyncAppConnection:
+class AsyncAppConnection(_Connection["AsyncClient"]):
     """The asyncio client of an app."""
-
-    def __init__(self, client: "AsyncClient", start: AppStart) -> None:
-        self.client = client
-        self._start = start
-        self._started: int | None = None
 
     async def started(self) -> "AsyncClient":
         """Return the client, once the app has started."""
         client = self.client
-        if self._started != (connection := client._connection):
+        if self._started != (connection := client._connection) or not self.knows_table():
             await runners.run_async(client.ask, self._start.steps())
             self._started = connection
         return client
 
     def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> Awaitable[T]:
         """Submit a request. Its timeout begins after the start."""
-        if self._started == self.client._connection:
+        if self._started == self.client._connection and self.knows_table():
             return self.client.ask(request, timeout_s=timeout_s)
         return runners.start(self._ask_after_start(request, timeout_s))
 

@@ -1,6 +1,7 @@
 """Checks that a handle and the transaction that it joins belong to one cluster, if they have different clients.
 
-Each client is given by its `ask`. The shard maps name the clusters, so connected clients need no request.
+Each client is given by its `ask`. The shard maps name the clusters, so connected clients need no request. The
+handle of an app whose table is unknown sends one anyway. That starts the app, and so creates the table for the commit.
 """
 
 import inspect
@@ -14,9 +15,9 @@ AnyAsk = Callable[..., Any]  # of a blocking or an asyncio client
 
 
 def compare_at_once(own: AnyAsk, other: AnyAsk) -> bool:
-    """Raise InvalidRequest if the clusters differ. Returns False if a client must connect first."""
+    """Raise InvalidRequest if the clusters differ. Returns False if a client must connect or an app start first."""
     if _client_of(own) is _client_of(other):
-        return True
+        return not _must_start(other)
     first, second = _known_cluster(own), _known_cluster(other)
     if first is None or second is None:
         return False
@@ -46,7 +47,14 @@ def _client_of(ask: AnyAsk) -> object:
     return getattr(owner, "client", owner)  # the handles of an app have an AppConnection
 
 
+def _must_start(ask: AnyAsk) -> bool:
+    owner = getattr(ask, "__self__", ask)
+    return hasattr(owner, "knows_table") and not owner.knows_table()
+
+
 def _known_cluster(ask: AnyAsk) -> int | None:
+    if _must_start(ask):
+        return None
     for io in getattr(_client_of(ask), "_connections", ()):
         if io.map_cache.map is not None:
             return int(io.map_cache.map.cluster)

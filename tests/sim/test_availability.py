@@ -58,7 +58,7 @@ def test_planted_bug_fails_availability_test(
     plant: Plant, coordinators: int, expected: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     plant(monkeypatch)
-    plan = Plan(burst_ms=300, coordinators=coordinators)
+    plan = Plan(burst_ms=300, coordinators=coordinators, trials=1)
     reports = (simulate(seed, plan).failures for seed in range(1, 61))
     assert any(expected in failure for failures in reports for failure in failures)
 

@@ -11,6 +11,7 @@ import zkv
 from tests.growth.cluster import CountedCluster, pass_time
 from zkv.client.async_transaction import transact
 from zkv.core.client.request import CommitRequest, Request
+from zkv.core.formats import apps
 from zkv.lab.links import HostLink
 
 pytestmark = pytest.mark.slow
@@ -94,3 +95,59 @@ def test_order_of_an_app_is_one_request_and_at_most_one_entry(callers: int) -> N
 
     with closing(CountedCluster(("redis",))) as cluster:
         cluster.run(place_orders(cluster.client))
+
+
+def test_first_orders_that_all_create_the_collection_are_repeated_side_by_side() -> None:
+    async def first_orders(name: str, callers: int) -> float:
+        app, loop = cluster.client.app(name), asyncio.get_running_loop()
+        orders, mail = app.collection("orders"), app.queue("mail")
+
+        async def order(txn: zkv.AsyncTransaction) -> None:
+            await orders.within(txn).insert_one({})
+            await mail.within(txn).put("receipt")
+
+        await mail.counts()
+        began = loop.time()
+        await asyncio.gather(*[app.transact(order, timeout_s=120) for _ in range(callers)])
+        taken = loop.time() - began
+        assert await orders.count_documents({}) == callers
+        return taken
+
+    async def compare() -> None:
+        few, many = await first_orders("few", 3), await first_orders("many", 40)
+        assert many < 2 * few
+
+    with closing(CountedCluster(("redis",), HostLink(40))) as cluster:
+        cluster.run(compare())
+
+
+@pytest.mark.parametrize("border", [b".shop.r", b"0"])
+def test_orders_of_a_split_app_do_not_exclude_each_other(border: bytes) -> None:
+    attempts = Counter()
+
+    async def place_orders(client: zkv.AsyncClient) -> None:
+        app = client.app("shop")
+        orders, mail = app.collection("orders"), app.queue("mail")
+
+        @app.memoize(ttl_s=600, name="page")
+        async def page(number: int) -> None: ...
+
+        async def order(number: int, txn: zkv.AsyncTransaction) -> None:
+            attempts[number] += 1
+            await orders.within(txn).insert_one({})
+            await mail.within(txn).put("receipt")
+            page.within(txn).invalidate(number)
+
+        await orders.insert_one({})
+        await client.split_table("documents", apps.digits_of("shop") + border)
+        await pass_time(5)
+        now = asyncio.get_running_loop().time
+        began = now()
+        await app.transact(partial(order, 0))
+        alone = now() - began
+        await asyncio.gather(*[app.transact(partial(order, number), timeout_s=60) for number in range(1, CALLERS)])
+        assert now() - began < 3 * alone
+
+    with closing(CountedCluster(("redis",), HostLink(40))) as cluster:
+        cluster.run(place_orders(cluster.client))
+    assert attempts == dict.fromkeys(range(CALLERS), 1)

@@ -9,9 +9,9 @@ from zkv.core.formats.queues import QueueLayout
 
 DOCUMENTS: Final = apps.TABLE
 RESTORE_MARK: Final = b"catalogue/e"  # exists while a restore writes collections that have no names yet
-RIGHTS_PROBE: Final = (
-    b"catalogue/"  # never exists; a read shows whether the user has the whole table, and is not audited
-)
+# This row never exists. Its read shows whether the user has the whole table, and a refusal is not audited.
+RIGHTS_PROBE: Final = b"catalogue/"
+_ID: Final = re.compile(rb"[0-9a-f]{16}")
 _DATA: Final = re.compile(rb"[0-9a-f]{16,17}/(?:[diu]|o(?!\xff{3}))")  # not the pieces of sessions
 _SESSION: Final = re.compile(rb"[0-9a-f]{16}!?[0-9a-f]?/s")
 
@@ -19,6 +19,11 @@ _COLLECTION_NAMES: Final = b"catalogue/n"
 _COLLECTION_BYTES: Final = 1_024  # about the size of the rows of an empty collection
 _OF_APP_QUEUES: Final = QueueLayout()
 _OF_OTHER_APP_ROWS: Final = Layout()
+
+
+def is_of_collection(key: bytes) -> bool:
+    """Whether the key begins with the id of a collection."""
+    return _ID.match(key) is not None
 
 
 class DocumentLayout(Layout):

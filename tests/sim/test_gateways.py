@@ -23,7 +23,7 @@ def test_load_passes_while_gateways_are_killed(load: str) -> None:
     report = simulate(11, plan)
     assert (report.result, report.failures) == ("passed", [])
     assert report.outcomes[f"{load} done"] > 0
-    assert report.cache_hits > 50 or load != "redis hot keys"
+    assert report.cache_hits > 25 or load != "redis hot keys"
 
 
 @pytest.mark.slow

@@ -6,7 +6,6 @@ Their ids are unlisted until the end. Nodes open such ids to each app, unless th
 from collections.abc import Collection
 from contextlib import suppress
 
-from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Pause
 from zkv.core.formats.documents import RESTORE_MARK
 from zkv.core.protocol.owners import UNLISTED_END_MS
@@ -14,11 +13,11 @@ from zkv.core.shard.atomic_batch import CheckRange
 from zkv.core.shard.commands import Delete, Put
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.catalogue.catalogue import rows_with_prefix
 from zkv.documents.store.layout import keys as k
-from zkv.documents.store.layout import requests
+from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import decode
 from zkv.documents.store.layout.requests import Steps
+from zkv.errors import Conflict
 
 
 def id_in(key: bytes, value: bytes) -> bytes:
@@ -46,10 +45,18 @@ def reserve_ids(ids: Collection[bytes], *, has_users: bool) -> Steps[None]:
 
 def _clear(prefix: bytes, ids: Collection[bytes]) -> Steps[bool]:
     """Delete the rows of the ids under this prefix. Returns True if none was stored or prepared."""
-    rows: list[ScanRow] = yield from rows_with_prefix(prefix)
-    found = [Delete(key, version) for key, version, value in rows if id_in(key, value) in ids]
-    for deletion in found:
-        yield requests.write([deletion])
-    newest = max([version for _, version, _ in rows], default=0)
-    outcome = yield requests.write([CheckRange(prefix, after_prefix(prefix), len(rows), newest)])
-    return not found and outcome.failed is None
+    is_clear, end = True, after_prefix(prefix)
+    start: bytes | None = prefix
+    while start is not None:  # by pages, because the condition on a range must lie in one shard
+        page = yield requests.scan_page(start, end, limit=limits.PAGE_ROWS)
+        found = [Delete(key, version) for key, version, value in page.rows if id_in(key, value) in ids]
+        for deletion in found:
+            yield requests.write([deletion])
+        newest = max([version for _, version, _ in page.rows], default=0)
+        try:
+            outcome = yield requests.write([CheckRange(start, page.position or end, len(page.rows), newest)])
+        except Conflict:  # the shard was split meanwhile
+            return False
+        is_clear = is_clear and not found and outcome.failed is None
+        start = page.position
+    return is_clear

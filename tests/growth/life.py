@@ -16,7 +16,7 @@ from zkv.lab.sim.gateways.program import Program
 
 _VALUE = b"v" * 200
 _MONTH_S = 30 * 86_400
-_REPEATS = 5
+_REPEATS = 12
 _TABLES = ("plain", "expiring", "limited")
 # These bounds are lowered as the data is, so that even the small cluster reaches them.
 _LIMITS = {

@@ -62,7 +62,7 @@ class AppOrders(Load):
         """Create the collections and pages, and find the keys at which they begin."""
         await self._orders.create_index("code", unique=True)
         await self._receipts.insert_one({})
-        for customer in _CUSTOMERS:
+        for customer in _CUSTOMERS * 3:  # a call stores nothing if its short claim expires
             await self._page(customer)
         rows = self.driver.client.scan(prefix=apps.digits_of(_APP), table=apps.TABLE)
         groups = sorted({group_start(key, b"/") async for key, _ in rows})

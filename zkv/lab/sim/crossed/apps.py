@@ -15,7 +15,7 @@ from zkv.lab.loads.load import Scale
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.coverage import Place
 from zkv.lab.sim.crossed.points import Points
-from zkv.lab.sim.crossed.scene import Event, Moment, Scene, Table
+from zkv.lab.sim.crossed.scene import WAIT_US, Event, Moment, Scene, Table
 from zkv.lab.sim.crossed.tasks import AppTasks
 from zkv.lab.sim.gateways.processes import GatewayProcesses
 
@@ -74,9 +74,13 @@ class AppLoad:
         self._tasks = [AppTasks(self._scene) for _ in self._uses]
 
     def stop(self) -> None:
-        """Let the clients go on until each border has changed, and one of them twice. Then tell them to stop."""
-        self._scene.wait(
-            "the splits of the app", lambda: all(use.failures or use.changes > len(use.borders) for use in self._uses)
+        """Let the clients go on until each border has changed, and one of them twice. Then tell them to stop.
+
+        They stop after a minute in any case: on distant links, a split can wait that long for a pause in the writes.
+        """
+        world = self._scene.world
+        world.run(
+            world.now_us + WAIT_US, lambda: all(use.failures or use.changes > len(use.borders) for use in self._uses)
         )
         self._processes.program.loop.call_soon(self._stopping.set)
         for tasks in self._tasks:

@@ -105,7 +105,7 @@ FAULTS = (
         "83",
         "a job runs twice",
         "jobs",
-        "[body.key, rows.key(tasks.VALUE, job_id)]",
+        "[body.key, rows.key(tasks.VALUE, record.id)]",
         "[body.key]",
     ),
     _fault(

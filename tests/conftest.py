@@ -14,6 +14,7 @@ from tests.small_disk import SmallDisk
 from zkv.core.client import retry_policy
 from zkv.lab.bench.peers.zkv_builds import is_compiled
 from zkv.net import sockets
+from zkv.net.keys import PROCESS_KEYS
 from zkv.server.process_tuning import tune_gc
 
 # No deadline for a single example: a busy machine is slow, and the suite has its own timeout.
@@ -73,6 +74,13 @@ def _no_garbage_of_other_files() -> None:
     """Free what earlier files have left: its finalizers would change a count of calls, threads or memory."""
     gc.collect()
     gc.freeze()  # otherwise this visits the same modules and caches again for each file
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _no_keys_for_other_files() -> Iterator[None]:
+    """Forget the keys and the user that a command inside a test has made the defaults of this process."""
+    yield
+    PROCESS_KEYS.clear()
 
 
 @pytest.fixture

@@ -100,14 +100,17 @@ def test_nodes_get_the_shards_that_the_routes_name(run: Callable[[str], Answer])
 
 @pytest.mark.release
 def test_course_lines_work_as_printed(run: Callable[[str], Answer], zkv_cluster: Cluster) -> None:
-    put, get, status = map(run, BEFORE)
+    put, get = map(run, BEFORE[:2])
+    local_reads = [f"curl http://localhost:{port}/get_local/user1" for port in (5001, 5002, 5003)]
+    wait_until(lambda: all(run(line)["http"] == 200 for line in local_reads), "each replica has applied the put")
+    status = run(BEFORE[2])
     assert put.pop("replicated") in (2, 3)
     assert put == {"status": "success", "key": "user1", "failed_nodes": [], "http": 200}
     assert get == {"key": "user1", "value": "Alice", "node": 5002, "http": 200}
     assert (status["node_id"], status["port"], status["data_count"], status["http"]) == (1, 5001, 1, 200)
     assert set(status["distribution"]) == {"node:5001", "node:5002", "node:5003"}  # type: ignore[call-overload]
 
-    roles = [run(f"curl http://localhost:{port}/get_local/user1")["role"] for port in (5001, 5002, 5003)]
+    roles = [run(line)["role"] for line in local_reads]
     assert sorted(map(str, roles)) == ["follower", "follower", "leader"]
 
     too_early = run(JOIN[0])

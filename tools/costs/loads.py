@@ -17,7 +17,7 @@ from zkv.client.aio import AsyncClient
 from zkv.core.client import admin
 from zkv.gateway.mongo.frames import HEADER, OP_MSG
 
-_VALUE: Final = b"v" * 100
+VALUE: Final = b"v" * 100
 _SPLITS: Final = [b"1000/", b"2000/", b"3000/"]  # a Redis key begins with its slot, in hexadecimal
 _PREFIXES: Final = (b"0", b"1", b"2", b"3")
 _RATE_LIMIT: Final = b"""
@@ -45,18 +45,18 @@ async def prepare(cluster: Cluster, client: AsyncClient) -> dict[str, Load]:
     await client.create_table("four", "range", splits=_PREFIXES[1:])
     for table, splits in (("redis-0", []), ("redis-1", []), ("redis-2", _SPLITS)):
         await client.create_table(table, "range", delimiter=b"/", splits=splits)
-    plain, with_ttl, sharded = [await _redis_database(cluster, number) for number in range(3)]
-    by_shard = await _redis_database(cluster, 2, by_shard=True)
+    plain, with_ttl, sharded = [await redis_database(cluster, number) for number in range(3)]
+    by_shard = await redis_database(cluster, 2, by_shard=True)
     mongo = await cluster.connect("mongo")
     await _insert(mongo, -1)
-    await client.mput({_key(number): _VALUE for number in range(64)}, table="plain")
+    await client.mput({key_of(number): VALUE for number in range(64)}, table="plain")
     await gather_leaders(client)
 
     def put(number: int) -> Awaitable[object]:
-        return client.put(_key(number), _VALUE, table="plain")
+        return client.put(key_of(number), VALUE, table="plain")
 
     async def get(number: int) -> None:
-        assert await client.get(_key(number), table="plain") == _VALUE
+        assert await client.get(key_of(number), table="plain") == VALUE
 
     return {
         "put": put,
@@ -65,19 +65,20 @@ async def prepare(cluster: Cluster, client: AsyncClient) -> dict[str, Load]:
         "64 outstanding gets": lambda _: asyncio.gather(*map(get, range(64))),
         "transaction in one shard": partial(_transact, client, (b"0a", b"0b")),
         "transaction in two shards": partial(_transact, client, (b"1a", b"2b")),
-        "SET": lambda number: _redis(plain, (b"SET", _key(number), _VALUE)),
-        "SET with a TTL": lambda number: _redis(with_ttl, (b"SET", _key(number), _VALUE, b"EX", b"3600")),
-        "LPUSH": lambda _: _redis(plain, (b"LPUSH", b"list", _VALUE)),
+        "SET": lambda number: send_redis(plain, (b"SET", key_of(number), VALUE)),
+        "SET with a TTL": lambda number: send_redis(with_ttl, (b"SET", key_of(number), VALUE, b"EX", b"3600")),
+        "LPUSH": lambda _: send_redis(plain, (b"LPUSH", b"list", VALUE)),
         "16 pipelined SETs, four shards": partial(_pipeline, sharded),
         "16 pipelined SETs, by shard": partial(_pipeline, by_shard),
         "SCAN": lambda _: _scan(sharded),
         "insert a document": partial(_insert, mongo),
         "find a document": partial(_find, mongo),
-        "a script": lambda number: _redis(plain, (b"EVAL", _RATE_LIMIT, b"1", b"hits", b"%d" % number)),
+        "a script": lambda number: send_redis(plain, (b"EVAL", _RATE_LIMIT, b"1", b"hits", b"%d" % number)),
     }
 
 
-def _key(number: int) -> bytes:
+def key_of(number: int) -> bytes:
+    """The key with this number."""
     return b"key:%012d" % number
 
 
@@ -85,17 +86,18 @@ async def _transact(client: AsyncClient, prefixes: tuple[bytes, ...], number: in
     """Commit two puts."""
     async with client.transaction() as transaction:
         for prefix in prefixes:
-            transaction.put(prefix + _key(number), _VALUE, table="four")
+            transaction.put(prefix + key_of(number), VALUE, table="four")
 
 
-async def _redis_database(cluster: Cluster, number: int, *, by_shard: bool = False) -> Connection:
+async def redis_database(cluster: Cluster, number: int, *, by_shard: bool = False) -> Connection:
+    """Open a connection that has selected this database, and has written a key."""
     connection = await cluster.connect("redis", by_shard=by_shard)
-    await _redis(connection, (b"SELECT", b"%d" % number))
-    await _redis(connection, (b"SET", b"first", _VALUE))
+    await send_redis(connection, (b"SELECT", b"%d" % number))
+    await send_redis(connection, (b"SET", b"first", VALUE))
     return connection
 
 
-async def _redis(connection: Connection, *commands: tuple[bytes, ...]) -> None:
+async def send_redis(connection: Connection, *commands: tuple[bytes, ...]) -> None:
     """Send commands whose reply is OK or a number."""
     reader, writer = connection
     encoded = [[b"*%d\r\n" % len(words), *(b"$%d\r\n%b\r\n" % (len(one), one) for one in words)] for words in commands]
@@ -106,7 +108,7 @@ async def _redis(connection: Connection, *commands: tuple[bytes, ...]) -> None:
 
 
 async def _pipeline(connection: Connection, number: int) -> None:
-    await _redis(connection, *[(b"SET", _key(number * 16 + place), _VALUE) for place in range(16)])
+    await send_redis(connection, *[(b"SET", key_of(number * 16 + place), VALUE) for place in range(16)])
 
 
 async def _scan(connection: Connection) -> None:
@@ -131,7 +133,7 @@ async def _mongo(connection: Connection, command: dict[str, object]) -> dict[str
 
 
 def _document(number: int) -> dict[str, object]:
-    return {"_id": number, "name": "Ada", "age": 36, "text": _VALUE.decode()}
+    return {"_id": number, "name": "Ada", "age": 36, "text": VALUE.decode()}
 
 
 async def _insert(connection: Connection, number: int) -> None:

@@ -2,7 +2,9 @@
 
 A round is the requests of a load and a pause of 2 ms, in which the followers finish. Timers add their work to some
 rounds, and any change of the code can shift them to others. So the rounds come in several bursts, and the cost is that
-of the round at the lower quartile. Only the second of rest shows periodic work.
+of the round at the lower quartile.
+
+A bulk load runs once, and is counted until the followers have applied its rows. So its cost includes periodic work.
 """
 
 import asyncio
@@ -13,6 +15,7 @@ from typing import Final
 
 import zkv
 from tools.costs.application import application_loads
+from tools.costs.bulk import BulkLoad, bulk_loads
 from tools.costs.cluster import ADDRESS, Cluster
 from tools.costs.counter import BytecodeCounter, uncounted
 from tools.costs.loads import Load, prepare
@@ -23,6 +26,8 @@ _BURSTS: Final = 4
 _BURST_PAUSE_S: Final = 0.437  # followers forget the last transactions; no multiple of the interval of a timer
 _WARM_ROUNDS: Final = 2  # of each burst
 _COUNTED_ROUNDS: Final = 4
+_AFTER_BULK_S: Final = 1.25  # followers apply the last commit, and nodes plan their background work each second
+_BETWEEN_BULKS_S: Final = 8  # not counted: replicas count their rows again, which must not add to the next load
 _BEFORE_REST_S: Final = 10  # shards hibernate, and the periodic work after writes ends
 _REST_S: Final = 10  # a multiple of the intervals of periodic work
 
@@ -36,6 +41,8 @@ async def run_loads(cluster: Cluster, counter: BytecodeCounter) -> Profiles:
     rest = await _rest(cluster, counter)
     for name, load in (await application_loads(client)).items():  # their tables would add to the other counts
         profiles[name] = await _usual_round(load, cluster, counter)
+    async for name, bulk in bulk_loads(cluster, client):
+        profiles[name] = await _with_later_work(bulk, cluster, counter)
     return {**profiles, "a second of rest": rest}
 
 
@@ -61,6 +68,19 @@ async def _usual_round(load: Load, cluster: Cluster, counter: BytecodeCounter) -
         counter.is_on = False
     by_cost = {role: sorted([counts[role] for counts in rounds], key=Counter.total) for role in rounds[0]}
     return {role: dict(ordered[len(ordered) // 4]) for role, ordered in by_cost.items()}
+
+
+async def _with_later_work(load: BulkLoad, cluster: Cluster, counter: BytecodeCounter) -> dict[str, dict[str, float]]:
+    counter.is_on = True
+    await asyncio.sleep(1 - time.monotonic() % 1)
+    counter.take()
+    traffic = cluster.traffic()
+    await load()
+    await asyncio.sleep(_AFTER_BULK_S)
+    counts = _counts_since(traffic, cluster, counter)
+    counter.is_on = False
+    await asyncio.sleep(_BETWEEN_BULKS_S)
+    return {role: dict(one) for role, one in counts.items()}
 
 
 async def _rest(cluster: Cluster, counter: BytecodeCounter) -> dict[str, dict[str, float]]:

@@ -245,3 +245,19 @@ def test_tombstones_are_flushed_sooner_than_small_rows(value: bytes | None, is_f
     for _ in range(5):
         table.run_background_work(idle=True)
     assert (disk.unflushed == 0) == is_flushed
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_open_scan_keeps_its_rows_while_memtables_change(*, reverse: bool) -> None:
+    rows = Memtable(MemoryEngine(), InlineExecutor())
+    rows.apply({b"a": b"1", b"b": b"1", b"c": b"1"})
+    rows.flush()
+    rows.apply({b"b": None, b"d": b"2"})
+    rows.run_background_work(idle=True)
+    rows.apply({b"c": b"3", b"e": b"3"})
+    scan = rows.scan(b"a", b"z", reverse=reverse)
+    next(rows.scan(b"a", b"z"))
+    assert len(rows._views.open) == 2, "only the open scan has views, one of each memtable"
+    rows.apply({b"a": None, b"b": b"4", b"c": None, b"d": b"4", b"f": b"4"})
+    rows.flush()
+    assert list(scan) == sorted({b"a": b"1", b"c": b"3", b"d": b"2", b"e": b"3"}.items(), reverse=reverse)

@@ -153,9 +153,9 @@ def test_prefetched_and_missing_rows_need_no_disk(tmp_path: Path) -> None:
         engine.apply({b"a": VALUE})
         engine.flush()
         before = engine.cached_bytes()
-        assert (engine.needs_disk(b"a"), engine.needs_disk(b"b")) == (True, False)
+        assert (engine.peek(b"a"), engine.peek(b"b")) == ((True, None), (False, None))
         assert engine.prefetch([b"a", b"b"]) == len(VALUE)
-        assert not engine.needs_disk(b"a")
+        assert engine.peek(b"a") == (False, engine.get(b"a"))
         assert engine.cached_bytes() > before
 
 

@@ -138,9 +138,10 @@ def test_key_column_makes_json_object_of_other_columns() -> None:
     assert read(b"", reading=Reading(key="a")) == []
 
 
-def test_row_with_missing_column_has_reason() -> None:
-    lines = list(read_lines(io.BytesIO(b"id,a,b\n1,2,3\n4,5\n"), Format.csv, Reading(key="id")))
-    assert [(line.number, line.fault) for line in lines] == [(2, ""), (3, "2 columns; the header has 3")]
+def test_missing_last_cell_is_empty_and_further_cell_has_reason() -> None:
+    short, long = read_lines(io.BytesIO(b"id,a,b\n4,5\n1,2,3,4\n"), Format.csv, Reading(key="id"))
+    assert (short.value, short.fault) == (b'{"a": "5", "b": ""}', "")
+    assert long.fault.startswith("4 columns, but names for 3")
 
 
 def test_documents_of_mongoexport_keep_their_values() -> None:

@@ -13,10 +13,12 @@ import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from itertools import chain, repeat
 from typing import Literal, NamedTuple, cast
 
 from zkv import limits
 from zkv.errors import InvalidRequest
+from zkv.files.csv_columns import column_names
 from zkv.files.csv_layout import Layout, has_content, has_titles, layout_of
 from zkv.files.encoding import BINARY, HEAD_BYTES
 from zkv.files.formula_guards import GUARD, guarded, unguarded
@@ -119,7 +121,7 @@ def read_csv(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
     records = _records(text, layout, has_long_rows=reading.key is None and layout.delimiter == ",")
     if reading.encoding != BINARY:
         records = map(_without_guards if reading.key is None else _fields_without_guards, records)
-    to_line = _row_reader(records, reading) if layout.has_header else _pair
+    to_line = _row_reader(records, layout, reading)
     for record in records:
         if record.fault:
             yield Line(record.number, b"", b"", record.fault)
@@ -155,36 +157,30 @@ def _pair(record: _Record) -> Line:
     return Line(number, _bytes(fields[0].removeprefix(_EXACT_TEXT)), _bytes(fields[1]))
 
 
-def _row_reader(records: Iterator[_Record], reading: Reading) -> Callable[[_Record], Line]:
-    """Consume the header from `records`, and return the function that converts each later record into a Line.
+def _row_reader(records: Iterator[_Record], layout: Layout, reading: Reading) -> Callable[[_Record], Line]:
+    """Consume any header from `records`, and return the function that converts each later record into a Line.
 
-    With `reading.key`, that column becomes the key and the others a JSON object. Raises InvalidRequest if the header
-    lacks that column, or has a name twice.
+    With `reading.key`, that column becomes the key and the others a JSON object. Missing last cells are empty. Raises
+    InvalidRequest if the names of the columns are unusable.
     """
-    first = next((record for record in records if has_content(record.fields) or record.fault), _Record(1, []))
-    header = first.fields
-    if reading.key is None or not header:
+    first = None
+    if layout.has_header:
+        first = next((record for record in records if has_content(record.fields) or record.fault), None)
+    if reading.key is None or (layout.has_header and first is None):
         return _pair
-    _check_text(first, reading)
-    columns = [name.strip() for name in header]
-    while columns and not columns[-1]:
-        columns.pop()
-    names = ", ".join(columns)
-    if reading.key and reading.key not in columns:
-        raise InvalidRequest(
-            f"the first row has no column {reading.key!r}: {names}", advice="use --key with one of them"
-        )
-    if columns.count("") > 1:
-        what = f"the header has columns without a name: {names}"
-        raise InvalidRequest(what, advice="name them in the file, or delete the rows above the header")
-    if len(set(columns)) != len(columns):
-        raise InvalidRequest(f"the header has a column twice: {names}", advice="rename one of them in the file")
+    if first is not None:
+        if first.fault:
+            raise InvalidRequest(f"the header is not valid csv: {first.fault}", advice=f"correct line {first.number}")
+        _check_text(first, reading)
+    columns = column_names(None if first is None else first.fields, layout.width, reading)
+    advice = f"name all with {'--header --fields' if layout.has_header else '--fields'}"
 
     def to_line(record: _Record) -> Line:
         number, fields = record.number, record.fields
-        if any(fields[len(columns) :]) or len(fields) < len(columns):
-            return Line(number, b"", b"", f"{len(fields)} columns; the header has {len(columns)}")
-        row = dict(zip(columns, fields, strict=False))
+        if any(fields[len(columns) :]):
+            what = f"{len(fields)} columns, but names for {len(columns)}"
+            return Line(number, b"", b"", f"{what}; quote a cell that has the delimiter, or {advice}")
+        row = dict(zip(columns, chain(fields, repeat("")), strict=False))
         key = row.pop(reading.key) if reading.key else "-"
         try:
             return Line(number, _bytes(key), json.dumps(row, ensure_ascii=False).encode())

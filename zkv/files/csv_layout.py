@@ -7,17 +7,13 @@ from operator import ne
 from typing import NamedTuple
 
 from zkv.errors import InvalidRequest
+from zkv.files.csv_columns import COMMON_TITLES, check_first_row
 from zkv.files.row import Reading
 
 _DELIMITERS = {",": "comma", ";": "semicolon", "\t": "tab", "|": "pipe"}
 _NAMES = {name: delimiter for delimiter, name in _DELIMITERS.items()}
 _SEPARATOR_LINE = re.compile(r'"?sep=(.)"?\r?\n')  # Excel reads it and does not show it
 _NUMBER = re.compile(r"[-+]?[\d., ]*\d")
-_TITLES = {
-    *("key", "id", "_id", "uid", "uuid", "sku", "code", "number", "name", "user", "username", "email", "phone"),
-    *("city", "country", "address", "url", "value", "title", "text", "description", "type", "status", "date", "time"),
-    *("price", "amount", "quantity", "count", "total"),
-}
 _NUMBERED_ROWS_MIN = 2
 
 Rows = list[list[str]]
@@ -30,6 +26,7 @@ class Layout(NamedTuple):
     skips_spaces: bool  # after a delimiter
     has_header: bool
     skipped: int
+    width: int  # the most columns that one of the first rows has
 
 
 def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
@@ -38,8 +35,6 @@ def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
     `head` is the beginning of the file, and `is_whole` says that it is the whole file. Raises InvalidRequest if the
     file is ambiguous and no option settles it.
     """
-    if reading.key is not None and reading.header is False:
-        raise InvalidRequest("--key names a column of the header", advice="use --key without --no-header")
     separator = _SEPARATOR_LINE.match(head)
     if separator is not None:
         head = head[separator.end() :]
@@ -52,11 +47,19 @@ def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
         _check_spaces(head, delimiter, is_whole=is_whole)
     skips_spaces = len(delimiter) == 2
     delimiter = delimiter[0]
+    rows = _rows(head, delimiter, is_whole=is_whole, skips_spaces=skips_spaces)
+    has_header = reading.header
+    if has_header is None:
+        has_header = reading.key is not None and reading.fields is None
     if reading.key is None:
-        _check_pairs(_rows(head, delimiter, is_whole=is_whole), head, reading)
-    else:
-        _check_header(_rows(head, delimiter, is_whole=is_whole))
-    return Layout(delimiter, skips_spaces, bool(reading.header or reading.key is not None), int(separator is not None))
+        _check_pairs(rows, head, reading)
+    elif rows:
+        if has_header and reading.fields is None:
+            _check_header(rows)
+        has_key_title = bool(reading.key) and has_header and reading.key in map(str.strip, rows[0])
+        if reading.header is None and not has_key_title:
+            check_first_row(rows, reading.fields)
+    return Layout(delimiter, skips_spaces, has_header, int(separator is not None), max(map(len, rows), default=0))
 
 
 def _delimiter_named(given: str) -> str:
@@ -79,7 +82,7 @@ def has_content(row: list[str]) -> bool:
 def has_titles(key: str, value: str) -> bool:
     """Whether the two fields are different common titles of columns, such as "id" and "name", in any letter case."""
     key, value = key.strip().lower(), value.strip().lower()
-    return key in _TITLES and value in _TITLES and key != value
+    return key in COMMON_TITLES and value in COMMON_TITLES and key != value
 
 
 def _check_spaces(head: str, delimiter: str, *, is_whole: bool) -> None:
@@ -115,7 +118,8 @@ def _check_header(rows: Rows) -> None:
     """Raise InvalidRequest if the first row looks like a title above the header: it has one field, most have more."""
     if rows and not any(rows[0][1:]) and sum(any(row[1:]) for row in rows) * 2 > len(rows):
         raise InvalidRequest(
-            f"the first row looks like a title: {rows[0][0]}", advice="delete the rows above the header"
+            f"the first row looks like a title: {rows[0][0]}",
+            advice="delete the rows above the header, or use --no-header if the file has none",
         )
 
 

@@ -1,4 +1,4 @@
-"""Reads and writes documents: as Extended JSON, which keeps their types, or as csv with a header."""
+"""Reads and writes documents: as Extended JSON, which keeps their types, or as csv."""
 
 import csv
 import io
@@ -16,6 +16,7 @@ from zkv.files.encoding import utf8_source
 from zkv.files.formats import Format, Reading, read_lines
 from zkv.files.formula_guards import BYTE_ORDER_MARK, escaped, guarded
 from zkv.files.json_wrappers import wrapper_advice
+from zkv.files.nested_fields import field_paths, nested
 from zkv.files.row import ALL_FIELDS, Line
 
 _MEMORY_BYTES_MAX: Final = 1024 * 1024  # of the rows that wait for a second pass; further ones go to a temporary file
@@ -54,8 +55,6 @@ def read_documents(
     assumes_tabs = form is Format.tsv and reading.delimiter is None
     if assumes_tabs:
         reading = reading._replace(delimiter="tab")
-    if reading.header is False:
-        raise InvalidRequest("documents need a header for the names of their fields", advice="omit --no-header")
     key, reading = reading.key, reading._replace(key=ALL_FIELDS)
     if form is Format.jsonl:
         lines = read_lines(source, form, reading)
@@ -64,15 +63,20 @@ def read_documents(
         yield (_with_id(_of_json(line), key) for line in lines)
         return
     text = utf8_source(source, reading.encoding)
-    delimiter = csv_layout(text, reading).delimiter
+    layout = csv_layout(text, reading)
+    if assumes_tabs and not layout.has_header and layout.width == 1:
+        raise InvalidRequest("the first rows have no tab", advice="name the delimiter with --delimiter")
+    delimiter = layout.delimiter
     with SpooledTemporaryFile(_MEMORY_BYTES_MAX) as spool:
         lines = read_csv(text, reading)
-        columns = _columns_of(map(_checked_tsv_row, lines) if assumes_tabs else lines, typing, spool)
+        names, columns = _columns_of(map(_checked_tsv_row, lines) if assumes_tabs else lines, typing, spool)
+        paths = field_paths(["_id" if name == key else name for name in names], tell)
         expects_points = delimiter != ";" and not any(column.has_decimal_commas for column in columns)
         decisions = [column.decide(expects_points=expects_points, has_lists=delimiter == ",") for column in columns]
         for decision in filter(None, decisions):
             tell(decision)
-        yield (_with_id(_of_cells(DocumentLine(*row), columns), key) for row in _spooled(spool))
+        flat = (_with_id(_of_cells(DocumentLine(*row), columns), key) for row in _spooled(spool))
+        yield (line._replace(document=nested(line.document, paths)) for line in flat) if paths else flat
 
 
 def write_documents(documents: Iterable[Document], form: Format) -> Iterator[bytes]:
@@ -128,23 +132,25 @@ def _spooled(spool: IO[bytes]) -> Iterator[Any]:
     return map(json.loads, spool)
 
 
-def _columns_of(lines: Iterable[Line], typing: Typing, spool: IO[bytes]) -> list[Column]:
-    """Read all lines into `spool` for a second pass, and return a Column that has seen the cells of each column.
+def _columns_of(lines: Iterable[Line], typing: Typing, spool: IO[bytes]) -> tuple[list[str], list[Column]]:
+    """Read all lines into `spool` for a second pass. Return all names, and Columns that have seen their cells.
 
     The columns in `typing.texts` get no Column. Raises InvalidRequest if the file lacks one of them.
     """
-    columns: list[Column] | None = None
+    names: list[str] = []
+    columns: list[Column] = []
     for line in lines:
         cells = {} if line.fault else json.loads(line.value)
-        if cells and columns is None:
+        if cells and not names:
+            names = list(cells)
             if unknown := [name for name in typing.texts if name not in cells]:
                 what = f"the first row has no column {unknown[0]!r}: {', '.join(cells)}"
                 raise InvalidRequest(what, advice="use --text with one of them")
             columns = [Column(name, typing.mark, typing.nulls) for name in cells if name not in typing.texts]
-        for column in columns if cells and columns else ():
+        for column in columns if cells else ():
             column.add(line.number, cells[column.name])
         spool.write(json.dumps([line.number, cells, line.fault]).encode() + b"\n")
-    return columns or []
+    return names, columns
 
 
 def _of_cells(line: DocumentLine, columns: list[Column]) -> DocumentLine:

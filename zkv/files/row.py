@@ -33,7 +33,7 @@ class Reading(NamedTuple):
 
     `encoding` is the name of a codec, or BINARY. `key` names the column or field with the key, and the others become
     the value. If `key` is ALL_FIELDS, all fields become the value, and the row's key has no meaning. `records` names
-    the field of a JSON object that has the rows as an array.
+    the field of a JSON object that has the rows as an array. `fields` names the columns of a csv file.
     """
 
     encoding: str | None = None
@@ -41,6 +41,7 @@ class Reading(NamedTuple):
     header: bool | None = None
     key: str | None = None
     records: str | None = None
+    fields: tuple[str, ...] | None = None
 
 
 def first_chunk(source: IO[str]) -> str:

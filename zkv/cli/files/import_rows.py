@@ -45,6 +45,12 @@ KeyOption = Annotated[
 HeaderOption = Annotated[
     bool | None, typer.Option("--header/--no-header", help="Whether the first row of a csv file has titles.")
 ]
+FieldsOption = Annotated[
+    str | None,
+    typer.Option(
+        metavar="NAME,...", help="Names of the columns of a csv file. With --header, they replace its titles."
+    ),
+]
 DelimiterOption = Annotated[
     str | None,
     typer.Option(help="Delimiter of a csv file: comma, semicolon, tab, pipe or a character.", metavar="NAME"),
@@ -73,6 +79,12 @@ TextOption = Annotated[
 ]
 NullOption = Annotated[
     list[str] | None, typer.Option(metavar="TEXT", help="With --documents: a cell with this text, such as NA, is null.")
+]
+ReplaceOption = Annotated[
+    bool,
+    typer.Option(
+        "--replace", help="Delete and replace whole collections or Redis databases. An RDB file replaces only its keys."
+    ),
 ]
 RecordsOption = Annotated[
     str | None,
@@ -119,18 +131,13 @@ def import_rows(
     verify: Annotated[
         bool, typer.Option("--verify", help="Only compare the source with zkv; with --follow, at the end.")
     ] = False,
-    replace: Annotated[
-        bool,
-        typer.Option(
-            "--replace",
-            help="Delete and replace whole collections or Redis databases. An RDB file replaces only its keys.",
-        ),
-    ] = False,
+    replace: ReplaceOption = False,
     skip_unsupported: Annotated[
         bool, typer.Option("--skip-unsupported", help="Leave out the parts of the source that zkv does not support.")
     ] = False,
     null: NullOption = None,
     records: RecordsOption = None,
+    fields: FieldsOption = None,
 ) -> None:
     """Write the rows of a file to a table or a collection, or copy the data of another database.
 
@@ -147,7 +154,10 @@ def import_rows(
     Example (Redis): zkv import --from redis://127.0.0.1:6380 --follow --verify
     Example (snapshot of Redis): zkv import dump.rdb
     """
-    reading = Reading(encoding=encoding, delimiter=delimiter, header=header, key=key, records=records)
+    names = None if fields is None else tuple(name.strip() for name in fields.split(","))
+    if names is not None and key is None and documents is None:
+        raise InvalidRequest("--fields needs --documents or --key", advice="add one of them")
+    reading = Reading(encoding=encoding, delimiter=delimiter, header=header, key=key, records=records, fields=names)
     typing = Typing(decimal, tuple(text or ()), tuple(null or ()))
     if typing != Typing() and (documents is None or row_format(path, form, documents) in (None, Format.jsonl)):
         what = "--null, --decimal and --text apply to csv files with --documents"
@@ -217,8 +227,8 @@ def _import_file(
 
 def _check_options(form: Format, reading: Reading) -> None:
     """Raises InvalidRequest if an option does not apply to the format."""
-    if form not in CSV_FORMATS and (reading.delimiter is not None or reading.header is not None):
-        raise InvalidRequest("--delimiter and --header apply to csv files", advice="add --format csv")
+    if form not in CSV_FORMATS and (reading.delimiter, reading.header, reading.fields) != (None, None, None):
+        raise InvalidRequest("--fields, --delimiter and --header apply to csv files", advice="add --format csv")
     if form is not Format.jsonl and reading.records is not None:
         raise InvalidRequest("--records applies to JSON files", advice="add --format jsonl")
     if form is Format.tsv and reading.key is not None:

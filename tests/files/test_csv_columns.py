@@ -1,0 +1,89 @@
+"""The names of csv columns: files without a header, dotted titles, short rows and unusable titles."""
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from zkv.cli.main import run
+
+Import = Callable[..., tuple[int, list[dict], str]]
+
+
+@pytest.fixture
+def imported(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> Import:
+    """Gives the exit code, the documents and the messages of a dry run."""
+
+    def dry_run(content: str, options: str = "") -> tuple[int, list[dict], str]:
+        (tmp_path / "a.csv").write_text(content)
+        status = run(["import", str(tmp_path / "a.csv"), "--dry-run", "--documents", "a.b", *options.split()])
+        shown = capfd.readouterr()
+        return status, [json.loads(line) for line in shown.out.splitlines()], shown.err
+
+    return dry_run
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        '1,"North",-6.08\n2,"South",-5.2\n',
+        "1,North\n",
+        "7\n8\n",
+        "1,NA,null\n2,5,6\n",
+        "Ada,ada@example.org\nBob,bob@example.org\n",
+        "Ada;2020-01-02\nBob;2021-03-04\n",
+        "Ada,1906,1992\nBob,1912,1954\n",
+        "Ada,Madrid\nBob,Madrid\n",
+    ],
+)
+def test_file_without_a_header_loses_no_record(imported: Import, content: str) -> None:
+    status, found, told = imported(content)
+    assert (status, found) == (2, [])
+    assert "--no-header" in told
+    for options, skipped in [("--no-header", 0), ("--fields a,b,c", 0), ("--header", 1)]:
+        status, found, _ = imported(content, options)
+        assert (status, len(found)) == (0, content.count("\n") - skipped)
+
+
+@pytest.mark.parametrize(
+    ("content", "options", "documents"),
+    [
+        (
+            "1,a\n2,b,c\n",
+            "--no-header",
+            [{"field0": 1, "field1": "a", "field2": ""}, {"field0": 2, "field1": "b", "field2": "c"}],
+        ),
+        ("1,a\n", "--no-header --fields n,m.x --key n", [{"_id": 1, "m": {"x": "a"}}]),
+        ("a,a,\n1,2,3\n", "--header --fields a,b,c", [{"a": 1, "b": 2, "c": 3}]),
+        ("land,2019,2020\nES,4,5\n", "", [{"land": "ES", "2019": 4, "2020": 5}]),
+        ("_id,1,2\nx,4,5\n", "", [{"_id": "x", "1": 4, "2": 5}]),
+        ("a.b,c,a.d.e\n1,2,3\n", "--text a.b", [{"a": {"b": "1", "d": {"e": 3}}, "c": 2}]),
+        ("a.b,a.c\n1,2\n", "--key a.b", [{"_id": 1, "a": {"c": 2}}]),
+        ("a,b,c\n1,2,x\n3\n", "", [{"a": 1, "b": 2, "c": "x"}, {"a": 3, "b": None, "c": ""}]),
+    ],
+)
+def test_columns_become_fields(imported: Import, content: str, options: str, documents: list[dict]) -> None:
+    assert imported(content, options)[:2] == (0, documents)
+
+
+@pytest.mark.parametrize(
+    ("content", "options", "status", "advice"),
+    [
+        ("a,a\n1,2\n", "", 2, "--header --fields"),
+        ("a,,,b\n1,2,3,4\n", "", 2, "--header --fields"),
+        ("a,b,\n1,2,3\n", "", 1, "--header --fields"),
+        (",a\n1,2\n", "", 0, "--header --fields"),
+        ("No.,a\n1,2\n", "", 0, "keeps its dots"),
+        ("a.b.c,a.b\n1,2\n", "", 2, "inside 'a.b'"),
+        ("_id.a,b\n1,2\n", "--key b", 2, "inside '_id'"),
+        ("a,b\n1,2\n", "--fields x,y", 2, "--header to skip it"),
+        ("1,2\n", "--fields x,x", 2, "its own name"),
+        ("1,2\n", "--fields x", 1, "name all with --fields"),
+        ("{}\n", "--fields x --format jsonl", 2, "csv files"),
+    ],
+)
+def test_unusable_names_get_advice(imported: Import, content: str, options: str, status: int, advice: str) -> None:
+    found, _, told = imported(content, options)
+    assert found == status
+    assert advice in told

@@ -9,6 +9,7 @@ import typer
 from typer.main import get_command
 
 from zkv import errors
+from zkv.cli.given_options import checked_arguments
 from zkv.cli.options import FAILED, UNAVAILABLE, USAGE, add_keys_option
 from zkv.cli.render import note
 from zkv.cli.terminal import escaping_output
@@ -236,7 +237,8 @@ def run(arguments: list[str]) -> int:
         command = get_command(_app_of_line(arguments))
         add_keys_option(command)
         _escape_output(command)
-        status = command.main(args=arguments or ["--help"], prog_name="zkv", standalone_mode=False)
+        words = checked_arguments(command, arguments, note)
+        status = command.main(args=words or ["--help"], prog_name="zkv", standalone_mode=False)
     except errors.ZkvError as error:
         line = f"{error.what}; {error.advice}" if arguments and arguments[0] in _READING else str(error)
         return _fail(line, EXIT_CODES[type(error)], arguments)

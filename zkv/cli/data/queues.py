@@ -59,8 +59,6 @@ def queues(
     Example: zkv queues --app shop
     """
     if context.invoked_subcommand is not None:
-        if any(getattr(context.get_parameter_source(name), "name", "") == "COMMANDLINE" for name in context.params):
-            raise typer.BadParameter(f"put the options after `{context.invoked_subcommand}`")
         return
     table = _table_of(table, of_app)
     with o.connected(address, timeout) as client:

@@ -1,0 +1,84 @@
+"""Makes sure that no option of a command line is dropped silently.
+
+Typer keeps only the last value of a repeated option, and does not pass the options of a group to its subcommand.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+
+import typer
+
+# Here a later value overrides an earlier one, because wrappers put their defaults before the options of their user.
+# Aliases do so for the connection. The scripts in bin/, the Helm chart and `zkv.testing` do so for the others.
+OVERRIDING_OPTIONS: Final = ("--address", "--timeout", "--keep")
+OVERRIDING_COMMANDS: Final = ("up", "node", "coordinator", "gateway", "backups follow", "chaos")
+
+
+class _Given(NamedTuple):
+    """One use of an option. A flag has the value True, and its negation False."""
+
+    option: Any
+    value: str | bool
+
+
+def checked_arguments(root: Any, arguments: list[str], tell: Callable[[str], None]) -> list[str]:
+    """Return the arguments with the options of a group moved behind its subcommand, which then takes or refuses them.
+
+    Raises BadParameter if an option that takes one value has different ones. Where the last value overrides the others,
+    `tell` gets a line that says so. No message quotes a value, since it can have a password.
+    """
+    command, path, words = _subcommand(root, arguments)
+    values: dict[str, set[str | bool]] = {}
+    unread = deque(words)
+    while unread and unread[0] != "--":
+        for option, value in _take_options(command, unread):
+            if not option.multiple:
+                values.setdefault("/".join([option.opts[0], *option.secondary_opts]), set()).add(value)
+    for name in [name for name, given in values.items() if len(given) > 1]:
+        if name not in OVERRIDING_OPTIONS and " ".join(path) not in OVERRIDING_COMMANDS:
+            raise typer.BadParameter(f"{name} is given with different values, but takes only one; give it once")
+        tell(f"zkv: {name} is given more than once; the last one overrides the others")
+    return [*path, *words]
+
+
+def _subcommand(root: Any, arguments: list[str]) -> tuple[Any, list[str], list[str]]:
+    """Return the command that the line runs, the words that name it, and all other words."""
+    command, path, words = root, [], arguments
+    while hasattr(command, "commands"):
+        unread, start = deque(words), 0
+        while command is not root and unread and _take_options(command, unread):
+            start = len(words) - len(unread)
+        place = start + 1 if words[start : start + 1] == ["--"] else start
+        if place == len(words) or words[place] not in command.commands:
+            break
+        path.append(words[place])
+        command, words = command.commands[words[place]], [*words[:start], *words[place + 1 :]]
+    return command, path, words
+
+
+def _take_options(command: Any, unread: deque[str]) -> list[_Given]:
+    """Consume the next word, and return the command's options in it. This also consumes the value of an option."""
+    word = unread.popleft()
+    if not word.startswith("-"):
+        return []
+    options = {name: one for one in command.params for name in (*one.opts, *one.secondary_opts)}
+    name, equals, text = word.partition("=")
+    if name in options or word.startswith("--"):
+        parts = [(name, text if equals else None)]
+    else:  # short options, as in `-yt orders` or `-torders`
+        parts = [(f"-{word[place]}", word[place + 1 :] or None) for place in range(1, len(word))]
+    given = []
+    for name, attached in parts:
+        option = options.get(name)
+        if option is None:
+            break
+        if option.is_flag:
+            given.append(_Given(option, name in option.opts))
+            continue
+        if attached is not None:
+            given.append(_Given(option, attached))
+        elif unread:
+            given.append(_Given(option, unread.popleft()))
+        break
+    return given

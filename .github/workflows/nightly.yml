@@ -25,6 +25,9 @@ jobs:
           - bin/test --full --part 2/4
           - bin/test --full --part 3/4
           - bin/test --full --part 4/4
+          - bin/test-versions lowest
+          - bin/test-versions newest
+          - bin/test-versions frameworks
           - bin/chaos
           - bin/fuzz --seconds 600
           - bin/mutants

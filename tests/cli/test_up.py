@@ -97,6 +97,24 @@ def start(tmp_path: Path) -> Iterator[Callable[..., Up]]:
         up.close()
 
 
+@pytest.mark.release
+def test_installed_command_runs_up_put_and_worker(
+    start: Callable[..., Up], base_port: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def output(*words: str) -> str:
+        return subprocess.check_output([Path(sys.executable).with_name("zkv"), *words, "--address", address], text=True)
+
+    monkeypatch.chdir(tmp_path)  # so that the processes import the installed package, and not the source tree
+    address = f"127.0.0.1:{base_port}"
+    start(base_port).wait_until_serving()
+    output("put", "city", "Madrid", "--timeout", "60")
+    assert output("get", "city", "--timeout", "60").strip() == "Madrid"
+    Path("jobs.py").write_text("def send(value: str) -> None:\n    print('sent', value)\n")
+    with zkv.connect(address, timeout_s=60) as client:
+        client.queue("mail").put("news")
+    assert "sent news" in output("worker", "jobs:send", "--queue", "mail", "--burst")
+
+
 def test_up_serves_starts_killed_node_and_keeps_data(start: Callable[..., Up], base_port: int) -> None:
     up = start(base_port, "--gateway")
     up.wait_until_serving()

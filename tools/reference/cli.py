@@ -4,11 +4,14 @@ import inspect
 import re
 from collections import defaultdict
 from collections.abc import Iterator
-from typing import Any
+from enum import EnumType
+from typing import Any, get_args
 
 from typer.main import get_command
 
 from tools.reference.markdown import link, names, prose, table
+from zkv.cli.declarations import declaration_of, value_type
+from zkv.cli.given_options import OVERRIDING_COMMANDS, OVERRIDING_OPTIONS
 from zkv.cli.main import COMMANDS, app_for
 from zkv.cli.options import add_keys_option
 
@@ -20,13 +23,19 @@ def paragraphs() -> Iterator[str]:
     """See `pages`."""
     root: Any = get_command(app_for(""))
     add_keys_option(root)
-    shared = {_row(one): one.opts[0] for one in root.commands["put"].params if one.opts[0] in _SHARED}
+    put = root.commands["put"]
+    shared = {_row(put, one): one.opts[0] for one in put.params if one.opts[0] in _SHARED}
     panels: dict[str, list[str]] = defaultdict(list)
     for name, command in COMMANDS.items():
         panels[command.panel].append(name)
 
     yield "Command line"
     yield "Each command prints its part of this page with `--help`."
+    yield (
+        "An option that takes one value is refused if it is given with different ones. The exceptions let a script set"
+        f" defaults: for {names(OVERRIDING_OPTIONS)}, and in the commands {names(OVERRIDING_COMMANDS)}, the last value"
+        " overrides the others, and a line on stderr says so."
+    )
     yield from _help(root.help.partition("\n\n")[2])
     yield "\n".join(f"- {panel}: {', '.join(link(f'zkv {one}') for one in some)}" for panel, some in panels.items())
     yield "## Common options"
@@ -39,7 +48,7 @@ def paragraphs() -> Iterator[str]:
 
 
 def _command(path: str, command: Any, shared: dict[tuple[str, str], str]) -> Iterator[str]:
-    rows = [_row(one) for one in command.params if not getattr(one, "hidden", False)]
+    rows = [_row(command, one) for one in command.params if not getattr(one, "hidden", False)]
     common = [shared[row] for row in rows if row in shared]
     yield f"{'###' if path.count(' ') == 1 else '####'} {path}"
     yield from _help(command.help or "")
@@ -62,9 +71,10 @@ def _help(text: str) -> Iterator[str]:
     yield "\n".join(["```sh", *lines, "```"]) if lines else ""
 
 
-def _row(parameter: Any) -> tuple[str, str]:
+def _row(command: Any, parameter: Any) -> tuple[str, str]:
     is_option, is_flag = parameter.opts[0].startswith("-"), getattr(parameter, "is_flag", False)
-    choices = getattr(parameter.type, "choices", ())
+    kind = value_type(declaration_of(command, parameter.name))
+    choices = tuple(kind) if isinstance(kind, EnumType) else get_args(kind)  # of a Literal
     if is_option:
         value = "" if is_flag else f" {parameter.metavar or parameter.opts[0].lstrip('-').upper()}"
         name = names([parameter.opts[0] + value.replace("|", "/"), *parameter.opts[1:], *parameter.secondary_opts])

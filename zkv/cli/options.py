@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Annotated, Any, Protocol
 
 import typer
-from typer.core import TyperOption
 
 import zkv
+from zkv.cli.declarations import command_with
 from zkv.cli.render import is_terminal
 from zkv.errors import InvalidRequest, StartError
 
@@ -118,16 +118,15 @@ def add_keys_option(command: _Command) -> None:
     """
     names = {name for parameter in command.params for name in parameter.opts}
     if "--address" in names:
-        option = TyperOption(
-            param_decls=["key_file", "--keys-file" if "--keys" in names else "--keys"],
+        option = typer.Option(
+            "--keys-file" if "--keys" in names else "--keys",
             envvar=_KEYS_VARIABLE,
             metavar="FILE",
             help="Key file of a secured cluster.",
-            show_envvar=True,
             expose_value=False,
             callback=_use_keys,
         )
-        command.params.append(option)
+        command.params += command_with("key_file", Annotated[str | None, option]).params
         for parameter in command.params:
             if "--address" in parameter.opts:
                 parameter.callback = _use_target
@@ -135,8 +134,7 @@ def add_keys_option(command: _Command) -> None:
         add_keys_option(inner)
 
 
-def _use_keys(context: object, parameter: object, path: str | None) -> None:
-    del context, parameter
+def _use_keys(path: str | None) -> None:
     if path:
         from zkv.net.keys import PROCESS_KEYS  # imported here because `--help` does not need ZeroMQ
 

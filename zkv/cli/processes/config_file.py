@@ -3,18 +3,21 @@
 import tomllib
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 import typer
+
+from zkv.cli.declarations import command_with, declaration_of, value_type
+from zkv.cli.options import byte_count
 
 _PROCESSES: Final = ("node", "coordinator", "gateway")
 _ONLY_AS_OPTION: Final = ("config", "new-cluster", "help")  # --new-cluster is for one start only
 _LISTS_AS_TEXT: Final = ("join", "group", "address")  # these options take several values between commas
-_KINDS: Final[dict[str, tuple[tuple[type, ...], str]]] = {  # by the first word of an option's type
-    "boolean": ((bool,), "true or false"),
-    "int": ((int,), "an integer"),
-    "float": ((int, float), "a number"),
-    "byte_count": ((int, str), 'a number of bytes, or a size such as "200MB"'),
+_KINDS: Final[dict[object, tuple[tuple[type, ...], str]]] = {  # by an option's parser, or else its type
+    bool: ((bool,), "true or false"),
+    int: ((int,), "an integer"),
+    float: ((int, float), "a number"),
+    byte_count: ((int, str), 'a number of bytes, or a size such as "200MB"'),
 }
 _TEXT: Final = ((str,), "a string")
 
@@ -47,7 +50,7 @@ def file_settings(context: typer.Context, path: Path) -> dict[str, object]:
             faults.append(_unknown(key, name, process, list(options)))
             continue
         try:
-            defaults[str(options[name].name)] = _default(options[name], name, value, path.parent)
+            defaults[str(options[name].name)] = _default(context.command, options[name], name, value, path.parent)
         except typer.BadParameter as error:
             faults.append(f"`{key}`: {error.message}")
     if faults:
@@ -73,18 +76,21 @@ def _unknown(key: str, name: str, process: str, known: list[str]) -> str:
     return f"`{key}` is not a setting of a {process}{similar}"
 
 
-def _default(option: Any, name: str, value: object, directory: Path) -> object:  # its type is private to typer
+def _default(command: Any, option: Any, name: str, value: object, directory: Path) -> object:
     """Check a TOML value against the type of its option, and convert it into the text that the option takes.
 
     A repeatable option gets a list of texts. A relative path is resolved against `directory`. Raises BadParameter.
     """
     takes_list = option.multiple or name in _LISTS_AS_TEXT
     values = value if takes_list and isinstance(value, list) else [value]
-    types, described = _KINDS.get(option.type.name.split()[0], _TEXT)
+    declaration = declaration_of(command, option.name)
+    kind = value_type(declaration)
+    parser = None if declaration is None else get_args(declaration)[1].parser
+    types, described = _KINDS.get(parser or kind, _TEXT)
     if any(type(one) not in types for one in values):
         raise typer.BadParameter(f"give {described}{' or an array of them' if takes_list else ''}")
-    is_path = option.type.name == "path" or option.metavar in ("FILE", "DIR")
+    is_path = kind is Path or option.metavar in ("FILE", "DIR")
     texts = [str(directory / str(one)) if is_path else str(one) for one in values]
-    for text in texts:
-        option.type.convert(text, None, None)
+    if texts and kind not in (None, str, bool):  # typer checks ranges and choices
+        command_with(option.name, declaration).make_context(name, [f"--{name}={text}" for text in texts])
     return texts if option.multiple else ",".join(texts)

@@ -3,14 +3,31 @@
 A place is written as in Python, such as `value['items'][2].price`.
 """
 
-import dataclasses
-from collections.abc import Callable
-from math import isfinite, isnan
-from typing import Any, Final
+import marshal
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from enum import Enum
+from math import isfinite
+from operator import attrgetter
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
+from zkv.core.client.object_state import attributes_of, fields_of, layout_of
+
+__all__ = ["ENCODING_ERRORS", "changed_part", "fields_of", "kind_of", "refused_part"]
+
 ENCODING_ERRORS: Final = (TypeError, ValueError, OverflowError, msgspec.EncodeError)
+_SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
+_MODEL_PARTS: Final = ("__pydantic_private__", "__pydantic_extra__")
+_MANY: Final = 8  # from this length on, a list is faster to compare by columns
+_Seen: TypeAlias = set[tuple[int, int]]  # the pairs whose comparison has begun; an attribute can refer to its owner
+
+
+class _Change(NamedTuple):
+    what: str
+    path: str = ""
+    prefix: str = ""
 
 
 def kind_of(value: object) -> str:
@@ -26,24 +43,11 @@ def kind_of(value: object) -> str:
 def changed_part(given: Any, decoded: Any, place: str = "value") -> str:
     """Describe the first part of `given` that encoding and decoding has changed, or return "" if none.
 
-    An example is "value['at'] (datetime) as str". NaN equals NaN, and classes without `__eq__` are compared by their
-    fields.
+    An example is "value['at'] (datetime) as str". Objects are compared by all their attributes, whatever their `__eq__`
+    says. NaN equals NaN. A value may return as an equal one of a standard class, such as an OrderedDict as a dict.
     """
-    if given == decoded:
-        return ""
-    is_same_type = type(given) is type(decoded)
-    if is_same_type and isinstance(given, float) and isnan(given) and isnan(decoded):
-        return ""
-    if isinstance(given, dict) and isinstance(decoded, dict) and (change := _changed_key(given, decoded, place)):
-        return change
-    parts, others = _parts(given), _parts(decoded)
-    if parts is not None and others is not None and parts.keys() == others.keys():
-        for step, part in parts.items():
-            if change := changed_part(part, others[step], place + _written(step)):
-                return change
-        if is_same_type:
-            return ""
-    return f"{place} ({kind_of(given)}) as {'another ' if is_same_type else ''}{kind_of(decoded)}"
+    change = _change(given, decoded, set())
+    return "" if change is None else f"{change.prefix}{place}{change.path} {change.what}"
 
 
 def refused_part(value: object, encode: Callable[[Any], bytes], place: str = "value") -> str:
@@ -56,11 +60,141 @@ def refused_part(value: object, encode: Callable[[Any], bytes], place: str = "va
     return f"{place} ({kind_of(value)})"
 
 
-def _changed_key(given: dict[Any, Any], decoded: dict[Any, Any], place: str) -> str:
-    for key, other in zip(given, decoded, strict=False):
-        if key not in decoded:
-            return f"a key of {place} ({kind_of(key)}) as {kind_of(other)}"
-    return ""
+def _change(given: Any, decoded: Any, seen: _Seen) -> _Change | None:
+    kind: Any = type(given)
+    if kind is not type(decoded):
+        return _changed_class(given, decoded, seen)
+    if given is decoded or (kind in _SCALARS and given == decoded):
+        return None
+    if kind is list or kind is dict:
+        return None if _is_plainly_equal(given, decoded) else _changed_content(kind, given, decoded, seen)
+    base, slots, has_dict, _, is_record = layout_of(kind)
+    if base is not object and (change := _changed_content(base, given, decoded, seen)):
+        return change
+    if not (has_dict or slots or is_record):
+        is_known = base is not object or kind.__module__ == "_thread"  # a lock holds no data
+        return None if is_known else _replaced(given, decoded)
+    if (pair := (id(given), id(decoded))) in seen:
+        return None
+    seen.add(pair)
+    change = _changed_attribute(attributes_of(given), attributes_of(decoded), seen)
+    return _replaced(given, decoded) if change and not is_record else change
+
+
+def _changed_class(given: Any, decoded: Any, seen: _Seen) -> _Change | None:
+    """Compare values of different classes. They are equal only if neither holds more than a standard value."""
+    kinds: tuple[Any, Any] = type(given), type(decoded)
+    layout, other = map(layout_of, kinds)
+    if layout.is_record or other.is_record or object in (layout.base, other.base):
+        return _replaced(given, decoded)
+    if isinstance(given, str) and type(decoded) is str:
+        return _changed_content(str, given, decoded, seen)
+    for value in (given, decoded):
+        if not isinstance(value, Enum) and (attributes := attributes_of(value)) and attributes is not value:
+            return _replaced(given, decoded)
+    if other.base is str and not isinstance(decoded, Enum):  # plain text must not return as trusted markup
+        return _replaced(given, decoded)
+    return _changed_content(layout.base, given, decoded, seen)
+
+
+def _changed_content(base: Any, given: Any, decoded: Any, seen: _Seen) -> _Change | None:
+    """Compare what two values hold as instances of the standard class `base`."""
+    if base in (list, tuple, deque):
+        if isinstance(decoded, base) and base.__len__(given) == base.__len__(decoded):
+            return _changed_item([*base.__iter__(given)], [*base.__iter__(decoded)], seen)
+    elif base in (set, frozenset):
+        if isinstance(decoded, set | frozenset) and len(given) == len(decoded):
+            return _changed_member(given, decoded, seen, "an item of ")
+    elif issubclass(base, Mapping):
+        if isinstance(decoded, Mapping) and len(given) == len(decoded):
+            return _changed_member(given, decoded, seen, "a key of ") or _changed_entry(given, decoded, seen)
+    elif _is_equal(base, given, decoded):
+        return None
+    return _replaced(given, decoded)
+
+
+def _is_equal(base: Any, given: Any, decoded: Any) -> bool:
+    answer = base.__eq__(given, decoded)
+    if answer is NotImplemented:  # an int leaves the comparison with a float to the float
+        kind: Any = type(decoded)
+        return layout_of(kind).base.__eq__(decoded, given) is True
+    return bool(answer) or (type(given) is type(decoded) and given != given and decoded != decoded)
+
+
+def _changed_item(given: list[Any], decoded: list[Any], seen: _Seen) -> _Change | None:
+    if len(given) >= _MANY and _has_equal_columns(given, decoded):
+        return None
+    for index, item in enumerate(given):
+        if change := _change(item, decoded[index], seen):
+            return change._replace(path=f"[{index}]{change.path}")
+    return None
+
+
+def _changed_member(given: Iterable[Any], decoded: Iterable[Any], seen: _Seen, prefix: str) -> _Change | None:
+    if _SCALARS.issuperset(map(type, (*given, *decoded))) and set(given) == set(decoded):
+        return None
+    twins = {member: member for member in decoded}
+    for member, at_same_position in zip(given, decoded, strict=True):
+        if member not in twins or _change(member, twins[member], seen):
+            return _replaced(member, twins.get(member, at_same_position))._replace(prefix=prefix)
+    return None
+
+
+def _changed_entry(given: Mapping[Any, Any], decoded: Mapping[Any, Any], seen: _Seen) -> _Change | None:
+    for key, item in dict.items(given) if isinstance(given, dict) else given.items():
+        if change := _change(item, decoded[key], seen):
+            return change._replace(path=f"[{key!r}]{change.path}")
+    return None
+
+
+def _changed_attribute(given: dict[str, Any], decoded: dict[str, Any], seen: _Seen) -> _Change | None:
+    if given.keys() != decoded.keys():
+        name = min(given.keys() ^ decoded.keys())
+        return _Change(f"{'without its' if name in given else 'with the further'} attribute {name}")
+    for name, part in given.items():
+        other = decoded[name]
+        if part is other or (type(part) is type(other) in _SCALARS and part == other):
+            continue
+        if name in _MODEL_PARTS:
+            if change := _changed_attribute(part or {}, other or {}, seen):
+                return change
+        elif change := _change(part, other, seen):
+            return change._replace(path=f".{name}{change.path}")
+    return None
+
+
+def _is_plainly_equal(given: Any, decoded: Any) -> bool:
+    """A shortcut for equal values of built-in classes. `marshal` refuses other classes, and subclasses too."""
+    try:
+        return marshal.dumps(given, 2) == marshal.dumps(decoded, 2)  # later versions also record identities
+    except ValueError:
+        return False
+
+
+def _has_equal_columns(given: list[Any], decoded: list[Any], depth: int = 4) -> bool:
+    """A shortcut for many values of one class, which compares one attribute of all at a time. False decides nothing."""
+    kinds: set[Any] = {*map(type, given), *map(type, decoded)}
+    if kinds <= _SCALARS:
+        return given == decoded
+    if len(kinds) > 1:
+        return False
+    base, slots, has_dict, _, is_record = layout_of(kind := kinds.pop())
+    if kind is base and not hasattr(kind, "__iter__") and not kind.__dictoffset__:  # such as dates and decimals
+        return given == decoded
+    if not is_record or base is not object or not depth:
+        return False
+    names = set(slots).union(*map(vars, given + decoded)) if has_dict else set(slots)
+    if names & layout_of(kind).skipped:
+        return False
+    try:
+        columns = [([*map(read, given)], [*map(read, decoded)]) for read in map(attrgetter, names)]
+    except AttributeError:
+        return False
+    return all(_is_plainly_equal(*pair) or _has_equal_columns(*pair, depth - 1) for pair in columns)
+
+
+def _replaced(given: object, decoded: object) -> _Change:
+    return _Change(f"({kind_of(given)}) as {'another ' if type(given) is type(decoded) else ''}{kind_of(decoded)}")
 
 
 def _parts(value: Any) -> dict[tuple[bool, Any], Any] | None:
@@ -71,17 +205,6 @@ def _parts(value: Any) -> dict[tuple[bool, Any], Any] | None:
         return {(False, index): item for index, item in enumerate(value)}
     fields = fields_of(value)
     return None if fields is None else {(True, name): field for name, field in fields.items()}
-
-
-def fields_of(value: Any) -> dict[str, Any] | None:
-    """Return the fields of a Struct, dataclass or pydantic model by name, or None for any other value."""
-    if isinstance(value, msgspec.Struct):
-        return msgspec.structs.asdict(value)
-    if dataclasses.is_dataclass(type(value)):
-        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
-    if hasattr(type(value), "model_fields_set"):
-        return {**{name: getattr(value, name) for name in type(value).model_fields}, **(value.model_extra or {})}
-    return None
 
 
 def _written(step: tuple[bool, Any]) -> str:

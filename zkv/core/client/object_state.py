@@ -1,0 +1,83 @@
+"""Reads all that an object holds, without asking the object's own `__eq__` or `__getstate__`."""
+
+import dataclasses
+import sys
+from functools import cached_property, lru_cache
+from types import MemberDescriptorType, WrapperDescriptorType
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+# These say how an object was made, and are no part of its value.
+_BOOKKEEPING: Final = ("__orig_class__", "__pydantic_fields_set__", "__pydantic_initialised__", "_attrs_cached_hash")
+
+
+class Layout(NamedTuple):
+    """Where the instances of a class keep their state."""
+
+    base: Any  # the nearest standard or compiled class that has a value, such as `list`; or else `object`
+    slots: tuple[str, ...]
+    has_dict: bool
+    skipped: frozenset[str]  # cached properties and bookkeeping
+    is_record: bool
+
+
+def is_record(kind: type) -> bool:
+    """Whether this is a Struct, a dataclass, an attrs class or a pydantic model."""
+    marks = ("__struct_fields__", "__dataclass_fields__", "__attrs_attrs__", "model_fields_set")
+    return any(hasattr(kind, mark) for mark in marks)
+
+
+def fields_of(value: Any) -> dict[str, Any] | None:
+    """Return the fields of a Struct, dataclass or pydantic model by name, or None for any other value."""
+    if isinstance(value, msgspec.Struct):
+        return msgspec.structs.asdict(value)
+    if dataclasses.is_dataclass(type(value)):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if hasattr(type(value), "model_fields_set"):
+        return {**{name: getattr(value, name) for name in type(value).model_fields}, **(value.model_extra or {})}
+    return None
+
+
+@lru_cache(1024)
+def layout_of(kind: Any) -> Layout:
+    """Describe a class. The attributes of standard classes are left out, because their `==` covers them."""
+    own = [one for one in kind.__mro__ if not _is_standard(one)]
+    members = {name: member for one in reversed(own) for name, member in vars(one).items()}
+    cached = {name for name, member in members.items() if _is_cached(member)}
+    skipped = frozenset(cached.difference(getattr(kind, "__dataclass_fields__", ())).union(_BOOKKEEPING))
+    slots = [name for name, member in members.items() if isinstance(member, MemberDescriptorType)]
+    kept = tuple(name for name in slots if name not in skipped and name not in ("__dict__", "__weakref__"))
+    base = next(filter(_has_value, kind.__mro__))
+    return Layout(base, kept, bool(own and kind.__dictoffset__), skipped, is_record(kind))
+
+
+def attributes_of(value: Any) -> dict[str, Any]:
+    """Return the fields and all other attributes of an object, private ones too. Do not change the result."""
+    kind: Any = type(value)
+    _, slots, has_dict, skipped, _ = layout_of(kind)
+    found: dict[str, Any] = value.__dict__ if has_dict else {}
+    if not skipped.isdisjoint(found):
+        found = {name: part for name, part in found.items() if name not in skipped}
+    if slots:
+        found = found.copy()
+        for name in slots:
+            if (part := getattr(value, name, dataclasses.MISSING)) is not dataclasses.MISSING:
+                found[name] = part
+    return found
+
+
+def _is_cached(member: object) -> bool:
+    return isinstance(member, cached_property) or type(member).__name__ == "cached_property"  # Django has its own
+
+
+def _is_standard(kind: type) -> bool:
+    is_exported = getattr(sys.modules.get(kind.__module__), kind.__name__, None) is kind
+    return is_exported and kind.__module__.partition(".")[0] in sys.stdlib_module_names and not is_record(kind)
+
+
+def _has_value(kind: type) -> bool:
+    if kind in msgspec.Struct.__mro__ or is_record(kind):
+        return kind is object
+    equals = vars(kind).get("__eq__")
+    return isinstance(equals, WrapperDescriptorType) or (equals is not None and _is_standard(kind))

@@ -64,7 +64,20 @@ def test_forms_of_one_call_have_one_key() -> None:
 
 
 def test_different_values_have_different_keys() -> None:
-    values: list[object] = [None, "None", 1, 1.0, True, "1", b"1", Decimal(1), Level.LOW, 10**5_000, "\ud800"]
+    values: list[object] = [
+        None,
+        "None",
+        Text("1"),
+        1,
+        1.0,
+        True,
+        "1",
+        b"1",
+        Decimal(1),
+        Level.LOW,
+        10**5_000,
+        "\ud800",
+    ]
     values += [[1], (1,), {1}, {1: 1}, [(1, 1)], [[1], 2], [[1, 2]], ["a", "b"], ["a'),builtins.str('b"]]
     values += [Point(1), Point(2), Pair(1), {"x": 1}, Query(x=1), Query.model_validate({"x": 1, "y": 2})]
     noon = datetime(2020, 1, 1, 12, tzinfo=UTC)
@@ -91,7 +104,7 @@ def test_key_is_the_same_in_a_program_and_in_an_imported_module(tmp_path: Path) 
 def test_argument_without_a_stable_key_is_refused() -> None:
     cycle: list[object] = []
     cycle.append(cycle)
-    for value in (object(), [Point(object())], Point, page, iter([]), Text("a"), cycle):
+    for value in (object(), [Point(object())], Point, page, iter([]), cycle):
         with pytest.raises(zkv.InvalidRequest, match="argument item of page has no stable key"):
             key(value)
 

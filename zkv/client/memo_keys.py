@@ -1,119 +1,134 @@
 """The keys of memoized calls: the function's name and a digest of its arguments, equal in every process."""
 
 import inspect
-import sys
-from collections import OrderedDict
-from collections.abc import Callable, Mapping
-from datetime import date, datetime, time, timedelta
-from decimal import Decimal
-from enum import Enum, Flag
-from functools import cached_property
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from hashlib import blake2b
-from pathlib import PurePath
+from inspect import Parameter
+from itertools import chain, combinations, count, islice
 from typing import Any, Final
-from uuid import UUID
 
-from zkv.core.client.codec_diagnosis import fields_of
+from zkv.client.memo_arguments import written
+from zkv.client.memo_names import function_name
+from zkv.client.memo_signatures import VARIADIC, true_signature
 from zkv.core.client.operations import key_bytes
 from zkv.core.formats import apps
 from zkv.errors import InvalidRequest
 
-# `str` gives the whole value of these classes. A subclass can have more state, so it does not count.
-_WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, str, date, timedelta, Decimal, UUID})
-_OBJECT_ID: Final = "bson.objectid.ObjectId"  # by name, because bson is loaded only for documents
+_FORMS_MAX: Final = 512
+_UNWRAP: Final = "memoize a plain function that calls the decorated one"
 
 
 class CallKeys:
-    """Makes the keys of one function. Raises InvalidRequest if the function cannot be memoized under this name."""
+    """Makes the keys of one function. Raises InvalidRequest if the function cannot be memoized with these options.
 
-    def __init__(self, function: Callable[..., object], name: str | None, *, app: str = "") -> None:
+    All forms of a call (by position, by keyword, with defaults) have one key, unless a wrapper may tell them apart.
+    """
+
+    def __init__(
+        self, function: Callable[..., object], name: str | None, *, app: str = "", ignore: Iterable[str] = ()
+    ) -> None:
         if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise InvalidRequest(f"memoize needs a function that returns its result, not {function!r}")
-        self._signature = inspect.signature(function)
-        if next(iter(self._signature.parameters), None) in ("self", "cls"):
+        declared, true = inspect.signature(function), true_signature(function)
+        if next(iter(declared.parameters), None) in ("self", "cls"):
             raise InvalidRequest("a method cannot be memoized", advice="memoize a function, and call it in the method")
-        self._name = _function_name(function) if name is None else name
+        self._signature = true or declared
+        self._has_key_per_form = true is None
+        self._parameters = self._signature.parameters
+        self._positional = [one.name for one in self._parameters.values() if one.kind < Parameter.VAR_POSITIONAL]
+        self.name = function_name(function) if name is None else name
         self._app = app
         self._key([])  # refuses a name that is too long
+        if isinstance(ignore, str | bytes) or not isinstance(ignore, Iterable):
+            raise InvalidRequest(f"ignore must be a list of parameter names, not {ignore!r}")
+        self._ignored = {self._parameter(one, "ignore").name for one in ignore}
 
     def key(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> bytes:
-        """Return the key of a call. Raises TypeError as the call would, and InvalidRequest for an unstable argument."""
-        bound = self._signature.bind(*args, **kwargs)
-        bound.apply_defaults()
-        parts = []
-        for name, value in bound.arguments.items():
-            try:
-                parts.append(f"{name}={_written(value)}")
-            except (TypeError, RecursionError) as error:
-                what = f"the argument {name} of {self._name} has no stable key: {error}"
-                raise InvalidRequest(what, advice="pass a value that identifies it, such as its id") from None
-        return self._key(parts)
+        """Return the key of a call, which may omit ignored arguments.
 
-    def _key(self, parts: list[str]) -> bytes:
-        key = key_bytes(f"{self._name}:{blake2b(','.join(parts).encode(), digest_size=20).hexdigest()}")
+        Raises TypeError as the call would, and InvalidRequest for an unstable argument.
+        """
+        if self._has_key_per_form:
+            by_position = zip(chain(self._positional, map(str, count())), args, strict=False)
+            return self._key([*by_position, *((ascii(name), kwargs[name]) for name in sorted(kwargs))])
+        bound = self._signature.bind_partial(*args, **kwargs)
+        bound.apply_defaults()
+        if missing := self._parameters.keys() - bound.arguments.keys() - self._ignored:
+            raise TypeError(f"missing a required argument: {min(missing)!r}")
+        return self._key([item for item in bound.arguments.items() if item[0] not in self._ignored])
+
+    def of_all_forms(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> list[bytes]:
+        """Return the keys that an invalidation of this call must delete."""
+        keys = [self.key(args, kwargs)]
+        if self._has_key_per_form:
+            keys += islice(self._other_forms(args, kwargs), _FORMS_MAX)
+        if len(keys) > _FORMS_MAX:
+            what = (
+                f"a decorator of {self.name} may change its arguments, and this call has too many forms to invalidate"
+            )
+            raise InvalidRequest(what, advice=_UNWRAP)
+        return list(dict.fromkeys(keys))
+
+    def require_parameter(self, parameter: str, option: str) -> None:
+        """Raise InvalidRequest, which names `option`, unless this parameter has one value and is part of the key."""
+        if self._parameter(parameter, option).kind in VARIADIC or parameter in self._ignored:
+            what = f"{option} names the parameter {parameter} of {self.name}, which is ignored or has several values"
+            raise InvalidRequest(what, advice="name another parameter")
+
+    def argument(self, parameter: str, args: tuple[object, ...], kwargs: Mapping[str, object]) -> Any:
+        """Return the value of a parameter in a call that `key` has accepted."""
+        if parameter in self._positional[: len(args)]:
+            return args[self._positional.index(parameter)]
+        one = self._parameters[parameter]
+        return one.default if one.kind is Parameter.POSITIONAL_ONLY else kwargs.get(parameter, one.default)
+
+    def digest(self, parameter: str, value: object) -> str:
+        """Return the digest of a group's value. A subclass of `str` counts as its text."""
+        return self._digest([(parameter, str.__str__(value) if isinstance(value, str) else value)])
+
+    def _parameter(self, name: object, option: str) -> Parameter:
+        if self._has_key_per_form:
+            what = f"{option} cannot name a parameter of {self.name}, because a decorator may change its arguments"
+            raise InvalidRequest(what, advice=_UNWRAP)
+        if not isinstance(name, str) or name not in self._parameters:
+            what = f"{option} names {name!r}, which is no parameter of {self.name}"
+            raise InvalidRequest(what, advice=f"its parameters are ({', '.join(self._parameters)})")
+        return self._parameters[name]
+
+    def _other_forms(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> Iterator[bytes]:
+        """Yield the keys of the calls that the inner function could not tell from this one."""
+        defaults = {name: one.default for name, one in self._parameters.items() if _has_key(one.default)}
+        values = defaults | dict(zip(self._positional, args, strict=False)) | dict(kwargs)
+        optional = [name for name, default in defaults.items() if written(default) == written(values[name])]
+        further = args[len(self._positional) :]
+        for length in range(len(self._positional) if further else 0, len(self._positional) + 1):
+            leading = self._positional[:length]
+            if not values.keys() >= set(leading):
+                return
+            rest = [name for name in optional if name not in leading]
+            for omitted in chain.from_iterable(combinations(rest, size) for size in range(len(rest) + 1)):
+                keywords = {name: value for name, value in values.items() if name not in (*leading, *omitted)}
+                yield self.key((*map(values.get, leading), *further), keywords)
+
+    def _key(self, arguments: list[tuple[str, object]]) -> bytes:
+        key = key_bytes(f"{self.name}:{self._digest(arguments)}")
         return key_bytes(apps.result_key(self._app, key)) if self._app else key
 
-
-def _function_name(function: Callable[..., object]) -> str:
-    inner = inspect.unwrap(function, stop=inspect.ismethod)
-    if not inspect.isfunction(inner) or inner.__name__ == "<lambda>" or inner.__closure__:
-        what = f"{function!r} has no name that identifies it: it is a closure, a lambda, or no plain function"
-        raise InvalidRequest(what, advice="give memoize a `name` that only functions with the same results have")
-    return _full_name(inner)
-
-
-def _full_name(defined: Any) -> str:
-    """Name a function or class. A module that runs as a program gets the name by which others import it."""
-    module = defined.__module__
-    if module in ("__main__", "__mp_main__"):
-        main = sys.modules[module]
-        module = main.__spec__.name if main.__spec__ else PurePath(getattr(main, "__file__", module)).stem
-    return f"{module}.{defined.__qualname__}"
+    def _digest(self, arguments: list[tuple[str, object]]) -> str:
+        parts = []
+        for name, value in arguments:
+            try:
+                parts.append(f"{name}={written(value)}")
+            except (TypeError, RecursionError) as error:
+                what = f"the argument {name} of {self.name} has no stable key: {error}"
+                advice = "pass a value that identifies it, such as its id, or `ignore` it if no result depends on it"
+                raise InvalidRequest(what, advice=advice) from None
+        return blake2b(",".join(parts).encode(), digest_size=20).hexdigest()
 
 
-def _written(value: Any) -> str:
-    """Write a value with its type, so that no other value has the same text. Raises TypeError if there is none."""
-    if isinstance(value, PurePath):  # the module of these classes depends on the version of Python
-        return f"path({str(value)!a})"
-    text = _scalar_text(value)
-    return f"{_full_name(type(value))}({','.join(_parts(value)) if text is None else ascii(text)})"
-
-
-def _scalar_text(value: Any) -> str | None:
-    kind = type(value)
-    if kind in _WRITTEN_BY_STR or _full_name(kind) == _OBJECT_ID:
-        return str(value)
-    if kind is int:
-        return hex(value)  # `str` limits the number of digits
-    if kind is bytes:
-        return bytes.hex(value)
-    if kind in (datetime, time):
-        return f"{value} {value.fold} {getattr(value.tzinfo, 'key', '')}"
-    if isinstance(value, Enum):
-        return str(value.value) if isinstance(value, Flag) else value.name
-    return None
-
-
-def _parts(value: Any) -> list[str]:
-    kind = type(value)
-    if kind in (list, tuple) or (isinstance(value, tuple) and hasattr(kind, "_fields")):
-        return [*map(_written, value)]
-    if kind in (set, frozenset):
-        return sorted(map(_written, value))
-    if kind is dict:
-        return sorted(map(_written, value.items()))
-    if kind is OrderedDict:
-        return [*map(_written, value.items())]
-    if (fields := fields_of(value)) is not None:
-        return _parts(fields | _further_state(value))
-    raise TypeError(f"it is or contains a value of type {kind.__name__}")
-
-
-def _further_state(value: object) -> dict[str, object]:
-    """What can distinguish objects with equal fields: other attributes, and which fields of a model were given."""
-    state = {
-        name: attribute
-        for name, attribute in getattr(value, "__dict__", {}).items()
-        if not name.startswith("__") and not isinstance(getattr(type(value), name, None), cached_property)
-    }
-    return state | {name: getattr(value, name, None) for name in ("__pydantic_private__", "__pydantic_fields_set__")}
+def _has_key(value: object) -> bool:
+    try:
+        written(value)
+    except (TypeError, RecursionError):
+        return False
+    return True

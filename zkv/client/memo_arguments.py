@@ -1,0 +1,150 @@
+"""Writes an argument of a memoized call as a text that no other value has, and that is equal in every process.
+
+Stored keys depend on these texts. So state that few values have is appended only where it exists.
+"""
+
+import inspect
+import sys
+from collections import OrderedDict
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from enum import Enum, Flag
+from functools import lru_cache
+from pathlib import PurePath, PureWindowsPath
+from typing import Any, Final
+from uuid import UUID
+
+from zkv.core.client.object_state import attributes_of, fields_of, layout_of
+
+# `str` gives the whole value of these classes. A subclass can have more state, so it does not count.
+_WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, str, date, timedelta, Decimal, UUID})
+_OBJECT_ID: Final = "bson.objectid.ObjectId"  # by name, because bson is loaded only for documents
+
+
+def written(value: Any) -> str:
+    """Write a value with its class and all its state. Raises TypeError if that is impossible."""
+    kind: Any = type(value)
+    if isinstance(value, PurePath) and kind.__module__.partition(".")[0] == "pathlib":
+        # The module of these classes depends on the version of Python.
+        return f"{'windows_' if isinstance(value, PureWindowsPath) else ''}path({str(value)!a})"
+    text = _scalar_text(value)
+    return f"{class_text(kind)}({','.join(_parts(value)) if text is None else ascii(text)})"
+
+
+def full_name(defined: Any) -> str:
+    """Name a function or class."""
+    return f"{module_name(defined.__module__)}.{defined.__qualname__}"
+
+
+def module_name(module: str) -> str:
+    """Name a module. One that runs as a program gets the name by which others import it."""
+    if module not in ("__main__", "__mp_main__"):
+        return module
+    main = sys.modules[module]
+    return main.__spec__.name if main.__spec__ else PurePath(getattr(main, "__file__", module)).stem
+
+
+def found_by_name(defined: Any, names: dict[str, Any]) -> Any:
+    """Return what the name of a function or class now means among the `names` of its module, or None."""
+    first, *others = defined.__qualname__.split(".")
+    found = names.get(first)
+    for name in others:
+        found = getattr(found, name, None)
+    return found
+
+
+@lru_cache(1024)
+def class_text(kind: Any) -> str:
+    """Name a class. A function can make many classes of one name, so their constants count too."""
+    constants: list[object] = []
+    for one in kind.__mro__:
+        if found_by_name(one, getattr(sys.modules.get(one.__module__), "__dict__", {})) is not one:
+            constants += _constants(one)
+    texts = [full_name(one) if isinstance(one, type) else written(one) for one in constants]
+    return full_name(kind) + (f"[{','.join(texts)}]" if texts else "")
+
+
+def _constants(kind: Any) -> list[object]:
+    """The members of an enum, or else the public class variables and what the methods capture."""
+    if issubclass(kind, Enum):
+        return [(name, member.value) for name, member in kind.__members__.items()]
+    found: list[object] = [*vars(kind).get("_fields", ())]
+    fields = getattr(kind, "__match_args__", ())
+    for name, member in vars(kind).items():
+        if name.startswith("__") or name in ("model_config", "model_post_init") or name in fields:
+            continue
+        method = getattr(member, "fget", None) or getattr(member, "__func__", member)
+        if inspect.isfunction(method) and method.__module__ == kind.__module__:
+            found += [cell.cell_contents for cell in inspect.unwrap(method).__closure__ or ()]
+        elif not name.startswith("_") and not hasattr(member, "__get__"):
+            found += [name, member]
+    return found
+
+
+def _scalar_text(value: Any) -> str | None:
+    kind = type(value)
+    if kind in _WRITTEN_BY_STR or full_name(kind) == _OBJECT_ID:
+        return str(value)
+    if kind is int:
+        return hex(value)  # `str` limits the number of digits
+    if kind is bytes:
+        return bytes.hex(value)
+    if kind in (datetime, time):
+        return f"{value} {value.fold} {_zone_text(value)}"
+    if isinstance(value, Flag):
+        return str(value.value)
+    if isinstance(value, Enum):  # `_missing_` can make many members of one name
+        return value.name if kind.__members__.get(value.name) is value else f"{value.name} {written(value.value)}"
+    return None
+
+
+def _zone_text(value: datetime | time) -> str:
+    """What the offset does not say about a time zone: its name and its rules."""
+    zone = value.tzinfo
+    if zone is None:
+        return ""
+    if key := getattr(zone, "key", None):
+        return str(key)
+    if (offset := zone.utcoffset(None)) is not None:
+        name, usual = value.tzname() or "", timezone(offset).tzname(None)
+        return "" if name in (usual, usual.removeprefix("UTC")) else name and f"named {name}"
+    if " at 0x" in repr(zone):
+        raise TypeError(f"its time zone, a {type(zone).__name__}, has no name")
+    return repr(zone)
+
+
+def _parts(value: Any) -> list[str]:
+    kind: Any = type(value)
+    if kind in (list, tuple, set, frozenset, dict, OrderedDict):
+        return _content(kind, value)
+    base, attributes = layout_of(kind).base, attributes_of(value)
+    if (fields := fields_of(value)) is not None:
+        return _parts(_record_state(value, fields | attributes)) + _content(base, value)
+    if isinstance(value, str | PurePath) or (isinstance(value, tuple) and hasattr(kind, "_fields")):
+        return _content(base, value) + ([f"attributes={written(attributes)}"] if attributes else [])
+    raise TypeError(f"it is or contains a value of type {kind.__name__}")
+
+
+def _content(base: Any, value: Any) -> list[str]:
+    """Write what a value holds as an instance of the standard class `base`."""
+    if base in (list, tuple):
+        return [*map(written, base.__iter__(value))]
+    if base in (set, frozenset):
+        return sorted(map(written, base.__iter__(value)))
+    if base is dict:
+        return sorted(map(written, dict.items(value)))
+    if base is OrderedDict:
+        return [*map(written, OrderedDict.items(value))]
+    if base in (str, PurePath):
+        return [ascii(base.__str__(value))]
+    if base is object:
+        return [*map(written, value.args)] if isinstance(value, BaseException) else []
+    raise TypeError(f"it is or contains a {type(value).__name__}, which inherits from {base.__name__}")
+
+
+def _record_state(value: object, state: dict[str, Any]) -> dict[str, Any]:
+    """Add which fields of a model were given. Its extra fields are among the others, unless their names clash."""
+    extra = state.pop("__pydantic_extra__", None)
+    if extra and not extra.keys().isdisjoint(vars(value)):
+        state["__pydantic_extra__"] = extra
+    return state | {name: getattr(value, name, None) for name in ("__pydantic_private__", "__pydantic_fields_set__")}

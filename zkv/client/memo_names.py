@@ -1,0 +1,95 @@
+"""Names a memoized function, so that no callable with other results has the same name.
+
+The name of a `def` belongs to what its module defines under that name, decorators included. Any other wrapper of that
+function gets a digest of its code and of the values that it captures.
+"""
+
+import inspect
+import logging
+from functools import partial
+from hashlib import blake2b
+from types import FunctionType, ModuleType
+from typing import Any, Final
+
+from zkv.client.memo_arguments import class_text, found_by_name, full_name, module_name, written
+from zkv.client.memo_signatures import without_caches
+from zkv.errors import InvalidRequest
+
+_OWNERS: Final[dict[str, tuple[Any, object]]] = {}  # by name: the callable, and the `__spec__` that its module had
+
+
+def function_name(function: Any) -> str:
+    """Return the name for the keys of a callable. Raises InvalidRequest if nothing identifies it."""
+    function = without_caches(function)
+    inner = inspect.unwrap(function, stop=inspect.ismethod)
+    if not inspect.isfunction(inner) or inner.__name__ == "<lambda>" or inner.__closure__:
+        raise _refusal(function, "it is a closure, a lambda, or no plain function")
+    name = full_name(inner)
+    if _owns_name(function, inner):
+        _reserve(name, function, inner)
+        return name
+    try:
+        return f"{name}.{blake2b(_captured(function, (inner,)).encode(), digest_size=16).hexdigest()}"
+    except (TypeError, ValueError, RecursionError) as error:
+        raise _refusal(function, f"the state of a wrapper has no stable key ({error})") from None
+
+
+def _owns_name(function: Any, inner: FunctionType) -> bool:
+    if "<locals>" in inner.__qualname__:  # each run of the enclosing function can apply other decorators
+        return function is inner
+    defined = without_caches(found_by_name(inner, inner.__globals__))
+    is_being_defined = inspect.unwrap(defined) is not inner
+    return is_being_defined or defined is function
+
+
+def _reserve(name: str, function: Any, inner: FunctionType) -> None:
+    """Refuse a second callable of one name, as from a loop. A reloaded module or a new notebook cell may replace it."""
+    spec, code = inner.__globals__.get("__spec__"), inner.__code__
+    owner, owner_spec = _OWNERS.get(name, (function, spec))
+    earlier = inspect.unwrap(owner)
+    if owner is not function and earlier.__globals__ is inner.__globals__ and owner_spec is spec:
+        if earlier.__code__ is code:
+            differs = owner is not earlier or function is not inner  # else only defaults differ, and keys have those
+        else:
+            is_in_module = earlier.__code__.co_filename == code.co_filename == inner.__globals__.get("__file__")
+            differs = is_in_module and earlier.__code__ != code
+        if differs:
+            raise _refusal(function, f"another memoized function is called {name}")
+    _OWNERS[name] = function, spec
+
+
+def _captured(value: Any, enclosing: tuple[object, ...]) -> str:
+    """Write a wrapper, or a value that it holds. Raises TypeError for one that can change or has no stable text."""
+    value = without_caches(value)
+    for index, one in enumerate(enclosing):
+        if value is one:
+            return f"#{index}"
+    if type(value) is tuple:
+        return f"({','.join(_captured(item, enclosing) for item in value)})"
+    if type(value) is partial:
+        return "partial" + _captured((value.func, value.args, *sorted(value.keywords.items())), enclosing)
+    if type(value) is FunctionType and value.__code__.co_name != "<lambda>":
+        return "function" + _captured(_function_state(value), (*enclosing, value))
+    if isinstance(value, type):
+        return f"class({class_text(value)})"
+    if isinstance(value, ModuleType | logging.Logger):
+        return f"{type(value).__name__}({value.__name__ if isinstance(value, ModuleType) else value.name!a})"
+    hash(value)  # refuses lists and other values that can change later
+    return written(value)
+
+
+def _function_state(function: FunctionType) -> tuple[object, ...]:
+    code = function.__code__
+    try:
+        source = inspect.getsource(code)  # a decorator can choose among wrappers of one name
+    except OSError:
+        source = str(code.co_firstlineno)
+    cells = tuple(cell.cell_contents for cell in function.__closure__ or ())
+    defaults = function.__defaults__, *sorted((function.__kwdefaults__ or {}).items())
+    attributes = sorted(item for item in vars(function).items() if item[0] != "__signature__")
+    return module_name(function.__globals__.get("__name__", "")), code.co_qualname, source, cells, defaults, *attributes
+
+
+def _refusal(function: object, reason: str) -> InvalidRequest:
+    what = f"{function!r} has no name that identifies it: {reason}"
+    return InvalidRequest(what, advice="give memoize a `name` that only functions with the same results have")

@@ -121,6 +121,19 @@ def test_app_returns_under_another_name_beside_the_present_one(
     assert (shop.page(1), shop.computed, shop.mail.counts().ready) == ("2", 2, 1)
 
 
+def test_grouped_results_return_as_they_were_saved(cluster: SingleNode, client: zkv.Client, tmp_path: Path) -> None:
+    page = client.app("shop").memoize(ttl_s=1_000, name="grouped", group="tenant")(lambda tenant, number: state)
+    state = "saved"
+    assert [page("kept", 1), page("dropped", 1)] == ["saved", "saved"]
+    page.invalidate_group("dropped")
+    assert run(["backup", str(tmp_path / "groups.zkv"), "--address", cluster.address]) == 0
+    state = "later"
+    assert [page("kept", 2), page("dropped", 1)] == ["later", "later"]
+    assert restore(cluster, tmp_path, "groups.zkv --app shop --replace") == 0
+    state = "new"
+    assert [page("kept", 1), page("kept", 2), page("dropped", 1)] == ["saved", "new", "new"]
+
+
 def test_app_returns_in_a_new_cluster_and_its_jobs_precede_new_ones(saved: Path) -> None:
     with SingleNode() as other, other.client(timeout_s=30) as client:
         assert restore(other, saved, "full.zkv --app shop") == 0

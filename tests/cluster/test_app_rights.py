@@ -67,7 +67,7 @@ def keys_of(client: zkv.Client, prefix: bytes) -> list[bytes]:
 def test_orders_work_before_and_after_splits_and_cuts(shop: zkv.App, admin: zkv.Client) -> None:
     orders, mail = shop.collection("orders"), shop.queue("mail")
 
-    @shop.memoize(ttl_s=60, name="page")
+    @shop.memoize(ttl_s=60, name="page", group=True)
     def page() -> int:
         return orders.count_documents({"paid": True})
 
@@ -75,7 +75,7 @@ def test_orders_work_before_and_after_splits_and_cuts(shop: zkv.App, admin: zkv.
         orders.within(txn).insert_one({"paid": True, "place": len(list(orders.within(txn).find()))})
         orders.within(txn).update_one({"place": 0}, {"$inc": {"later": 1}})
         mail.within(txn).put("thanks")
-        page.within(txn).invalidate()
+        page.within(txn).invalidate_all()
 
     for count in range(1, 5):
         shop.transact(order)

@@ -59,4 +59,11 @@ FAULTS = (
         (Edit("zkv/core/client/memo_entry.py", "if_version=self._held(), ", ""),),
         include=_CROSSED,
     ),
+    Mutant(
+        "new generation of memoized results repeats a token",
+        "memoize",
+        "a result from before the invalidation of its group counts again",
+        (Edit("zkv/core/client/memo_groups.py", 'b"%d %b %b" % (self._reads, owner, key)', "key"),),
+        include=_CROSSED,
+    ),
 )

@@ -1,6 +1,6 @@
 """The app of a blocking program. `zkv.core.formats.apps` describes its keys."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
@@ -163,6 +163,8 @@ class App:
         name: str | None = None,
         lease_s: Duration = 3,
         wait_s: Duration | None = 60,
+        ignore: Iterable[str] = (),
+        group: str | bool | None = None,
     ) -> Callable[[Callable[P, R]], Memoized[P, R]]:
         """Return a decorator that keeps a function's results for `ttl_s`. They are never evicted.
 
@@ -172,7 +174,10 @@ class App:
         policy = MemoPolicy(ttl_s, lease_s, wait_s)
 
         def decorate(function: Callable[P, R]) -> Memoized[P, R]:
-            return Memoized(self._connection, result_codec(function, codec), policy, name, function, app=self._name)
+            stored = result_codec(function, codec)
+            return Memoized(
+                self._connection, stored, policy, name, function, app=self._name, ignore=ignore, group=group
+            )
 
         return decorate
 

@@ -4,13 +4,13 @@ The app starts at the first request on each connection, and again after its tabl
 """
 
 from collections.abc import Awaitable
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from zkv.client import runners
 from zkv.client.future import ResultFuture
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.durations import Duration
-from zkv.core.client.request import Request
+from zkv.core.client.request import KeyRequest, Request
 from zkv.core.formats import apps
 
 if TYPE_CHECKING:
@@ -61,6 +61,9 @@ class AppConnection(_Connection["Client"]):
         """Delete a row."""
         self.started().delete(key, table=table)
 
+    def _prepared_read(self, request: KeyRequest[Any]) -> Any:
+        return self.started()._prepared_read(request)
+
 
 class AsyncAppConnection(_Connection["AsyncClient"]):
     """The asyncio client of an app."""
@@ -88,6 +91,10 @@ class AsyncAppConnection(_Connection["AsyncClient"]):
         """Delete a row."""
         client = await self.started()
         await client.delete(key, table=table)
+
+    async def _prepared_read(self, request: KeyRequest[Any]) -> Any:
+        client = await self.started()
+        return await client._prepared_read(request)
 
     async def _ask_after_start(self, request: Request[T], timeout_s: Duration | None) -> T:
         client = await self.started()

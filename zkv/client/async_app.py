@@ -1,6 +1,6 @@
 """The app of an asyncio program."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
@@ -139,12 +139,15 @@ class AsyncApp:
         name: str | None = None,
         lease_s: Duration = 3,
         wait_s: Duration | None = 60,
+        ignore: Iterable[str] = (),
+        group: str | bool | None = None,
     ) -> Callable[[Callable[P, Awaitable[R]]], AsyncMemoized[P, R]]:
         policy = MemoPolicy(ttl_s, lease_s, wait_s)
 
         def decorate(function: Callable[P, Awaitable[R]]) -> AsyncMemoized[P, R]:
+            stored = result_codec(function, codec)
             return AsyncMemoized(
-                self._connection, result_codec(function, codec), policy, name, function, app=self._name
+                self._connection, stored, policy, name, function, app=self._name, ignore=ignore, group=group
             )
 
         return decorate

@@ -41,6 +41,7 @@ class _Client(Protocol):
     async def delete_range(self, *args: Any, **options: Any) -> int: ...
     async def wait(self, *args: Any, **options: Any) -> bool: ...
     def ask(self, *args: Any, **options: Any) -> Any: ...
+    def _prepared_read(self, *args: Any, **options: Any) -> Any: ...
     def scan(self, *args: Any, **options: Any) -> AsyncScanIterator: ...
     def watch(self, *args: Any, **options: Any) -> AsyncChangeIterator: ...
 
@@ -155,10 +156,19 @@ class AsyncTable(Generic[T]):
         return joined
 
     def memoize(
-        self, *, ttl_s: Duration, name: str | None = None, lease_s: Duration = 3, wait_s: Duration | None = 60
+        self,
+        *,
+        ttl_s: Duration,
+        name: str | None = None,
+        lease_s: Duration = 3,
+        wait_s: Duration | None = 60,
+        ignore: Iterable[str] = (),
+        group: str | bool | None = None,
     ) -> Callable[[Callable[P, Awaitable[R]]], AsyncMemoized[P, R]]:
         policy = MemoPolicy(ttl_s, lease_s, wait_s)
-        return lambda function: AsyncMemoized(self._client, self._codec, policy, name, function)
+        return lambda function: AsyncMemoized(
+            self._client, self._codec, policy, name, function, ignore=ignore, group=group
+        )
 
     async def put(
         self,

@@ -46,6 +46,7 @@ class _Client(Protocol):
     def delete_range(self, *args: Any, **options: Any) -> int: ...
     def wait(self, *args: Any, **options: Any) -> bool: ...
     def ask(self, *args: Any, **options: Any) -> Any: ...
+    def _prepared_read(self, *args: Any, **options: Any) -> Any: ...
     def scan(self, *args: Any, **options: Any) -> ScanIterator: ...
     def watch(self, *args: Any, **options: Any) -> ChangeIterator: ...
 
@@ -205,7 +206,14 @@ class Table(Generic[T]):
         return joined
 
     def memoize(
-        self, *, ttl_s: Duration, name: str | None = None, lease_s: Duration = 3, wait_s: Duration | None = 60
+        self,
+        *,
+        ttl_s: Duration,
+        name: str | None = None,
+        lease_s: Duration = 3,
+        wait_s: Duration | None = 60,
+        ignore: Iterable[str] = (),
+        group: str | bool | None = None,
     ) -> Callable[[Callable[P, R]], Memoized[P, R]]:
         """Return a decorator that caches a function's results in this table, with its codec. This sends no request.
 
@@ -215,9 +223,11 @@ class Table(Generic[T]):
         - `name`: the start of the keys; by default the function's module and name. A closure or lambda needs one.
         - `lease_s`: how long a killed caller delays the others. A running caller renews it.
         - `wait_s`: a caller that has waited so long raises Timeout. None: no limit.
+        - `ignore`: the parameters on which the result does not depend, such as a request. They are not in the key.
+        - `group`: a parameter for `invalidate_group`. It also allows `invalidate_all`; True allows only that.
         """
         policy = MemoPolicy(ttl_s, lease_s, wait_s)
-        return lambda function: Memoized(self._client, self._codec, policy, name, function)
+        return lambda function: Memoized(self._client, self._codec, policy, name, function, ignore=ignore, group=group)
 
     def put(
         self,

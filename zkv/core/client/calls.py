@@ -35,6 +35,11 @@ def result_type(call: Callable[..., Any]) -> object:
     return get_args(get_args(inspect.signature(call).return_annotation)[0])[-1]
 
 
+def prepared_read(request: KeyRequest[Any]) -> ReadCall[Any]:
+    """Return the result of a read request. Unlike `ask`, this uses the read cache."""
+    return request, None
+
+
 def get_entry(
     key: Bytes, *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
 ) -> ReadCall[VersionedValue | None]:

@@ -107,6 +107,7 @@ class LockState(Renewable):
         self._table = table
         self._expires_ms = 0
         self._lost_token = 0
+        self._replaced_version = 0  # that of the row which `acquire` may replace; 0: there must be no row
 
     @property
     def is_held(self) -> bool:
@@ -190,7 +191,7 @@ class LockState(Renewable):
         """Try once to take the lock, and return whether that has succeeded."""
         began_ms, ttl_s = self._clock(), self.ttl_ms / 1_000
         try:
-            put = ops.put(self.name, owner, table=self._table, if_absent=True, ttl_s=ttl_s)
+            put = ops.put(self.name, owner, table=self._table, if_version=self._replaced_version, ttl_s=ttl_s)
             token = yield from result_of(never_evicted(put))
             is_recent = self._clock() - began_ms <= self.ttl_ms // 2
         except ConditionFailed:

@@ -11,7 +11,7 @@ from zkv.core.shard.large_values.messages import LargeValue
 from zkv.errors import HistoryGone, ZkvError
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.coverage import Place
-from zkv.lab.sim.crossed.native.memoized import MEMO_PREFIX
+from zkv.lab.sim.crossed.native.memoized import MEMO_PREFIXES
 from zkv.lab.sim.crossed.native.model import Found, Model, Operation
 from zkv.lab.sim.crossed.native.queues import QUEUE_ROW
 from zkv.lab.sim.crossed.native.worker import Worker
@@ -79,7 +79,7 @@ class Consumer:
         if change.version <= reading.versions.get(change.key, 0):
             raise InvariantViolation(f"a changefeed of {self._table} has returned {change} twice or out of order")
         reading.versions[change.key], stored, row = change.version, change.stored, (self._table, change.key)
-        if stored is None or change.key.startswith((QUEUE_ROW[1], MEMO_PREFIX)):
+        if stored is None or change.key.startswith((QUEUE_ROW[1], *MEMO_PREFIXES)):
             return
         value = stored.first if isinstance(stored, LargeValue) else stored
         if (writer := self._model.writer_of(value)) is not None:

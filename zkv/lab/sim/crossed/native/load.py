@@ -10,7 +10,7 @@ from zkv.lab.sim.backups import State
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.native import reservations, rows, transactions
 from zkv.lab.sim.crossed.native.changefeeds import Consumer
-from zkv.lab.sim.crossed.native.memoized import MEMO_PREFIX, MemoizedCalls
+from zkv.lab.sim.crossed.native.memoized import MEMO_PREFIXES, MemoizedCalls
 from zkv.lab.sim.crossed.native.model import Found, Model
 from zkv.lab.sim.crossed.native.queues import QUEUE_ROW, Queues
 from zkv.lab.sim.crossed.native.tables import TABLES, draw_tables
@@ -152,5 +152,5 @@ class NativeLoad:
         operation.reads |= {
             row: Found(found.value, None, found.ttl_ms)
             for row, found in state.items()
-            if not row[1].startswith((QUEUE_ROW[1], MEMO_PREFIX, RESTORED_KEY))
+            if not row[1].startswith((QUEUE_ROW[1], *MEMO_PREFIXES, RESTORED_KEY))
         }

@@ -2,6 +2,9 @@
 
 The function has two inputs. One is a counter outside the cluster, which changes before a plain invalidation. The other
 is a row of another table, which changes in one transaction with the invalidation.
+
+In most runs the function has groups. Its three calls then lie in two groups, and an invalidation covers one call, one
+group or all. Each call has its own inputs. The rows lie on both sides of a key at which tables are split.
 """
 
 from itertools import count
@@ -9,6 +12,7 @@ from typing import Final, NamedTuple
 
 from zkv.core.client import operations as op
 from zkv.core.client.memo_entry import MemoEntry, MemoPolicy, hit_in
+from zkv.core.client.memo_groups import GroupedEntry, Keys, current_hit, read_rows
 from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.tables import TableCodec
 from zkv.core.client.transactions.transaction import commit_request
@@ -19,9 +23,13 @@ from zkv.lab.sim.crossed.native.worker import Worker
 from zkv.lab.sim.crossed.scene import Moment, Scene
 from zkv.lab.sim.environment.world import InvariantViolation
 
-MEMO_PREFIX: Final = b"h/memo"
-_ENTRY: Final = MEMO_PREFIX + b":entry"
-_SOURCE: Final = MEMO_PREFIX + b":source"
+MEMO_PREFIXES: Final = (b"h/memo", b"t/memo")
+_PLAIN: Final[tuple[Keys, ...]] = ((b"h/memo:1",),)
+_GROUPED: Final[tuple[Keys, ...]] = (
+    (b"h/memo:1", b"h/memo#", b"h/memo#a"),
+    (b"t/memo:2", b"h/memo#", b"h/memo#a"),
+    (b"h/memo:3", b"h/memo#", b"t/memo#b"),
+)
 
 
 class _Inputs(NamedTuple):
@@ -35,46 +43,61 @@ class MemoizedCalls:
     """Workers call and invalidate one memoized function. `_oldest` has the oldest inputs that a new call may return."""
 
     def __init__(self, scene: Scene) -> None:
-        self._table, self._source_table = scene.world.rng("memoized calls").sample(TABLES, 2)
-        self._rows = [(self._table, _ENTRY), (self._source_table, _SOURCE)]
+        rng = scene.world.rng("memoized calls")
+        self._table, self._source_table = rng.sample(TABLES, 2)
+        self._calls = rng.choice([_PLAIN, _GROUPED[:1], _GROUPED])
+        self._rows = [(self._table, key) for key in sorted({key for keys in self._calls for key in keys})]
+        self._rows += [(self._source_table, _source(keys)) for keys in self._calls]
         self._codec: TableCodec[tuple[int, int]] = TableCodec(self._table, tuple[int, int])
         self._owners = count()
         self._counter = 0
-        self._oldest = _Inputs(0, 0)
+        self._oldest = dict.fromkeys(self._calls, _Inputs(0, 0))
 
     def call(self, worker: Worker) -> Steps[None]:
         """Run one round: call the function as `Memoized` does, and check its result."""
-        oldest = self._oldest
+        keys = worker.rng.choice(self._calls)
+        oldest = self._oldest[keys]
         with worker.using(self._rows):
-            row = yield from result_of(op.get(_ENTRY, table=self._table))
-            hit = hit_in(self._codec, _ENTRY, row)
-            result = _Inputs(*((yield from self._miss(worker)) if hit is None else hit.value))
+            result = _Inputs(*(yield from self._result(worker, keys)))
         if result.counter < oldest.counter or 0 < result.version < oldest.version:
             raise InvariantViolation(f"a memoized call has returned {result} after the invalidation for {oldest}")
 
     def invalidate(self, worker: Worker) -> Steps[None]:
-        """Run one round: change an input, and invalidate the result."""
+        """Run one round: change an input of some calls, and delete the row on which their results depend."""
+        key = worker.rng.choice(worker.rng.choice(self._calls))
+        covered = [keys for keys in self._calls if key in keys]
         self._counter = counter = self._counter + 1
         with worker.using(self._rows):
             if worker.rng.random() < 0.5:
-                yield op.delete(_ENTRY, table=self._table)
+                yield op.delete(key, table=self._table)
             else:
-                writes: list[tuple[str, AtomicOperation]] = [(self._table, Delete(_ENTRY))]
-                writes.insert(worker.rng.randrange(2), (self._source_table, Put(_SOURCE, b"changed")))
+                writes: list[tuple[str, AtomicOperation]] = [(self._table, Delete(key))]
+                writes += [(self._source_table, Put(_source(keys), b"changed")) for keys in covered]
+                worker.rng.shuffle(writes)
                 yield commit_request((), writes)
-            self._oldest = _Inputs(counter, self._oldest.version)
+            for keys in covered:
+                self._oldest[keys] = self._oldest[keys]._replace(counter=counter)
             worker.reached(Moment.ACKNOWLEDGED, self._rows)
-            yield from self._read_inputs()
+            yield from self._read_inputs(worker.rng.choice(covered))
         yield Pause(worker.rng.choice([0, 0.4]))
 
-    def _miss(self, worker: Worker) -> Steps[tuple[int, int]]:
+    def _result(self, worker: Worker, keys: Keys) -> Steps[tuple[int, int]]:
+        policy = MemoPolicy(worker.rng.choice([0.05, 0.3, 3_600]), worker.scene.lengthened_ms(300) / 1_000, wait_s=1)
+        clock = worker.client.clock.now_ms
+        if len(keys) == 1:
+            row = yield from result_of(op.get(keys[0], table=self._table))
+            hit, entry = hit_in(self._codec, keys[0], row), MemoEntry(self._codec, keys[0], policy, clock)
+        else:
+            rows = yield from result_of(read_rows(self._table, keys))
+            hit, entry = current_hit(self._codec, keys, rows), GroupedEntry(self._codec, keys, policy, clock, rows)
+        return (yield from self._miss(worker, keys, entry)) if hit is None else hit.value
+
+    def _miss(self, worker: Worker, keys: Keys, entry: MemoEntry[tuple[int, int]]) -> Steps[tuple[int, int]]:
         """Wait or compute. After an error, the claim stays until it expires, like that of a killed caller."""
         rng = worker.rng
-        policy = MemoPolicy(rng.choice([0.05, 0.3, 3_600]), worker.scene.lengthened_ms(300) / 1_000, wait_s=1)
-        entry = MemoEntry(self._codec, _ENTRY, policy, worker.client.clock.now_ms)
         if (hit := (yield from entry.find(b"%d" % next(self._owners)))) is not None:
             return hit.value
-        result = yield from self._read_inputs()
+        result = yield from self._read_inputs(keys)
         for pause_s in rng.choice([[0.0], [0.05], [0.1] * 4, [0.5]]):  # the last one outlasts the claim
             yield Pause(pause_s)
             yield from entry.keep_alive()
@@ -83,10 +106,15 @@ class MemoizedCalls:
         yield from entry.leave(None)
         return result
 
-    def _read_inputs(self) -> Steps[tuple[int, int]]:
+    def _read_inputs(self, keys: Keys) -> Steps[tuple[int, int]]:
         """A visible change of the row implies its invalidation, also if the commit was not acknowledged."""
         counter = self._counter
-        row = yield from result_of(op.get_entry(_SOURCE, table=self._source_table))
+        row = yield from result_of(op.get_entry(_source(keys), table=self._source_table))
         version = 0 if row is None else row.version
-        self._oldest = _Inputs(self._oldest.counter, max(self._oldest.version, version))
+        oldest = self._oldest[keys]
+        self._oldest[keys] = oldest._replace(version=max(oldest.version, version))
         return counter, version
+
+
+def _source(keys: Keys) -> bytes:
+    return keys[0] + b":source"

@@ -1,0 +1,133 @@
+"""The rules of `memoize` with groups: how one write invalidates any number of results.
+
+The function and each of its groups have a generation: a row with a token that is written only once. A caller reads or
+creates its generations before it computes. Their tokens are the stamp of its claim and of its result. A row counts only
+for a caller that reads the same tokens, which shows that no generation was deleted since the computation began.
+
+An invalidation deletes a generation. So one that expires or is evicted can only cause misses, and a full table refuses
+no invalidation. Tokens are values and not versions, because a restore changes versions.
+
+A generation has a TTL, which callers extend so that it outlasts their results. An outdated result stays until it
+expires, is evicted, or is replaced by a claim.
+"""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from hashlib import blake2b
+from typing import Final, TypeAlias, TypeVar
+
+from zkv import limits
+from zkv.core.client import operations as ops
+from zkv.core.client.concurrent_steps import concurrently
+from zkv.core.client.memo_entry import CLAIM, Hit, MemoEntry, MemoPolicy, hit_in
+from zkv.core.client.request import READ, WITH_TTL, KeyRequest, ReplyInfo
+from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.tables import TableCodec
+from zkv.core.shard.commands import OPERATION_BYTES
+from zkv.core.shard.key_layout import Row, unpack_row_with_ttl
+from zkv.errors import ConditionFailed, ZkvError
+
+T = TypeVar("T")
+Keys: TypeAlias = tuple[bytes, ...]  # of a call's row, and then of its generations
+StoredRows: TypeAlias = dict[bytes, bytes | None]  # by key, each with its version and remaining time
+_TOKEN: Final = b"#"  # the first byte of a token, so a function without groups sees no result in a stamped row
+_DIGEST_BYTES: Final = 12
+_TOKEN_BYTES: Final = len(_TOKEN) + 2 * _DIGEST_BYTES
+
+
+def read_rows(table: str, keys: Keys) -> KeyRequest[StoredRows]:
+    """Return the request that reads a call's row and its generations. They need not be of one moment."""
+    size = (len(keys[0]) + OPERATION_BYTES) * len(keys)
+    return KeyRequest(READ, table, WITH_TTL, keys, _as_stored, size, single=False)
+
+
+def current_hit(codec: TableCodec[T], keys: Keys, rows: StoredRows) -> Hit[T] | None:
+    """Return the call's result if its stamp is that of the generations, or else None."""
+    stamp = b""
+    for key in keys[1:]:
+        if (generation := rows[key]) is None:
+            return None
+        stamp += generation[-_TOKEN_BYTES:]
+    stored = rows[keys[0]]
+    return None if stored is None else hit_in(codec, keys[0], unpack_row_with_ttl(stored)[0].value, stamp)
+
+
+@dataclass(slots=True)
+class _Generation:
+    """A generation as a caller knows it. With the version 0, there is no row, and the caller proposes the token."""
+
+    key: bytes
+    token: bytes
+    version: int = 0
+    expires_ms: int = 0
+
+
+class GroupedEntry(MemoEntry[T]):
+    """A `MemoEntry` of a function with groups. `rows` is what this call has read with `read_rows`."""
+
+    def __init__(
+        self, codec: TableCodec[T], keys: Keys, policy: MemoPolicy, clock: Callable[[], int], rows: StoredRows
+    ) -> None:
+        super().__init__(codec, keys[0], policy, clock)
+        self._keys = keys
+        self._first_rows = rows
+        self._reads = 0
+        self._generations: list[_Generation] = []
+        # A result is stored within a lease of the last renewal. With twice that time, most callers extend nothing.
+        self._needed_ms = min(ops.ttl_ms(policy.ttl_s) + self.ttl_ms, limits.TTL_MS_MAX // 2)
+        self._life_ms = 2 * self._needed_ms
+
+    def renew(self) -> Steps[None]:
+        """Renew the claim, and keep the generations during a long computation."""
+        yield from super().renew()
+        yield from concurrently([self._extend(one) for one in self._expiring()])
+
+    def _read(self, owner: bytes) -> Steps[Row | None]:
+        rows = (yield from result_of(read_rows(self._table, self._keys))) if self._reads else self._first_rows
+        self._reads += 1
+        self._generations = [self._generation(key, rows[key], owner) for key in self._keys[1:]]
+        self._stamp = b"".join([one.token for one in self._generations])
+        stored = rows[self.name]
+        return None if stored is None else unpack_row_with_ttl(stored)[0]
+
+    def _generation(self, key: bytes, stored: bytes | None, owner: bytes) -> _Generation:
+        if stored is None:
+            unique = blake2b(b"%d %b %b" % (self._reads, owner, key), digest_size=_DIGEST_BYTES)
+            return _Generation(key, _TOKEN + unique.hexdigest().encode())
+        row, left_ms = unpack_row_with_ttl(stored)
+        return _Generation(key, row.value, row.version, self._clock() + (left_ms or 0))
+
+    def _claim(self, owner: bytes, row: Row | None) -> Steps[None]:
+        """Write the claim and the missing generations in one round trip. The claim counts only if all are written."""
+        creations = [self._create(one) for one in self._generations if not one.version]
+        if creations and row is not None and row.value.startswith(CLAIM):
+            # The claim's holder can still be creating them, so only the next read shows whether it is outdated.
+            yield from concurrently(creations)
+            return
+        extensions = [self._extend(one) for one in self._expiring()]
+        try:
+            yield from concurrently([*creations, *extensions, super()._claim(owner, row)])
+        finally:
+            if not all(one.version for one in self._generations):
+                self.token = None  # the next caller replaces a claim with a wrong stamp
+
+    def _expiring(self) -> list[_Generation]:
+        needed_ms = self._clock() + self._needed_ms
+        return [one for one in self._generations if one.version and one.expires_ms < needed_ms]
+
+    def _create(self, one: _Generation) -> Steps[None]:
+        one.expires_ms = self._clock() + self._life_ms
+        with suppress(ConditionFailed):
+            put = ops.put(one.key, one.token, table=self._table, if_absent=True, ttl_s=self._life_ms / 1_000)
+            one.version = yield from result_of(put)
+
+    def _extend(self, one: _Generation) -> Steps[None]:
+        began_ms = self._clock()
+        with suppress(ZkvError):  # at worst, the results end early
+            yield ops.expire(one.key, self._life_ms / 1_000, table=self._table, if_version=one.version)
+            one.expires_ms = began_ms + self._life_ms
+
+
+def _as_stored(rows: Sequence[bytes | None], reply: ReplyInfo) -> object:
+    return list(rows)

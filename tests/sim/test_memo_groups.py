@@ -48,7 +48,8 @@ class Site:
 
 
 @pytest.fixture
-def cluster() -> Iterator[CountedCluster]:
+def cluster(monkeypatch: pytest.MonkeyPatch) -> Iterator[CountedCluster]:
+    monkeypatch.setattr("zkv.client.memoized.now_ms", lambda: int(asyncio.get_running_loop().time() * 1_000))
     with closing(CountedCluster((), HostLink(2))) as cluster:
         yield cluster
 

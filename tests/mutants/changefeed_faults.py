@@ -30,8 +30,8 @@ FAULTS = (
         "a consumer that continues misses the expiry of a row",
         (
             Edit(
-                "zkv/core/shard/state_machine.py",
-                "if self.history.keep_ms or self.expirations.in_rows:",
+                "zkv/core/shard/shard_rows.py",
+                "if in_rows or self._history.keep_ms:",
                 "if False:",
             ),
         ),

@@ -2,32 +2,63 @@
 
 from tests.mutants.mutant import Edit, Mutant
 
+_INDEX = "zkv/core/shard/derived/expiry_index.py"
+_UPKEEP = "zkv/core/node/expiry/index_upkeep.py"
+_TESTS = ("tests/core/node/test_derived_data.py",)
+
 FAULTS = (
     Mutant(
-        "renewed TTL leaves its old index entry",
+        "stale hints never cause a build",
         "34",
         "the index grows with each renewal",
-        (Edit("zkv/core/shard/derived/expiry_index.py", "if before is not None:", "if before == b'':"),),
-        seeds=10,
-        include=("expiry",),
-        tests=("tests/core/node/test_derived_data.py",),
+        (Edit(_INDEX, "return self.unbuilt is None and self.size > allowed", "return False"),),
+        seeds=0,
+        tests=_TESTS,
+        why="the simulator does not bound the size of the index",
     ),
     Mutant(
-        "expiry index is not sorted again after a split",
+        "earlier hints are not used during a build",
+        "34",
+        "expired rows stay until the build reaches them",
+        (Edit(_INDEX, "range(self._oldest, self._newest + 1)", "[self._newest]"),),
+        seeds=0,
+        tests=_TESTS,
+        why="the simulator does not bound the time for which a row stays after its expiry",
+    ),
+    Mutant(
+        "rows of a split, a snapshot or an upgrade get no hints",
         "34",
         "expired rows fill the disk",
-        (Edit("zkv/core/shard/derived/expiry_index.py", "= own.start, _FIRST", "= None, _FIRST"),),
+        (Edit(_INDEX, "own.start if expirations.has_times_in_rows else None", "None"),),
+        seeds=10,
+        include=("crossed", "TTLs", "split", "move"),
+        tests=_TESTS,
+    ),
+    Mutant(
+        "merged rows get no hints",
+        "34",
+        "expired rows fill the disk",
+        (Edit(_INDEX, "self.unbuilt = former_end", "pass"),),
         seeds=20,
-        include=("expiry",),
-        tests=("tests/core/node/test_derived_data.py",),
+        include=("crossed", "TTLs", "merge"),
+        tests=_TESTS,
+    ),
+    Mutant(
+        "the sweep deletes hints that are not stale",
+        "34",
+        "a row that the leader has not deleted in time stays for ever",
+        (Edit(_UPKEEP, " if hint.number not in self._needed]", "]"),),
+        seeds=0,
+        tests=_TESTS,
+        why="deletions must lag behind the sweep",
     ),
     Mutant(
         "backfill derives nothing",
         "34",
-        "rows of an earlier release are not counted, and stay after they have expired",
-        (Edit("zkv/core/node/periodic/backfill.py", "machine.rows.backfill(turn, engine_key, stored)", "pass"),),
+        "rows of an earlier release are not counted",
+        (Edit("zkv/core/node/periodic/backfill.py", "machine.rows.sample.update(turn, engine_key, stored)", "pass"),),
         seeds=40,
         include=("expiry", "kill"),
-        tests=("tests/core/node/test_derived_data.py",),
+        tests=_TESTS,
     ),
 )

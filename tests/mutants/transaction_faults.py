@@ -71,8 +71,8 @@ FAULTS = (
         (
             Edit(
                 _APPLY,
-                "        if type(results[0]) is Failed:  # then all are\n            return results, []\n",
-                "",
+                "if results and type(results[0]) is Failed:",
+                "if False:",
             ),
         ),
         seeds=5,
@@ -136,9 +136,9 @@ FAULTS = (
         "two changes have the same version",
         (
             Edit(
-                "zkv/core/shard/state_machine.py",
-                "in held.writes:\n            self.counter += 1\n",
-                "in held.writes:\n",
+                "zkv/core/shard/shard_rows.py",
+                "enumerate(held.writes, counter + 1)",
+                "enumerate(held.writes, counter)",
             ),
         ),
         seeds=10,

@@ -45,7 +45,7 @@ def _no_change(path: Path) -> None:
     and shard metadata beside the sessions. Format 4 adds the versions of dropped tables (rule 37), and rows of the
     gateways. Format 5 adds closed shards and tables, the first step of a drop (rule 38). Format 6 adds stored counts
     and an index of expiry times, which a node derives from older rows while it serves. Format 7 adds kinds of log
-    entries, and the rows of apps.
+    entries and the rows of apps, and replaces that index by hints in the same way.
     """
 
 

@@ -1,6 +1,7 @@
 """What nodes know of the rows of a Redis database. Tests compare it with `zkv.gateway.redis.model.rows`."""
 
 import re
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
@@ -109,6 +110,12 @@ def is_redis_key(key: bytes, first: bytes) -> bool:
     `first` is the first byte of the row's value.
     """
     return key.startswith(b"h", _KIND_AT) and first != b"w"
+
+
+def are_redis_metadata(keys: Iterable[bytes], prefix_bytes: int) -> bool:
+    """Whether all these rows of a Redis database are metadata rows. Each key has a prefix of this length."""
+    kind = slice(prefix_bytes + _KIND_AT, prefix_bytes + _KIND_AT + 1)
+    return {key[kind] for key in keys} == {b"h"}
 
 
 def is_redis_key_or_page(key: bytes) -> bool:

@@ -13,7 +13,7 @@ from zkv.core.multiraft.turn_state import M
 from zkv.core.raft.messages import Entry, EntryKind, LogItem
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard import records
-from zkv.core.shard.derived.layout import with_derived
+from zkv.core.shard.derived.layout import FORMAT_6_INDEX, with_derived
 from zkv.core.shard.key_layout import numbered_range, prefixed_key
 from zkv.core.shard.split import decode_split
 from zkv.ids import ReplicaId, ShardId
@@ -53,7 +53,8 @@ def load_replicas(lifecycle: ReplicaLifecycle[M], recovered: Mapping[ReplicaId, 
             lifecycle.partial_snapshots.end(replica, effects.changes)
         else:
             used.append(numbered_range(b"r", partial.space))
-    for start, end in with_derived(uncovered_ranges(used, b"r", b"t")):  # left by a crash in a deletion or a snapshot
+    unowned = with_derived(uncovered_ranges(used, b"r", b"t"))  # left by a crash in a deletion or a snapshot
+    for start, end in [*unowned, FORMAT_6_INDEX]:
         if next(iter(rows.scan(start, end)), None) is not None:
             effects.delete_later.append((start, end))
 

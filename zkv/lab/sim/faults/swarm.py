@@ -114,6 +114,7 @@ _SMALL_LIMITS = {
     "BACKGROUND_ROWS": (2, 10),
     "BACKGROUND_UNITS_PER_MS": (1, 2),
     "SCAN_STEP_BYTES": (0, 100),
+    "SPARE_HINT_BYTES": (0, 100),
 }
 
 

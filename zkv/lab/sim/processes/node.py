@@ -24,7 +24,7 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.slow_nodes import NodeSpeed
 from zkv.ids import NodeId, ReplicaId
 from zkv.lab.sim.environment.network import Network, ReceivedFrame
-from zkv.lab.sim.environment.old_format import remove_derived_data
+from zkv.lab.sim.environment.old_format import index_as_format_6, remove_derived_data
 from zkv.lab.sim.environment.row_loader import SimulatedRowLoader
 from zkv.lab.sim.environment.world import Clock, InvariantViolation, World
 from zkv.lab.sim.processes.client import target_of
@@ -89,7 +89,7 @@ class SimNode(StatefulProcess):
         self.address = f"{name}:1"
         self._coordinators: tuple[str, ...] = ()  # from the last shard map
         self.may_be_refused = False  # the node was or will be removed from the cluster
-        self.old_format_share = 0.2  # of the starts: they find no derived data
+        self.old_format_share = 0.2  # of the starts: they find data format 5, and as many find format 6
         self.steady_turns = 0
         self._has_twin = has_twin
         self._twin: Twin | None = None
@@ -110,8 +110,11 @@ class SimNode(StatefulProcess):
             return
         data_dir = self.machine.data_dir
         rng = self.world.rng(f"core {self.name} {self.starts}")
-        if self.world.rng(f"old format {self.name} {self.starts}").random() < self.old_format_share:
+        draw = self.world.rng(f"old format {self.name} {self.starts}").random()
+        if draw < self.old_format_share:
             remove_derived_data(data_dir.engine)
+        elif draw < 2 * self.old_format_share:
+            index_as_format_6(data_dir.engine)
         try:
             self.store = open_store(self, self.machine, rng_of(rng), self._disk_failed)
             twins_rng = copy(rng)

@@ -30,11 +30,20 @@ _SOMETIMES: Final = {
     "EVICTION_SAMPLE_ROWS": (4, 16),
     "EXPIRE_KEYS_MAX": (1, 3),
 }
+_OFTEN_WITH_TTLS: Final = {  # so that builds and sweeps of the expiry index take several steps, and meet the events
+    "SPARE_HINT_BYTES": (0, 100),
+    "BACKGROUND_ROWS": (1, 3),
+    "BACKGROUND_UNITS_PER_MS": (1,),
+    "EXPIRY_HEAP_KEYS": (2, 10),
+    "EXPIRY_SCAN_ROWS": (1, 4),
+}
 
 
 def native_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
     """Draw the lowered limits of a seed with native uses."""
     limits = {name: rng.choice(values) for name, values in _SOMETIMES.items() if rng.random() < 0.2}
+    if matrix.TTLS in uses:
+        limits |= {name: rng.choice(values) for name, values in _OFTEN_WITH_TTLS.items() if rng.random() < 0.6}
     return limits | ({"PART_OPERATIONS_MAX": transactions.PART_OPERATIONS} if matrix.LARGE_TRANSACTIONS in uses else {})
 
 

@@ -54,10 +54,12 @@ def call_alone(worker: Worker, *, has_ttls: bool) -> Steps[None]:
 
 
 def write_with_ttl(worker: Worker) -> Steps[None]:
-    """Write rows with a TTL, alone or by a transaction over two tables, and read one of them later."""
+    """Write rows with a TTL, alone or by a transaction in one or two tables, and read one of them later."""
     rng, operation = worker.rng, worker.begin("ttl")
     tables, ttl_ms, value = rng.sample(TABLES, rng.choice([1, 1, 2])), rng.choice(_TTLS_MS), operation.value()
     rows = [worker.shared_row(table) if rng.random() < 0.3 else worker.own_row(operation, table) for table in tables]
+    if rng.random() < 0.3:  # these rows share hints of the expiry index, and are later renewed one by one
+        rows = [*dict.fromkeys([*rows, *map(worker.shared_row, tables * 3)])]
     operation.writes, operation.ttls_ms = dict.fromkeys(rows, value), dict.fromkeys(rows, ttl_ms)
     with worker.using(rows):
         if len(rows) == 1:

@@ -6,7 +6,7 @@ function gets a digest of its code and of the values that it captures.
 
 import inspect
 import logging
-from functools import partial
+from functools import WRAPPER_ASSIGNMENTS, partial
 from hashlib import blake2b
 from types import FunctionType, ModuleType
 from typing import Any, Final
@@ -86,7 +86,9 @@ def _function_state(function: FunctionType) -> tuple[object, ...]:
         source = str(code.co_firstlineno)
     cells = tuple(cell.cell_contents for cell in function.__closure__ or ())
     defaults = function.__defaults__, *sorted((function.__kwdefaults__ or {}).items())
-    attributes = sorted(item for item in vars(function).items() if item[0] != "__signature__")
+    attributes = sorted(
+        item for item in vars(function).items() if item[0] not in ("__signature__", *WRAPPER_ASSIGNMENTS)
+    )
     return module_name(function.__globals__.get("__name__", "")), code.co_qualname, source, cells, defaults, *attributes
 
 

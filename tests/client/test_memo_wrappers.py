@@ -1,0 +1,238 @@
+"""Calls with different results never share a key, whatever wraps the function and whatever an argument holds."""
+
+import logging
+import random
+from collections import namedtuple
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta, timezone
+from decimal import Decimal
+from enum import Enum
+from functools import cache, partial, update_wrapper, wraps
+from hashlib import sha256
+from pathlib import PurePosixPath, PureWindowsPath
+from typing import Any, NamedTuple
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import msgspec
+import pytest
+from bson import ObjectId
+from pydantic import BaseModel
+
+import zkv
+from zkv.client.memo_keys import CallKeys
+
+
+def logged(function: Any) -> Any:
+    calls = []
+
+    @wraps(function)
+    def wrapper(*args: object, **kwargs: object) -> object:
+        calls.append(function.__name__)
+        logging.getLogger(__name__).debug("%s %s", args, kwargs)
+        return function(*args, **kwargs)
+
+    return wrapper
+
+
+def wrappers(function: Any, number: int) -> dict[str, Any]:
+    def tagging(*args: object, **kwargs: object) -> object:
+        return number, function(*args, **kwargs)
+
+    def supplying(*args: object, **kwargs: object) -> object:
+        return function(number, *args, **kwargs)
+
+    def defaulting(*args: object, **kwargs: object) -> object:
+        kwargs.setdefault("size", number)
+        return function(*args, **kwargs)
+
+    def counting(*args: object, **kwargs: object) -> object:
+        return len(args), function(*args, **kwargs)
+
+    def consuming(first: object, *args: object, **kwargs: object) -> object:
+        return first, function(*args, **kwargs)
+
+    def reordering(page: object, text: object = number) -> object:
+        return function(text, page)
+
+    found: dict[str, Any] = {"partial": partial(function, number), "keyword": partial(function, size=number)}
+    found |= {one.__name__: one for one in (tagging, supplying, defaulting, counting, consuming, reordering)}
+    return {name: update_wrapper(one, function) for name, one in found.items()}
+
+
+def search(text: object, page: object = 1, size: object = 2) -> object:
+    return text, page, size
+
+
+def anything(*args: object, size: object = 1, **kwargs: object) -> object:
+    return args, size, sorted(kwargs.items())
+
+
+@logged
+@cache
+@logged
+def decorated(text: object, page: object = 1) -> None: ...
+
+
+@dataclass
+class Slotted:
+    __slots__ = ("further", "item")
+    item: object
+
+
+@dataclass
+class Items(list[object]):
+    item: object = field(default=0, compare=False)
+
+
+class Pair(NamedTuple):
+    item: object
+
+
+class OpenPair(Pair):
+    pass
+
+
+class Html(str):
+    pass
+
+
+class Folder(PurePosixPath):
+    pass
+
+
+class Model(BaseModel, extra="allow"):
+    item: Any = None
+    _private: object = None
+
+
+class Record(msgspec.Struct):
+    item: object
+
+
+class Level(Enum):
+    LOW = 1
+
+
+def holders(state: int) -> list[object]:
+    """Values that differ from those of another `state` in one hidden place."""
+
+    @dataclass
+    class Local:
+        def rate(self) -> int:
+            return state
+
+    found: list[Any] = [Slotted(0), OpenPair(0), Html("a"), Folder("a"), Model(), Model(), Items(), Items()]
+    for value, name in zip(found, ["further"] * 5 + ["_private", "__further"], strict=False):
+        setattr(value, name, state)
+    found[-1].append(state)
+    makers: Any = Enum, namedtuple
+    found += [Local(), makers[0]("Made", {"a": state}).a, makers[1]("Made", f"a{state}")(0), Items(state)]
+    path = (PurePosixPath, PureWindowsPath)[state]("a")
+    return [*found, path, datetime(2020, 1, 1, tzinfo=timezone(timedelta(0), f"zone{state}"))]
+
+
+def test_hidden_state_of_an_argument_counts() -> None:
+    keys = CallKeys(search, None)
+    first, again, second = ([keys.key((value,), {}) for value in holders(state)] for state in (0, 0, 1))
+    assert first == again
+    assert len({*first, *second}) == 2 * len(first)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_drawn_calls_share_a_key_only_if_they_share_the_result(seed: int) -> None:
+    draw, results, shared = random.Random(seed), dict[bytes, object](), 0
+    values = [0, 1, 2, 1.0, True, "1", *holders(0), *holders(1)]
+    weights = [40] * 3 + [1] * (len(values) - 3)
+
+    def identity(result: object) -> object:
+        return (
+            [*map(identity, result)]
+            if isinstance(result, list | tuple) and type(result) in (list, tuple)
+            else id(result)
+        )
+
+    for _ in range(40):
+        function: Any = draw.choice([search, anything])
+        for _ in range(draw.randrange(3)):
+            function = draw.choice([*wrappers(function, draw.randrange(2)).values()])
+        keys = CallKeys(function, None)
+        for _ in range(60):
+            args = tuple(draw.choices(values, weights, k=draw.randrange(4)))
+            kwargs = {name: draw.randrange(3) for name in draw.sample(["text", "page", "size"], draw.randrange(2))}
+            try:
+                result = identity(function(*args, **kwargs))
+            except TypeError:
+                continue
+            key = keys.key(args, kwargs)
+            shared += key in results
+            assert results.setdefault(key, result) == result, (function, args, kwargs)
+    assert min(shared, len(results)) > 100
+
+
+def test_keys_of_ordinary_calls_stay_the_same_in_later_releases() -> None:
+    noon = datetime(2020, 1, 1, 12, tzinfo=UTC)
+    values = [Slotted(1), Pair(1), Record([1]), Level.LOW, Model(), Model.model_validate({"item": 1, "more": 2})]
+    values += [
+        noon,
+        noon.astimezone(ZoneInfo("Asia/Tokyo")),
+        noon.astimezone(timezone(timedelta(hours=2))),
+        noon.time(),
+    ]
+    values += [PurePosixPath("a"), Decimal("1.0"), UUID(int=1), ObjectId(bytes(12)), b"a", {1: frozenset({2})}]
+    functions = [CallKeys(search, None), CallKeys(decorated, None), CallKeys(partial(search, size=3), "named")]
+    keys = b"".join(one.key((), {"text": value}) for one in functions for value in values)
+    assert sha256(keys).hexdigest()[:16] == "225a3f699510638c"
+
+
+def module_with(source: str) -> dict[str, Any]:
+    names = globals() | {"__name__": "pages", "__file__": "pages.py"}
+    names["memoize"] = zkv.LazyClient().table("pages").memoize(ttl_s=1)
+    exec(compile(source, "pages.py", "exec"), names)
+    return names
+
+
+def test_decorators_above_and_below_memoize_keep_the_key() -> None:
+    plain = module_with("@memoize\ndef page(a, b=1): ...")["page"]
+    for stack in ("@logged\n@memoize\n@logged\n@cache", "@cache\n@memoize\n@memoize\n@logged"):
+        page = module_with(f"{stack}\ndef page(a, b=1): ...")["page"].__wrapped__
+        assert page._keys.key((), {"a": 5}) == plain._keys.key((5, 1), {})
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "for n in (7, 19):\n @memoize\n @(lambda f: wrappers(f, n)['tagging'])\n def page(): ...",
+        "@memoize\ndef page(): return 1\n@memoize\ndef page(): return 2",
+        "@memoize\n@logged\n@memoize\ndef page(): ...",
+        "memoize(logged(search))",
+    ],
+)
+def test_callable_that_its_name_does_not_identify_is_refused(source: str) -> None:
+    with pytest.raises(zkv.InvalidRequest, match="give memoize a `name`"):
+        module_with(source)
+
+
+def test_supplied_argument_is_no_parameter() -> None:
+    keys = CallKeys(wrappers(search, 0)["supplying"], "search")
+    assert keys.key((), {}) == keys.key((1,), {"size": 2}) != keys.key((1, 1), {})
+    assert keys.argument("page", (7,), {}) == 7
+
+
+def test_invalidation_covers_all_forms_that_a_wrapper_can_tell_apart() -> None:
+    function = wrappers(search, 0)["counting"]
+    keys = CallKeys(function, "search")
+    forms: list[Any] = [(("a",), {}), (("a", 1, 2), {}), (("a",), {"size": 2}), ((), {"text": "a", "page": 1})]
+    for form in forms:
+        assert {keys.key(*one) for one in forms} <= set(keys.of_all_forms(*form))
+        assert keys.key(("a", 2), {}) not in keys.of_all_forms(*form)
+    with pytest.raises(zkv.InvalidRequest, match="memoize a plain function"):
+        CallKeys(function, "search", ignore=["page"])
+
+
+def test_ignored_argument_is_no_part_of_the_key() -> None:
+    keys = CallKeys(decorated, None, ignore=["text"])
+    assert keys.key((object(), 2), {}) == keys.key((), {"page": 2}) != keys.key((object(),), {})
+    for ignore in ("text", ["other"]):
+        with pytest.raises(zkv.InvalidRequest, match="ignore"):
+            CallKeys(search, None, ignore=ignore)

@@ -96,7 +96,7 @@ _CALLED: Final = (
     "core/client/operations.py",
     "core/client/admin.py",
     "core/client/durations.py",
-    *(f"core/client/codec_{name}.py" for name in ("diagnosis", "types")),
+    *(f"core/client/codec_{name}.py" for name in ("diagnosis", "hooks", "shortcuts", "types", "validation")),
     *("core/client/object_state.py", "client/memo_arguments.py", "client/memo_names.py", "client/memo_signatures.py"),
     "core/client/changefeeds/cursor.py",
     *("core/client/paging.py", "core/client/read_views/reading.py"),  # their heirs are iterators

@@ -14,11 +14,11 @@ from pathlib import PurePath, PureWindowsPath
 from typing import Any, Final
 from uuid import UUID
 
+from zkv.core.client.codec_hooks import is_object_id
 from zkv.core.client.object_state import attributes_of, fields_of, layout_of
 
 # `str` gives the whole value of these classes. A subclass can have more state, so it does not count.
 _WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, str, date, timedelta, Decimal, UUID})
-_OBJECT_ID: Final = "bson.objectid.ObjectId"  # by name, because bson is loaded only for documents
 
 
 def written(value: Any) -> str:
@@ -83,7 +83,7 @@ def _constants(kind: Any) -> list[object]:
 
 def _scalar_text(value: Any) -> str | None:
     kind = type(value)
-    if kind in _WRITTEN_BY_STR or full_name(kind) == _OBJECT_ID:
+    if kind in _WRITTEN_BY_STR or is_object_id(kind):
         return str(value)
     if kind is int:
         return hex(value)  # `str` limits the number of digits

@@ -3,24 +3,19 @@
 A place is written as in Python, such as `value['items'][2].price`.
 """
 
-import marshal
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from math import isfinite
-from operator import attrgetter
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
+from zkv.core.client.codec_shortcuts import SCALARS, is_surely_equal
 from zkv.core.client.object_state import attributes_of, fields_of, layout_of
 
-__all__ = ["ENCODING_ERRORS", "changed_part", "fields_of", "kind_of", "refused_part"]
-
 ENCODING_ERRORS: Final = (TypeError, ValueError, OverflowError, msgspec.EncodeError)
-_SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
 _MODEL_PARTS: Final = ("__pydantic_private__", "__pydantic_extra__")
-_MANY: Final = 8  # from this length on, a list is faster to compare by columns
 _Seen: TypeAlias = set[tuple[int, int]]  # the pairs whose comparison has begun; an attribute can refer to its owner
 
 
@@ -46,6 +41,8 @@ def changed_part(given: Any, decoded: Any, place: str = "value") -> str:
     An example is "value['at'] (datetime) as str". Objects are compared by all their attributes, whatever their `__eq__`
     says. NaN equals NaN. A value may return as an equal one of a standard class, such as an OrderedDict as a dict.
     """
+    if is_surely_equal(given, decoded):
+        return ""
     change = _change(given, decoded, set())
     return "" if change is None else f"{change.prefix}{place}{change.path} {change.what}"
 
@@ -64,10 +61,10 @@ def _change(given: Any, decoded: Any, seen: _Seen) -> _Change | None:
     kind: Any = type(given)
     if kind is not type(decoded):
         return _changed_class(given, decoded, seen)
-    if given is decoded or (kind in _SCALARS and given == decoded):
+    if given is decoded or (kind in SCALARS and given == decoded):
         return None
-    if kind is list or kind is dict:
-        return None if _is_plainly_equal(given, decoded) else _changed_content(kind, given, decoded, seen)
+    if kind in (list, dict) and is_surely_equal(given, decoded):
+        return None
     base, slots, has_dict, _, is_record = layout_of(kind)
     if base is not object and (change := _changed_content(base, given, decoded, seen)):
         return change
@@ -77,14 +74,16 @@ def _change(given: Any, decoded: Any, seen: _Seen) -> _Change | None:
     if (pair := (id(given), id(decoded))) in seen:
         return None
     seen.add(pair)
-    change = _changed_attribute(attributes_of(given), attributes_of(decoded), seen)
+    attributes, others = attributes_of(given), attributes_of(decoded)
+    if len(attributes) != len(others):  # a dataclass can leave a field at the default in its class
+        attributes, others = (fields_of(given) or {}) | attributes, (fields_of(decoded) or {}) | others
+    change = _changed_attribute(attributes, others, seen)
     return _replaced(given, decoded) if change and not is_record else change
 
 
 def _changed_class(given: Any, decoded: Any, seen: _Seen) -> _Change | None:
     """Compare values of different classes. They are equal only if neither holds more than a standard value."""
-    kinds: tuple[Any, Any] = type(given), type(decoded)
-    layout, other = map(layout_of, kinds)
+    layout, other = layout_of(type(given)), layout_of(type(decoded))
     if layout.is_record or other.is_record or object in (layout.base, other.base):
         return _replaced(given, decoded)
     if isinstance(given, str) and type(decoded) is str:
@@ -116,14 +115,11 @@ def _changed_content(base: Any, given: Any, decoded: Any, seen: _Seen) -> _Chang
 def _is_equal(base: Any, given: Any, decoded: Any) -> bool:
     answer = base.__eq__(given, decoded)
     if answer is NotImplemented:  # an int leaves the comparison with a float to the float
-        kind: Any = type(decoded)
-        return layout_of(kind).base.__eq__(decoded, given) is True
+        return layout_of(type(decoded)).base.__eq__(decoded, given) is True
     return bool(answer) or (type(given) is type(decoded) and given != given and decoded != decoded)
 
 
 def _changed_item(given: list[Any], decoded: list[Any], seen: _Seen) -> _Change | None:
-    if len(given) >= _MANY and _has_equal_columns(given, decoded):
-        return None
     for index, item in enumerate(given):
         if change := _change(item, decoded[index], seen):
             return change._replace(path=f"[{index}]{change.path}")
@@ -131,7 +127,7 @@ def _changed_item(given: list[Any], decoded: list[Any], seen: _Seen) -> _Change 
 
 
 def _changed_member(given: Iterable[Any], decoded: Iterable[Any], seen: _Seen, prefix: str) -> _Change | None:
-    if _SCALARS.issuperset(map(type, (*given, *decoded))) and set(given) == set(decoded):
+    if SCALARS.issuperset(map(type, (*given, *decoded))) and set(given) == set(decoded):
         return None
     twins = {member: member for member in decoded}
     for member, at_same_position in zip(given, decoded, strict=True):
@@ -153,44 +149,12 @@ def _changed_attribute(given: dict[str, Any], decoded: dict[str, Any], seen: _Se
         return _Change(f"{'without its' if name in given else 'with the further'} attribute {name}")
     for name, part in given.items():
         other = decoded[name]
-        if part is other or (type(part) is type(other) in _SCALARS and part == other):
-            continue
         if name in _MODEL_PARTS:
             if change := _changed_attribute(part or {}, other or {}, seen):
                 return change
         elif change := _change(part, other, seen):
             return change._replace(path=f".{name}{change.path}")
     return None
-
-
-def _is_plainly_equal(given: Any, decoded: Any) -> bool:
-    """A shortcut for equal values of built-in classes. `marshal` refuses other classes, and subclasses too."""
-    try:
-        return marshal.dumps(given, 2) == marshal.dumps(decoded, 2)  # later versions also record identities
-    except ValueError:
-        return False
-
-
-def _has_equal_columns(given: list[Any], decoded: list[Any], depth: int = 4) -> bool:
-    """A shortcut for many values of one class, which compares one attribute of all at a time. False decides nothing."""
-    kinds: set[Any] = {*map(type, given), *map(type, decoded)}
-    if kinds <= _SCALARS:
-        return given == decoded
-    if len(kinds) > 1:
-        return False
-    base, slots, has_dict, _, is_record = layout_of(kind := kinds.pop())
-    if kind is base and not hasattr(kind, "__iter__") and not kind.__dictoffset__:  # such as dates and decimals
-        return given == decoded
-    if not is_record or base is not object or not depth:
-        return False
-    names = set(slots).union(*map(vars, given + decoded)) if has_dict else set(slots)
-    if names & layout_of(kind).skipped:
-        return False
-    try:
-        columns = [([*map(read, given)], [*map(read, decoded)]) for read in map(attrgetter, names)]
-    except AttributeError:
-        return False
-    return all(_is_plainly_equal(*pair) or _has_equal_columns(*pair, depth - 1) for pair in columns)
 
 
 def _replaced(given: object, decoded: object) -> _Change:

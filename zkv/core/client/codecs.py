@@ -4,7 +4,7 @@ The built-in codecs refuse a value that they would not return as it was given.
 """
 
 from collections.abc import Callable
-from functools import lru_cache
+from functools import lru_cache, partial
 from inspect import Parameter
 from types import UnionType
 from typing import Any, Final, Generic, Literal, Protocol, TypeAlias, TypeVar, runtime_checkable
@@ -12,6 +12,7 @@ from typing import Any, Final, Generic, Literal, Protocol, TypeAlias, TypeVar, r
 import msgspec
 
 from zkv.core.client.codec_diagnosis import ENCODING_ERRORS, changed_part, kind_of, refused_part
+from zkv.core.client.codec_hooks import as_extension, from_extension
 from zkv.core.client.codec_types import Functions, is_type, json_functions
 from zkv.errors import CodecError, InvalidRequest
 
@@ -137,12 +138,16 @@ def _bytes(value: object) -> bytes:
 def _text(value: object) -> bytes:
     if not isinstance(value, str):
         raise _Refused(f"expected a str, got {type(value).__name__}")
-    return value.encode()
+    return str.encode(value)
 
 
 _NAMED: Final[dict[str, Functions]] = {
     "bytes": (_bytes, bytes),
     "text": (_text, bytes.decode),
-    "json": _checked("JSON", msgspec.json.encode, msgspec.json.decode),
-    "msgpack": _checked("MessagePack", msgspec.msgpack.encode, msgspec.msgpack.decode),
+    "json": _of_type(Any),
+    "msgpack": _checked(
+        "MessagePack",
+        partial(msgspec.msgpack.encode, enc_hook=as_extension),
+        msgspec.msgpack.Decoder(ext_hook=from_extension).decode,
+    ),
 }

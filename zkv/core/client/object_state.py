@@ -2,6 +2,7 @@
 
 import dataclasses
 import sys
+from collections.abc import Callable
 from functools import cached_property, lru_cache
 from types import MemberDescriptorType, WrapperDescriptorType
 from typing import Any, Final, NamedTuple
@@ -39,8 +40,7 @@ def fields_of(value: Any) -> dict[str, Any] | None:
     return None
 
 
-@lru_cache(1024)
-def layout_of(kind: Any) -> Layout:
+def _layout_of(kind: Any) -> Layout:
     """Describe a class. The attributes of standard classes are left out, because their `==` covers them."""
     own = [one for one in kind.__mro__ if not _is_standard(one)]
     members = {name: member for one in reversed(own) for name, member in vars(one).items()}
@@ -52,10 +52,12 @@ def layout_of(kind: Any) -> Layout:
     return Layout(base, kept, bool(own and kind.__dictoffset__), skipped, is_record(kind))
 
 
+layout_of: Final[Callable[[Any], Layout]] = lru_cache(1024)(_layout_of)
+
+
 def attributes_of(value: Any) -> dict[str, Any]:
     """Return the fields and all other attributes of an object, private ones too. Do not change the result."""
-    kind: Any = type(value)
-    _, slots, has_dict, skipped, _ = layout_of(kind)
+    _, slots, has_dict, skipped, _ = layout_of(type(value))
     found: dict[str, Any] = value.__dict__ if has_dict else {}
     if not skipped.isdisjoint(found):
         found = {name: part for name, part in found.items() if name not in skipped}

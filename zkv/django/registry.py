@@ -13,6 +13,7 @@ from django.conf import settings
 from django.utils.module_loading import autodiscover_modules
 
 from zkv.client.app import App
+from zkv.client.guards import PerProcess
 from zkv.client.tasks.definitions import TaskDefinition
 from zkv.client.tasks.task import Task as AppTask
 from zkv.django.execution import closing_old_connections, execute
@@ -30,13 +31,13 @@ class Registry:
         self._queues = queues
         self._options = options
         self._declared: dict[str, Task] = {}  # by the name of the app's task
-        self._lock = Lock()
+        self._lock = PerProcess(Lock)  # a fork can happen while another thread holds it
         app.around_job(closing_old_connections)
 
     def add(self, task: Task) -> None:
         """Register a task for all queues, unless that is done. Raises InvalidTask."""
         try:
-            with self._lock:
+            with self._lock():
                 for queue in self._queues:
                     self._add(task, queue)
         except InvalidRequest as error:
@@ -54,7 +55,7 @@ class Registry:
 
     def find(self, job_id: str) -> tuple[Task, TaskDefinition] | None:
         """Return the Django task and the app's task of a job, if they are registered."""
-        with self._lock:
+        with self._lock():
             known = [self.app._tasks.by_name[name] for name in self._declared]
         for definition in known:
             if definition.options.has_job(job_id):

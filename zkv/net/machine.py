@@ -13,13 +13,14 @@ from io import BytesIO
 from typing import BinaryIO, NamedTuple
 
 from zkv.net.clock import CLOCK
+from zkv.net.own_descriptors import kept_from_forks
 
 
 def _temporary_file() -> BinaryIO:
     """A file with mode 0600 and no name, so it is deleted when it is closed or the process is killed."""
     import tempfile  # not above: it slows the start of each command
 
-    return tempfile.TemporaryFile(buffering=0, prefix="zkv-")
+    return kept_from_forks(tempfile.TemporaryFile(buffering=0, prefix="zkv-"))
 
 
 wall_s: Callable[[], float] = time.time  # since 1970; it can jump; a gateway puts the cluster's time here

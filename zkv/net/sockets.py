@@ -19,6 +19,7 @@ from zkv.core.protocol.key_migration import KeyStep, secured_address
 from zkv.errors import StartError
 from zkv.net.dns import RESOLVER, is_numeric_address, look_up
 from zkv.net.keys import PROCESS_KEYS, Keys
+from zkv.net.own_descriptors import keep_connection_from_forks
 
 NOW = int(zmq.NOBLOCK)
 MORE_NOW = int(zmq.SNDMORE | zmq.NOBLOCK)
@@ -332,6 +333,7 @@ def _connect(socket: zmq.Socket[bytes], address: str) -> None:
 
 def _connect_to(socket: zmq.Socket[bytes], address: str) -> None:
     _set_ip_version(socket, address)
+    keep_connection_from_forks(socket, address)
     keys = _connecting_keys(socket)
     try:
         if keys is None:

@@ -8,12 +8,14 @@ import fcntl
 import os
 import random
 import tempfile
+from io import FileIO
 from pathlib import Path
 from types import TracebackType
 from typing import Self
 
 from zkv.errors import StartError
 from zkv.local.ports import is_free
+from zkv.net.own_descriptors import kept_from_forks
 
 _FIRST, _LAST = 20_000, 32_000
 
@@ -26,7 +28,7 @@ class ClaimedPorts:
 
     def __init__(self, count: int, *, beside: tuple[int, ...] = ()) -> None:
         self.ports: list[int] = []
-        self._locks: list[int] = []
+        self._locks: list[FileIO] = []
         self._lock_dir = Path(tempfile.gettempdir()) / f"zkv-ports-{os.getuid()}"
         self._lock_dir.mkdir(exist_ok=True)
         candidates = random.sample(range(_FIRST, _LAST), k=_LAST - _FIRST)
@@ -44,7 +46,7 @@ class ClaimedPorts:
     def release(self) -> None:
         """Release the ports. The lock files stay: if one were deleted, two processes could lock the same port."""
         while self._locks:
-            os.close(self._locks.pop())
+            _unlock(self._locks.pop())
 
     def __enter__(self) -> Self:
         return self
@@ -54,12 +56,13 @@ class ClaimedPorts:
     ) -> None:
         self.release()
 
-    def _lock(self, ports: list[int]) -> list[int]:
-        """Lock the files of all these ports, and return their descriptors; [] if one port is locked or in use."""
-        locks: list[int] = []
+    def _lock(self, ports: list[int]) -> list[FileIO]:
+        """Lock the files of all these ports, and return them; [] if one port is locked or in use."""
+        locks: list[FileIO] = []
         for port in ports:
-            lock = os.open(self._lock_dir / str(port), os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)
-            locks.append(lock)
+            descriptor = os.open(self._lock_dir / str(port), os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)
+            lock = FileIO(descriptor, closefd=False)  # the port stays reserved if this object is collected
+            locks.append(kept_from_forks(lock))
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
@@ -69,5 +72,11 @@ class ClaimedPorts:
         else:
             return locks
         for lock in locks:
-            os.close(lock)
+            _unlock(lock)
         return []
+
+
+def _unlock(lock: FileIO) -> None:
+    descriptor = lock.fileno()
+    lock.close()
+    os.close(descriptor)

@@ -77,7 +77,7 @@ class Attempt(ABC):
         returned = self._function(*args, **kwargs)
         self._exit_if_forked(None)
         if inspect.iscoroutine(returned) and wraps_coroutine(self._function):  # under a decorator that is a plain `def`
-            returned = _event_loop().run(returned, context=copy_context())
+            returned = _event_loop(self._process).run(returned, context=copy_context())
         require_has_run(returned)
         return returned
 
@@ -123,7 +123,7 @@ def time_limit_error(limit_s: float) -> TimeoutError:
 
 
 @cache
-def _event_loop() -> asyncio.Runner:
+def _event_loop(_process: guards.Process) -> asyncio.Runner:
     """The jobs of a process share one event loop, because their connections are bound to it."""
     runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
     atexit.register(runner.get_loop().close)

@@ -46,10 +46,23 @@ import os, sys, zkv
 
 with zkv.connect() as client, client.lock("exits") as lock, client.lease() as lease:
     lease.put("leased", "v")
-    for uses in (False, True):
-        if not os.fork():
-            sys.exit(client.increment("exits/count") - 1 if uses else 0)
-        assert os.wait()[1] == 0
+    client.queue("exits").put(1)
+    with (
+        client.queue("exits").claim(timeout_s=30),
+        client.snapshot() as view,
+        client.transaction() as txn,
+        client.open("exits/file", "wb", timeout_s=30) as file,
+        client.pipeline() as pipeline,
+    ):
+        txn.put("exits/row", txn.get("leased"))
+        file.write(bytes(3 << 20))
+        pipeline.put("exits/piped", "v")
+        for uses in (False, True):
+            if not os.fork():
+                sys.exit(client.increment("exits/count") - 1 if uses else 0)
+            assert os.wait()[1] == 0
+        assert list(view.scan()) and client.queue("exits").counts().claimed == 1
+    assert (len(client.get("exits/file")), client.get("exits/row")) == (3 << 20, b"v")
     print(lock.owned(), client.get("leased"), client.increment("exits/count"))
 """
 
@@ -160,6 +173,11 @@ def test_child_that_exits_inside_blocks_releases_nothing(cluster: Cluster) -> No
     command = [sys.executable, "-W", "ignore:This process:DeprecationWarning", "-c", EXITS]  # 3.12 warns of each fork
     ended = subprocess.run(command, env=environment(cluster), capture_output=True, timeout=60, check=False)
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, b"True b'v' 2\n", b"")
+
+
+def test_child_does_not_stop_a_test_cluster(cluster: Cluster) -> None:
+    assert run_in_child(cluster.stop) == 0
+    assert (cluster.data.exists(), cluster.running()) == (True, cluster.names)
 
 
 def test_closed_client_stays_closed_in_the_child(client: zkv.Client) -> None:

@@ -62,7 +62,7 @@ def test_gateway(zkv_client, zkv_shared_cluster, number):
         mongo.app.users.insert_one({"_id": 1})
 
 def test_the_other_cluster_is_unchanged(zkv_cluster):
-    assert "ZKV_ADDRESS" not in os.environ
+    assert os.environ["ZKV_ADDRESS"] == zkv_cluster.address
     with zkv_cluster.client() as client:
         assert client.get("key") == b"other"
 """

@@ -5,9 +5,11 @@ The app starts at the first request on each connection, and again after its tabl
 
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from weakref import WeakSet
 
 from zkv.client import runners
 from zkv.client.future import ResultFuture
+from zkv.client.lazy import require_allowed
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.durations import Duration
 from zkv.core.client.request import KeyRequest, Request
@@ -19,6 +21,13 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 C = TypeVar("C", bound="Client | AsyncClient")
+_connections: "WeakSet[_Connection[Any]]" = WeakSet()
+
+
+def restart_all() -> None:
+    """Make all apps start again at their next request, and so check their addresses."""
+    for connection in list(_connections):
+        connection._started = None
 
 
 class _Connection(Generic[C]):
@@ -28,6 +37,7 @@ class _Connection(Generic[C]):
         self.client = client
         self._start = start
         self._started: int | None = None  # the client's connection on which the start has succeeded
+        _connections.add(self)
 
     def knows_table(self) -> bool:
         """Whether the client has a shard map with the table of apps. This sends no request."""
@@ -45,6 +55,7 @@ class AppConnection(_Connection["Client"]):
         """Return the client, once the app has started."""
         client = self.client
         if self._started != (connection := client._connection) or not self.knows_table():
+            require_allowed(client)
             runners.run(client.ask, self._start.steps())
             self._started = connection
         return client
@@ -72,6 +83,7 @@ class AsyncAppConnection(_Connection["AsyncClient"]):
         """Return the client, once the app has started."""
         client = self.client
         if self._started != (connection := client._connection) or not self.knows_table():
+            require_allowed(client)
             await runners.run_async(client.ask, self._start.steps())
             self._started = connection
         return client

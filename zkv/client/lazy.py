@@ -6,14 +6,14 @@ from functools import partial
 from typing import TypeVar
 from weakref import WeakSet
 
-from zkv.client import guards
+from zkv.client import allowed_addresses, guards
 from zkv.client.aio import AsyncClient
 from zkv.client.arguments import Given, KeyFile, deadline_after
 from zkv.client.async_io import AsyncIo
 from zkv.client.cache import ClientCache
 from zkv.client.client import Client
 from zkv.client.io_thread import IoThread
-from zkv.client.socket_loop import open_sockets, target_of
+from zkv.client.socket_loop import SocketLoop, open_sockets, target_of
 from zkv.core.client.durations import Duration
 from zkv.errors import InvalidRequest
 
@@ -31,6 +31,7 @@ class LazyClient(Client):
         self, *addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, keys: KeyFile = None, cache: int = 0
     ) -> None:
         self._timeout_ms, self._documents = deadline_after(timeout_s, 0), None
+        self._addresses = partial(_given_addresses, addresses)
         self._open_sockets = partial(open_sockets, addresses, direct=direct, keys=keys, cache=cache)
         self._ios: dict[guards.Process, IoThread] = {}  # a forked child keeps that of its parent, and never uses it
         _clients.add(self)
@@ -40,7 +41,7 @@ class LazyClient(Client):
         process = guards.current_process()
         with process.connecting:
             if process not in self._ios:
-                self._ios[process] = io = IoThread(self._open_sockets())
+                self._ios[process] = io = IoThread(_allowed_sockets(self))
                 self._collected = guards.Collected(partial(io.stop, wait=False))
             return self._ios[process]
 
@@ -54,12 +55,15 @@ class LazyClient(Client):
 
     def close(self) -> None:
         """Close the connections of this process. Calls in progress raise Unavailable; a later call connects again."""
+        self._disconnect()
+
+    def _disconnect(self) -> None:
         process = guards.current_process()
         with process.connecting:
             io = self._ios.pop(process, None)
         if io is not None:
             io.stop()
-        _forget_cluster(self)
+        forget_cluster(self)
 
 
 class AsyncLazyClient(AsyncClient):
@@ -69,6 +73,7 @@ class AsyncLazyClient(AsyncClient):
         self, *addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, keys: KeyFile = None, cache: int = 0
     ) -> None:
         self._timeout_ms, self._documents = deadline_after(timeout_s, 0), None
+        self._addresses = partial(_given_addresses, addresses)
         self._open_sockets = partial(open_sockets, addresses, direct=direct, keys=keys, cache=cache)
         self._ios: dict[tuple[guards.Process, asyncio.AbstractEventLoop], tuple[AsyncIo, guards.Collected]] = {}
         _clients.add(self)
@@ -76,13 +81,15 @@ class AsyncLazyClient(AsyncClient):
     @property
     def _io(self) -> AsyncIo:  # type: ignore[override]  # it is never assigned here
         place = _place()
-        if place not in self._ios:
+        if (opened := self._ios.get(place)) is not None:
+            return opened[0]
+        with place[0].connecting:
             for process, loop in self._ios.copy():
                 if loop.is_closed() and not process.is_forked_child:
                     self._close((process, loop))
-            io = AsyncIo(self._open_sockets())
+            io = AsyncIo(_allowed_sockets(self))
             self._ios[place] = io, guards.Collected(io.release_function())
-        return self._ios[place][0]
+        return io
 
     @property
     def _cache(self) -> ClientCache:  # type: ignore[override]  # it is never assigned here
@@ -96,38 +103,64 @@ class AsyncLazyClient(AsyncClient):
         """Close the connections of this event loop. Calls in progress raise Unavailable; a later one connects again."""
         self._close(_place())
 
+    def _disconnect(self) -> None:
+        """Give up the connections of all event loops. A running loop closes its own, once their calls have ended."""
+        process = guards.current_process()
+        with process.connecting:
+            for place in self._ios.copy():
+                if place[0] is process and not place[1].is_running():
+                    self._close(place)
+                elif place[0] is process and (opened := self._ios.pop(place, None)) is not None:
+                    opened[1].cancel()
+                    opened[0].release()
+        forget_cluster(self)
+
     def _close(self, place: tuple[guards.Process, asyncio.AbstractEventLoop]) -> None:
         if (opened := self._ios.pop(place, None)) is not None:
             opened[0].close()
-            _forget_cluster(self)
+            forget_cluster(self)
 
 
 def connecting_like(client: Client | AsyncClient, lazy: L) -> L:
     """Give a new lazy client the cluster, login and timeout of `client`, and return it."""
     lazy._timeout_ms = client._timeout_ms
     if isinstance(client, LazyClient | AsyncLazyClient):
-        lazy._open_sockets = client._open_sockets
+        lazy._addresses, lazy._open_sockets = client._addresses, client._open_sockets
     else:
-        lazy._open_sockets = partial(client._io._sockets.reopened)
+        lazy._addresses, lazy._open_sockets = partial(addresses_of, client), partial(_reopened, client)
     return lazy
+
+
+def _given_addresses(given: tuple[Given, ...]) -> Sequence[str]:
+    return target_of(given, None)[0]
+
+
+def _reopened(client: Client | AsyncClient) -> SocketLoop:
+    return client._io._sockets.reopened()
 
 
 def addresses_of(client: Client | AsyncClient) -> Sequence[str]:
     """Return the addresses at which the client looks for its cluster. This does not connect."""
     if isinstance(client, LazyClient | AsyncLazyClient):
-        return target_of(client._open_sockets.args[0], None)[0]
+        return client._addresses()
     return client._io._sockets.router.endpoints.seed_addresses
 
 
 def disconnect_all() -> None:
-    """Make all lazy clients connect again at their next request, except in event loops that are running now."""
+    """Make all lazy clients connect again at their next request."""
     for client in list(_clients):
-        if isinstance(client, LazyClient):
-            client.close()
-            continue
-        for process, loop in client._ios.copy():
-            if not loop.is_running() and not process.is_forked_child:
-                client._close((process, loop))
+        client._disconnect()
+
+
+def require_allowed(client: Client | AsyncClient) -> None:
+    """Raise InvalidRequest if a test runs that may not use the client's addresses."""
+    if allowed_addresses.are_restricted():
+        allowed_addresses.require(addresses_of(client))
+
+
+def _allowed_sockets(client: LazyClient | AsyncLazyClient) -> SocketLoop:
+    require_allowed(client)
+    return client._open_sockets()
 
 
 def _place() -> tuple[guards.Process, asyncio.AbstractEventLoop]:
@@ -138,7 +171,7 @@ def _place() -> tuple[guards.Process, asyncio.AbstractEventLoop]:
         raise InvalidRequest(what, advice="call it in a coroutine, or use `zkv.LazyClient`") from None
 
 
-def _forget_cluster(client: Client | AsyncClient) -> None:
+def forget_cluster(client: Client | AsyncClient) -> None:
     """Drop what the client knows about collections and queues: its next connection can lead to another cluster."""
     client._connection += 1
     if client._documents is not None:

@@ -18,6 +18,7 @@ from types import TracebackType
 from typing import Self
 
 import zkv
+from zkv.client import allowed_addresses, guards
 from zkv.core.protocol.key_migration import SECURED_DISTANCE
 from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.partitioner import partition_key
@@ -32,6 +33,7 @@ from zkv.testing.gateway import Gateway, mongos_uri, replica_set_uri
 from zkv.testing.ports import ClaimedPorts
 
 COORDINATOR = "coordinator"  # the name of the first one; the others have a number appended
+CLUSTERS_OF_TESTS: set["Cluster"] = set()  # the running ones that are temporary, or that a test has started
 
 
 def coordinator_names(count: int) -> list[str]:
@@ -124,6 +126,9 @@ class Cluster:
         self._paused: set[str] = set()
         self._is_new = not any((self.folder_of(name) / "identity.json").exists() for name in self.names)
         self._reaper = ProcessReaper(self.data if self._temporary else None)
+        self._owner = guards.current_process()
+        if self._temporary or "PYTEST_CURRENT_TEST" in os.environ:
+            CLUSTERS_OF_TESTS.add(self)
         atexit.register(self.stop)
         try:
             for name in self.names:
@@ -334,11 +339,14 @@ class Cluster:
         self._wait_for_map(lambda client: not unhealthy_reason(client, lag_max=lag_max), within_s, problem)
 
     def stop(self) -> None:
-        """Stop every process, and release the ports. May be called twice.
+        """Stop every process, and release the ports. May be called twice. In a forked child, it does nothing.
 
         With a temporary directory, the processes are killed, and the directory is deleted.
         """
+        if self._owner.is_forked_child:
+            return
         atexit.unregister(self.stop)
+        CLUSTERS_OF_TESTS.discard(self)
         for name in list(self._paused):
             self.resume(name)
         self._end([self._running.pop(name) for name in self._gateways if name in self._running])  # they need the nodes
@@ -372,6 +380,9 @@ class Cluster:
                 process.wait()
 
     def _spawn(self, name: str) -> None:
+        if self in CLUSTERS_OF_TESTS:
+            for address in (self.address, *self.addresses()):
+                allowed_addresses.allow(address)
         with self._log_file(name).open("ab") as log:
             self._log_starts[name] = log.tell()
             self._running[name] = subprocess.Popen(

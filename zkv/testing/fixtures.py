@@ -5,46 +5,57 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from zkv.testing.pytest_hooks import ClusterHooks
+
 if TYPE_CHECKING:  # pytest loads this file in every project where zkv is installed, so the import must be cheap
     from zkv.client.client import Client
     from zkv.testing.cluster import Cluster
     from zkv.testing.single_node import SingleNode
 
+_HOOKS = pytest.StashKey[ClusterHooks]()
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Register the marker, and the hooks that keep the tests with these fixtures from a real cluster."""
+    config.addinivalue_line("markers", "zkv_allow(*addresses): apps and lazy clients may also use these addresses")
+    _hooks(config)
+
+
+def _hooks(config: pytest.Config) -> ClusterHooks:
+    if _HOOKS not in config.stash:  # without the plugin, a project can import the fixtures
+        config.stash[_HOOKS] = ClusterHooks()
+        config.pluginmanager.register(config.stash[_HOOKS])
+    return config.stash[_HOOKS]
+
 
 @pytest.fixture(scope="module")
-def zkv_cluster() -> Iterator["Cluster"]:
+def zkv_cluster(request: pytest.FixtureRequest) -> "Cluster":
     """A cluster of a coordinator and three nodes, shared by the tests of a module.
 
     A gateway starts at the first use of `redis_url`, `mongo_uri`, `http_url` or `gateway(name)`.
     """
-    from zkv.testing.cluster import Cluster
-
-    with Cluster() as cluster:
-        yield cluster
+    cluster = _hooks(request.config).module_cluster(request.node)
+    _hooks(request.config).requested(request, "zkv_cluster", cluster)
+    return cluster
 
 
 @pytest.fixture(scope="session")
-def zkv_shared_cluster() -> Iterator["SingleNode"]:
+def zkv_shared_cluster(request: pytest.FixtureRequest) -> "SingleNode":
     """The cluster of `zkv_client`: a coordinator and one node for the whole run."""
-    from zkv.testing.single_node import SingleNode
-
-    with SingleNode() as cluster:
-        yield cluster
+    cluster = _hooks(request.config).shared_cluster()
+    _hooks(request.config).requested(request, "zkv_shared_cluster", cluster)
+    return cluster
 
 
 @pytest.fixture
-def zkv_client(zkv_shared_cluster: "SingleNode", monkeypatch: pytest.MonkeyPatch) -> Iterator["Client"]:
-    """A client of a cluster without rows, documents and jobs. ZKV_ADDRESS names that cluster during the test.
+def zkv_client(zkv_shared_cluster: "SingleNode", request: pytest.FixtureRequest) -> Iterator["Client"]:
+    """A client of a cluster without rows, documents and jobs. The tables of earlier tests stay, empty.
 
-    The tables of earlier tests stay, empty. Lazy clients connect again, so they use this address.
+    In the test and all its fixtures, each client, app and child process without an address uses that cluster.
     """
     from zkv.client.client import Client
-    from zkv.client.lazy import disconnect_all
 
-    monkeypatch.setenv("ZKV_ADDRESS", zkv_shared_cluster.address)
-    monkeypatch.delenv("ZKV_KEYS", raising=False)
-    disconnect_all()
-    with Client(zkv_shared_cluster.address) as client:  # a new client gets the present tables from the coordinator
-        zkv_shared_cluster.empty(client)
+    _hooks(request.config).requested(request, "zkv_client", zkv_shared_cluster)
+    _hooks(request.config).empty(zkv_shared_cluster)
+    with Client(zkv_shared_cluster.address) as client:
         yield client
-    disconnect_all()

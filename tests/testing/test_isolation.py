@@ -1,0 +1,159 @@
+"""Tests with zkv's fixtures leave the cluster of ZKV_ADDRESS alone, in a run of pytest like that of a user."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from zkv.testing.single_node import SingleNode
+
+pytestmark = pytest.mark.cluster
+
+CONFTEST = """
+import asyncio, os, threading
+import pytest, zkv
+
+REAL = os.environ["ZKV_ADDRESS"]
+loop = asyncio.new_event_loop()
+threading.Thread(target=loop.run_forever, daemon=True).start()
+
+def wait(coroutine):
+    return asyncio.run_coroutine_threadsafe(coroutine, loop).result(60)
+
+options = {"timeout_s": 30, "cache": 1 << 20}
+early, async_early = zkv.connect(**options), wait(zkv.connect_async(**options))
+blocking = [early, zkv.LazyClient(**options), zkv.App("a", **options).client, async_early.app("a").blocking.client]
+awaited = [async_early, zkv.AsyncLazyClient(**options), early.app("a").aio.client]
+fixed, fixed_app = zkv.LazyClient(REAL, **options), zkv.connect(REAL, **options).app("a")
+
+def read(key):
+    return {client.get(key) for client in blocking} | {wait(client.get(key)) for client in awaited}
+
+def write(key):
+    for client in blocking:
+        client.put(key, "test")
+    for client in awaited:
+        wait(client.put(key, "test"))
+
+assert read("real") == {fixed.get("real")} == {b"1"} and fixed_app.queue("q").counts().ready == 0
+
+def writing(scope):
+    @pytest.fixture(scope=scope, autouse=scope != "function")
+    def fixture():
+        write(f"before {scope}")
+        yield
+        write(f"after {scope}")
+    return fixture
+
+of_session, of_module, of_function = map(writing, ["session", "module", "function"])
+"""
+TESTS = """
+import os, subprocess, sys
+import pytest, zkv
+from conftest import REAL, fixed, fixed_app, read, write
+
+def test_first_without_fixtures():
+    assert read("real") == {b"1"}
+
+def test_earlier_fixture(of_function, zkv_client):
+    assert read("real") == {None}
+    assert zkv_client.get("before function") == b"test"
+
+def test_between():
+    assert read("real") == {b"1"}
+
+def test_literal_name(of_function, request):
+    assert request.getfixturevalue("zkv_client").get("before function") == b"test"
+
+@pytest.fixture
+def backend(zkv_shared_cluster):
+    return zkv_shared_cluster
+
+@pytest.fixture(scope="session")
+def late():
+    yield
+    write("late")
+
+@pytest.mark.parametrize("name", ["backend"])
+def test_name_in_parameter(of_function, request, name):
+    assert request.getfixturevalue(name).address == os.environ["ZKV_ADDRESS"]
+
+def test_computed_name(request):
+    request.addfinalizer(lambda: write("finalizer"))
+    request.getfixturevalue("_".join(["zkv", "client"]))
+    request.getfixturevalue("LATE".lower())
+
+@pytest.mark.zkv_allow(REAL)
+def test_allowed(zkv_client):
+    assert (fixed.get("real"), read("real"), fixed_app.queue("q").counts().ready) == (b"1", {None}, 0)
+
+def test_refused(zkv_client, monkeypatch):
+    monkeypatch.setenv("ZKV_ADDRESS", REAL)
+    for call in (lambda: fixed.get("real"), fixed_app.queue("q").counts, zkv.connect):
+        with pytest.raises(zkv.InvalidRequest, match="zkv_allow"):
+            call()
+
+def test_child(zkv_client):
+    code = f"import zkv; zkv.LazyClient(timeout_s=30).put('child', '1'); zkv.LazyClient({REAL!r}).put('child', '1')"
+    assert "zkv_allow" in subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stderr
+    assert zkv_client.get("child") == b"1"
+
+def test_module_cluster(of_function, zkv_cluster):
+    assert zkv.LazyClient(zkv_cluster.address, timeout_s=30).get("before function") == b"test"
+
+class TestOwnSetting:
+    @pytest.fixture(scope="class", autouse=True)
+    @classmethod
+    def setting(cls):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("ZKV_ADDRESS", f"zkv://{REAL}")
+            yield
+
+    def test_isolated(self, zkv_shared_cluster):
+        assert os.environ["ZKV_ADDRESS"] == zkv_shared_cluster.address
+
+    def test_other(self):
+        assert os.environ["ZKV_ADDRESS"] == f"zkv://{REAL}"
+
+class TestOwnFixture:
+    @pytest.fixture
+    def zkv_client(self):
+        return fixed
+
+    def test_last_without_fixtures(self, zkv_client):
+        assert os.environ["ZKV_ADDRESS"] == REAL
+        assert read("real") == {zkv_client.get("real")} == {b"1"}
+"""
+INTERRUPTED = """
+def test_interrupted(of_function, zkv_client):
+    raise KeyboardInterrupt
+"""
+
+
+@pytest.fixture(scope="module")
+def real() -> Iterator[SingleNode]:
+    with SingleNode() as cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize(
+    ("tests", "options", "status"),
+    [
+        pytest.param(TESTS, [], 0, id="one process"),
+        pytest.param(TESTS, ["-n2"], 0, id="xdist", marks=pytest.mark.release),
+        pytest.param(INTERRUPTED, [], 2, id="interrupted", marks=pytest.mark.release),
+    ],
+)
+def test_real_cluster_is_unchanged(
+    real: SingleNode, tmp_path: Path, tests: str, options: list[str], status: int
+) -> None:
+    (tmp_path / "conftest.py").write_text(CONFTEST)
+    (tmp_path / "test_application.py").write_text(tests)
+    command = [sys.executable, "-m", "pytest", "-q", "--strict-markers", "--tb=short", *options]
+    with real.client(timeout_s=30) as client:
+        client.put("real", "1")
+        ended = subprocess.run(command, cwd=tmp_path, env=os.environ | {"ZKV_ADDRESS": real.address}, check=False)
+        assert (list(client.scan()), ended.returncode) == ([(b"real", b"1")], status)

@@ -1,6 +1,7 @@
 """`zkv.start_local` runs a durable node for a script or notebook."""
 
 import multiprocessing
+import os
 import signal
 import subprocess
 import sys
@@ -34,6 +35,17 @@ def test_data_outlasts_a_killed_script_and_a_close(tmp_path: Path) -> None:
     with zkv.start_local(tmp_path) as again, zkv.connect(again.address) as other:
         client.close()
         assert other.get("key") == b"value"
+
+
+@pytest.mark.cluster
+def test_next_call_restarts_a_node_that_has_died(tmp_path: Path) -> None:
+    with zkv.start_local(tmp_path) as client:
+        client.put("key", "value", timeout_s=30)
+        node = int((tmp_path / "node1" / "pid").read_text())
+        os.kill(node, signal.SIGKILL)
+        os.waitpid(node, 0)
+        assert zkv.start_local(tmp_path) is client
+        assert client.get("key", timeout_s=30) == b"value"
 
 
 def test_directory_of_several_nodes_is_refused(tmp_path: Path) -> None:

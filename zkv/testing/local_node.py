@@ -1,6 +1,7 @@
 """A durable single node that runs as long as a script or notebook."""
 
 from pathlib import Path
+from threading import RLock
 
 from zkv.client import guards
 from zkv.client.client import Client
@@ -8,6 +9,7 @@ from zkv.errors import StartError
 from zkv.testing.single_node import SingleNode
 
 _open_clients: dict[Path, "LocalClient"] = {}
+_starting = guards.PerProcess(RLock)
 
 
 class LocalClient(Client):
@@ -27,21 +29,31 @@ class LocalClient(Client):
         super().close()
         if _open_clients.get(self._cluster.data) is self:
             del _open_clients[self._cluster.data]
-        if not self._owner.is_forked_child:
-            self._cluster.stop()
+        self._cluster.stop()
+
+    def _restart_ended(self) -> None:
+        """Start the processes that have ended again at their addresses, so that the client's handles keep working."""
+        if self._owner.is_forked_child:
+            return
+        if ended := [name for name in self._cluster.names if name not in self._cluster.running()]:
+            self._cluster.start(*ended)
+            self._cluster.wait_until_serving()
 
 
 def start_local(data: str | Path) -> LocalClient:
     """Start a coordinator and one node that keep their data in the directory `data`, and return a client.
 
     The processes listen on 127.0.0.1, and end with `close` or with this program. Until then, a further call with the
-    same directory returns the same client. Raises StartError if another program uses the directory, or if it belongs
-    to a cluster of several nodes.
+    same directory returns the same client, and restarts a process that has ended. Raises StartError if another program
+    uses the directory, or if it belongs to a cluster of several nodes.
     """
     directory = Path(data).expanduser().resolve()
-    if directory not in _open_clients:
-        if (directory / "node2").exists():
+    with _starting():
+        if directory in _open_clients:
+            _open_clients[directory]._restart_ended()
+        elif (directory / "node2").exists():
             advice = "start them with `zkv up --data`, or choose another directory"
             raise StartError(f"{directory} has the data of several nodes", advice=advice)
-        _open_clients[directory] = LocalClient(SingleNode(directory))
-    return _open_clients[directory]
+        else:
+            _open_clients[directory] = LocalClient(SingleNode(directory))
+        return _open_clients[directory]

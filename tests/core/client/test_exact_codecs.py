@@ -22,6 +22,7 @@ from bson import ObjectId
 from pydantic import BaseModel, Field, HttpUrl, PositiveInt, PrivateAttr, SecretStr, create_model
 
 from zkv.client.tasks.signature import Call, TaskSignature
+from zkv.core.client.codec_diagnosis import changed_part
 from zkv.core.client.codecs import ValueCodec
 from zkv.errors import CodecError
 
@@ -191,6 +192,11 @@ def test_hidden_loss_is_refused(kind: Any, value: object, text: str, copies: int
 )
 def test_value_without_a_loss_is_accepted(kind: Any, value: object) -> None:
     assert returned(kind, value) == value
+
+
+def test_date_differs_from_a_time_of_that_day() -> None:
+    assert changed_part(NOON.date(), NOON) == "value (date) as datetime"
+    assert changed_part(NOON, NOON.date()) == "value (datetime) as date"
 
 
 def test_fields_of_library_classes_are_accepted() -> None:

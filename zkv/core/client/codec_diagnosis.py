@@ -113,10 +113,11 @@ def _changed_content(base: Any, given: Any, decoded: Any, seen: _Seen) -> _Chang
 
 
 def _is_equal(base: Any, given: Any, decoded: Any) -> bool:
-    answer = base.__eq__(given, decoded)
-    if answer is NotImplemented:  # an int leaves the comparison with a float to the float
-        return layout_of(type(decoded)).base.__eq__(decoded, given) is True
-    return bool(answer) or (type(given) is type(decoded) and given != given and decoded != decoded)
+    """Ask both classes: an int cannot compare itself with a float, and a date ignores the time of a datetime."""
+    answers = base.__eq__(given, decoded), layout_of(type(decoded)).base.__eq__(decoded, given)
+    if {bool(answer) for answer in answers if answer is not NotImplemented} == {True}:
+        return True
+    return type(given) is type(decoded) and base.__ne__(given, given) is base.__ne__(decoded, decoded) is True  # NaN
 
 
 def _changed_item(given: list[Any], decoded: list[Any], seen: _Seen) -> _Change | None:

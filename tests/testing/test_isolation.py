@@ -131,6 +131,25 @@ INTERRUPTED = """
 def test_interrupted(of_function, zkv_client):
     raise KeyboardInterrupt
 """
+FAILED_START = """
+import pytest, zkv
+from zkv.testing.single_node import SingleNode
+
+def fail(self):
+    raise zkv.StartError("no room")
+
+SingleNode.__init__ = fail
+
+@pytest.fixture(scope="class")
+def wide(): ...
+
+class TestMixed:
+    def test_first(self, wide): ...
+    def test_second(self, wide, zkv_client): ...
+
+class TestPlain:
+    def test_third(self, wide): ...
+"""
 
 
 @pytest.fixture(scope="module")
@@ -157,3 +176,9 @@ def test_real_cluster_is_unchanged(
         client.put("real", "1")
         ended = subprocess.run(command, cwd=tmp_path, env=os.environ | {"ZKV_ADDRESS": real.address}, check=False)
         assert (list(client.scan()), ended.returncode) == ([(b"real", b"1")], status)
+
+
+def test_failed_start_fails_only_the_tests_that_depend_on_it(tmp_path: Path) -> None:
+    (tmp_path / "test_application.py").write_text(FAILED_START)
+    ended = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert "1 passed, 2 errors" in ended.stdout

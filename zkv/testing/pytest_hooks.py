@@ -6,7 +6,7 @@ wider scope can begin and end during other tests, so it is isolated by itself if
 
 import inspect
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -80,16 +80,14 @@ class ClusterHooks:
     ) -> Iterator[None]:
         """Empty the cluster before a test's own fixtures, and isolate the setup and teardown of wider ones."""
         if request.scope == "function" and {"zkv_client", "zkv_shared_cluster"} <= self._uses.get(request.node, set()):
-            from zkv.errors import ZkvError
-
-            with suppress(ZkvError):  # `zkv_client` tries again; an error here would spoil this fixture for all tests
+            with _repeatable(fixturedef):
                 self.empty(self.shared_cluster())
         if request.scope == "function" or _module_of(fixturedef).startswith(("_pytest.", "zkv.testing.")):
             yield
             return
         users, after_teardown = self._users.setdefault(fixturedef.argname, []), ExitStack()
         request.addfinalizer(after_teardown.close)  # finalizers run in reverse order
-        with self._isolated(request, users):
+        with _repeatable(fixturedef), self._isolated(request, users):
             yield
             if self._target is not None:
                 request.addfinalizer(self._isolation.set_aside_changes())
@@ -148,6 +146,17 @@ class ClusterHooks:
     def _stop_modules(self, *, but: object) -> None:
         for module in self._of_modules.keys() - {but}:
             self._of_modules.pop(module).stop()
+
+
+@contextmanager
+def _repeatable(definition: "pytest.FixtureDef[Any]") -> Iterator[None]:
+    """After an error before a fixture's setup, drop its finalizers. Otherwise pytest fails it in all later tests."""
+    try:
+        yield
+    except BaseException:
+        if definition.cached_result is None:
+            definition._finalizers.clear()
+        raise
 
 
 def _target(cluster: "Cluster", test: pytest.Item) -> "Target":

@@ -15,6 +15,7 @@ from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentCon
 from zkv.documents.store.catalogue.recent_duplicates import RecentDuplicates
 from zkv.documents.store.catalogue.sample_segments import RecentSegments
 from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
+from zkv.documents.store.catalogue.validators import WriteCheck
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.parallel import RunAll
@@ -29,7 +30,7 @@ class StoreState(NamedTuple):
     - `catalogue`, `sessions`, `recent`, `entries`, `segments`, `large_reads`, `plans`, `conflicts`: the caches.
     - `environment`: returns the time, the source of randomness and the disk.
     - `run_all`: runs several operations, at once if the caller can send requests together.
-    - `validates`: the validator of a collection can refuse documents.
+    - `validates`: the validator of a collection can refuse documents. A WriteCheck applies in addition to it.
     - `collation`: the collation of the command, if it has one.
     - `is_in_transaction`: writes are buffered until a commit, which also checks all reads.
     - `is_on_snapshot`: a DocumentSnapshot answers all requests.
@@ -49,7 +50,7 @@ class StoreState(NamedTuple):
     snapshot_permits: SnapshotPermits
     duplicates: RecentDuplicates
     garbage: deque[bytes]  # the latest prefixes that this client has dropped
-    validates: bool = True
+    validates: bool | WriteCheck = True
     collation: Collation | None = None
     is_in_transaction: bool = False
     is_on_snapshot: bool = False

@@ -15,7 +15,10 @@ from zkv.documents.query.conditions import is_operators
 from zkv.documents.query.json_schema import compile_schema
 from zkv.documents.scalars.sizes import size_of
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
+from zkv.documents.store.layout.collection import Collection
 
+# A caller's own rule. It gets the document before and after a write, and refuses that by a DocumentError.
+WriteCheck = Callable[[Collection, Document | None, Document], None]
 IMAGES: Final = "changeStreamPreAndPostImages"
 OPTIONS: Final = ("validator", "validationLevel", "validationAction", IMAGES)
 _CHOICES: Final = {"validationLevel": ("off", "moderate", "strict"), "validationAction": ("error", "warn")}

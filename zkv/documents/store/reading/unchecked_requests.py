@@ -22,6 +22,11 @@ class Probing(Request[Any]):
         self.request = request
 
 
+def outside_transaction(steps: Steps[T]) -> Steps[T]:
+    """Run steps of the client's own store amid an operation of a transaction, which neither checks nor buffers them."""
+    return with_requests(steps, Probing)
+
+
 def without_probing(steps: Steps[T]) -> Steps[T]:
     """Run the steps, and send each `Probing` that they yield as the ordinary request inside it."""
     return with_requests(steps, lambda request: request.request if type(request) is Probing else request)

@@ -19,6 +19,7 @@ from zkv.documents.errors import FAILURES, DocumentError, after_writes
 from zkv.documents.meter import tick
 from zkv.documents.scalars.empty_timestamps import with_timestamps
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.catalogue.validators import WriteCheck
 from zkv.documents.store.catalogue.view import IsView
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import decode, encode_exactly
@@ -179,7 +180,7 @@ class _Entry:
         self._operations = 0
         self._size = 0
 
-    def add(self, collection: Collection, document: NewDocument, *, validates: bool) -> Outcome | None:
+    def add(self, collection: Collection, document: NewDocument, *, validates: bool | WriteCheck) -> Outcome | None:
         """Plan the insert of a document, and return its outcome. Raises NewMultikey.
 
         An invalid or duplicate document is not added, and its error is returned. If the document does not fit into the

@@ -5,6 +5,7 @@ from typing import Final
 from zkv.documents.meter import CURRENT
 from zkv.documents.query import Filter
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.catalogue.validators import WriteCheck
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.retryable_writes import Answer, OutdatedNumber, RetryableWrite, StoredRefusal
 from zkv.documents.store.layout.stored_documents import Stored
@@ -42,7 +43,7 @@ class Job:
         retry: RetryableWrite | None,
         statement: int,
         *,
-        validates: bool,
+        validates: bool | WriteCheck,
         shape: Shape | None = None,
     ) -> None:
         self.target = target

@@ -12,7 +12,7 @@ from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.index_library_versions import OtherLibrary
-from zkv.documents.store.catalogue.validators import keeps_before, require_valid
+from zkv.documents.store.catalogue.validators import WriteCheck, keeps_before, require_valid
 from zkv.documents.store.changes.descriptions import DELETE, describe
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.changes.pre_images import with_image
@@ -64,7 +64,7 @@ class Change(NamedTuple):
         return [self.key, *keys] if self.before is None else keys
 
 
-def change_of(collection: Collection, effect: Effect, *, validates: bool) -> Change | None:
+def change_of(collection: Collection, effect: Effect, *, validates: bool | WriteCheck) -> Change | None:
     """Validate the new document and compute its index entries. Returns None if the effect changes nothing.
 
     Raises NewMultikey, or DocumentError if the collection refuses the document.
@@ -75,6 +75,8 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool) -> Cha
         return None
     if validates and collection.validation and new is not None:
         require_valid(collection.validation, old.document if old is not None else None, new.document)
+    if callable(validates) and new is not None:
+        validates(collection, old.document if old is not None else None, new.document)
     encoded = document.encoded_id
     bucket = collection.bucket(encoded)
     entries: list[EntryOperation] = []

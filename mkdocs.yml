@@ -59,6 +59,7 @@ nav:
       - guides/changefeeds.md
       - guides/documents.md
       - guides/document-queries.md
+      - guides/models.md
       - guides/redis.md
       - guides/redis-guarantees.md
       - guides/redis-features.md

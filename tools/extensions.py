@@ -45,7 +45,7 @@ HOT_IN_REDIS: Final = (
 )
 # Parts of these that do not run for each request.
 _COLD: Final = re.compile(
-    r"node/merge/|/(changefeeds|users|read_views)/|^zkv/client/async_(?!io)"
+    r"node/merge/|/(changefeeds|models|users|read_views)/|^zkv/client/async_(?!io)"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|probes|readiness|reloads)\.py"
     r"|/(replica_lifecycle|restart|settings|snapshot_requests)\.py"
     r"|node/repair/|/(damage_restart|damaged_replicas|disk_watch|lost_rows|rocks_links|rocks_scrub|scrubber)\.py"

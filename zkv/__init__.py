@@ -60,6 +60,9 @@ if TYPE_CHECKING:
     from zkv.client.leases import AsyncLease, Lease
     from zkv.client.locks import Lock
     from zkv.client.memoized import AsyncMemoized, Memoized, MemoizedTransaction
+    from zkv.client.models.aio import AsyncFoundModels, AsyncTypedCollection
+    from zkv.client.models.blocking import FoundModels, TypedCollection
+    from zkv.client.models.indexes import Index
     from zkv.client.pipeline import Pipeline
     from zkv.client.queues import Job, Queue, QueueTransaction
     from zkv.client.scan_iterators import AsyncScanIterator, ScanIterator
@@ -104,6 +107,7 @@ __all__ = [
     "AsyncDatabase",
     "AsyncDocumentCursor",
     "AsyncFoundDocuments",
+    "AsyncFoundModels",
     "AsyncJob",
     "AsyncJobHandle",
     "AsyncLazyClient",
@@ -120,6 +124,7 @@ __all__ = [
     "AsyncTableWatch",
     "AsyncTask",
     "AsyncTransaction",
+    "AsyncTypedCollection",
     "AsyncValueReader",
     "AsyncValueWriter",
     "CacheStatistics",
@@ -140,7 +145,9 @@ __all__ = [
     "Entry",
     "Forked",
     "FoundDocuments",
+    "FoundModels",
     "HistoryGone",
+    "Index",
     "InsertManyResult",
     "InsertOneResult",
     "InvalidRequest",
@@ -189,6 +196,7 @@ __all__ = [
     "Timeout",
     "TooLarge",
     "Transaction",
+    "TypedCollection",
     "Unavailable",
     "UnsupportedArgument",
     "UpdateResult",
@@ -226,6 +234,9 @@ _NAMES: Final = {
     "zkv.client.leases": ("AsyncLease", "Lease"),
     "zkv.client.locks": ("Lock",),
     "zkv.client.memoized": ("AsyncMemoized", "Memoized", "MemoizedTransaction"),
+    "zkv.client.models.aio": ("AsyncFoundModels", "AsyncTypedCollection"),
+    "zkv.client.models.blocking": ("FoundModels", "TypedCollection"),
+    "zkv.client.models.indexes": ("Index",),
     "zkv.client.pipeline": ("Pipeline",),
     "zkv.client.queues": ("Job", "Queue", "QueueTransaction"),
     "zkv.client.scan_iterators": ("AsyncScanIterator", "ScanIterator"),

@@ -126,3 +126,19 @@ async def tasks(app: zkv.App, async_app: zkv.AsyncApp, txn: zkv.Transaction, asy
     count.enqueue("a").result().upper()  # type: ignore[attr-defined]
     greet.enqueue(User("a"))  # type: ignore[unused-coroutine]
     app.task(attempts=3)  # type: ignore[call-overload]
+
+
+def typed_collections(app: zkv.App, txn: zkv.Transaction) -> None:
+    users = app.collection("users", User, indexes=[zkv.Index("name", unique=True)])
+    assert_type(users.within(txn).find_one({"name": "ada"}), User | None)
+    assert_type(users.find().sort("name").to_list(), list[User])
+    assert_type(app.collection("users"), zkv.Collection)
+    assert_type(app.client.documents("shop").collection("mails", Mail), zkv.TypedCollection[Mail])
+    users.insert_one(Mail("ada"))  # type: ignore[arg-type]  # another model
+
+
+async def async_typed_collections(app: zkv.AsyncApp, txn: zkv.AsyncTransaction) -> None:
+    users = app.collection("users", User).within(txn)
+    assert_type(await users.find_one_and_update({}, {"$set": {"name": "ada"}}), User | None)
+    assert_type([user async for user in users.find().limit(1)], list[User])
+    await users.replace_one({}, {"name": "ada"})  # type: ignore[arg-type]  # no model

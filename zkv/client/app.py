@@ -29,6 +29,9 @@ if TYPE_CHECKING:  # bson is loaded at the first use
 
     from zkv.client.async_app import AsyncApp
     from zkv.client.documents import Collection
+    from zkv.client.models.blocking import TypedCollection
+    from zkv.client.models.indexes import Indexes
+    from zkv.client.models.values import Times
 
 H = TypeVar("H", bound=Hook)
 P = ParamSpec("P")
@@ -121,11 +124,32 @@ class App:
         """Return the handle of a job of any task by its `JobHandle.id`. This sends no request."""
         return JobHandle(self._tasks.task_of(id), id)
 
-    def collection(self, name: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "Collection":
-        """Return a collection of documents, which its first insert creates. See `Client.documents`."""
-        collection = self.client.documents(self._name, codec_options=codec_options)[name]
-        collection._scope = collection._scope._replace(ask=self._connection.ask)
-        return collection
+    @overload
+    def collection(self, name: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "Collection": ...
+    @overload
+    def collection(
+        self, name: str, model: type[T], *, indexes: "Indexes" = (), times: "Times" = "exact"
+    ) -> "TypedCollection[T]": ...
+    def collection(
+        self,
+        name: str,
+        model: type[T] | None = None,
+        *,
+        indexes: "Indexes" = (),
+        times: "Times" = "exact",
+        codec_options: "CodecOptions[Any] | None" = None,
+    ) -> "Collection | TypedCollection[T]":
+        """Return a collection of documents, which its first insert creates. This sends no request.
+
+        - `model`: a pydantic model, dataclass or Struct, which the collection takes and returns instead of dicts.
+        - `indexes` of the model: names of fields, or `Index` objects. They are created before the first write.
+        - `times`: "exact" refuses a datetime of the model unless it is in UTC and has whole milliseconds. "utc"
+          converts it. "naive" is for datetimes without a zone, and also drops their microseconds.
+        - `codec_options`, without a model: see `Client.documents`.
+        """
+        database = self.client.documents(self._name, codec_options=codec_options)
+        database._scope = database._scope._replace(ask=self._connection.ask)
+        return database.collection(name, model, indexes=indexes, times=times)
 
     @overload
     def queue(

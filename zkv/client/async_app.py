@@ -31,6 +31,9 @@ if TYPE_CHECKING:  # bson is loaded at the first use
     from bson.codec_options import CodecOptions
 
     from zkv.client.async_documents import AsyncCollection
+    from zkv.client.models.aio import AsyncTypedCollection
+    from zkv.client.models.indexes import Indexes
+    from zkv.client.models.values import Times
 
 H = TypeVar("H", bound=Hook)
 P = ParamSpec("P")
@@ -97,10 +100,24 @@ class AsyncApp:
     def job(self, id: str) -> AsyncJobHandle[Any]:
         return AsyncJobHandle(self._tasks.task_of(id), id)
 
-    def collection(self, name: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "AsyncCollection":
-        collection = self.client.documents(self._name, codec_options=codec_options)[name]
-        collection._scope = collection._scope._replace(ask=self._connection.ask)
-        return collection
+    @overload
+    def collection(self, name: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "AsyncCollection": ...
+    @overload
+    def collection(
+        self, name: str, model: type[T], *, indexes: "Indexes" = (), times: "Times" = "exact"
+    ) -> "AsyncTypedCollection[T]": ...
+    def collection(
+        self,
+        name: str,
+        model: type[T] | None = None,
+        *,
+        indexes: "Indexes" = (),
+        times: "Times" = "exact",
+        codec_options: "CodecOptions[Any] | None" = None,
+    ) -> "AsyncCollection | AsyncTypedCollection[T]":
+        database = self.client.documents(self._name, codec_options=codec_options)
+        database._scope = database._scope._replace(ask=self._connection.ask)
+        return database.collection(name, model, indexes=indexes, times=times)
 
     @overload
     def queue(

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Sequence
 from functools import partial
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
 from zkv.client.async_metering import run_metered
 from zkv.client.async_transaction import AsyncTransaction, transact
@@ -27,6 +27,9 @@ from zkv.core.client.steps import Steps
 from zkv.documents.methods import CollectionMethods, CursorReader, Projection, QueryBuilder, SortSpec, Spec
 from zkv.documents.store.layout.collection import Namespace
 from zkv.errors import AccessDeniedError
+
+if TYPE_CHECKING:
+    from zkv.client.models.aio import AsyncCollectionOpener
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -85,6 +88,13 @@ class AsyncDatabase:
 
     def __getitem__(self, name: str) -> "AsyncCollection":
         return AsyncCollection(self._scope, Namespace(self.name, name))
+
+    @property
+    def collection(self) -> "AsyncCollectionOpener":
+        """Opens a collection as `App.collection` does: `database.collection("orders", Order, indexes=["email"])`."""
+        from zkv.client.models.aio import AsyncCollectionOpener
+
+        return AsyncCollectionOpener(self._scope, Namespace(self.name, "collection"))
 
     @strict
     async def list_collection_names(self) -> list[str]:
@@ -211,5 +221,5 @@ class AsyncFoundDocuments(QueryBuilder, AsyncDocumentCursor):
     """FoundDocuments for asyncio."""
 
     def __init__(self, scope: Scope[AsyncAsk], methods: CollectionMethods, *query: Any, **options: Any) -> None:
-        QueryBuilder.__init__(self, methods, query, options)
+        QueryBuilder.__init__(self, methods.find, query, options)
         AsyncDocumentCursor.__init__(self, scope, CursorReader(self._query.begin, scope.types))

@@ -39,6 +39,7 @@ from zkv.net import machine
 
 if TYPE_CHECKING:
     from zkv.client.async_transaction import AsyncTransaction
+    from zkv.client.models.blocking import CollectionOpener
 
 A = TypeVar("A", bound=Callable[..., Any])  # the `ask` of a client
 F = TypeVar("F", bound=Callable[..., Any])
@@ -165,6 +166,13 @@ class Database:
 
     def __getitem__(self, name: str) -> "Collection":
         return Collection(self._scope, Namespace(self.name, name))
+
+    @property
+    def collection(self) -> "CollectionOpener":
+        """Opens a collection as `App.collection` does: `database.collection("orders", Order, indexes=["email"])`."""
+        from zkv.client.models.blocking import CollectionOpener
+
+        return CollectionOpener(self._scope, Namespace(self.name, "collection"))
 
     @strict
     def list_collection_names(self) -> list[str]:
@@ -318,5 +326,5 @@ class FoundDocuments(QueryBuilder, DocumentCursor):
     """The cursor of `find`. `sort`, `skip` and `limit` can be set until the first document is read."""
 
     def __init__(self, scope: Scope[Ask], methods: CollectionMethods, *query: Any, **options: Any) -> None:
-        QueryBuilder.__init__(self, methods, query, options)
+        QueryBuilder.__init__(self, methods.find, query, options)
         DocumentCursor.__init__(self, scope, CursorReader(self._query.begin, scope.types))

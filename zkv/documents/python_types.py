@@ -26,6 +26,11 @@ class PythonTypes:
             _require_supported(options)
         self._options = options
 
+    @property
+    def has_options(self) -> bool:
+        """Whether the caller has given CodecOptions."""
+        return self._options is not None
+
     def inserted(self, document: Mapping[str, Any]) -> bytes | Mapping[str, Any]:
         """Return a caller's document as `DocumentStore.insert` takes it. Raises DocumentError."""
         return document if self._options is None else encode_with(document, self._options)

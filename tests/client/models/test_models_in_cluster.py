@@ -1,0 +1,102 @@
+"""Typed collections of apps in a real cluster: beside pymongo, in transactions, and with asyncio."""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Any
+
+import pymongo
+import pytest
+from bson import CodecOptions
+
+import zkv
+from tests.client.models.orders import DOCUMENT, ORDERS, VALUES
+from zkv.testing.cluster import Cluster
+
+pytestmark = pytest.mark.cluster
+UNIQUE = [zkv.Index("email", unique=True)]
+
+
+@dataclass
+class User:
+    id: int
+    email: str
+    credit: int = 0
+
+    def __post_init__(self) -> None:
+        if self.credit < 0:
+            raise ValueError("no debts")
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with Cluster(nodes=1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def app(cluster: Cluster) -> Iterator[zkv.App]:
+    app = zkv.App("shop", cluster.address, timeout_s=60)
+    with closing(app.client):
+        yield app
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_index_holds_for_a_first_write_in_a_transaction(cluster: Cluster, app: zkv.App, exists: bool) -> None:
+    users, attempts = app.collection(f"users{exists}", User, indexes=UNIQUE), []
+    assert not app.client._connections
+    if exists:
+        users.raw.insert_one({"_id": 0, "email": "earlier"})
+
+    def add(txn: zkv.Transaction) -> None:
+        attempts.append(txn)
+        assert users.within(txn).find_one({"id": 1}) is None
+        users.within(txn).insert_one(User(1, "a"))
+
+    def add_twice(txn: zkv.Transaction) -> None:
+        users.within(txn).insert_many([User(2, "b"), User(3, "b")])
+
+    app.transact(add)
+    assert len(attempts) == 1
+    assert users.raw.index_information()["email_1"]["unique"]
+    with zkv.connect(cluster.address, timeout_s=60) as other:
+        other.documents("shop").drop_collection(users.name)
+    with pytest.raises(zkv.DocumentError, match="E11000"):
+        app.transact(add_twice)
+    assert users.count_documents({}) == 0
+
+
+@pytest.mark.parametrize("model", ORDERS)
+def test_zkv_and_pymongo_find_a_model_by_each_field(cluster: Cluster, app: zkv.App, model: Any) -> None:
+    orders, order = app.collection(model.__name__, model), model(**VALUES)
+    orders.insert_one(order)
+    assert [orders.find_one({name: value}) for name, value in VALUES.items()] == [order] * len(VALUES)
+    with pymongo.MongoClient(cluster.mongo_uri) as mongo:
+        found = [mongo.shop[orders.name].find_one({name: value}) for name, value in DOCUMENT.items()]
+    assert found == [DOCUMENT] * len(DOCUMENT)
+    with pytest.raises(zkv.InvalidRequest, match="codec_options"):
+        app.collection("orders", model, codec_options=CodecOptions())
+
+
+def test_concurrent_tasks_keep_the_index_and_the_rules_of_the_model(app: zkv.App) -> None:
+    users = app.aio.collection("concurrent", User, indexes=UNIQUE)
+
+    async def add(id: int) -> None:
+        await app.aio.transact(lambda txn: users.within(txn).insert_one(User(id, "a", 3)))
+
+    async def codes(calls: Any) -> list[int]:
+        results = await asyncio.gather(*calls, return_exceptions=True)
+        return [one.code for one in results if isinstance(one, Exception)]
+
+    async def main() -> None:
+        async with app.aio.client:
+            assert await codes(map(add, range(4))) == [11000] * 3
+            (user,) = await users.find().to_list()
+            assert (
+                await codes(users.update_one({"id": user.id}, {"$inc": {"credit": -1}}) for _ in range(5)) == [121] * 2
+            )
+            same = app.aio.client.documents("shop").collection("concurrent", User)
+            assert await same.find_one() == User(user.id, "a", 0)
+
+    asyncio.run(main())

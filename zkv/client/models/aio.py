@@ -1,0 +1,137 @@
+"""Typed collections of the asyncio client. Their methods are defined in `methods`."""
+
+from collections.abc import AsyncIterator, Callable, Coroutine
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
+
+from zkv.client.async_documents import AsyncCollection, AsyncDocumentCursor, _run, _within
+from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.documents import Scope, like, strict
+from zkv.client.models.blocking import FoundModels, TypedCollection
+from zkv.client.models.indexes import Indexes
+from zkv.client.models.methods import Declaration, ModelMethods, require_no_options
+from zkv.client.models.values import Times
+from zkv.client.runners import AsyncAsk
+from zkv.client.shared_methods import twin_of
+from zkv.client.unawaited_writes import awaited_before_commit
+from zkv.core.client.steps import Steps
+from zkv.documents.methods import CursorReader, QueryBuilder, SortSpec, Spec
+from zkv.documents.store.layout.collection import Namespace
+
+M = TypeVar("M")
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def _awaited(
+    source: Callable[Concatenate[ModelMethods[M], P], Steps[T]],
+) -> Callable[Concatenate["AsyncTypedCollection[M]", P], Coroutine[Any, Any, T]]:
+    async def method(self: "AsyncTypedCollection[M]", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return await _run(self._scope, source(ModelMethods(self._scope, self._declared), *args, **kwargs))
+
+    return like(source, method)
+
+
+def _unawaited(collection: "AsyncTypedCollection[Any]", *_: object) -> list[str] | None:
+    buffer = collection._scope.buffer
+    return None if buffer is None else buffer.unawaited
+
+
+def _write(
+    source: Callable[Concatenate[ModelMethods[M], P], Steps[T]],
+) -> Callable[Concatenate["AsyncTypedCollection[M]", P], Coroutine[Any, Any, T]]:
+    return awaited_before_commit("collection", _unawaited)(_awaited(source))
+
+
+@twin_of(TypedCollection)
+class AsyncTypedCollection(Generic[M]):
+    """A TypedCollection for asyncio."""
+
+    def __init__(self, scope: Scope[AsyncAsk], declared: Declaration[M]) -> None:
+        self._scope = scope
+        self._declared = declared
+
+    insert_one = _write(ModelMethods.insert_one)
+    insert_many = _write(ModelMethods.insert_many)
+    find_one = _awaited(ModelMethods.find_one)
+    update_one = _write(ModelMethods.update_one)
+    update_many = _write(ModelMethods.update_many)
+    replace_one = _write(ModelMethods.replace_one)
+    delete_one = _write(ModelMethods.delete_one)
+    delete_many = _write(ModelMethods.delete_many)
+    find_one_and_update = _write(ModelMethods.find_one_and_update)
+    find_one_and_delete = _write(ModelMethods.find_one_and_delete)
+    count_documents = _awaited(ModelMethods.count_documents)
+    distinct = _awaited(ModelMethods.distinct)
+    ensure_indexes = _write(ModelMethods.ensure_indexes)
+    drop = _write(ModelMethods.drop)
+
+    @property
+    def name(self) -> str:
+        """The name of the collection, without the name of its database."""
+        return self._declared.namespace.collection
+
+    @property
+    def raw(self) -> AsyncCollection:
+        """This collection with dicts and stored names, for projections, pipelines and migrations."""
+        return AsyncCollection(self._scope._replace(types=self._declared.raw_types), self._declared.namespace)
+
+    def within(self, txn: AsyncTransaction) -> "AsyncTypedCollection[M]":
+        return AsyncTypedCollection(_within(self._scope, txn), self._declared)
+
+    @strict
+    def find(
+        self,
+        filter: Spec | None = None,
+        *,
+        sort: SortSpec | None = None,
+        skip: int = 0,
+        limit: int = 0,
+        hint: str | Spec | None = None,
+    ) -> "AsyncFoundModels[M]":
+        return AsyncFoundModels(self._scope, self._declared, filter, sort=sort, skip=skip, limit=limit, hint=hint)
+
+
+@twin_of(FoundModels)
+class AsyncFoundModels(QueryBuilder, Generic[M]):
+    """FoundModels for asyncio."""
+
+    def __init__(self, scope: Scope[AsyncAsk], declared: Declaration[M], filter: Spec | None, **options: Any) -> None:
+        super().__init__(ModelMethods(scope, declared).find, [filter], options)
+        self._documents = AsyncDocumentCursor(scope, CursorReader(self._query.begin))
+        self._mapping = declared.mapping
+
+    async def to_list(self) -> list[M]:
+        return [model async for model in self]
+
+    async def close(self) -> None:
+        await self._documents.close()
+
+    aclose = close  # for `contextlib.aclosing`
+
+    def __aiter__(self) -> AsyncIterator[M]:
+        return self
+
+    async def __anext__(self) -> M:
+        return self._mapping.read(await anext(self._documents))
+
+
+class AsyncCollectionOpener(AsyncCollection):
+    """A CollectionOpener for asyncio."""
+
+    @overload
+    def __call__(
+        self, name: str, model: None = None, *, indexes: Indexes = (), times: Times = "exact"
+    ) -> AsyncCollection: ...
+    @overload
+    def __call__(
+        self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact"
+    ) -> AsyncTypedCollection[M]: ...
+    def __call__(
+        self, name: str, model: type[M] | None = None, *, indexes: Indexes = (), times: Times = "exact"
+    ) -> AsyncCollection | AsyncTypedCollection[M]:
+        """Return the collection with this name. It is typed if it has a model."""
+        namespace = Namespace(self._namespace.database, name)
+        if model is None:
+            require_no_options(indexes, times)
+            return AsyncCollection(self._scope, namespace)
+        return AsyncTypedCollection(self._scope, Declaration(self._scope, namespace, model, indexes, times))

@@ -1,0 +1,125 @@
+"""Typed collections of the synchronous client. Their methods are defined in `methods`."""
+
+from collections.abc import Callable, Iterator
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
+
+from zkv.client.documents import Collection, DocumentCursor, Scope, _run, _within, like, strict
+from zkv.client.models.indexes import Indexes
+from zkv.client.models.methods import Declaration, ModelMethods, require_no_options
+from zkv.client.models.values import Times
+from zkv.client.runners import Ask
+from zkv.client.transaction import Transaction
+from zkv.core.client.steps import Steps
+from zkv.documents.methods import CursorReader, QueryBuilder, SortSpec, Spec
+from zkv.documents.store.layout.collection import Namespace
+
+M = TypeVar("M")
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def _blocking(
+    source: Callable[Concatenate[ModelMethods[M], P], Steps[T]],
+) -> Callable[Concatenate["TypedCollection[M]", P], T]:
+    def method(self: "TypedCollection[M]", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return _run(self._scope, source(ModelMethods(self._scope, self._declared), *args, **kwargs))
+
+    return like(source, method)
+
+
+class TypedCollection(Generic[M]):
+    """A collection that takes and returns models. See docs/guides/models.md.
+
+    Filters, updates and sort orders have the names and values of the model. What does not fit it raises CodecError.
+    """
+
+    def __init__(self, scope: Scope[Ask], declared: Declaration[M]) -> None:
+        self._scope = scope
+        self._declared = declared
+
+    insert_one = _blocking(ModelMethods.insert_one)
+    insert_many = _blocking(ModelMethods.insert_many)
+    find_one = _blocking(ModelMethods.find_one)
+    update_one = _blocking(ModelMethods.update_one)
+    update_many = _blocking(ModelMethods.update_many)
+    replace_one = _blocking(ModelMethods.replace_one)
+    delete_one = _blocking(ModelMethods.delete_one)
+    delete_many = _blocking(ModelMethods.delete_many)
+    find_one_and_update = _blocking(ModelMethods.find_one_and_update)
+    find_one_and_delete = _blocking(ModelMethods.find_one_and_delete)
+    count_documents = _blocking(ModelMethods.count_documents)
+    distinct = _blocking(ModelMethods.distinct)
+    ensure_indexes = _blocking(ModelMethods.ensure_indexes)
+    drop = _blocking(ModelMethods.drop)
+
+    @property
+    def name(self) -> str:
+        """The name of the collection, without the name of its database."""
+        return self._declared.namespace.collection
+
+    @property
+    def raw(self) -> Collection:
+        """This collection with dicts and stored names, for projections, pipelines and migrations."""
+        return Collection(self._scope._replace(types=self._declared.raw_types), self._declared.namespace)
+
+    def within(self, txn: Transaction) -> "TypedCollection[M]":
+        """Return this collection in a transaction: `orders.within(txn).insert_one(order)`."""
+        return TypedCollection(_within(self._scope, txn), self._declared)
+
+    @strict
+    def find(
+        self,
+        filter: Spec | None = None,
+        *,
+        sort: SortSpec | None = None,
+        skip: int = 0,
+        limit: int = 0,
+        hint: str | Spec | None = None,
+    ) -> "FoundModels[M]":
+        """Return a cursor over the models that match, as `Collection.find` does. Only `raw` has projections."""
+        return FoundModels(self._scope, self._declared, filter, sort=sort, skip=skip, limit=limit, hint=hint)
+
+
+class FoundModels(QueryBuilder, Generic[M]):
+    """The cursor of a typed collection. `sort`, `skip` and `limit` can be set until the first model is read."""
+
+    def __init__(self, scope: Scope[Ask], declared: Declaration[M], filter: Spec | None, **options: Any) -> None:
+        super().__init__(ModelMethods(scope, declared).find, [filter], options)
+        self._documents = DocumentCursor(scope, CursorReader(self._query.begin))
+        self._mapping = declared.mapping
+
+    def to_list(self) -> list[M]:
+        """Return all models that were not returned yet."""
+        return list(self)
+
+    def close(self) -> None:
+        """End the iteration, and drop the results that were not returned yet."""
+        self._documents.close()
+
+    def __iter__(self) -> Iterator[M]:
+        return self
+
+    def __next__(self) -> M:
+        return self._mapping.read(next(self._documents))
+
+
+class CollectionOpener(Collection):
+    """`database.collection`. A call opens any collection; without a call, it is the one with the name "collection"."""
+
+    @overload
+    def __call__(
+        self, name: str, model: None = None, *, indexes: Indexes = (), times: Times = "exact"
+    ) -> Collection: ...
+    @overload
+    def __call__(
+        self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact"
+    ) -> TypedCollection[M]: ...
+    def __call__(
+        self, name: str, model: type[M] | None = None, *, indexes: Indexes = (), times: Times = "exact"
+    ) -> Collection | TypedCollection[M]:
+        """Return the collection with this name. It is typed if it has a model."""
+        namespace = Namespace(self._namespace.database, name)
+        if model is None:
+            require_no_options(indexes, times)
+            return Collection(self._scope, namespace)
+        return TypedCollection(self._scope, Declaration(self._scope, namespace, model, indexes, times))

@@ -1,0 +1,49 @@
+"""Builds and validates a model from plain values. pydantic does that for its classes, and msgspec for all others."""
+
+from collections.abc import Callable
+from functools import lru_cache
+from importlib import import_module
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from pathlib import PurePath
+from typing import Any, Final, get_origin
+
+import msgspec
+
+from zkv.client.models.shapes import is_pydantic
+from zkv.core.client.codec_validation import Check, validation_error, validator_of
+
+STORED_AS_TEXT: Final = (PurePath, IPv4Address, IPv6Address, IPv4Network, IPv6Network)
+
+
+def build(kind: Any, plain: Any) -> Any:
+    """Return `plain` as a value of this type. Raises ValueError or TypeError, or any error of a validator."""
+    if is_pydantic(kind):
+        return _by_pydantic(kind, plain)
+    try:
+        value = msgspec.convert(plain, kind, str_keys=True, dec_hook=_unknown_to_msgspec)
+        if validate := _validator(kind):
+            validate(value)
+    except msgspec.ValidationError as error:
+        raise ValueError(str(error)) from error
+    return value
+
+
+def _unknown_to_msgspec(kind: Any, plain: Any) -> Any:
+    own = get_origin(kind) or kind
+    if hasattr(own, "__get_pydantic_core_schema__"):
+        return _by_pydantic(kind, plain)
+    if isinstance(plain, str) and issubclass(own, (str, *STORED_AS_TEXT)):
+        return own(plain)
+    return plain  # msgspec checks its class
+
+
+def _by_pydantic(kind: Any, plain: Any) -> Any:
+    """The mode is never strict, because BSON has arrays for sets and tuples, and text for URLs."""
+    try:
+        return _adapter(kind).validate_python(plain, strict=False, by_name=True, by_alias=False)
+    except import_module("pydantic").ValidationError as error:  # its text quotes the value, which can be private
+        raise ValueError(str(validation_error(error))) from None
+
+
+_validator: Final[Callable[[Any], Check | None]] = lru_cache(256)(validator_of)
+_adapter: Final[Callable[[Any], Any]] = lru_cache(256)(lambda kind: import_module("pydantic").TypeAdapter(kind))

@@ -1,0 +1,165 @@
+"""Converts between models and documents, and refuses each write that a read would not return as it was given."""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cached_property
+from typing import Any, Final, Generic, TypeVar, get_args
+from uuid import UUID, uuid4
+
+from bson import ObjectId
+
+from zkv.client.models.building import build
+from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_root_model
+from zkv.client.models.values import StoredSet, Times, Values
+from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError
+from zkv.documents.meter import NotBrief
+from zkv.documents.store.layout.bson_codec import Document, decode, encode
+from zkv.documents.values.order import sort_key
+from zkv.errors import CodecError, Effect, InvalidRequest, ZkvError
+
+M = TypeVar("M")
+_NEW_IDS: Final[dict[type, Callable[[], Any]]] = {
+    ObjectId: ObjectId,
+    object: ObjectId,
+    UUID: uuid4,
+    str: lambda: str(ObjectId()),
+}
+_MISSING: Final = object()
+
+
+class ModelMapping(Generic[M]):
+    """The documents of one model. `collection` is the full name of their collection, for errors."""
+
+    def __init__(self, model: type[M], times: Times, collection: str) -> None:
+        if not is_model(model) or is_root_model(model):
+            raise InvalidRequest(f"a model is a pydantic model with fields, a dataclass or a Struct, not {model!r}")
+        if times not in get_args(Times):
+            raise InvalidRequest(f'times is "exact", "utc" or "naive", not {times!r}')
+        self.model = model
+        self.times: Times = times
+        self.shape = Shape(model)
+        self._collection = collection
+
+    @cached_property
+    def id(self) -> Field | None:
+        """The field that is stored as `_id`: the one with that alias, or else `id`."""
+        fields = fields_in(self.model)
+        found = [one for one in fields if one.stored == "_id"] or [one for one in fields if one.name == "id"]
+        return found[0] if found else None
+
+    @contextmanager
+    def refusing(self, what: str, advice: str = "correct it", effect: Effect = "none") -> Iterator[None]:
+        """Raise CodecError for any failure of a conversion, which can run the validators of the model."""
+        try:
+            yield
+        except ZkvError:
+            raise
+        except Exception as error:
+            advice = error.advice if isinstance(error, Refused) else advice
+            cause = "it is too large, or contains itself" if isinstance(error, LIMITS_OF_PYTHON) else error
+            refusal = CodecError(f"{self._collection}: {what}: {cause}", table=self._collection, advice=advice)
+            raise refusal.with_effect(effect) from error
+
+    def document(self, model: M) -> Document:
+        """Return the document of a model, without `_id` if its id is None. Raises CodecError."""
+        name, values = self.model.__name__, Values(self.times)
+        with self.refusing(f"this {type(model).__name__} cannot be stored", "correct the value or its annotation"):
+            if type(model) is not self.model:
+                advice = "convert it, or open the collection with its class; the collection's `raw` takes dicts"
+                raise Refused(f"it would be read as {name}", advice)
+            document = self._store(model, values)
+            values.require_equal(model, self._load(decode(encode(document))), name)
+        if document.get("_id") is None:
+            document.pop("_id", None)
+        return document
+
+    def read(self, document: Document, effect: Effect = "none") -> M:
+        """Build and validate the model of a document. Raises CodecError with this `effect`."""
+        what = f"the document {document.get('_id')!r} is no valid {self.model.__name__}"
+        with self.refusing(what, "give new fields a default, or correct it through the collection's `raw`", effect):
+            return self._load(document)
+
+    def read_part(self, stored: Any, shape: Shape, effect: Effect = "none") -> Any:
+        """Return the value of a single field. Raises CodecError with this `effect`."""
+        with self.refusing("a stored value does not fit its field", "read it through the collection's `raw`", effect):
+            loaded = Values(self.times).load(stored, shape)
+            if loaded is None or (isinstance(loaded, dict) and issubclass(shape.only, dict)):
+                return loaded
+            return loaded if isinstance(loaded, shape.only) else build(shape.only, loaded)
+
+    def read_id(self, stored: Any, effect: Effect = "none") -> Any:
+        """Return an `_id` as the model has it."""
+        return self.read_part(stored, ANY if self.id is None else self.id.shape, effect)
+
+    def new_id(self) -> Any:
+        """Generate an `_id` of the class that the model declares. Raises Refused."""
+        kind = ObjectId if self.id is None else self.id.shape.only
+        if kind not in _NEW_IDS:
+            raise Refused(f"no id of the class {kind.__name__} can be generated", "set the id, or make it an ObjectId")
+        return Values(self.times).store(_NEW_IDS[kind](), ANY, "id")
+
+    def inserted(self, model: M) -> Document:
+        """Return the document of a new model. If its id is generated, the model gets it too, unless it is frozen."""
+        document = self.document(model)
+        if "_id" in document:
+            return document
+        with self.refusing("a generated id does not fit", "set the id"):
+            document = {"_id": self.new_id(), **document}
+            if self.id is not None:
+                self._require_kept(None, document)
+                with suppress(AttributeError, ValueError):
+                    setattr(model, self.id.name, self.read_id(document["_id"]))
+        return document
+
+    def check_update(self, before: Document | None, after: Document) -> None:
+        """Raise DocumentError unless the result of an update is a valid model that has the changed values."""
+        try:
+            self._require_kept(before, after)
+        except (ZkvError, NotBrief):  # from the meter of the operation
+            raise
+        except Exception as error:
+            what = f"the write would leave no valid {self.model.__name__} in {self._collection}: {error}"
+            raise DocumentError(what, Code.DocumentValidationFailure) from error
+
+    def _require_kept(self, before: Document | None, after: Document) -> None:
+        read = {"_id": after["_id"]} | self._store(self._load(after), Values(self.times))
+        if place := _not_kept(before, after, read, self.model.__name__):
+            raise ValueError(f"a read would return another value for {place} than the stored one")
+
+    def _store(self, model: M, values: Values) -> Document:
+        document: Document = values.store(model, self.shape, self.model.__name__)
+        if self.id is None or self.id.stored not in document:
+            return document
+        return {"_id": document.pop(self.id.stored), **document}
+
+    def _load(self, document: Document) -> M:
+        fields = {name: value for name, value in document.items() if name != "_id"}
+        if self.id is not None and "_id" in document:
+            fields[self.id.stored] = document["_id"]
+        model: M = build(self.model, Values(self.times).load_fields(fields, self.model))
+        return model
+
+
+def _not_kept(before: Any, after: Any, read: Any, place: str) -> str:
+    """Return the first place that an update has changed and that is read as another value, or "". All are BSON."""
+    if _is_same(before, after):
+        return ""
+    if isinstance(after, dict) and isinstance(read, dict):
+        for name in after | read:
+            old = before.get(name) if isinstance(before, dict) else _MISSING
+            if found := _not_kept(old, after.get(name), read.get(name), f"{place}.{name}"):
+                return found
+        return ""
+    if isinstance(after, list) and isinstance(read, list) and len(after) == len(read):
+        items = sorted(after, key=sort_key) if isinstance(read, StoredSet) else after
+        earlier = dict(enumerate(before)) if isinstance(before, list) else {}
+        moved = set(map(sort_key, earlier.values()))
+        for at, item in enumerate(items):
+            if sort_key(item) not in moved and (found := _not_kept(earlier.get(at, _MISSING), item, read[at], place)):
+                return found
+        return ""
+    return "" if _is_same(after, read) else place
+
+
+def _is_same(one: Any, other: Any) -> bool:
+    return one is not _MISSING and sort_key(one) == sort_key(other)

@@ -1,0 +1,253 @@
+"""The methods of a typed collection, as generators that both clients run. They convert for `CollectionMethods`."""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any, Final, Generic, TypeVar
+
+from bson.binary import STANDARD
+from bson.codec_options import CodecOptions, DatetimeConversion
+
+from zkv.client.documents import Scope
+from zkv.client.models.indexes import DeclaredIndexes, FailedBuild, Indexes
+from zkv.client.models.mapping import ModelMapping
+from zkv.client.models.queries import Translation
+from zkv.client.models.values import Times
+from zkv.core.client.steps import Steps
+from zkv.documents.errors import Code, DocumentError, WriteConflict
+from zkv.documents.meter import each
+from zkv.documents.methods import (
+    CollectionMethods,
+    DeleteResult,
+    InsertManyResult,
+    InsertOneResult,
+    SortSpec,
+    Spec,
+    UpdateResult,
+)
+from zkv.documents.python_types import PythonTypes
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.reading.cursors import Cursor
+from zkv.documents.store.reading.unchecked_requests import outside_transaction
+from zkv.errors import AccessDeniedError, InvalidRequest, ZkvError
+from zkv.net.clock import now_ms
+
+M = TypeVar("M")
+T = TypeVar("T")
+_BUILD_PAUSE_MS: Final = 10_000
+_LACKS_INDEX: Final = "a declared index was dropped during the write"
+# The store gets the arguments as if a driver had sent them.
+_AS_SENT: Final = PythonTypes(CodecOptions(datetime_conversion=DatetimeConversion.DATETIME_AUTO))
+
+
+class Declaration(Generic[M]):
+    """What a program has declared about a collection. Its handles in all transactions share it."""
+
+    def __init__(self, scope: Scope[Any], namespace: Namespace, model: type[M], indexes: Indexes, times: Times) -> None:
+        if scope.types.has_options:
+            what = "a typed collection takes no codec_options, because its model decides the types"
+            raise InvalidRequest(what, advice="leave them out")
+        self.namespace = namespace
+        self.mapping = ModelMapping(model, times, str(namespace))
+        self.indexes = DeclaredIndexes(self.mapping, indexes)
+        self.raw_types = PythonTypes(CodecOptions(uuid_representation=STANDARD, tz_aware=times != "naive"))
+
+
+def require_no_options(indexes: Indexes, times: Times) -> None:
+    """Raise InvalidRequest if a collection without a model got the options of a typed one."""
+    if indexes or times != "exact":
+        raise InvalidRequest("indexes and times need a model", advice="give one, or use create_index and codec_options")
+
+
+class ModelMethods(Generic[M]):
+    """The methods of one typed collection. The clients take the signatures and docstrings from here.
+
+    Invariant: a document is written only to a state of the collection that has the declared indexes.
+    """
+
+    def __init__(self, scope: Scope[Any], declared: Declaration[M]) -> None:
+        self._store, self._client_store = scope.store(), scope.client_store()
+        self._is_in_transaction = scope.buffer is not None
+        self._namespace, self._mapping, self._indexes = declared.namespace, declared.mapping, declared.indexes
+
+    def insert_one(self, document: M) -> Steps[InsertOneResult]:
+        """Insert a model, and return its id. An id that is None is generated, and set unless the model is frozen."""
+        result = yield from self.insert_many([document])
+        return InsertOneResult(result.inserted_ids[0])
+
+    def insert_many(self, documents: Iterable[M], *, ordered: bool = True) -> Steps[InsertManyResult]:
+        """Insert models, as `Collection.insert_many` does. If one of them raises CodecError, none is inserted."""
+        stored = [self._mapping.inserted(one) for one in each(list(documents))]
+        ids = [self._mapping.read_id(one["_id"]) for one in each(stored)]
+        yield from self._write(lambda plain: plain.insert_many(stored, ordered=ordered), is_checked=True)
+        return InsertManyResult(ids)
+
+    def replace_one(self, filter: Spec, replacement: M, *, upsert: bool = False) -> Steps[UpdateResult]:
+        """Replace the first document that matches; it keeps its id. `upsert`: insert one if none matches."""
+        query, stored = self._filter(filter), self._mapping.document(replacement)
+        return self._with_id((yield from self._write(lambda plain: plain.replace_one(query, stored, upsert=upsert))))
+
+    def update_one(
+        self, filter: Spec, update: Spec, *, upsert: bool = False, array_filters: Sequence[Spec] = ()
+    ) -> Steps[UpdateResult]:
+        """Change the first document that matches. DocumentError 121: the result would be no valid model.
+
+        `upsert`: if none matches, insert one with the model's defaults. `array_filters`: the conditions for `$[name]`.
+        """
+        return self._update(filter, update, array_filters, multi=False, upsert=upsert)
+
+    def update_many(
+        self, filter: Spec, update: Spec, *, upsert: bool = False, array_filters: Sequence[Spec] = ()
+    ) -> Steps[UpdateResult]:
+        """As `update_one`, for all documents that match, each on its own. After an error, earlier ones stay changed."""
+        return self._update(filter, update, array_filters, multi=True, upsert=upsert)
+
+    def find_one_and_update(
+        self,
+        filter: Spec,
+        update: Spec,
+        *,
+        sort: SortSpec | None = None,
+        upsert: bool = False,
+        return_document: bool = False,
+    ) -> Steps[M | None]:
+        """As `update_one`, in the order `sort`. Returns the old model, with `return_document` the new one, or None."""
+        query = self._filter(filter)
+        with self._translating("update") as translation:
+            changes = translation.update(update, query if upsert else None)
+        options: Document = {"sort": self._order(sort), "upsert": upsert, "return_document": return_document}
+        found = yield from self._write(lambda plain: plain.find_one_and_update(query, changes, **options))
+        return None if found is None else self._mapping.read(found, "unknown")
+
+    def find_one_and_delete(self, filter: Spec, *, sort: SortSpec | None = None) -> Steps[M | None]:
+        """Delete the first document that matches, in the order `sort`. Returns its model, or None."""
+        plain = yield from self._plain()
+        found = yield from plain.find_one_and_delete(self._filter(filter), sort=self._order(sort))
+        return None if found is None else self._mapping.read(found, "unknown")
+
+    def delete_one(self, filter: Spec) -> Steps[DeleteResult]:
+        """Delete the first document that matches, and return the count."""
+        plain = yield from self._plain()
+        return (yield from plain.delete_one(self._filter(filter)))
+
+    def delete_many(self, filter: Spec) -> Steps[DeleteResult]:
+        """Delete all documents that match, each on its own, and return the count."""
+        plain = yield from self._plain()
+        return (yield from plain.delete_many(self._filter(filter)))
+
+    def find(self, filter: Spec | None, sort: SortSpec | None, hint: str | Spec | None, **counts: int) -> Steps[Cursor]:
+        """Begin a query, and return its cursor."""
+        plain = yield from self._plain()
+        query = self._filter({} if filter is None else filter)
+        hint = hint if hint is None or isinstance(hint, str) else self._order(hint)
+        return (yield from plain.find(query, None, self._order(sort), hint=hint, **counts))
+
+    def find_one(self, filter: Spec | None = None, *, sort: SortSpec | None = None) -> Steps[M | None]:
+        """Return the model of the first document that matches, in the order `sort`, or None."""
+        plain = yield from self._plain()
+        found = yield from plain.find_one(self._filter({} if filter is None else filter), sort=self._order(sort))
+        return None if found is None else self._mapping.read(found)
+
+    def count_documents(self, filter: Spec, *, skip: int = 0, limit: int = 0) -> Steps[int]:
+        """Return the number of documents that match, after `skip` and up to `limit`."""
+        plain = yield from self._plain()
+        return (yield from plain.count_documents(self._filter(filter), skip=skip, limit=limit))
+
+    def distinct(self, key: str, filter: Spec | None = None) -> Steps[list[Any]]:
+        """Return the different values of the field `key`, or of its items, in the documents that match."""
+        with self._translating("key") as translation:
+            path, shape = translation.path(key)
+        plain = yield from self._plain()
+        values = yield from plain.distinct(path, self._filter({} if filter is None else filter))
+        return [self._mapping.read_part(one, shape.items if shape.items.options else shape) for one in each(values)]
+
+    def ensure_indexes(self) -> Steps[None]:
+        """Create the declared indexes now instead of at the first write. This is never part of a transaction."""
+        if not self._indexes.specs:
+            return
+        creation = CollectionMethods(self._client_store, self._namespace).create_indexes(self._indexes.specs)
+        self._indexes.failure = None
+        try:
+            yield from outside_transaction(creation) if self._is_in_transaction else creation
+        except WriteConflict:
+            raise
+        except DocumentError as error:  # the caller would take a duplicate key for that of its own document
+            what = f"the declared indexes of {self._namespace} cannot be created: {error.what}"
+            what += "; delete the duplicates or drop the differing index, and call ensure_indexes"
+            self._indexes.failure = FailedBuild(what, self._client_store, now_ms() + _BUILD_PAUSE_MS)
+            raise DocumentError(what, Code.CannotCreateIndex) from error
+        finally:
+            if self._is_in_transaction:
+                self._store.forget(self._namespace)
+
+    def drop(self) -> Steps[None]:
+        """Drop the collection with its documents. The next write creates the declared indexes again."""
+        self._indexes.failure = None
+        return CollectionMethods(self._store, self._namespace).drop()
+
+    def _update(self, filter: Spec, update: Spec, conditions: Sequence[Spec], **flags: bool) -> Steps[UpdateResult]:
+        query = self._filter(filter)
+        with self._translating("update") as translation:
+            changes = translation.update(update, query if flags["upsert"] else None)
+            filters = translation.array_filters(conditions)
+        result = yield from self._write(lambda plain: plain.update(query, changes, array_filters=filters, **flags))
+        return self._with_id(result)
+
+    def _plain(self) -> Steps[CollectionMethods]:
+        """Return the methods for a read or delete, which works without the declared indexes.
+
+        A transaction creates them anyway if it can. Their creation at a later write would conflict with this read.
+        """
+        if self._is_in_transaction:
+            with suppress(AccessDeniedError, DocumentError):
+                yield from self._create_missing_indexes()
+        return CollectionMethods(self._store, self._namespace, _AS_SENT)
+
+    def _write(self, write: Callable[[CollectionMethods], Steps[T]], *, is_checked: bool = False) -> Steps[T]:
+        """Run a write of documents. `is_checked`: they are already known to be valid models."""
+
+        def check(collection: Collection, before: Document | None, after: Document) -> None:
+            if not self._indexes.are_in(collection):
+                raise DocumentError(_LACKS_INDEX, Code.IndexNotFound)
+            if not is_checked:
+                self._mapping.check_update(before, after)
+
+        plain = CollectionMethods(self._store.checking(check), self._namespace, _AS_SENT)
+        yield from self._create_missing_indexes()
+        try:
+            return (yield from write(plain))
+        except DocumentError as error:
+            if _LACKS_INDEX not in error.what or error.effect != "none":
+                raise
+        self._client_store.forget(self._namespace)
+        if self._is_in_transaction:
+            raise WriteConflict(f"WriteConflict: {_LACKS_INDEX}")
+        yield from self._create_missing_indexes()
+        return (yield from write(plain))
+
+    def _create_missing_indexes(self) -> Steps[None]:
+        cached, failure = self._client_store.cached(self._namespace), self._indexes.failure
+        if self._indexes.are_in(cached):
+            return
+        if failure is not None and failure.store is self._client_store and now_ms() < failure.until_ms:
+            raise DocumentError(failure.what, Code.CannotCreateIndex)
+        try:
+            yield from self.ensure_indexes()
+        except ZkvError as error:
+            raise error.with_effect("none") from error.__cause__  # the write has not begun
+
+    def _with_id(self, result: UpdateResult) -> UpdateResult:
+        return result._replace(upserted_id=self._mapping.read_id(result.upserted_id, "unknown"))
+
+    def _filter(self, filter: Spec) -> Document:
+        with self._translating("filter") as translation:
+            return translation.filter(filter)
+
+    def _order(self, sort: SortSpec | None) -> dict[str, int]:
+        with self._translating("order") as translation:
+            return translation.order(sort)
+
+    @contextmanager
+    def _translating(self, what: str) -> Iterator[Translation]:
+        with self._mapping.refusing(f"the {what} is invalid"):
+            yield Translation(self._mapping)

@@ -1,0 +1,223 @@
+"""Translates filters, updates and sort orders from the names and values of a model to those of its documents."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final
+
+from zkv.client.models.mapping import ModelMapping
+from zkv.client.models.shapes import ANY, Refused, Shape, fields_in
+from zkv.client.models.values import StoredSet, Values, WrittenValues, parsed
+from zkv.documents.methods import SortSpec, Spec, sort_fields
+from zkv.documents.store.layout.bson_codec import Document
+
+_LOGICAL: Final = ("$and", "$or", "$nor")
+_RANGES: Final = ("$lt", "$lte", "$gt", "$gte")
+_USE_RAW: Final = "use the collection's `raw`, which has the stored names and values"
+
+
+class Translation:
+    """Translates the arguments of one operation. Its methods raise Refused.
+
+    A parameter `inside` is the shape at which paths begin. None stands for the document, where `id` is `_id`.
+    """
+
+    def __init__(self, mapping: ModelMapping[Any]) -> None:
+        self._mapping = mapping
+        self._values = Values(mapping.times)
+        self._written = WrittenValues(mapping.times)
+        self._identifiers: dict[str, Shape] = {}  # the items that `$[name]` stands for in the update
+
+    def path(self, path: str, inside: Shape | None = None) -> tuple[str, Shape]:
+        """Return the stored path and the shape of its values."""
+        names, shape, id = path.split("."), inside or self._mapping.shape, self._mapping.id
+        for at, name in enumerate(names):
+            if name in ("$**", "$natural"):
+                continue
+            is_top = at == 0 and inside is None
+            found = (name, id.shape if id else ANY) if is_top and name == "_id" else shape.part(name)
+            if found is None:
+                raise Refused(f"{self._mapping.model.__name__} has no field `{path}`", f"correct it, or {_USE_RAW}")
+            names[at], shape = found
+            if is_top and id is not None and names[at] == id.stored:
+                names[at] = "_id"
+            if name.startswith("$["):
+                self._identifiers[name[2:-1]] = shape
+        return ".".join(names), shape
+
+    def order(self, sort: SortSpec | None, inside: Shape | None = None) -> dict[str, Any]:
+        """Translate a sort order or the key of an index."""
+        stored: Document = {}
+        for path, direction in sort_fields(sort).items():
+            is_score = isinstance(direction, Mapping)
+            _add(stored, path if is_score else self.path(path, inside)[0], direction)
+        return stored
+
+    def filter(self, filter: Spec, inside: Shape | None = None) -> Document:
+        """Translate a filter."""
+        stored: Document = {}
+        for name, condition in _items(filter):
+            if name in _LOGICAL:
+                stored[name] = [self.filter(one, inside) for one in condition]
+            elif name == "$expr":
+                stored[name] = self._expression(condition)
+            elif name == "$jsonSchema":
+                raise Refused("$jsonSchema describes stored documents", _USE_RAW)
+            elif name.startswith("$"):
+                stored[name] = condition
+            else:
+                path, shape = self.path(name, inside)
+                _add(stored, path, self._condition(condition, shape, name))
+        return stored
+
+    def update(self, update: Spec, upserted: Document | None) -> Document:
+        """Translate an update. `upserted` is the translated filter of an upsert, which also stores the defaults."""
+        if not isinstance(update, Mapping) or not update or not all(name.startswith("$") for name in update):
+            raise Refused("an update is a dict of $ operators", f"use replace_one; for a pipeline, {_USE_RAW}")
+        stored: Document = {operator: {} for operator in update}
+        for operator, changes in update.items():
+            for name, value in _items(changes):
+                path, shape = self.path(name)
+                _add(stored[operator], path, self._change(operator, value, shape, name))
+        if upserted is not None:
+            paths = [*_equalities(upserted), *(path for changes in stored.values() for path in changes)]
+            paths += stored.get("$rename", {}).values()
+            if defaults := self._defaults({path.partition(".")[0] for path in paths}):
+                stored.setdefault("$setOnInsert", {}).update(defaults)
+        return stored
+
+    def array_filters(self, filters: Sequence[Spec]) -> list[Document]:
+        """Translate the conditions for `$[name]`, after the update that has these names."""
+        return [dict(self._array_condition(*one) for one in _items(filter)) for filter in filters]
+
+    def _array_condition(self, name: str, condition: Any) -> tuple[str, Any]:
+        if name in _LOGICAL:
+            return name, self.array_filters(condition)
+        identifier, dot, path = name.partition(".")
+        shape = self._identifiers.get(identifier, ANY)
+        if path:
+            path, shape = self.path(path, shape)
+        return identifier + dot + path, self._condition(condition, shape, name)
+
+    def _defaults(self, given: set[str]) -> Document:
+        defaults = {}
+        for field in fields_in(self._mapping.model):
+            name = self.path(field.name)[0]
+            if name not in given and field.default is not None:
+                value = self._values.store(field.default(), field.shape, field.name)
+                defaults[name] = self._mapping.new_id() if name == "_id" and value is None else value
+        return defaults
+
+    def _condition(self, condition: Any, shape: Shape, place: str) -> Any:
+        if isinstance(condition, set | frozenset):
+            condition = {"$eq": condition}
+        if not _has_operators(condition):
+            return self._compared(condition, shape, place)
+        stored: Document = {}
+        for operator, operand in condition.items():
+            if operator in ("$eq", "$ne") and isinstance(operand, set | frozenset) and len(operand) > 1:
+                same = {"$all": [self._compared(one, shape, place) for one in operand], "$size": len(operand)}
+                translated: Document = same if operator == "$eq" else {"$not": same}
+            else:
+                translated = {operator: self._operand(operator, operand, shape, place)}
+            for name, value in translated.items():
+                _add(stored, name, value)
+        return stored
+
+    def _operand(self, operator: str, operand: Any, shape: Shape, place: str) -> Any:
+        if operator in ("$eq", "$ne", *_RANGES):
+            return self._compared(operand, shape, place, operator)
+        if operator in ("$in", "$nin", "$all") and isinstance(operand, list | tuple | set | frozenset):
+            return [(self._condition if _has_operators(one) else self._compared)(one, shape, place) for one in operand]
+        if operator == "$not":
+            return self._condition(operand, shape, place)
+        if operator == "$elemMatch":
+            return self._item_condition(operand, shape.items, place)
+        return self._values.store(operand, ANY, place)
+
+    def _item_condition(self, condition: Any, items: Shape, place: str) -> Any:
+        if isinstance(condition, Mapping) and not _has_operators(condition):
+            return self.filter(condition, items)
+        return self._condition(condition, items, place)
+
+    def _compared(self, value: Any, shape: Shape, place: str, operator: str = "$eq") -> Any:
+        """Convert a value that is compared with a field, or with the items of an array."""
+        if shape.items.options and len(shape.options) == 1 and not isinstance(value, list | tuple | set | frozenset):
+            shape = shape.items
+        value = parsed(value, shape, place)
+        if isinstance(value, datetime) and value.utcoffset() is not None and self._values.times == "exact":
+            value = value.astimezone(UTC)
+            if operator in _RANGES and (rest := value.microsecond % 1_000):
+                # All stored times are whole milliseconds, so this bound selects the same ones.
+                value += timedelta(microseconds=1_000 - rest if operator in ("$lt", "$gte") else -rest)
+        stored = self._values.store(value, shape, place)
+        if _has_set(stored):
+            advice = "compare the set's own field with it, or use $all"
+            raise Refused(f"the value for {place} contains a set, whose stored order can differ", advice)
+        return stored
+
+    def _change(self, operator: str, value: Any, shape: Shape, place: str) -> Any:
+        if operator in ("$unset", "$pop", "$currentDate", "$bit"):
+            return value
+        if operator == "$rename":
+            return self.path(value)[0]
+        if operator == "$pull":
+            return self._item_condition(value, shape.items, place)
+        if operator == "$pullAll":
+            return self._operand("$in", value, shape, place)
+        if operator not in ("$push", "$addToSet"):
+            return self._written.store(value, shape, place)
+        if not _has_operators(value):
+            return self._written.store(value, shape.items, place)
+        modifiers = {
+            name: self._written.store(one, shape, place) if name == "$each" else one for name, one in value.items()
+        }
+        if isinstance(modifiers.get("$sort"), Mapping):
+            modifiers["$sort"] = self.order(modifiers["$sort"], shape.items)
+        return modifiers
+
+    def _expression(self, expression: Any) -> Any:
+        if type(expression) is str and expression.startswith("$$"):
+            if "." in expression:
+                raise Refused(f"the fields of the variable in `{expression}` are unknown", _USE_RAW)
+            return expression
+        if type(expression) is str and expression.startswith("$"):
+            return "$" + self.path(expression[1:])[0]
+        if isinstance(expression, list | tuple):
+            return [self._expression(one) for one in expression]
+        if isinstance(expression, Mapping) and "$literal" not in expression:
+            return {name: self._expression(one) for name, one in expression.items()}
+        return self._values.store(expression, ANY, "$expr")
+
+
+def _items(given: object) -> list[tuple[str, Any]]:
+    if not isinstance(given, Mapping):
+        raise Refused(f"expected a dict, got {type(given).__name__}", 'name the field, as in {"id": value}')
+    return list(given.items())
+
+
+def _add(stored: Document, name: str, value: Any) -> None:
+    if name in stored:
+        raise Refused(f"two of its parts mean `{name}`", "name it once, or join conditions with $and")
+    stored[name] = value
+
+
+def _has_operators(condition: object) -> bool:
+    if not isinstance(condition, Mapping):
+        return False
+    return any(str(name).startswith("$") and name not in _LOGICAL for name in condition)
+
+
+def _has_set(stored: object) -> bool:
+    if isinstance(stored, StoredSet) and len(stored) > 1:
+        return True
+    parts = stored.values() if isinstance(stored, dict) else stored if isinstance(stored, list) else ()
+    return any(map(_has_set, parts))
+
+
+def _equalities(filter: Document) -> Iterator[str]:
+    """Yield the paths for which the filter of an upsert asks for certain values, so that they get no default."""
+    for name, condition in filter.items():
+        if name == "$and" or (name == "$or" and len(condition) == 1):
+            yield from (path for one in condition for path in _equalities(one))
+        elif not _has_operators(condition) or condition.keys() & {"$eq", "$all"} or len(condition.get("$in", ())) == 1:
+            yield name

@@ -1,0 +1,197 @@
+"""Reads annotations: which fields a model has, under which names they are stored, and what lies at a path."""
+
+import dataclasses
+from collections.abc import Callable, Collection, Iterator, Mapping
+from datetime import date, datetime
+from enum import Enum
+from functools import cached_property, lru_cache, partial
+from types import NoneType, UnionType
+from typing import Annotated, Any, Final, Literal, NamedTuple, Union, get_args, get_origin, get_type_hints
+
+import msgspec
+
+# These classes of pydantic only stand in annotations. Their values are ordinary dates and datetimes.
+_MARKERS: Final = {
+    **dict.fromkeys(("PastDate", "FutureDate"), date),
+    **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime),
+}
+
+
+class Refused(ValueError):
+    """A value or path does not fit the model. `advice` names the way out."""
+
+    def __init__(self, what: str, advice: str) -> None:
+        super().__init__(what)
+        self.advice = advice
+
+
+class Field(NamedTuple):
+    """A field with its names in Python, in the document, and in the input of the library that builds the model."""
+
+    name: str
+    stored: str
+    argument: str
+    shape: "Shape"
+    default: Callable[[], Any] | None = None
+
+
+class Shape:
+    """What one or several annotations allow. It reads them at its first use, so a model can refer to itself."""
+
+    def __init__(self, *annotations: Any) -> None:
+        self.annotations = annotations
+
+    @cached_property
+    def options(self) -> list[tuple[Any, tuple[Any, ...]]]:
+        """The class and type arguments of each alternative, except None."""
+        return [option for annotation in self.annotations for option in _options(annotation)]
+
+    @cached_property
+    def only(self) -> Any:
+        """The class of all values but None, or `object` if there are several."""
+        kinds = {kind for kind, _ in self.options}
+        return kinds.pop() if len(kinds) == 1 and Literal not in kinds else object
+
+    @cached_property
+    def models(self) -> list[Any]:
+        """The alternatives that have named fields."""
+        return [kind for kind, _ in self.options if is_model(kind) or hasattr(kind, "__required_keys__")]
+
+    @cached_property
+    def choices(self) -> list[Any]:
+        """The values of the enums and literals among the alternatives."""
+        literals = [one for kind, arguments in self.options if kind is Literal for one in arguments]
+        return literals + [one for kind, _ in self.options if _extends(kind, Enum) for one in kind]
+
+    @cached_property
+    def items(self) -> "Shape":
+        """The shape of the items of an array. It has no options if the value is no array."""
+        arrays = [arguments for kind, arguments in self.options if kind is object or _is_array(kind)]
+        return Shape(*(one for arguments in arrays for one in arguments or [Any] if one is not ...))
+
+    @cached_property
+    def entries(self) -> "Shape":
+        """The shape of the values under free keys. It has no options if only declared fields exist."""
+        found = []
+        for kind, arguments in self.options:
+            if kind is object or getattr(kind, "model_config", {}).get("extra") == "allow":
+                found.append(Any)
+            elif _extends(kind, Mapping) and kind not in self.models:
+                found.append(arguments[1] if len(arguments) == 2 else Any)
+        return Shape(*found)
+
+    def allows(self, kind: type) -> bool:
+        """Whether exactly this class is an alternative."""
+        return any(own is kind for own, _ in self.options)
+
+    def item(self, index: int) -> "Shape":
+        """Return the shape at one position of an array. Those of a tuple can differ."""
+        if issubclass(self.only, tuple) and len(self.options) == 1:
+            arguments = self.options[0][1]
+            if index < len(arguments) and ... not in arguments:
+                return Shape(arguments[index])
+        return self.items
+
+    def part(self, name: str) -> "tuple[str, Shape] | None":
+        """Return the stored name and shape of one step of a path, or None. As in MongoDB, a step enters arrays."""
+        if self.items.options and (name.isdecimal() or name.startswith("$")):
+            return name, self.item(int(name)) if name.isdecimal() else self.items
+        return self.field(name) or self.items.field(name)
+
+    def field(self, name: str) -> "tuple[str, Shape] | None":
+        """Return the stored name and shape of a field or key, or None. A name in Python comes before an alias."""
+        fields = [one for kind in self.models for one in fields_in(kind)]
+        found = [one for one in fields if one.name == name] or [one for one in fields if one.stored == name]
+        if not found:
+            return (name, self.entries) if self.entries.options else None
+        if len(found) == 1:
+            return found[0].stored, found[0].shape
+        if any(one.stored != found[0].stored for one in found):
+            raise Refused(f"the models of a union store `{name}` under different names", "use the collection's `raw`")
+        return found[0].stored, Shape(*(annotation for one in found for annotation in one.shape.annotations))
+
+
+ANY: Final = Shape(Any)
+
+
+def is_pydantic(kind: object) -> bool:
+    """Whether this is the class of a pydantic model or of a pydantic dataclass."""
+    return hasattr(kind, "__pydantic_fields__")
+
+
+def is_model(kind: object) -> bool:
+    """Whether this is the class of a pydantic model, a dataclass or a Struct."""
+    if not isinstance(kind, type):
+        return False
+    return is_pydantic(kind) or dataclasses.is_dataclass(kind) or issubclass(kind, msgspec.Struct)
+
+
+def is_root_model(kind: object) -> bool:
+    """Whether this is a pydantic RootModel, which is stored as its only value."""
+    return bool(getattr(kind, "__pydantic_root_model__", False))
+
+
+def _fields(kind: Any) -> list[Field]:
+    if is_pydantic(kind):
+        if hasattr(kind, "model_rebuild"):
+            kind.model_rebuild()  # resolves the names of classes that were defined after it
+        return [_pydantic_field(name, info) for name, info in kind.__pydantic_fields__.items()]
+    if issubclass(kind, msgspec.Struct):
+        if kind.__struct_config__.array_like:
+            raise Refused(f"{kind.__name__} is an array, and documents have named fields", "remove its `array_like`")
+        fields = [
+            Field(one.name, one.encode_name, one.encode_name, Shape(one.type), _default(one, msgspec.NODEFAULT))
+            for one in msgspec.structs.fields(kind)
+        ]
+        tag, name = kind.__struct_config__.tag, kind.__struct_config__.tag_field
+        return fields if name is None else [Field(name, name, name, Shape(Literal[tag]), lambda: tag), *fields]
+    hints = get_type_hints(kind)
+    if dataclasses.is_dataclass(kind):
+        return [
+            Field(one.name, one.name, one.name, Shape(hints[one.name]), _default(one, dataclasses.MISSING))
+            for one in dataclasses.fields(kind)
+        ]
+    return [Field(name, name, name, Shape(hint)) for name, hint in hints.items()]  # of a TypedDict
+
+
+fields_in: Final[Callable[[Any], list[Field]]] = lru_cache(1_024)(_fields)
+
+
+def _pydantic_field(name: str, info: Any) -> Field:
+    has_default = not info.is_required() and not info.default_factory_takes_validated_data
+    default = partial(info.get_default, call_default_factory=True) if has_default else None
+    return Field(name, info.serialization_alias or name, name, Shape(info.annotation), default)
+
+
+def _default(field: Any, missing: object) -> Any:
+    if field.default_factory is not missing:
+        return field.default_factory
+    return None if field.default is missing or field.default is msgspec.UNSET else lambda: field.default
+
+
+def _options(annotation: Any) -> Iterator[tuple[Any, tuple[Any, ...]]]:
+    kind, arguments = get_origin(annotation) or annotation, get_args(annotation)
+    if kind in (Union, UnionType):
+        for one in arguments:
+            yield from _options(one)
+    elif kind is Annotated or (kind is Final and arguments):
+        yield from _options(arguments[0])
+    elif target := getattr(kind, "__value__", None) or getattr(kind, "__supertype__", None):  # an alias or NewType
+        yield from _options(target)
+    elif is_root_model(kind):
+        yield from fields_in(kind)[0].shape.options
+    elif _extends(kind, tuple) and hasattr(kind, "_fields"):
+        yield kind, tuple(get_type_hints(kind).values())
+    elif getattr(kind, "__module__", "") == "pydantic.types":
+        yield _MARKERS.get(kind.__name__, kind), arguments
+    elif kind not in (None, NoneType, msgspec.UnsetType):
+        is_known = kind is Literal or (isinstance(kind, type) and kind is not Any)
+        yield (kind, arguments) if is_known else (object, ())
+
+
+def _extends(kind: object, base: Any) -> bool:
+    return isinstance(kind, type) and issubclass(kind, base)
+
+
+def _is_array(kind: object) -> bool:
+    return _extends(kind, Collection) and not _extends(kind, str | bytes | bytearray | Mapping | Enum)

@@ -1,0 +1,249 @@
+"""Converts values to those of BSON and back.
+
+A value is stored by its own class, so it has the same form in a document, a filter and an update. It is loaded by the
+shape of its field, because BSON has one type for dates and datetimes, and one for all models.
+"""
+
+import dataclasses
+import re
+from collections import deque
+from collections.abc import Mapping
+from copy import deepcopy
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal, DecimalException
+from enum import Enum
+from typing import Any, Final, Literal, TypeAlias
+from uuid import UUID
+
+import msgspec
+from bson import Binary, Decimal128, Int64, ObjectId
+from bson.binary import UUID_SUBTYPE
+from bson.errors import InvalidId
+
+from zkv.client.models.building import STORED_AS_TEXT, build
+from zkv.client.models.shapes import ANY, Refused, Shape, fields_in, is_model, is_pydantic, is_root_model
+from zkv.core.client.codec_diagnosis import changed_part
+from zkv.documents.store.layout.bson_codec import decode, encode
+from zkv.documents.values.order import sort_key
+
+Times: TypeAlias = Literal["exact", "utc", "naive"]
+_FROM_TEXT: Final[dict[type, Any]] = {
+    UUID: UUID,
+    ObjectId: ObjectId,
+    Decimal: Decimal,
+    date: date.fromisoformat,
+    datetime: datetime.fromisoformat,
+}
+
+
+class StoredSet(list[Any]):
+    """The sorted items of a set. `$addToSet` can give the stored array another order."""
+
+
+class _NoBsonType(Refused):
+    """A value has a class that only its model can serialize."""
+
+
+class Values:
+    """Converts the values of one operation.
+
+    `adjusted` has, by the `id` of a given datetime, the one that a read will return instead.
+    """
+
+    def __init__(self, times: Times) -> None:
+        self.times = times
+        self.adjusted: dict[int, Any] = {}
+
+    def store(self, value: Any, shape: Shape, place: str) -> Any:
+        """Return the BSON value of `value`. Raises Refused, which names the `place`."""
+        value = parsed(value, shape, place)
+        if value is None or type(value) in (str, bool, float, bytes):
+            return value
+        if isinstance(value, Enum):
+            return self.store(value.value, ANY, place)
+        if isinstance(value, datetime):
+            return self._store_time(value, place)
+        if isinstance(value, list | tuple | deque):
+            return [self.store(one, shape.item(at), f"{place}.{at}") for at, one in enumerate(value)]
+        if isinstance(value, set | frozenset):
+            return StoredSet(sorted((self.store(one, shape.items, place) for one in value), key=sort_key))
+        if is_model(type(value)):
+            return self._store_model(value, place)
+        if isinstance(value, Mapping):
+            return self._store_entries(value, shape, place)
+        if hasattr(value, "get_secret_value"):
+            return self.store(value.get_secret_value(), ANY, place)
+        return _store_scalar(value, place)
+
+    def load(self, stored: Any, shape: Shape) -> Any:
+        """Return a decoded BSON value as the input from which `build` makes a value of this shape."""
+        if shape.choices and not shape.allows(type(stored)):
+            for choice in shape.choices:
+                if sort_key(self.store(choice, ANY, "an enum")) == sort_key(stored):
+                    return choice
+        if isinstance(stored, dict):
+            return self._load_object(stored, shape)
+        if isinstance(stored, list):
+            return [self.load(one, shape.item(at)) for at, one in enumerate(stored)]
+        if isinstance(stored, datetime):
+            if shape.allows(date) and not shape.allows(datetime) and stored.time() == time():
+                return stored.date()
+            return stored if self.times == "naive" else stored.replace(tzinfo=UTC)
+        if isinstance(stored, Decimal128):
+            return stored if shape.allows(Decimal128) else stored.to_decimal()
+        if isinstance(stored, Binary) and stored.subtype == UUID_SUBTYPE and not shape.allows(Binary):
+            return stored.as_uuid()
+        if shape.only is timedelta and isinstance(stored, int | float):
+            return timedelta(seconds=stored)
+        return int(stored) if isinstance(stored, Int64) and not shape.allows(Int64) else stored
+
+    def load_fields(self, stored: Mapping[str, Any], kind: Any) -> dict[str, Any]:
+        """Return the input for a model of this class. Unknown fields stay, so that the class decides about them."""
+        others, loaded = dict(stored), {}
+        for field in fields_in(kind):
+            if field.stored in others:
+                loaded[field.argument] = self.load(others.pop(field.stored), field.shape)
+        return {name: self.load(one, ANY) for name, one in others.items()} | loaded
+
+    def require_equal(self, given: Any, read: Any, place: str) -> None:
+        """Raise Refused unless a value that was stored is read as it was given, apart from the adjusted times."""
+        expected = deepcopy(given, self.adjusted) if self.adjusted else given
+        if change := changed_part(expected, read, place):
+            advice = "annotate the field with the class of its value, and let validators keep a valid value"
+            raise Refused(f"a read would return {change}", advice)
+
+    def _store_time(self, value: datetime, place: str) -> datetime:
+        offset = value.utcoffset()
+        if offset is None and self.times != "naive":
+            advice = 'use `datetime.now(UTC)`, or open the collection with times="naive"'
+            raise Refused(f"{place} is a datetime without a time zone", advice)
+        if offset is not None and self.times == "naive":
+            advice = 'give a naive datetime, or open the collection with times="utc"'
+            raise Refused(f'{place} has a time zone, but the collection has times="naive"', advice)
+        if self.times == "exact" and (offset or value.microsecond % 1_000):
+            what = f"{place} {'is not in UTC' if offset else 'has microseconds'}, and BSON keeps milliseconds in UTC"
+            raise Refused(what, 'open the collection with times="utc", which converts such times')
+        kept = value if offset is None else value.astimezone(UTC)
+        kept = kept.replace(microsecond=kept.microsecond // 1_000 * 1_000, fold=0)
+        if kept.tzinfo is not value.tzinfo or kept != value or value.fold:
+            self.adjusted[id(value)] = kept
+            self.adjusted.setdefault(id(self.adjusted), []).append(value)  # so no other object gets its id
+        return kept.replace(tzinfo=None)
+
+    def _store_model(self, model: Any, place: str) -> Any:
+        kind, stored = type(model), {}
+        for field in fields_in(kind):
+            inner = f"{place}.{field.name}"
+            is_tag = isinstance(model, msgspec.Struct) and field.name not in model.__struct_fields__
+            value = model.__struct_config__.tag if is_tag else getattr(model, field.name)
+            if value is msgspec.UNSET:
+                continue
+            try:
+                stored[field.stored] = self.store(value, field.shape, inner)
+            except _NoBsonType as refused:
+                stored[field.stored] = self.store(_serialized(model, field.name, refused), field.shape, inner)
+        if is_root_model(kind):
+            return stored["root"]
+        return stored | self._store_entries(getattr(model, "model_extra", None) or {}, ANY, place)
+
+    def _store_entries(self, entries: Mapping[Any, Any], shape: Shape, place: str) -> dict[str, Any]:
+        stored = {}
+        for key, value in entries.items():
+            name = str(key.value if isinstance(key, Enum) else key)
+            found = shape.field(name) if shape.models and not shape.entries.options else (name, shape.entries)
+            if found is None:
+                raise Refused(f"{place} has no field `{name}`", "correct the name")
+            stored[found[0]] = self.store(value, found[1], f"{place}.{name}")
+        return stored
+
+    def _load_object(self, stored: dict[str, Any], shape: Shape) -> Any:
+        if not shape.models:
+            return {name: self.load(one, shape.entries) for name, one in stored.items()}
+        kind = min(shape.models, key=lambda one: self._misfit(stored, one)) if shape.models[1:] else shape.models[0]
+        loaded = self.load_fields(stored, kind)
+        # The library of the enclosing model may not know these classes, or not run their validators.
+        if issubclass(kind, msgspec.Struct) or (is_pydantic(kind) and dataclasses.is_dataclass(kind)):
+            return build(kind, loaded)
+        return loaded
+
+    def _misfit(self, stored: dict[str, Any], kind: Any) -> tuple[int, int]:
+        """Rank a model of a union by its wrong tags, and then by its missing and surplus fields."""
+        fields = fields_in(kind)
+        tags = [one for one in fields if one.shape.choices and stored.get(one.stored) is not None]
+        wrong = sum(self.load(stored[one.stored], one.shape) not in one.shape.choices for one in tags)
+        return wrong, len(stored.keys() ^ {one.stored for one in fields})
+
+
+class WrittenValues(Values):
+    """Converts the values that an update writes, and refuses those whose class or state the BSON value would lose.
+
+    The check of the updated document cannot see that, because it has only BSON.
+    """
+
+    def store(self, value: Any, shape: Shape, place: str) -> Any:
+        """Return the BSON value of `value`. Raises Refused."""
+        is_untyped, is_record = shape.allows(object) and shape is not ANY, is_model(type(value))
+        is_ambiguous = len(shape.options) > 1 and isinstance(value, date | timedelta | Enum)
+        if not (is_untyped or is_record or is_ambiguous) or is_root_model(type(value)):
+            return super().store(value, shape, place)
+        values = Values(self.times)
+        stored = values.store(value, shape, place)
+        decoded = decode(encode({"": stored}))[""]
+        if is_record and shape.allows(type(value)):
+            read = build(type(value), values.load_fields(decoded, type(value)))
+        else:
+            read = values.load(decoded, shape)
+        values.require_equal(value, read, place)
+        return stored
+
+
+def parsed(value: Any, shape: Shape, place: str) -> Any:
+    """Convert text to the class of its field, and a float to a Decimal. As they are, they would match no document."""
+    kind = shape.only
+    try:
+        if type(value) is float and kind is Decimal:
+            return Decimal(repr(value))
+        if type(value) is str and kind in _FROM_TEXT:
+            return _FROM_TEXT[kind](value)
+        if type(value) is str and _is_url(kind):
+            return kind(value)
+    except (ValueError, DecimalException, InvalidId):
+        raise Refused(f"the text for {place} is no {kind.__name__}", "correct the value") from None
+    return value
+
+
+def _store_scalar(value: Any, place: str) -> Any:
+    if isinstance(value, int) and not -(2**63) <= value < 2**63:
+        raise Refused(f"{place} is an int of more than 64 bits", "make the field a Decimal or a str")
+    if isinstance(value, int | float | str | bytes | re.Pattern) or type(value).__module__.startswith("bson."):
+        return value
+    if isinstance(value, Decimal):
+        try:
+            return Decimal128(value)
+        except DecimalException:
+            what = f"{place} does not fit a Decimal128, which has 34 digits"
+            raise Refused(what, "round it with `quantize`, or make the field a str") from None
+    if isinstance(value, UUID):
+        return Binary.from_uuid(value)
+    if isinstance(value, date):
+        return datetime.combine(value, time())
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    if isinstance(value, bytearray):
+        return bytes(value)
+    if isinstance(value, (time, *STORED_AS_TEXT)) or _is_url(type(value)):
+        return str(value)
+    advice = "give a pydantic field a serializer and a validator, and use the serialized value in queries"
+    raise _NoBsonType(f"BSON has no type for {place} ({type(value).__name__})", advice)
+
+
+def _serialized(model: Any, name: str, refused: Refused) -> Any:
+    """Return what a pydantic model writes for a field in JSON. Raises `refused` if it writes nothing."""
+    try:
+        return model.model_dump(mode="json", include={name}, by_alias=False, round_trip=True, warnings=False)[name]
+    except (AttributeError, KeyError, TypeError, ValueError):
+        raise Refused(str(refused), refused.advice) from None
+
+
+def _is_url(kind: type) -> bool:
+    return hasattr(kind, "unicode_string")  # pydantic's classes of URLs have no public base in common

@@ -1,12 +1,9 @@
 """A shop that keeps its products, orders, cached pages and jobs in zkv. See docs/guides/shop.md."""
 
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from html import escape
-from typing import Any
 from uuid import UUID
 
-from bson.binary import STANDARD
-from bson.codec_options import CodecOptions
 from fastapi import FastAPI, HTTPException, Request
 from fastapi.responses import HTMLResponse, JSONResponse
 from pydantic import BaseModel, NonNegativeInt, PositiveInt
@@ -26,7 +23,9 @@ class Order(BaseModel):
     email: str
 
 
-class PlacedOrder(Order):
+class PlacedOrder(BaseModel):
+    id: UUID
+    order: Order
     cents: int
     placed_at: datetime
 
@@ -37,12 +36,10 @@ class Mail(BaseModel):
     text: str
 
 
-BSON: CodecOptions[dict[str, Any]] = CodecOptions(uuid_representation=STANDARD, tz_aware=True)
-
 shop = zkv.AsyncApp("shop")
-products = shop.collection("products")
-orders = shop.collection("orders", codec_options=BSON)
-sent_mails = shop.collection("sent_mails", codec_options=BSON)
+products = shop.collection("products", Product)
+orders = shop.collection("orders", PlacedOrder, indexes=["placed_at"])
+sent_mails = shop.collection("sent_mails", Mail)
 
 
 app = FastAPI(title="Shop")
@@ -61,7 +58,7 @@ async def product_page(sku: str) -> str | None:
     product = await products.find_one({"_id": sku})
     if product is None:
         return None
-    return f"<h1>{escape(product['name'])}</h1><p>{product['cents'] / 100:.2f} EUR, {product['stock']} in stock</p>"
+    return f"<h1>{escape(product.name)}</h1><p>{product.cents / 100:.2f} EUR, {product.stock} in stock</p>"
 
 
 @app.get("/products/{sku}", response_class=HTMLResponse)
@@ -75,7 +72,7 @@ async def show_product(sku: str) -> str:
 @app.put("/products/{sku}")
 async def save_product(sku: str, product: Product) -> Product:
     async def save(txn: zkv.AsyncTransaction) -> None:
-        await products.within(txn).replace_one({"_id": sku}, product.model_dump(), upsert=True)
+        await products.within(txn).replace_one({"_id": sku}, product, upsert=True)
         product_page.within(txn).invalidate(sku)
 
     await shop.transact(save)
@@ -87,22 +84,21 @@ async def place_order(order_id: UUID, order: Order) -> PlacedOrder:
     """Place an order. The caller chooses its id, so a repeated request returns the first order."""
 
     async def place(txn: zkv.AsyncTransaction) -> PlacedOrder:
-        if earlier := await orders.within(txn).find_one({"_id": order_id}):
-            return PlacedOrder.model_validate(earlier)
+        if earlier := await orders.within(txn).find_one({"id": order_id}):
+            return earlier
 
-        found = await products.within(txn).find_one({"_id": order.sku})
-        if found is None:
+        product = await products.within(txn).find_one({"_id": order.sku})
+        if product is None:
             raise HTTPException(404, "no such product")
-        product = Product.model_validate(found)
         if product.stock < order.quantity:
             raise HTTPException(409, f"only {product.stock} in stock")
 
         now = datetime.now(UTC).replace(microsecond=0)
-        placed = PlacedOrder(**order.model_dump(), cents=product.cents * order.quantity, placed_at=now)
+        placed = PlacedOrder(id=order_id, order=order, cents=product.cents * order.quantity, placed_at=now)
         mail = Mail(order_id=order_id, to=order.email, text=f"You ordered {order.quantity} x {product.name}.")
 
         await products.within(txn).update_one({"_id": order.sku}, {"$inc": {"stock": -order.quantity}})
-        await orders.within(txn).insert_one({"_id": order_id, **placed.model_dump()})
+        await orders.within(txn).insert_one(placed)
         await send_mail.within(txn).enqueue(mail)
         product_page.within(txn).invalidate(order.sku)
         return placed
@@ -112,14 +108,19 @@ async def place_order(order_id: UUID, order: Order) -> PlacedOrder:
 
 @app.get("/orders/{order_id}")
 async def show_order(order_id: UUID) -> PlacedOrder:
-    order = await orders.find_one({"_id": order_id})
+    order = await orders.find_one({"id": order_id})
     if order is None:
         raise HTTPException(404, "no such order")
-    return PlacedOrder.model_validate(order)
+    return order
 
 
 @shop.task
 async def send_mail(txn: zkv.AsyncTransaction, mail: Mail) -> None:
     """Print the mail at least once, and record it exactly once."""
     print(f"To {mail.to}: {mail.text}", flush=True)
-    await sent_mails.within(txn).insert_one(mail.model_dump())
+    await sent_mails.within(txn).insert_one(mail)
+
+
+@shop.task(cron="0 3 * * *")
+async def delete_old_orders() -> None:
+    await orders.delete_many({"placed_at": {"$lt": datetime.now(UTC) - timedelta(days=365)}})

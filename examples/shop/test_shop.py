@@ -1,14 +1,16 @@
 """Tests of the shop. The fixture `zkv_client` comes with zkv, and gives each test empty data."""
 
+import asyncio
 import subprocess
 import sys
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from uuid import uuid4
 
 import pytest
 from fastapi.testclient import TestClient
-from shop import app, shop
+from shop import app, delete_old_orders, shop
 
 import zkv
 from zkv.testing import run_jobs
@@ -51,6 +53,16 @@ def test_refused_order_leaves_nothing(web: TestClient, zkv_client: zkv.Client) -
     assert web.put(f"/orders/{uuid4()}", json=ORDER | {"quantity": 6}).status_code == 409
     assert zkv_client.documents("shop").orders.count_documents({}) == 0
     assert run_jobs(shop) == 0
+
+
+def test_only_old_orders_are_deleted(web: TestClient, zkv_client: zkv.Client) -> None:
+    old, new = f"/orders/{uuid4()}", f"/orders/{uuid4()}"
+    web.put(old, json=ORDER)
+    zkv_client.documents("shop").orders.update_one({}, {"$set": {"placed_at": datetime(2020, 1, 1, tzinfo=UTC)}})
+    web.put(new, json=ORDER)
+    asyncio.run(delete_old_orders.enqueue())
+    run_jobs(shop)
+    assert (web.get(old).status_code, web.get(new).status_code) == (404, 200)
 
 
 def test_worker_sends_the_mail(web: TestClient, zkv_client: zkv.Client) -> None:

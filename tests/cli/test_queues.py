@@ -39,8 +39,9 @@ def test_queues_are_listed_and_dead_letters_changed(capsys: pytest.CaptureFixtur
         letter |= {"task": "", "failed_at": ANY, "traceback": ""}
         assert json.loads(queues(f"show mail --limit 1 --after {ids[0]} --json")) == [letter]
         assert queues("show mail").count("no route") == 4
-        for words in ("requeue mail", "discard mail --all", "--table other discard mail --all --yes"):
+        for words in ("requeue mail", "discard mail --all"):
             queues(words, 2)
+        queues("--table absent discard mail --all --yes", 1)
         queues("show mail --table mistyped", 1)
         assert queues(f"discard mail unknown {ids[0]}", 3) == f"discarded {ids[0]}\n"
         assert queues("requeue mail --all").split()[1::2] == ids[1:]

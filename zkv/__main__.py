@@ -1,5 +1,7 @@
 """Entry point of `zkv` and `python -m zkv`. Ctrl-C and SIGTERM are handled from the first import on."""
 
+import atexit
+import gc
 import os
 import signal
 import sys
@@ -11,6 +13,7 @@ from zkv.cli.version import print_version
 _INTERRUPTED = 130  # exit status that shells report for SIGINT
 _TERMINATED = 143  # likewise for SIGTERM
 _REPEAT_S = 0.02  # the delay before a discarded interrupt is raised again
+_START_OBJECTS = 200_000  # more than the imports of a short command create
 
 
 def main() -> None:
@@ -24,10 +27,26 @@ def main() -> None:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     if sys.argv[1:2] == ["bench"]:  # as after Ctrl-C, it ends its load processes and drops its table
         signal.signal(signal.SIGTERM, signal.default_int_handler)
+    if sys.argv[1:2] != ["worker"]:  # users' code may rely on the collection at the exit
+        _skip_collections_of_modules()
     try:
         sys.exit(_run_command())
     except KeyboardInterrupt:
         sys.exit(_INTERRUPTED)
+
+
+def _skip_collections_of_modules() -> None:
+    """Put off the first garbage collection, and omit the last. They take a fifth of the time of a short command."""
+    usual = gc.get_threshold()
+
+    def restore(_phase: str, _counts: object) -> None:
+        gc.callbacks.remove(restore)
+        if gc.get_threshold()[0] == _START_OBJECTS:
+            gc.set_threshold(*usual)
+
+    gc.set_threshold(_START_OBJECTS)
+    gc.callbacks.append(restore)
+    atexit.register(gc.freeze)
 
 
 def _run_command() -> int:

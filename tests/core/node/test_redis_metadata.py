@@ -78,4 +78,9 @@ def test_strings_that_are_not_sent_count_only_as_read_in_a_turn(trio: Trio, monk
     monkeypatch.setattr(limits, "REPLY_BYTES_PER_TURN_MAX", 4_500)
     monkeypatch.setattr(limits, "READ_BYTES_PER_TURN", 12_000)
     reads = [ReadKeys(number, SHARD, 1, 500, False, (b"0001/ha",)) for number in range(10, 15)]
-    assert [isinstance(one, Values) for one in trio.answer(trio.leader(), *reads)] == [True] * 3 + [False] * 2
+    leader = trio.leader()
+    trio.answers[leader].clear()
+    trio.queue(leader, *reads)
+    for count in (3, 5):
+        trio.turn()
+        assert list(map(type, trio.answers[leader])) == [Values] * count

@@ -317,13 +317,11 @@ def test_client_replies_per_turn_are_bounded(trio: Trio) -> None:
     leader = trio.leader()
     for number in range(1, 5):
         trio.answer(leader, write(number, Put(b"k%d" % number, bytes(500_000))))
-    pages = trio.answer(
-        leader, *[ScanGroup(number, SHARD, 1, 5_000, False, b"", b"", b"", 2, False) for number in range(9)]
-    )
-    given = [answer for answer in pages if isinstance(answer, Page)]
-    assert [len(page.rows) for page in given] == [2, 2]
-    assert [answer.reason for answer in pages if isinstance(answer, Rejected)] == [Reason.OVERLOADED] * 7
-    assert isinstance(trio.answer(leader, ScanGroup(9, SHARD, 1, 5_000, False, b"", b"", b"", 2, False))[0], Page)
+    trio.answers[leader].clear()
+    trio.queue(leader, *[ScanGroup(number, SHARD, 1, 5_000, False, b"", b"", b"", 2, False) for number in range(7)])
+    for count in (2, 4, 6, 7):
+        trio.turn()
+        assert [page.id for page in trio.answers[leader] if isinstance(page, Page)] == list(range(count))
 
 
 def test_client_that_reads_no_replies_is_refused(trio: Trio) -> None:
@@ -448,10 +446,12 @@ def test_refused_reads_of_large_rows_cost_little_and_delay_no_small_one(
         return get(self, key)
 
     monkeypatch.setattr(type(engine), "get", counted)
-    trio.answer(leader, *[read(key) for key in keys] * 10)
+    trio.ask(leader, *[read(key) for key in keys] * 10)
     assert len(got) < 20
+    trio.pass_ms(100)
     replies = trio.answer(leader, read(*keys[:3]), *[read(key) for key in keys[:10]] * 10, read(b"small"))
-    assert [type(reply) for reply in replies] == [Values, *[Rejected] * 100, Values]
+    assert [type(reply) for reply in replies[:90]] == [Values, *[Rejected] * 88, Values]
+    assert rows(replies[89]) == (Row(21, bytes(1)),)
 
 
 def test_half_of_even_voters_is_not_below_majority() -> None:

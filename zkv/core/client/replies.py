@@ -68,6 +68,7 @@ class ReplyHandler:
         self._sessions = state.sessions
         self._reads_in_pieces = state.reads_in_pieces
         self._holder = state.holder
+        self._window = state.window
         self.unexpected = 0
 
     def handle(self, address: str, message: ReplyFrame, now_ms: int) -> None:
@@ -123,6 +124,7 @@ class ReplyHandler:
             results = reply.rows
             info = ReplyInfo(shard, node, stale_ms=reply.stale_ms)
         elif type(reply) is Page and attempt.kind == SCAN:
+            self._window.note_page(attempt.spans[0][0].request, reply)
             results = (self._page(attempt, reply),)
             info = ReplyInfo(shard, node, stale_ms=reply.stale_ms)
         elif type(reply) is Changed and attempt.kind == WAIT:
@@ -137,6 +139,10 @@ class ReplyHandler:
             return False
         if attempt.count != len(results):
             return False
+        if attempt.kind == READ and isinstance(reply, Values):
+            part, count = attempt.spans[0]
+            if len(part.request.items) > 1:
+                self._window.note_rows(part.request, reply.rows[:count])
         self._results.group_done(attempt, results, info)
         return True
 
@@ -239,6 +245,7 @@ class ReplyHandler:
         """Continue a read that has met a large value: ask for the header, or let a transfer load the whole value."""
         request = part.request
         if not request.keeps_headers:
+            self._window.release(request)  # the requests of its transfer need the room
             self._reads_in_pieces.append((part, request.deadline_ms - request.submitted_ms))
             return
         part.asks_headers = part.alone = True
@@ -263,6 +270,8 @@ class ReplyHandler:
                 self._redirect(part, now_ms)
             case RetryAction.PAUSE:
                 wakeable = rejection.reason is not Reason.OVERLOADED
+                if wakeable:
+                    self._window.release(part.request)
                 self._backoff.back_off(part, now_ms, hint_ms=rejection.retry_ms, wakeable=wakeable)
             case RetryAction.RENUMBER:
                 self._renumber(part, rule, rejection, now_ms)
@@ -280,6 +289,7 @@ class ReplyHandler:
         """Queue the part again: at once, or after a pause if this makes more than REDIRECTS_MAX redirects."""
         part.redirects += 1
         if part.redirects > REDIRECTS_MAX:
+            self._window.release(part.request)
             self._backoff.back_off(part, now_ms)
         else:
             self._routing.place(part, now_ms)

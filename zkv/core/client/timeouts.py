@@ -37,6 +37,7 @@ class TimeoutHandler:
         self._liveness = state.liveness
         self._map_cache = state.map_cache
         self._probes = state.probes
+        self._window = state.window
         self._outstanding_bytes = 0
         self._counted_ms = 0
         self._map_requests = 0
@@ -51,13 +52,18 @@ class TimeoutHandler:
         for part in self._backoff.due(now_ms):
             if not part.done and not self._end_if_late(part, now_ms):
                 self._routing.place(part, now_ms)
+        if self._window.lines:
+            for part in self._window.due(now_ms):
+                if not self._end_if_late(part, now_ms):
+                    self._routing.place(part, now_ms)
         if now_ms >= self._routing.sweep_at:
             for part in self._routing.expired(now_ms):
                 self._end_if_late(part, now_ms)
 
     def next_ms(self) -> int:
         """When the next `tick` is due."""
-        return min(self._in_flight.next_ms(), self._backoff.next_ms(), self._probes.next_ms(), self._routing.sweep_at)
+        due_ms = min(self._in_flight.next_ms(), self._backoff.next_ms(), self._probes.next_ms(), self._routing.sweep_at)
+        return min(due_ms, self._window.next_ms()) if self._window.lines else due_ms
 
     def wake(self, now_ms: int) -> None:
         """The map or a connection has changed: end the pauses that waited for that."""
@@ -114,6 +120,7 @@ class TimeoutHandler:
         """
         for part in parts:
             part.detail, part.last_error, part.redirects = detail, Unavailable, 0
+            self._window.release(part.request)
             until_ms = now_ms - now_ms % _UNREACHABLE_RETRY_MS + _UNREACHABLE_RETRY_MS
             self._backoff.add(part, until_ms, wakeable=True)
 
@@ -203,6 +210,7 @@ class TimeoutHandler:
         attempt.superseded = True
         live = attempt.live_parts()
         for part in live:
+            self._window.release(part.request)
             part.lost += 1
             part.tries += 1
             part.detail, part.last_error = detail, Timeout

@@ -1,7 +1,7 @@
 """The sizes of the large rows that a node has read recently.
 
-A read that does not fit into a reply is refused and repeated. With these sizes, the node refuses it without reading its
-rows again. They are hints: a wrong one only makes a client repeat or divide its read.
+With these sizes, the node queues or refuses a read that does not fit, without reading its rows. They are hints: a wrong
+one only delays a read, or makes its client divide it.
 """
 
 from collections.abc import Sequence

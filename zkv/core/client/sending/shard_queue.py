@@ -7,6 +7,7 @@ Atomic batches in one request group need only rising numbers, because a transact
 numbers at once.
 """
 
+from bisect import insort
 from collections import deque
 from itertools import chain
 from typing import Final, cast
@@ -38,7 +39,7 @@ class ShardQueue:
         self.reads: list[SubRequest] = []  # reads for the leader, and scans
         self.is_urgent = False  # some part must not wait for a reply to others: a retry, a scan or a large value
         self.any_replica: list[SubRequest] = []  # first attempts of reads that any replica can serve
-        self.large: deque[SubRequest] = deque()  # see SubRequest.is_large
+        self.large: deque[SubRequest] = deque()  # the oldest request first; see SubRequest.is_large
         self.large_sent: list[Attempt] = []
 
     def __bool__(self) -> bool:
@@ -54,7 +55,7 @@ class ShardQueue:
             else:
                 self.new_writes.append(part)
         elif part.is_large:
-            self.large.append(part)
+            insort(self.large, part, key=_submitted_ms)
         elif part.request.level == ANY_REPLICA and not part.tries:
             self.any_replica.append(part)
         else:
@@ -196,6 +197,10 @@ def items_of(group: list[SubRequest]) -> tuple[object, ...]:
     if len(group) == 1:
         return group[0].items
     return tuple(chain.from_iterable([part.items for part in group]))
+
+
+def _submitted_ms(part: SubRequest) -> int:
+    return part.request.submitted_ms
 
 
 def _fits(count: int, size: int) -> bool:

@@ -21,7 +21,8 @@ _THIS_NODE = NodeId("")
 class ClientFrames:
     """Checks the frames of clients at one node, and submits their request groups.
 
-    `backlogged` has the clients that do not read their replies. Their requests are refused.
+    `backlogged` has the clients that do not read their replies. Their requests are refused, unless reads of
+    theirs are queued: the node then keeps the connection full on purpose, and sends it no further large reply.
     """
 
     def __init__(
@@ -31,11 +32,11 @@ class ClientFrames:
         self._service = service
         self._follower = follower
         self._access = access
-        self._backlogged = backlogged
+        self._backlogged = service.queued.backlogged = backlogged
 
     def submit(self, frame: RequestFrame, origin: bytes, cluster: int) -> None:
         """Handle a frame of a client that needs no login."""
-        refusal = frame_refusal(frame, cluster, backlogged=origin in self._backlogged)
+        refusal = frame_refusal(frame, cluster, backlogged=origin in self._backlogged and not self._has_line(origin))
         route = ReplyRoute(_THIS_NODE, origin)
         if refusal is not None:
             self._refuse(frame.groups, route, refusal)
@@ -63,7 +64,7 @@ class ClientFrames:
         if not isinstance(frame, RequestFrame):
             return replies, None if replies else frame
         user, route = clients.rules.user_of(message.token), ReplyRoute(_THIS_NODE, origin)
-        refusal = frame_refusal(frame, cluster, backlogged=origin in self._backlogged)
+        refusal = frame_refusal(frame, cluster, backlogged=origin in self._backlogged and not self._has_line(origin))
         if refusal is not None:
             self._refuse(frame.groups, route, refusal)
         elif not user:
@@ -94,6 +95,9 @@ class ClientFrames:
                 self._service.read_views.masked_table = None
             else:
                 self._submit(admitted, route, forward=forward)
+
+    def _has_line(self, origin: bytes) -> bool:
+        return ReplyRoute(_THIS_NODE, origin) in self._service.queued.lines
 
     def _refuse(self, groups: Iterable[Group], route: ReplyRoute, refusal: Refusal) -> None:
         for group in groups:

@@ -8,11 +8,13 @@ ones for a while, so that its writes continue. After a long pause, it refuses lo
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final, NamedTuple
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.pending_requests import ReplyRoute
+from zkv.core.node.queued_reads import PAGE_BYTES, QueuedReads
 from zkv.core.node.read_views.pin import PINNED_MAX, TOO_MANY, Pin, PinKey
 from zkv.core.node.read_views.pinned_changes import PinnedChanges, knows_changes
 from zkv.core.node.read_views.pinned_shard import PinnedShard
@@ -20,7 +22,7 @@ from zkv.core.node.read_views.spare_pins import SparePins
 from zkv.core.node.refusals import reject_reason
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import ReadState, ReadTicket, Role
-from zkv.core.shard.commands import EFFECT_NONE, REPLY_LIMIT, Reason, Rejected
+from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.large_values.read_groups import KnowsHeaders, in_pieces
 from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.read_views.messages import (
@@ -60,7 +62,6 @@ from zkv.core.shard.transactions.records import masked
 from zkv.ids import NodeId, ShardId, TableId
 
 _REFUSED_MS: Final = 2 * PAUSE_MS  # it begins again if a long pause is still in progress
-_NEXT_TURN_MS: Final = 5
 _LOG_MS: Final = 2  # until the log is checked again for entries that are not applied
 _SWEEP_MS: Final = 1_000
 _NEVER_MS: Final = 2**62
@@ -98,11 +99,12 @@ class ReadViews:
         me: NodeId,
         reply: Callable[[ReplyRoute, GroupReply], None],
         is_disk_full: Callable[[], bool],
+        queued: QueuedReads,
     ) -> None:
         self._host = host
         self._me = me
         self._reply = reply
-        self._sent_bytes: dict[ReplyRoute, int] = {}  # of rows, in this turn
+        self._queued = queued
         self._pauses: dict[ShardId, dict[int, int]] = {}  # snapshot -> end of its pause
         self._paused_since_ms: dict[ShardId, int] = {}  # since then, no turn has ended without a pause
         self._refused_until_ms: dict[ShardId, int] = {}
@@ -152,7 +154,6 @@ class ReadViews:
         """Continue what waits, at the start of a turn: the engine has the changes of all applied entries."""
         if not self.is_busy:
             return
-        self._sent_bytes.clear()
         now_ms = self._host.now_ms
         self._paused_since_ms = {shard: self._paused_since_ms[shard] for shard in self._pauses}
         for shard, pauses in list(self._pauses.items()):
@@ -239,14 +240,12 @@ class ReadViews:
         if pin is None or not pin.is_valid:
             self._reply(route, SnapshotRows(group.id, is_gone=True))
             return
-        sent = self._sent_bytes.get(route, 0)
-        if sent >= limits.REPLY_BYTES_PER_TURN_MAX:
-            detail = REPLY_LIMIT
-            self._reply(route, Rejected(group.id, Reason.OVERLOADED, EFFECT_NONE, detail, retry_ms=_NEXT_TURN_MS))
+        if self._queued.is_full(route):
+            self._queued.add(group, route, PAGE_BYTES, partial(self._read_queued, pin, group, route))
             return
         if isinstance(group, DirectRead):
             reply, size = pin.shard.read_directly(group) or (SnapshotRows(group.id, is_gone=True), 0)
-            self._sent_bytes[route] = sent + size
+            self._queued.count(route, size)
             self._reply(route, reply)
             return
         if isinstance(group, PageAfter):
@@ -260,8 +259,14 @@ class ReadViews:
             # An older client repeats each rejected page. With this pause, it reports the reason at its deadline.
             self._reply(route, in_pieces(group.id, limits.DEADLINE_MS_MAX))
             return
-        self._sent_bytes[route] = sent + sum([len(key) + len(row) for key, row in page[0]])
+        self._queued.count(route, sum([len(key) + len(row) for key, row in page[0]]))
         self._reply(route, SnapshotRows(group.id, *page))
+
+    def _read_queued(
+        self, pin: Pin, group: SnapshotPage | PageAfter | DirectRead, route: ReplyRoute, _left_ms: int
+    ) -> None:
+        """Serve a read that has waited, but only from the pin for which its rights were checked."""
+        self._read(pin if self._pins.get((group.snapshot, group.shard)) is pin else None, group, route)
 
     def _pin(self, group: PauseWrites, route: ReplyRoute, masked_table: TableId | None) -> None:
         """Pin the rows if the log is applied, and reply."""

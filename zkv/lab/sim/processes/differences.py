@@ -20,7 +20,8 @@ SCRATCH: Final = {
     ("LocalReplica", "turn"): "it is such a number",
     ("ExpirySearch", "_turn"): "it is such a number",
     ("LeaderState", "_awaited"): "only shortcut turns use it",
-    ("ReadService", "_sent_bytes"): "a full turn clears it before its first read, and a shortcut turn does not use it",
+    ("QueuedReads", "sent"): "a full turn clears it before its first read, and a shortcut turn does not use it",
+    ("QueuedReads", "_sent_to_all"): "the same",
     ("ReadService", "_extra_bytes"): "the same",
 }
 _SEQUENCES: Final = (list, tuple, deque)

@@ -27,6 +27,17 @@ class SizeHistogram:
         if len(self.marks) >= 2 * MARKS_MAX:
             self._thin()
 
+    def add_sorted(self, rows: list[tuple[bytes, int]]) -> None:
+        """Add the keys and sizes of adjacent rows. Those that are too small for marks of their own share one."""
+        unmarked = 0
+        for key, size in rows:
+            unmarked += size
+            if unmarked * 4 * MARKS_MAX >= self.bytes:
+                self.add(key, unmarked)
+                unmarked = 0
+        if unmarked:
+            self.add(rows[-1][0], unmarked)
+
     def middle(self, delimiter: bytes = b"", cut: tuple[bytes, ...] = (), *, has_apps: bool = False) -> bytes:
         """The known key that is nearest to the middle of the bytes, `shortened`; b"" if there is none.
 

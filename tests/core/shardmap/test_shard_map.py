@@ -42,6 +42,14 @@ def test_locate_equals_linear_search(splits: list[bytes], keys: list[bytes], rng
     assert [info.start for info in current.shards_of(TableId(1))] == bounds[:-1]
 
 
+@given(split_points, st.lists(st.binary(max_size=4), max_size=20), st.sets(st.integers(0, 12)))
+def test_locate_all_equals_locate(splits: list[bytes], keys: list[bytes], gaps: set[int]) -> None:
+    bounds = [b"", *splits, b""]
+    current = shard_map(*[shard(at + 1, bounds[at], bounds[at + 1]) for at in range(len(splits) + 1) if at not in gaps])
+    found = [(place, info) for info, places in current.locate_all(TableId(1), keys) for place in places]
+    assert sorted(found) == [(place, current.locate(TableId(1), key)) for place, key in enumerate(keys)]
+
+
 def test_delta_changes_only_listed_items_and_version() -> None:
     current = ShardMap(snapshot(4, tables=(table(1),), nodes=(node("a"), node("b")), shards=THREE))
     moved = shard(2, b"g", b"p", leader=2, term=3)

@@ -237,8 +237,11 @@ class ReplyHandler:
         token = part.request.token
         if isinstance(token, InnerToken) and token.gives_way and not (shared or part.outcome_unknown):
             self._results.part_done(part, Conflict(f"{part.detail} of table {part.request.table}"))
+            return
+        part.alone = True
+        if part.request.is_separate and len(part.items) > 1:  # only the reserved rows must wait
+            self._place_halves(part, now_ms)
         else:
-            part.alone = True
             self._redirect(part, now_ms)
 
     def _read_in_pieces(self, part: SubRequest, now_ms: int) -> None:
@@ -280,6 +283,8 @@ class ReplyHandler:
             case RetryAction.FAIL if shared and rejection.reason is Reason.DISK_FULL:
                 part.alone = True  # a full table or disk refuses a whole request group for one write that adds data
                 self._routing.place(part, now_ms)
+            case RetryAction.FAIL if part.request.is_separate and rejection.reason is Reason.DISK_FULL:
+                self._halve(part, rule, rejection, now_ms, shared=False)  # each row gets its own outcome
             case RetryAction.FAIL if rejection.reason is Reason.WRONG_CLUSTER and effect_of(part) == "none":
                 self._results.part_done(part, self._endpoints.rejection())
             case RetryAction.FAIL:
@@ -314,18 +319,23 @@ class ReplyHandler:
         self._redirect(part, now_ms)
 
     def _halve(self, part: SubRequest, rule: RetryRule, rejection: Rejected, now_ms: int, *, shared: bool) -> None:
-        """Resend a part whose request group was too large: alone if it was `shared`, or else cut in two.
+        """Resend a part whose request group was refused for its size: alone if it was `shared`, or else cut in two.
 
         A part that was alone and cannot be cut ends with an error.
         """
-        if not shared and (len(part.items) == 1 or part.request.is_atomic):
+        if not shared and (len(part.items) == 1 or (part.request.is_atomic and not part.request.is_separate)):
             self._results.part_done(part, rejection_error(part, rejection.effect, rule))
             return
         part.alone = True
-        if not shared:
-            rest = part.cut(len(part.items) // 2)
-            rest.alone = True
-            self._routing.place(rest, now_ms)
+        if shared:
+            self._routing.place(part, now_ms)
+        else:
+            self._place_halves(part, now_ms)
+
+    def _place_halves(self, part: SubRequest, now_ms: int) -> None:
+        rest = part.cut(len(part.items) // 2)
+        rest.alone = True
+        self._routing.place(rest, now_ms)
         self._routing.place(part, now_ms)
 
     def _has_other_leader(self, attempt: Attempt) -> bool:

@@ -5,7 +5,7 @@ from typing import cast
 
 from zkv.core.client.attempts import Attempt, SubRequest
 from zkv.core.client.operations import keys_of
-from zkv.core.client.request import WRITE, InnerToken, KeyRequest, ReplyInfo
+from zkv.core.client.request import WRITE, InnerToken, KeyRequest, ReplyInfo, SharedBatch
 from zkv.core.client.retry_policy import batch_error
 from zkv.errors import ZkvError
 
@@ -85,6 +85,8 @@ class Results:
         request.remaining -= len(results)
         if not request.remaining:
             self.complete(request.token, _batch_result(request, in_order=part.items is request.items))
+        elif isinstance(request, SharedBatch):
+            request.on_progress()
 
 
 def _batch_result(request: KeyRequest[object], *, in_order: bool) -> dict[bytes, object] | ZkvError:

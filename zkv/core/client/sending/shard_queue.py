@@ -173,7 +173,7 @@ class ShardQueue:
                 break  # the next sweep ends it; it must not be sent before
             added = len(part.items)
             if count + added > room:
-                if group or room <= 0 or request.is_atomic:
+                if group or room <= 0 or (request.is_atomic and not request.is_separate):
                     break  # an atomic batch waits until the window has room for all of it
                 new_writes.insert(1, part.cut(room))  # otherwise smaller writes could starve it
                 added = room

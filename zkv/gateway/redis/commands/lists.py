@@ -1,7 +1,8 @@
 """Commands on lists. The blocking ones return `Blocked` while there is no element."""
 
 from collections.abc import Iterator, Sequence
-from itertools import islice
+from itertools import compress, islice, repeat
+from operator import eq
 
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.options import Options
@@ -150,17 +151,16 @@ def linsert(c: Context, key: bytes, where: bytes, pivot: bytes, element: bytes) 
 
 
 def _places(c: Context, value: ListValue, word: bytes, *, is_reversed: bool, longest: int = 0) -> Iterator[int]:
-    """Yield the indexes of the elements that equal `word`, from the head or with `is_reversed` from the tail.
+    """Iterate over the indexes of the elements that equal `word`, from the head or with `is_reversed` from the tail.
 
     Only the first `longest` elements from that end are compared, or all with 0.
     """
     length, (element,) = len(value), c.elements([word])
-    is_large = len(element) > loaded_bytes_max()
+    are_equal = c.are_equal if len(element) > loaded_bytes_max() else eq
     count = min(longest or length, length)
     start, stop = (length - count, length) if is_reversed else (0, count)
-    for step, one in enumerate(value.elements.walk(start, stop, is_reversed=is_reversed)):
-        if c.are_equal(one, element) if is_large else one == element:
-            yield length - 1 - step if is_reversed else step
+    matches = map(are_equal, value.elements.walk(start, stop, is_reversed=is_reversed), repeat(element))
+    return compress(range(start, stop)[:: -1 if is_reversed else 1], matches)
 
 
 @command("lrem", 4, first_key, "Remove the elements that equal a value", right=WRITE, elements=range(2, 3))

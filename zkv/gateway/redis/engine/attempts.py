@@ -360,12 +360,12 @@ class Attempts(Generic[T]):
     async def _confirm(self, working_set: WorkingSet, writes: Sequence[Placed] | None) -> bool:
         """Commit the writes if the rows are still as the run has seen them. Without writes, only check the rows.
 
-        Returns False if the commands must run again: a row has changed, a guessed row must be loaded, or an expired key
+        Returns False if the commands must run again: a row has changed, a guess was not confirmed, or an expired key
         had to be deleted first.
         """
         used, self._has_writes = self._used, writes is not None
         accept = partial(used.accept, has_writes=self._has_writes)
-        if not await on_rows(len(working_set.guessed), accept, working_set.guessed):
+        if not (await on_rows(len(working_set.guessed), accept, working_set.guessed) or await self._were_absent()):
             self._restarts += 1
             return False
         if used.assumed and (writes is None or working_set.expired):
@@ -386,6 +386,17 @@ class Attempts(Generic[T]):
             return True
         await self._discard_rows(used)
         return False
+
+    async def _were_absent(self) -> bool:
+        """Load the keys that a run with writes has taken as absent. If all are, a second run would only do the same.
+
+        The commit requires their absence, like that of each key that the run has read.
+        """
+        if not self._has_writes or self._snapshot_ms or len(self._used.wanted) > BATCH_OPERATIONS_MAX:
+            return False
+        absent = dict.fromkeys(self._used.wanted)
+        await self._load()
+        return self._used.has_loaded(absent)
 
     async def _discard_rows(self, used: UsedRows) -> None:
         used.key_pauses_s = (machine.monotonic_s() - self._began_s) / 2  # less than a further run for new keys takes

@@ -1,7 +1,7 @@
 """The commands of one connection, from their parsing to their replies."""
 
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Final, Protocol
 
@@ -62,6 +62,7 @@ class CommandQueue:
 
     _session: Session
     _statistics: Statistics
+    _monitors: dict[int, Session]
 
     def __init__(self, client: Client, metrics: RequestMetrics, shortcut: Shortcut | None) -> None:
         self.pending: deque[Words | RedisError] = deque()
@@ -81,6 +82,7 @@ class CommandQueue:
         """Attach the session of the connection, which has just opened."""
         self._session = session
         self._statistics = session.info.statistics
+        self._monitors = session.sessions.monitors
 
     @property
     def has_room(self) -> bool:
@@ -134,7 +136,9 @@ class CommandQueue:
             if known and not self._session.is_closing:  # a disconnection has dropped the commands
                 self._keep_replies(known)
         else:
-            self._answer(replies, tallies, 0.0)
+            if self._monitors:
+                self._show(islice(self.pending, len(replies)))
+            self._answer([b""] * len(replies) if self._session.silenced else replies, tallies, 0.0)
         self._client.go_on()
 
     def _keep_replies(self, known: Mapping[int, bytes]) -> None:
@@ -142,7 +146,15 @@ class CommandQueue:
         for place, reply in known.items():
             words = self.pending[place]
             assert isinstance(words, list), "the shortcut starts only commands"
-            self.pending[place] = KnownReply(words[0].decode().lower(), reply)
+            if self._monitors:
+                self._show([words])
+            self.pending[place] = KnownReply(words[0].decode().lower(), b"" if self._session.silenced else reply)
+
+    def _show(self, commands: Iterable[Words | RedisError]) -> None:
+        """Send commands that have ended to the clients of MONITOR. At their start, it is open how many will run."""
+        for words in [*commands]:  # a monitor that does not read is closed, which drops its commands
+            if not isinstance(words, RedisError) and (command := find_command(words)[0]) is not None:
+                self._session.sessions.show(self._session, command, words)
 
     async def execute_next(self) -> None:
         """Execute and answer the next command, or several that can be committed together."""
@@ -164,11 +176,16 @@ class CommandQueue:
         try:
             calls = session.calls_together(islice(self.pending, self._together_max)) if len(self.pending) > 1 else []
             count = max(len(calls), 1)
-            return await session.handle_together(calls) if count > 1 else [await session.handle(words)]
+            if count == 1:
+                return [await session.handle(words)]
+            replies = await session.handle_together(calls)
         except Exception as error:
             if session.deliveries is not None:
                 session.deliveries.taken.clear()
             return [encode(error_reply(self._client.unexpected(error)), 2)] * count
+        if self._monitors:
+            self._show(islice(self.pending, len(replies)))
+        return replies
 
     # Replies --------------------------------------------------------------------------------------------------------
 

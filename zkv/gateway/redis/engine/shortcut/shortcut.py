@@ -44,7 +44,9 @@ class Shortcut:
         write = WRITES.get(words[0])
         if (write is None and words[0] not in GET) or not session.may_take_shortcut:
             return 0
-        mode = session.mode
+        rights, mode = session.rights, session.mode
+        if rights.is_limited and not (rights.may_read if write is None else rights.may_use)(session.database):
+            return 0
         if len(pending) == 1 and (not mode.redirects or _is_served(mode, words)):
             if write is None:
                 return self._reads.start_single(session, words, done)

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import islice, takewhile
+from math import inf
 from typing import Final, NamedTuple
 
 from zkv.budget import Charge
@@ -158,12 +159,17 @@ class Session:
 
     @property
     def may_take_shortcut(self) -> bool:
-        """Whether commands can skip an execution: nothing has to queue, show, track, delay or refuse them."""
-        if self.transaction.is_open or self.subscriptions.total or self.sessions.monitors or self.silenced:
+        """Whether commands can skip an execution: nothing has to queue, track, delay or refuse them.
+
+        The shortcut checks the rights itself.
+        """
+        if self.transaction.is_open or (self.subscriptions.total and self.version == 2) or 0 < self.silenced < inf:
             return False
-        if self._overdue or self.tracking is not None:
-            return False
-        return not self.rights.is_limited or self.rights.may_use(self.database)
+        return not self._overdue and self.tracking is None
+
+    @property
+    def _is_listening(self) -> bool:
+        return self.subscriptions.total > 0 or self.number in self.sessions.monitors
 
     @property
     def next_database(self) -> int:
@@ -284,15 +290,10 @@ class Session:
         """Return the commands at the front of a pipeline that can share a commit.
 
         None of them blocks or needs the session, and either all or none of them are scripts. The result is empty if the
-        first command must run by itself, as during MULTI or MONITOR.
+        first command must run by itself, as after MULTI or CLIENT REPLY SKIP.
         """
         calls: list[Call] = []
-        if (
-            self.transaction.is_open
-            or self.sessions.monitors
-            or self.silenced
-            or (self.tracking and self.tracking.caching)
-        ):
+        if self.transaction.is_open or 0 < self.silenced < inf or (self.tracking and self.tracking.caching):
             return calls
         left = limits.PIPELINE_BYTES_MAX
         for words in islice(pipeline, limits.PIPELINE_COMMANDS_MAX):
@@ -318,7 +319,7 @@ class Session:
         if (before | command.flags) & RUNS_SCRIPT:
             if command.name == "eval" and any(call.command.name == "evalsha" for call in calls):
                 return False  # or a second run of that EVALSHA could find this script
-            may_join = self.may_take_shortcut and len(calls) < limits.PIPELINE_SCRIPTS_MAX
+            may_join = not (self._is_listening or self._overdue) and len(calls) < limits.PIPELINE_SCRIPTS_MAX
             return may_join and command.name in _SHARING_SCRIPTS and bool(before & RUNS_SCRIPT)
         return bool(command.flags & PUBLISHES or not before & PUBLISHES)  # messages are sent after the commit
 
@@ -329,6 +330,9 @@ class Session:
         """
         self.command = calls[-1].command.name
         replies = await self.execute(CommandBatch(calls, version=self.version, rights=self.rights))
+        if self.silenced:
+            self._replies.set(0)
+            return [b""] * len(replies)
         return await (self._streamed(replies) if self._is_streamed else computed(self._encoded, replies))
 
     async def execute(self, batch: CommandBatch) -> list[Reply]:
@@ -336,7 +340,7 @@ class Session:
 
         Large replies count in the memory budget of the process until they are encoded.
         """
-        is_listening = self.subscriptions.total > 0 or self.number in self.sessions.monitors
+        is_listening = self._is_listening
         batch.may_stream = not (is_listening or self.silenced)  # no message may come amid a string
         batch.is_cluster = self.mode.name == "cluster"
         if batch.flags & PUBLISHES:

@@ -66,7 +66,7 @@ FAULTS = (
         "tracking connection takes the short path",
         "73",
         "a client keeps a stale value in its cache",
-        (Edit(_REDIS + "server/sessions/session.py", "self._overdue or self.tracking is not None:", "self._overdue:"),),
+        (Edit(_REDIS + "server/sessions/session.py", " and self.tracking is None\n", "\n"),),
         include=("redis tracking", "quiet"),
     ),
     Mutant(
@@ -288,14 +288,23 @@ FAULTS = (
         why="it needs an outage of seconds that begins after the commit",
     ),
     Mutant(
+        "overwritten SET gets the version of the later one",
+        "40",
+        "an INCR adds to a cached value that was never stored",
+        (Edit(_SHORTCUT + "shared_puts.py", "0 if type(outcome) is int else outcome", "outcome"),),
+        seeds=0,
+        tests=("tests/gateway/redis/test_shared_puts.py",),
+        why="it needs many SETs at a time, and an INCR that begins between two of their replies",
+    ),
+    Mutant(
         "hit ignores the state of its connection",
         "45",
         "a client without the right reads cached keys",
         (
             Edit(
                 _SHORTCUT + "shortcut.py",
-                "or not session.may_take_shortcut:",
-                "or (write and not session.may_take_shortcut):",
+                "if rights.is_limited and not",
+                "if write and rights.is_limited and not",
             ),
         ),
         seeds=0,

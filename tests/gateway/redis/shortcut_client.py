@@ -50,6 +50,8 @@ class ShortcutClient:
     def _result(self, request):
         if isinstance(request, CommitRequest):
             return None
+        if request.kind != READ and not request.single:
+            return {put.key: 1 for put in request.items}
         if request.kind != READ:
             return request.convert(1, REPLY)
         stored = [self._row(key) for key in request.items]

@@ -22,11 +22,14 @@ class Puts:
         self.requests, self.outcomes = asyncio.Queue(), []
         self._shared = SharedPuts(lambda request, _, done: self.requests.put_nowait((request, done)))
 
-    async def send(self, *keys):
+    def put(self, *keys):
         for key in keys:
             self._shared.put(
                 "redis-0", key[:1], encode_string(key), lambda one, key=key: self.outcomes.append((key, one))
             )
+
+    async def send(self, *keys):
+        self.put(*keys)
         return await asyncio.wait_for(self.requests.get(), 30)
 
 
@@ -51,6 +54,22 @@ def test_sets_of_many_connections_share_a_request_for_each_database():
         ("redis-1", 10),
     ]
     assert [hasattr(put, "ttl_ms") for one in requests for put in one.items] == [False, True] * 25
+
+
+def test_two_groups_of_many_callers_become_one():
+    async def run():
+        puts, keys = Puts(), [bytes([number]) for number in range(40)]
+        _, done = await puts.send(*keys[:20])
+        puts.put(*keys[20:])
+        done(dict.fromkeys(keys[:20], 7))
+        puts.put(*keys[:20])
+        request, done = puts.requests.get_nowait()
+        assert len(request.items) == 40
+        done(dict.fromkeys(keys, 8))
+        request, _ = await puts.send(b"a")  # the others do not come back
+        assert len(request.items) == 1
+
+    asyncio.run(run())
 
 
 def test_only_the_last_put_of_a_key_gets_its_version():

@@ -104,6 +104,21 @@ def test_child(zkv_client):
 def test_module_cluster(of_function, zkv_cluster):
     assert zkv.LazyClient(zkv_cluster.address, timeout_s=30).get("before function") == b"test"
 
+@pytest.mark.parametrize("kind", ["cluster", "shared_cluster"])
+def test_computed_name_of_a_running_cluster(request, kind):
+    cluster = request.getfixturevalue(f"zkv_{kind}")
+    write("computed")
+    assert os.environ["ZKV_ADDRESS"] == cluster.address
+
+class TestSeeded:
+    @pytest.fixture(scope="class", autouse=True)
+    @classmethod
+    def seed(cls, zkv_shared_cluster):
+        write("seed")
+
+    def test_only_the_client_empties(self, of_function, zkv_shared_cluster):
+        assert read("seed") == {b"test"}
+
 class TestOwnSetting:
     @pytest.fixture(scope="class", autouse=True)
     @classmethod
@@ -182,3 +197,14 @@ def test_failed_start_fails_only_the_tests_that_depend_on_it(tmp_path: Path) -> 
     (tmp_path / "test_application.py").write_text(FAILED_START)
     ended = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert "1 passed, 2 errors" in ended.stdout
+
+
+def test_plugin_needs_no_new_pytest_and_imports_no_client() -> None:
+    code = """
+import inspect, sys, pytest
+del pytest.StashKey, pytest.Config  # as in pytest 6
+from zkv.testing.fixtures import ClusterHooks
+inspect.getmembers(ClusterHooks())  # as pytest 7 does in its search for fixtures
+assert "zmq" not in sys.modules
+"""
+    subprocess.run([sys.executable, "-c", code], check=True)

@@ -1,7 +1,7 @@
 """Pytest fixtures for tests against a real cluster. Pytest finds them when zkv is installed."""
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 import pytest
 
@@ -12,20 +12,19 @@ if TYPE_CHECKING:  # pytest loads this file in every project where zkv is instal
     from zkv.testing.cluster import Cluster
     from zkv.testing.single_node import SingleNode
 
-_HOOKS = pytest.StashKey[ClusterHooks]()
+_HOOKS = "zkv-clusters"  # their name as a plugin; pytest 6 loads this file too, and has no stash
 
 
-def pytest_configure(config: pytest.Config) -> None:
+def pytest_configure(config: "pytest.Config") -> None:
     """Register the marker, and the hooks that keep the tests with these fixtures from a real cluster."""
     config.addinivalue_line("markers", "zkv_allow(*addresses): apps and lazy clients may also use these addresses")
     _hooks(config)
 
 
-def _hooks(config: pytest.Config) -> ClusterHooks:
-    if _HOOKS not in config.stash:  # without the plugin, a project can import the fixtures
-        config.stash[_HOOKS] = ClusterHooks()
-        config.pluginmanager.register(config.stash[_HOOKS])
-    return config.stash[_HOOKS]
+def _hooks(config: "pytest.Config") -> ClusterHooks:
+    if not config.pluginmanager.has_plugin(_HOOKS):  # without the plugin, a project can import the fixtures
+        config.pluginmanager.register(ClusterHooks(), _HOOKS)
+    return cast(ClusterHooks, config.pluginmanager.get_plugin(_HOOKS))
 
 
 @pytest.fixture(scope="module")

@@ -7,8 +7,8 @@ wider scope can begin and end during other tests, so it is isolated by itself if
 import inspect
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
-from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
@@ -29,6 +29,7 @@ class ClusterHooks:
         self._test: pytest.Item | None = None
         self._target: Target | None = None
         self._emptied: SingleNode | None = None  # for the present test
+        self._created_isolation: Isolation | None = None
 
     def shared_cluster(self) -> "SingleNode":
         """Return the cluster of `zkv_shared_cluster`."""
@@ -50,6 +51,9 @@ class ClusterHooks:
         """Isolate the rest of the present test, in case it has computed the fixture's name or replaced its cluster."""
         if name == "zkv_client":
             self._test = request.node
+        else:
+            definition = cast(Any, request)._fixturedef
+            definition.execute = partial(self._execute, definition)
         if self._test is not None and (name == "zkv_client" or self._test not in self._uses):
             self._note(self._test, {name}, request.fixturenames)
             self._switch(_target(cluster, self._test))
@@ -60,7 +64,7 @@ class ClusterHooks:
             with cluster.client() as client:  # a new client gets the present tables from the coordinator
                 cluster.empty(client)
             self._emptied = cluster
-            self._isolation.reconnect()
+            self._isolation().reconnect()
 
     def pytest_collection_finish(self, session: pytest.Session) -> None:
         """Find the tests that use zkv's fixtures."""
@@ -90,7 +94,7 @@ class ClusterHooks:
         with _repeatable(fixturedef), self._isolated(request, users):
             yield
             if self._target is not None:
-                request.addfinalizer(self._isolation.set_aside_changes())
+                request.addfinalizer(self._isolation().set_aside_changes())
         if self._test is not None and self._test in self._uses:
             users.append(self._test)  # it can have computed the fixture's name
         request.addfinalizer(lambda: after_teardown.enter_context(self._isolated(request, users)))
@@ -110,11 +114,19 @@ class ClusterHooks:
             self._shared.stop()
         self._switch(None)
 
-    @cached_property
     def _isolation(self) -> "Isolation":
+        """This is no property, because an older pytest evaluates those of a plugin, and the import is slow."""
         from zkv.testing.isolation import Isolation
 
-        return Isolation()
+        if self._created_isolation is None:
+            self._created_isolation = Isolation()
+        return self._created_isolation
+
+    def _execute(self, definition: Any, request: pytest.FixtureRequest) -> "Cluster":
+        """Replaces `execute` of a cluster's fixture, because pytest calls no hook when it returns a cached value."""
+        cluster: Cluster = type(definition).execute(definition, request)
+        self.requested(request, definition.argname, cluster)
+        return cluster
 
     @contextmanager
     def _isolated(self, request: pytest.FixtureRequest, users: list[pytest.Item]) -> Iterator[None]:
@@ -141,7 +153,7 @@ class ClusterHooks:
     def _switch(self, target: "Target | None") -> None:
         if target is not None or self._target is not None:
             self._target = target
-            self._isolation.switch(target)
+            self._isolation().switch(target)
 
     def _stop_modules(self, *, but: object) -> None:
         for module in self._of_modules.keys() - {but}:
@@ -178,7 +190,7 @@ def _fixtures_of(test: pytest.Item) -> list["pytest.FixtureDef[Any]"]:
     """
     found = []
     names = [*getattr(test, "fixturenames", ()), *_named_by(getattr(test, "function", None), test)]
-    place: Any = test if pytest.version_tuple >= (8, 1) else test.nodeid
+    place: Any = test if getattr(pytest, "version_tuple", ()) >= (8, 1) else test.nodeid
     for name in names:  # it grows
         for definition in reversed(test.session._fixturemanager.getfixturedefs(name, place) or ()):
             found.append(definition)

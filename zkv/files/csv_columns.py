@@ -21,13 +21,15 @@ _VALUE: Final = re.compile(
     re.VERBOSE | re.IGNORECASE,
 )
 _PERIOD: Final = re.compile(r"(19|20)\d\d(-\d\d){0,2}")
+_DAY_OR_SHARE: Final = re.compile(r"\d+([-/])\d+\1\d+|[\d.]+%")
 _MISSING: Final = ("", "na", "n/a", "nan", "null", "none", "\\n", "-", "?")
 
 
-def check_first_row(rows: list[list[str]], fields: tuple[str, ...] | None) -> None:
+def check_first_row(rows: list[list[str]], fields: tuple[str, ...] | None) -> bool:
     """Raise InvalidRequest if the first row looks like data, or with `fields` like a header.
 
-    `rows` are the first rows of a file for which no option says whether it has a header.
+    `rows` are the first rows of a file for which no option says whether it has a header. Returns whether the
+    first row is taken for a header, although it could be data.
     """
     first = [cell.strip() for cell in rows[0]]
     titles, values = _count_signs(first, [row for row in rows if row != rows[0]])
@@ -41,19 +43,21 @@ def check_first_row(rows: list[list[str]], fields: tuple[str, ...] | None) -> No
             f"the first row looks like a header: {', '.join(first)}",
             advice="use --header to skip it, or --no-header to import it",
         )
+    return fields is None and first[0] != "_id" and (not titles or values > 0 or any(map(_VALUE.fullmatch, first)))
 
 
 def _count_signs(first: list[str], others: list[list[str]]) -> tuple[int, int]:
     """Return how many cells of the first row look like titles, and how many look like the values below them."""
     titles = values = 0
-    has_periods = sum(bool(_PERIOD.fullmatch(cell)) for cell in first) > 1  # as in `country,2019,2020`
+    # Several values of these kinds are titles above values of another kind, as in `country,2019,2020`.
+    labels = [kind for kind in (_PERIOD, _DAY_OR_SHARE) if sum(bool(kind.fullmatch(cell)) for cell in first) > 1]
     for place, cell in enumerate(first):
         if cell.lower() in _MISSING:
             continue
         below = [row[place].strip() for row in others if place < len(row)]
         below = [one for one in below if one.lower() not in _MISSING]
         has_values = sum(bool(_VALUE.fullmatch(one)) for one in below) * 2 > len(below)
-        if has_periods and below and _PERIOD.fullmatch(cell) and not any(map(_PERIOD.fullmatch, below)):
+        if below and any(label.fullmatch(cell) and not any(map(label.fullmatch, below)) for label in labels):
             titles += 1
         elif _VALUE.fullmatch(cell):
             values += has_values or not below

@@ -54,6 +54,7 @@ class _Record(NamedTuple):
     fields: list[str]
     fault: str = ""
     parts: Iterator[bytes] | None = None
+    has_line_end: bool = True
 
 
 def write_csv(key: bytes, value: bytes) -> bytes:
@@ -174,12 +175,18 @@ def _row_reader(records: Iterator[_Record], layout: Layout, reading: Reading) ->
         _check_text(first, reading)
     columns = column_names(None if first is None else first.fields, layout.width, reading)
     advice = f"name all with {'--header --fields' if layout.has_header else '--fields'}"
+    fewest = len(columns)  # cells in a row so far
 
     def to_line(record: _Record) -> Line:
+        nonlocal fewest
         number, fields = record.number, record.fields
         if any(fields[len(columns) :]):
             what = f"{len(fields)} columns, but names for {len(columns)}"
             return Line(number, b"", b"", f"{what}; quote a cell that has the delimiter, or {advice}")
+        if len(fields) < fewest and not record.has_line_end:
+            what = f"the file seems cut off after {len(fields)} of {len(columns)} columns"
+            return Line(number, b"", b"", f"{what}; if it is whole, add a line end")
+        fewest = min(fewest, len(fields))
         row = dict(zip(columns, chain(fields, repeat("")), strict=False))
         key = row.pop(reading.key) if reading.key else "-"
         try:
@@ -215,6 +222,7 @@ class _Lines:
     def __init__(self, text: io.TextIOWrapper, number: int, *, has_long_rows: bool) -> None:
         self.number = number  # of the last line
         self.quotes = 0
+        self.has_line_end = True  # of the last line
         self._text = text
         self._has_long_rows = has_long_rows
         self._kept: list[str] | None = None  # the lines of a row that can be a long one
@@ -233,6 +241,7 @@ class _Lines:
         if not line:
             raise StopIteration
         self.number += 1
+        self.has_line_end = line[-1] in "\r\n"
         if self._is_first and self._has_long_rows and line.startswith(_LONG_START):
             self._kept = []
         self._is_first = False
@@ -305,7 +314,7 @@ def _records(text: io.TextIOWrapper, layout: Layout, *, has_long_rows: bool) -> 
             while "field larger" in str(error) and source.quotes % 2 and next(source, None) is not None:
                 continue
             continue
-        yield _Record(number, row)
+        yield _Record(number, row, has_line_end=source.has_line_end)
 
 
 def _text(data: bytes) -> str:

@@ -27,6 +27,7 @@ class Layout(NamedTuple):
     has_header: bool
     skipped: int
     width: int  # the most columns that one of the first rows has
+    is_header_unsure: bool  # the first row could also be data
 
 
 def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
@@ -48,7 +49,7 @@ def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
     skips_spaces = len(delimiter) == 2
     delimiter = delimiter[0]
     rows = _rows(head, delimiter, is_whole=is_whole, skips_spaces=skips_spaces)
-    has_header = reading.header
+    has_header, is_unsure = reading.header, False
     if has_header is None:
         has_header = reading.key is not None and reading.fields is None
     if reading.key is None:
@@ -58,8 +59,9 @@ def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
             _check_header(rows)
         has_key_title = bool(reading.key) and has_header and reading.key in map(str.strip, rows[0])
         if reading.header is None and not has_key_title:
-            check_first_row(rows, reading.fields)
-    return Layout(delimiter, skips_spaces, has_header, int(separator is not None), max(map(len, rows), default=0))
+            is_unsure = check_first_row(rows, reading.fields)
+    width = max(map(len, rows), default=0)
+    return Layout(delimiter, skips_spaces, has_header, int(separator is not None), width, is_unsure)
 
 
 def _delimiter_named(given: str) -> str:

@@ -63,12 +63,14 @@ def read_documents(
         yield (_with_id(_of_json(line), key) for line in lines)
         return
     text = utf8_source(source, reading.encoding)
-    layout = csv_layout(text, reading)
+    layout = csv_layout(text, reading._replace(key=key or ALL_FIELDS))  # a row that has the key's title is a header
+    if layout.is_header_unsure:
+        tell("the first row is read as the header; if it is a record, use --no-header or --fields NAME,NAME,...")
     if assumes_tabs and not layout.has_header and layout.width == 1:
         raise InvalidRequest("the first rows have no tab", advice="name the delimiter with --delimiter")
     delimiter = layout.delimiter
     with SpooledTemporaryFile(_MEMORY_BYTES_MAX) as spool:
-        lines = read_csv(text, reading)
+        lines = read_csv(text, reading._replace(header=layout.has_header))
         names, columns = _columns_of(map(_checked_tsv_row, lines) if assumes_tabs else lines, typing, spool)
         paths = field_paths(["_id" if name == key else name for name in names], tell)
         expects_points = delimiter != ";" and not any(column.has_decimal_commas for column in columns)

@@ -1,9 +1,9 @@
 """Turns csv columns with dots in their names, such as `name.common`, into nested fields."""
 
 from collections.abc import Callable
+from itertools import accumulate
 from typing import Any, Final
 
-from zkv.errors import InvalidRequest
 from zkv.files.csv_columns import RENAME_ADVICE
 
 _LEVELS_MAX: Final = 100
@@ -12,21 +12,19 @@ _LEVELS_MAX: Final = 100
 def field_paths(names: list[str], tell: Callable[[str], None]) -> dict[str, list[str]]:
     """Return the path of each column that becomes a nested field. `tell` gets each name that is no path, such as `No.`.
 
-    Raises InvalidRequest if one column would lie inside another.
+    A name that would lie inside another column, as `price.1` beside `price`, is no path either.
     """
     paths, known = {}, set(names)
     for name in names:
         path = name.split(".")
         if not name:
             tell(f"a column has no title, so its field has an empty name; {RENAME_ADVICE}")
-        elif "" in path or len(path) > _LEVELS_MAX:
+        elif "" in path or len(path) > _LEVELS_MAX or known.intersection(accumulate(path[:-1], "{}.{}".format)):
             tell(f"column {name!r} keeps its dots, so a filter on this name does not find it; {RENAME_ADVICE}")
         elif len(path) > 1:
             paths[name] = path
-    for name, path in paths.items():
-        if outer := known.intersection(".".join(path[:end]) for end in range(1, len(path))):
-            what = f"column {name!r} would be a field inside {min(outer)!r}, which has a value of its own"
-            raise InvalidRequest(what, advice=RENAME_ADVICE)
+    if paths:
+        tell(f"columns with dots, such as {next(iter(paths))!r}, become nested fields")
     return paths
 
 

@@ -136,9 +136,9 @@ FAULTS = (
         "two changes have the same version",
         (
             Edit(
-                "zkv/core/shard/shard_rows.py",
-                "enumerate(held.writes, counter + 1)",
-                "enumerate(held.writes, counter)",
+                "zkv/core/shard/state_machine.py",
+                "self.counter = self.rows.put_prepared(changes, held, self.counter)",
+                "self.rows.put_prepared(changes, held, self.counter - 1)",
             ),
         ),
         seeds=10,

@@ -9,7 +9,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import cache, partial, update_wrapper, wraps
 from hashlib import sha256
-from pathlib import PurePosixPath, PureWindowsPath
+from pathlib import Path, PurePosixPath, PureWindowsPath
 from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -236,3 +236,37 @@ def test_ignored_argument_is_no_part_of_the_key() -> None:
     for ignore in ("text", ["other"]):
         with pytest.raises(zkv.InvalidRequest, match="ignore"):
             CallKeys(search, None, ignore=ignore)
+
+
+DECORATOR = """
+def scaled(function, up):
+    if up:
+        def wrapper(*args, **kwargs): return function(*args, **kwargs) * 2
+    else:
+        def wrapper(*args, **kwargs): return function(*args, **kwargs) / 2
+    return wraps(function)(wrapper)
+"""
+
+
+def test_keys_do_not_depend_on_the_source_file(tmp_path: Path) -> None:
+    keys = []
+    for index, on_disk in enumerate([DECORATOR, None, "\n" * 9 + DECORATOR]):
+        file, names = tmp_path / f"{index}.py", dict(globals())
+        if on_disk:
+            file.write_text(on_disk)
+        exec(compile("\n" * index + DECORATOR, file, "exec"), names)
+        keys.append({CallKeys(names["scaled"](search, up), None).key(("a",), {}) for up in (True, False)})
+    assert keys[0] == keys[1] == keys[2]
+    assert len(keys[0]) == 2
+
+
+def test_invalidation_covers_the_key_of_the_previous_release() -> None:
+    keys = CallKeys(wrappers(anything, 0)["counting"], "named")
+    assert CallKeys(anything, "named").key((1,), {}) in keys.of_all_forms((1,), {})
+
+
+def test_id_is_in_the_group_of_its_text() -> None:
+    digest = partial(CallKeys(search, None).digest, "text")
+    for value in (7, UUID(int=7), ObjectId()):
+        assert digest(value) == digest(str(value)) != digest("8")
+    assert digest(Level.LOW) == digest(1)

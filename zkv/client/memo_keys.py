@@ -2,14 +2,19 @@
 
 import inspect
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from decimal import Decimal
+from enum import Enum
 from hashlib import blake2b
 from inspect import Parameter
 from itertools import chain, combinations, count, islice
 from typing import Any, Final
+from uuid import UUID
 
 from zkv.client.memo_arguments import written
 from zkv.client.memo_names import function_name
 from zkv.client.memo_signatures import VARIADIC, true_signature
+from zkv.core.client.codec_hooks import is_object_id
 from zkv.core.client.operations import key_bytes
 from zkv.core.formats import apps
 from zkv.errors import InvalidRequest
@@ -51,6 +56,9 @@ class CallKeys:
         if self._has_key_per_form:
             by_position = zip(chain(self._positional, map(str, count())), args, strict=False)
             return self._key([*by_position, *((ascii(name), kwargs[name]) for name in sorted(kwargs))])
+        return self._bound_key(args, kwargs)
+
+    def _bound_key(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> bytes:
         bound = self._signature.bind_partial(*args, **kwargs)
         bound.apply_defaults()
         if missing := self._parameters.keys() - bound.arguments.keys() - self._ignored:
@@ -62,6 +70,8 @@ class CallKeys:
         keys = [self.key(args, kwargs)]
         if self._has_key_per_form:
             keys += islice(self._other_forms(args, kwargs), _FORMS_MAX)
+            with suppress(TypeError, InvalidRequest):  # a client of release 0.5.0 has this key for all forms
+                keys.append(self._bound_key(args, kwargs))
         if len(keys) > _FORMS_MAX:
             what = (
                 f"a decorator of {self.name} may change its arguments, and this call has too many forms to invalidate"
@@ -83,8 +93,16 @@ class CallKeys:
         return one.default if one.kind is Parameter.POSITIONAL_ONLY else kwargs.get(parameter, one.default)
 
     def digest(self, parameter: str, value: object) -> str:
-        """Return the digest of a group's value. A subclass of `str` counts as its text."""
-        return self._digest([(parameter, str.__str__(value) if isinstance(value, str) else value)])
+        """Return the digest of a group's value. An id has the group of its text, which a URL or a job may carry."""
+        if isinstance(value, Enum) and isinstance(value.value, str | int):
+            value = value.value
+        if isinstance(value, str):
+            value = str.__str__(value)
+        elif isinstance(value, int):
+            value = str(Decimal(value))  # `str` of an int limits the number of digits
+        elif isinstance(value, UUID) or is_object_id(type(value)):
+            value = str(value)
+        return self._digest([(parameter, value)])
 
     def _parameter(self, name: object, option: str) -> Parameter:
         if self._has_key_per_form:

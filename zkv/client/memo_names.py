@@ -1,14 +1,15 @@
 """Names a memoized function, so that no callable with other results has the same name.
 
 The name of a `def` belongs to what its module defines under that name, decorators included. Any other wrapper of that
-function gets a digest of its code and of the values that it captures.
+function gets a digest of its own name and of the values that it captures.
 """
 
 import inspect
 import logging
+from collections.abc import Iterator
 from functools import WRAPPER_ASSIGNMENTS, partial
 from hashlib import blake2b
-from types import FunctionType, ModuleType
+from types import CodeType, FunctionType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
 from zkv.client.memo_arguments import class_text, found_by_name, full_name, module_name, written
@@ -16,6 +17,7 @@ from zkv.client.memo_signatures import without_caches
 from zkv.errors import InvalidRequest
 
 _OWNERS: Final[dict[str, tuple[Any, object]]] = {}  # by name: the callable, and the `__spec__` that its module had
+_LINES: Final[dict[tuple[str, str], int]] = {}  # by file and place: the line of the first wrapper that had the place
 
 
 def function_name(function: Any) -> str:
@@ -79,17 +81,35 @@ def _captured(value: Any, enclosing: tuple[object, ...]) -> str:
 
 
 def _function_state(function: FunctionType) -> tuple[object, ...]:
-    code = function.__code__
-    try:
-        source = inspect.getsource(code)  # a decorator can choose among wrappers of one name
-    except OSError:
-        source = str(code.co_firstlineno)
     cells = tuple(cell.cell_contents for cell in function.__closure__ or ())
     defaults = function.__defaults__, *sorted((function.__kwdefaults__ or {}).items())
     attributes = sorted(
         item for item in vars(function).items() if item[0] not in ("__signature__", *WRAPPER_ASSIGNMENTS)
     )
-    return module_name(function.__globals__.get("__name__", "")), code.co_qualname, source, cells, defaults, *attributes
+    return module_name(function.__globals__.get("__name__", "")), _place(function), cells, defaults, *attributes
+
+
+def _place(function: FunctionType) -> str:
+    """Name the `def` of a wrapper. A decorator can choose among several of one name, so they are numbered.
+
+    The line is used only if the decorator is unknown or defined twice, because an edit of other code changes it.
+    """
+    code = function.__code__
+    decorator = SimpleNamespace(__qualname__=code.co_qualname.partition(".<locals>")[0])
+    outer = getattr(inspect.unwrap(found_by_name(decorator, function.__globals__)), "__code__", None)
+    namesakes = [one for one in _codes_in(outer) if one.co_qualname == code.co_qualname] if outer else []
+    if code in namesakes:
+        place = f"{code.co_qualname}#{sum(one.co_firstlineno < code.co_firstlineno for one in namesakes)}"
+        if _LINES.setdefault((code.co_filename, place), code.co_firstlineno) == code.co_firstlineno:
+            return place
+    return f"{code.co_qualname}:{code.co_firstlineno}"
+
+
+def _codes_in(code: CodeType) -> Iterator[CodeType]:
+    yield code
+    for one in code.co_consts:
+        if isinstance(one, CodeType):
+            yield from _codes_in(one)
 
 
 def _refusal(function: object, reason: str) -> InvalidRequest:

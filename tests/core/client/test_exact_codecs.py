@@ -18,7 +18,7 @@ import attrs
 import msgspec
 import pydantic
 import pytest
-from bson import ObjectId
+from bson import SON, ObjectId
 from pydantic import BaseModel, Field, HttpUrl, PositiveInt, PrivateAttr, SecretStr, create_model
 
 from zkv.client.tasks.signature import Call, TaskSignature
@@ -260,3 +260,10 @@ def test_task_takes_and_returns_object_ids() -> None:
 def test_subclass_of_str_is_text(kind: Any) -> None:
     text = returned(kind, Html("<b>"))
     assert (text, type(text)) == ("<b>", Html if kind is Html else str)
+
+
+@pytest.mark.parametrize("kind", ["json", "msgpack", list[dict[str, int]]])
+def test_containers_of_bson_and_rest_framework_return_as_plain_ones(kind: Any) -> None:
+    return_list = type("ReturnList", (list,), {"__module__": "rest_framework.utils.serializer_helpers"})
+    rows = having(return_list([SON(a=1)]), "serializer", object())
+    assert returned(kind, rows) == [{"a": 1}]

@@ -16,6 +16,8 @@ from zkv.core.client.object_state import attributes_of, fields_of, layout_of
 
 ENCODING_ERRORS: Final = (TypeError, ValueError, OverflowError, msgspec.EncodeError)
 _MODEL_PARTS: Final = ("__pydantic_private__", "__pydantic_extra__")
+# The dicts and lists of these modules have attributes that are no data: the order of their keys, or their serializer.
+_PLAIN_CONTAINERS: Final = ("bson.son", "rest_framework.utils.serializer_helpers")
 _Seen: TypeAlias = set[tuple[int, int]]  # the pairs whose comparison has begun; an attribute can refer to its owner
 
 
@@ -88,6 +90,8 @@ def _changed_class(given: Any, decoded: Any, seen: _Seen) -> _Change | None:
         return _replaced(given, decoded)
     if isinstance(given, str) and type(decoded) is str:
         return _changed_content(str, given, decoded, seen)
+    if type(decoded) is layout.base and type(given).__module__ in _PLAIN_CONTAINERS:
+        return _changed_content(layout.base, given, decoded, seen)
     for value in (given, decoded):
         if not isinstance(value, Enum) and (attributes := attributes_of(value)) and attributes is not value:
             return _replaced(given, decoded)

@@ -270,3 +270,40 @@ def test_duplicates_stop_writes_until_they_are_deleted(db: zkv.Database) -> None
     users.ensure_indexes()
     users.insert_one(User(email="b"))
     assert users.distinct("email") == ["a", "b"]
+
+
+def test_replacing_upsert_generates_an_id_of_the_model(db: zkv.Database) -> None:
+    users = db.collection("users", User)
+    id = users.replace_one({"email": "a"}, User(eMail="a"), upsert=True).upserted_id
+    assert users.replace_one({"email": "a"}, User(eMail="a", credit=1), upsert=True).modified_count == 1
+    assert users.find().to_list() == [User(id=id, eMail="a", credit=1)]
+    assert users.replace_one({"id": UUID(int=1)}, User(eMail="b"), upsert=True).upserted_id == UUID(int=1)
+
+
+@pytest.mark.parametrize("further", [{}, {"note": ""}])
+def test_update_cannot_leave_a_derived_field_outdated(db: zkv.Database, further: dict[str, str]) -> None:
+    @dataclass
+    class Post:
+        title: str
+        slug: str = ""
+        note: str = ""
+
+        def __post_init__(self) -> None:
+            self.slug = self.title.lower()
+
+    posts = db.collection("posts", Post)
+    posts.raw.insert_one({"title": "A", "slug": "a", **further})
+    with pytest.raises(zkv.DocumentError, match=r"derives Post\.slug"):
+        posts.update_one({}, {"$set": {"title": "B"}})
+    posts.update_one({}, {"$set": {"title": "B", "slug": "b"}})
+    assert posts.find_one({"slug": "b"}) == Post("B")
+
+
+@pytest.mark.parametrize(("alias", "text"), [("b", "under one name"), ("a.count", "a path cannot name")])
+def test_alias_that_a_filter_cannot_reach_is_refused(db: zkv.Database, alias: str, text: str) -> None:
+    class Counts(BaseModel):
+        a: int = Field(serialization_alias=alias)
+        b: int
+
+    with pytest.raises(zkv.CodecError, match=text):
+        db.collection("counts", Counts).find_one({"a": 0})

@@ -47,6 +47,11 @@ class ModelMapping(Generic[M]):
         found = [one for one in fields if one.stored == "_id"] or [one for one in fields if one.name == "id"]
         return found[0] if found else None
 
+    @property
+    def has_own_ids(self) -> bool:
+        """Whether the model's ids can be generated, but not by the store."""
+        return self.id is not None and self.id.shape.only in (UUID, str)
+
     @contextmanager
     def refusing(self, what: str, advice: str = "correct it", effect: Effect = "none") -> Iterator[None]:
         """Raise CodecError for any failure of a conversion, which can run the validators of the model."""
@@ -122,9 +127,20 @@ class ModelMapping(Generic[M]):
             raise DocumentError(what, Code.DocumentValidationFailure) from error
 
     def _require_kept(self, before: Document | None, after: Document) -> None:
-        read = {"_id": after["_id"]} | self._store(self._load(after), Values(self.times))
-        if place := _not_kept(before, after, read, self.model.__name__):
+        read, name = self._as_read(after), self.model.__name__
+        if _is_same(after, read):
+            return
+        if place := _not_kept(before, after, read, name):
             raise ValueError(f"a read would return another value for {place} than the stored one")
+        try:
+            read_before = before and self._as_read(before)
+        except (ValueError, TypeError):  # the update repairs an invalid document
+            return
+        if place := _outdated(before, read_before, after, read, name):
+            raise ValueError(f"the model derives {place} from a changed field, so the update must set it too")
+
+    def _as_read(self, document: Document) -> Document:
+        return {"_id": document["_id"]} | self._store(self._load(document), Values(self.times))
 
     def _store(self, model: M, values: Values) -> Document:
         document: Document = values.store(model, self.shape, self.model.__name__)
@@ -159,6 +175,20 @@ def _not_kept(before: Any, after: Any, read: Any, place: str) -> str:
                 return found
         return ""
     return "" if _is_same(after, read) else place
+
+
+def _outdated(before: Any, read_before: Any, after: Any, read: Any, place: str) -> str:
+    """Return the first place that was read as it was stored before an update, but not after it, or ""."""
+    if not _not_kept(_MISSING, before, read_before, place):
+        return _not_kept(_MISSING, after, read, place)
+    parts = [dict(enumerate(one)) if type(one) is list else one for one in (before, read_before, after, read)]
+    # The items of an array can be paired only if the update has added and removed none.
+    if all(isinstance(one, dict) for one in parts) and (isinstance(after, dict) or len(before) == len(after)):
+        for name in parts[2]:
+            old, old_read, new, new_read = (one.get(name) for one in parts)
+            if found := _outdated(old, old_read, new, new_read, f"{place}.{name}"):
+                return found
+    return ""
 
 
 def _is_same(one: Any, other: Any) -> bool:

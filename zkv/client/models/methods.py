@@ -10,7 +10,7 @@ from bson.codec_options import CodecOptions, DatetimeConversion
 from zkv.client.documents import Scope
 from zkv.client.models.indexes import DeclaredIndexes, FailedBuild, Indexes
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.queries import Translation
+from zkv.client.models.queries import Translation, equalities
 from zkv.client.models.values import Times
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import Code, DocumentError, WriteConflict
@@ -85,7 +85,18 @@ class ModelMethods(Generic[M]):
     def replace_one(self, filter: Spec, replacement: M, *, upsert: bool = False) -> Steps[UpdateResult]:
         """Replace the first document that matches; it keeps its id. `upsert`: insert one if none matches."""
         query, stored = self._filter(filter), self._mapping.document(replacement)
-        return self._with_id((yield from self._write(lambda plain: plain.replace_one(query, stored, upsert=upsert))))
+        if not upsert or "_id" in (*stored, *equalities(query)) or not self._mapping.has_own_ids:
+            return (yield from self._replace(query, stored, upsert=upsert))
+        # The store generates only ObjectIds, and a document that exists cannot take a new id.
+        while not (result := (yield from self._replace(query, stored, upsert=False))).matched_count:
+            with self._mapping.refusing("a generated id does not fit", "set the id"):
+                new = {"_id": self._mapping.new_id(), **stored}
+            try:
+                return (yield from self._replace(query, new, upsert=True))
+            except DocumentError as error:
+                if error.code != Code.ImmutableField:  # else another caller has inserted a match
+                    raise
+        return result
 
     def update_one(
         self, filter: Spec, update: Spec, *, upsert: bool = False, array_filters: Sequence[Spec] = ()
@@ -184,6 +195,9 @@ class ModelMethods(Generic[M]):
         """Drop the collection with its documents. The next write creates the declared indexes again."""
         self._indexes.failure = None
         return CollectionMethods(self._store, self._namespace).drop()
+
+    def _replace(self, query: Document, stored: Document, *, upsert: bool) -> Steps[UpdateResult]:
+        return self._with_id((yield from self._write(lambda plain: plain.replace_one(query, stored, upsert=upsert))))
 
     def _update(self, filter: Spec, update: Spec, conditions: Sequence[Spec], **flags: bool) -> Steps[UpdateResult]:
         query = self._filter(filter)

@@ -38,6 +38,10 @@ class Translation:
             if found is None:
                 raise Refused(f"{self._mapping.model.__name__} has no field `{path}`", f"correct it, or {_USE_RAW}")
             names[at], shape = found
+            if "." in names[at]:
+                raise Refused(
+                    f"`{name}` is stored as `{names[at]}`, and a path cannot name that", "remove the alias's dot"
+                )
             if is_top and id is not None and names[at] == id.stored:
                 names[at] = "_id"
             if name.startswith("$["):
@@ -79,7 +83,7 @@ class Translation:
                 path, shape = self.path(name)
                 _add(stored[operator], path, self._change(operator, value, shape, name))
         if upserted is not None:
-            paths = [*_equalities(upserted), *(path for changes in stored.values() for path in changes)]
+            paths = [*equalities(upserted), *(path for changes in stored.values() for path in changes)]
             paths += stored.get("$rename", {}).values()
             if defaults := self._defaults({path.partition(".")[0] for path in paths}):
                 stored.setdefault("$setOnInsert", {}).update(defaults)
@@ -214,10 +218,10 @@ def _has_set(stored: object) -> bool:
     return any(map(_has_set, parts))
 
 
-def _equalities(filter: Document) -> Iterator[str]:
+def equalities(filter: Document) -> Iterator[str]:
     """Yield the paths for which the filter of an upsert asks for certain values, so that they get no default."""
     for name, condition in filter.items():
         if name == "$and" or (name == "$or" and len(condition) == 1):
-            yield from (path for one in condition for path in _equalities(one))
+            yield from (path for one in condition for path in equalities(one))
         elif not _has_operators(condition) or condition.keys() & {"$eq", "$all"} or len(condition.get("$in", ())) == 1:
             yield name

@@ -135,7 +135,10 @@ def _fields(kind: Any) -> list[Field]:
     if is_pydantic(kind):
         if hasattr(kind, "model_rebuild"):
             kind.model_rebuild()  # resolves the names of classes that were defined after it
-        return [_pydantic_field(name, info) for name, info in kind.__pydantic_fields__.items()]
+        fields = [_pydantic_field(name, info) for name, info in kind.__pydantic_fields__.items()]
+        if len({one.stored for one in fields}) < len(fields):
+            raise Refused(f"two fields of {kind.__name__} would be stored under one name", "change the alias of one")
+        return fields
     if issubclass(kind, msgspec.Struct):
         if kind.__struct_config__.array_like:
             raise Refused(f"{kind.__name__} is an array, and documents have named fields", "remove its `array_like`")

@@ -31,6 +31,7 @@ from zkv.core.shard.commands import (
     EFFECT_NONE,
     EFFECT_UNKNOWN,
     REPLY_LIMIT,
+    WRITE_QUEUE_FULL,
     Page,
     Reason,
     Rejected,
@@ -275,6 +276,8 @@ class ReplyHandler:
                 wakeable = rejection.reason is not Reason.OVERLOADED
                 if wakeable:
                     self._window.release(part.request)
+                elif rejection.detail == WRITE_QUEUE_FULL and self._window.holds_refused(part):
+                    return
                 self._backoff.back_off(part, now_ms, hint_ms=rejection.retry_ms, wakeable=wakeable)
             case RetryAction.RENUMBER:
                 self._renumber(part, rule, rejection, now_ms)

@@ -9,7 +9,7 @@ from zkv.core.client.map_cache import MapCache
 from zkv.core.client.results import Results
 from zkv.core.client.sending.in_flight import BackoffQueue, InFlight
 from zkv.core.client.sending.outbox import Outbox
-from zkv.core.client.sending.read_window import ReadWindow
+from zkv.core.client.sending.window import ByteWindow
 from zkv.core.client.shard_lookup import ShardRouting
 from zkv.core.client.transactions.snapshot_requests import PageRequest
 from zkv.core.client.wait_probes import WaitProbes
@@ -23,7 +23,7 @@ class ClientState:
     A part of a request waits in `routing` until it is sent, in `in_flight` for a reply, and in `backoff` for its next
     attempt. `results` counts the requests and collects those that have ended. `outbox` has the messages of this turn.
     `reads_in_pieces` has the reads that have met a large value, each with its timeout; see `large_values.transfers`.
-    A large read can wait in `window` before it is routed.
+    A large request can wait in `window` before it is routed.
     """
 
     __slots__ = (
@@ -57,7 +57,7 @@ class ClientState:
         self.cache = ReadCache(cache)
         self.holder = Holder(self.cache, self.outbox, self.endpoints, rng)
         self.routing = ShardRouting(self.map_cache, self.results)
-        self.window = ReadWindow()
+        self.window = ByteWindow()
         self.in_flight = InFlight()
         self.probes = WaitProbes(self.in_flight)
         self.backoff = BackoffQueue(rng)

@@ -54,7 +54,7 @@ class TimeoutHandler:
                 self._routing.place(part, now_ms)
         if self._window.lines:
             for part in self._window.due(now_ms):
-                if not self._end_if_late(part, now_ms):
+                if not part.done and not self._end_if_late(part, now_ms):
                     self._routing.place(part, now_ms)
         if now_ms >= self._routing.sweep_at:
             for part in self._routing.expired(now_ms):

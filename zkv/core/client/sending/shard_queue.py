@@ -55,7 +55,7 @@ class ShardQueue:
             else:
                 self.new_writes.append(part)
         elif part.is_large:
-            insort(self.large, part, key=_submitted_ms)
+            insort(self.large, part, key=submitted_ms)
         elif part.request.level == ANY_REPLICA and not part.tries:
             self.any_replica.append(part)
         else:
@@ -199,7 +199,8 @@ def items_of(group: list[SubRequest]) -> tuple[object, ...]:
     return tuple(chain.from_iterable([part.items for part in group]))
 
 
-def _submitted_ms(part: SubRequest) -> int:
+def submitted_ms(part: SubRequest) -> int:
+    """When the part's request was made, which decides its place after a refusal."""
     return part.request.submitted_ms
 
 

@@ -2,16 +2,21 @@
 
 A read waits as a whole, before it is divided among the shards. So under overload no shard works for a batch that
 another shard would answer too late. The size of a reply is estimated from earlier reads of about as many rows.
+
+Large writes of a table have a line of their own, but only from a node's refusal until that line is empty. So they keep
+their order among small writes unless the cluster is overloaded.
 """
 
+from bisect import insort
 from collections import deque
 from collections.abc import Sequence
 from typing import Final, cast
 
 from zkv import limits
 from zkv.core.client.attempts import NEVER, SubRequest
-from zkv.core.client.request import PIECE, READ, SCAN, KeyRequest
+from zkv.core.client.request import PIECE, READ, SCAN, WRITE, InnerToken, KeyRequest
 from zkv.core.client.scan import ScanWindow
+from zkv.core.client.sending.shard_queue import submitted_ms
 from zkv.core.shard.commands import Page
 
 _SMALL_BYTES: Final = 32 * 1024  # a smaller reply neither waits nor counts
@@ -26,34 +31,33 @@ _Shape = tuple[str, int, int]  # the table, the kind, and the binary digits of t
 
 
 class _Line:
-    """The large reads of one table. `late` has waiting reads that would probably miss their deadlines."""
+    """The large reads or writes of one table. `late` has waiting ones that would probably miss their deadlines."""
 
     def __init__(self) -> None:
-        self.asked: dict[KeyRequest[object], tuple[SubRequest, int]] = {}
+        self.asked: dict[SubRequest, int] = {}  # with their bytes
         self.asked_bytes = 0
         self.waiting: deque[SubRequest] = deque()
         self.late: list[SubRequest] = []
 
     def ask(self, part: SubRequest, size: int) -> None:
-        self.asked[part.request] = (part, size)
+        self.asked[part] = size
         self.asked_bytes += size
 
     def release(self, request: KeyRequest[object]) -> None:
-        if request in self.asked:
-            self.asked_bytes -= self.asked.pop(request)[1]
+        for part in [part for part in self.asked if part.request is request]:
+            self.asked_bytes -= self.asked.pop(part)
 
     def release_ended(self) -> None:
-        for request, (part, _) in list(self.asked.items()):
-            has_ended = part.done if request.single or request.is_atomic else not request.remaining
-            if has_ended:
-                self.release(request)
+        for part in [part for part in self.asked if _has_ended(part)]:
+            self.asked_bytes -= self.asked.pop(part)
 
     def extend_deadlines(self, now_ms: int) -> None:
         """Let a read with `awaits_transfer` wait as long as an earlier such read, whose reply may be arriving."""
+        asked = [part.request for part in self.asked]
         for part in (*self.late, *self.waiting):
             own = part.request
             if own.awaits_transfer and own.deadline_ms <= now_ms:
-                earlier = [one for one in self.asked if one.awaits_transfer and one.submitted_ms <= own.submitted_ms]
+                earlier = [one for one in asked if one.awaits_transfer and one.submitted_ms <= own.submitted_ms]
                 own.deadline_ms = max([one.deadline_ms for one in (own, *earlier)])
 
     def can_advance(self) -> bool:
@@ -70,48 +74,65 @@ class _Line:
         return self.late.pop()
 
 
-class ReadWindow:
-    """Admits the batches, pages and pieces that a client reads. `lines` has the tables with such reads in progress."""
+class ByteWindow:
+    """Admits the large requests of a client. `lines` has those in progress, by table and by whether they write."""
 
     def __init__(self) -> None:
-        self.lines: dict[str, _Line] = {}
+        self.lines: dict[tuple[str, bool], _Line] = {}
         self._estimates: dict[_Shape, int] = {}
         self._sweep_at_ms = NEVER
 
     def holds(self, part: SubRequest) -> bool:
-        """Take the only part of a new read. Return False if it may be sent now; otherwise `due` returns it later."""
+        """Take the only part of a new request. Return False if it may be sent now; otherwise `due` returns it."""
         request = part.request
-        size = self._expected_bytes(request)
+        size = self._expected_bytes(part)
         if size < _SMALL_BYTES:
             return False
-        line = self.lines.get(request.table)
+        line = self.lines.get(_line_of(request))
         if line is None:
-            line = self.lines[request.table] = _Line()
+            if request.kind == WRITE:
+                return False
+            line = self.lines[_line_of(request)] = _Line()
         if line.asked_bytes < limits.ASKED_REPLY_BYTES and not line.waiting:
             line.ask(part, size)
             return False
-        part.detail = "the read has waited behind other large reads of this client"
+        part.detail = "the request has waited behind other large requests of this client"
         line.waiting.append(part)
         self._sweep_at_ms = min(self._sweep_at_ms, request.deadline_ms)
         return True
 
+    def holds_refused(self, part: SubRequest) -> bool:
+        """Take a large write that an overloaded node has refused, unless it has had its turn. Return True if so.
+
+        The steps of transactions do not wait here, because the writes before them can wait for their locks.
+        """
+        request = part.request
+        if request.kind != WRITE or part.size < _SMALL_BYTES or isinstance(request.token, InnerToken):
+            return False
+        line = self.lines.setdefault(_line_of(request), _Line())
+        if any(one.request is request for one in line.asked):
+            return False
+        insort(line.waiting, part, key=submitted_ms)
+        self._sweep_at_ms = min(self._sweep_at_ms, request.deadline_ms)
+        return True
+
     def release(self, request: KeyRequest[object]) -> None:
-        """Stop counting a read whose reply is not about to come, so that a failed shard does not delay the others."""
-        line = self.lines.get(request.table)
+        """Stop counting a request whose reply is not about to come, so that a failed shard delays no other."""
+        line = self.lines.get(_line_of(request))
         if line is not None:
             line.release(request)
 
     def due(self, now_ms: int) -> list[SubRequest]:
-        """Remove and return the waiting reads that may be sent now, and those whose deadline has passed."""
+        """Remove and return the waiting parts that may be sent now, and those whose deadline has passed."""
         parts = self._take_expired(now_ms) if now_ms >= self._sweep_at_ms else []
-        for table, line in list(self.lines.items()):
+        for name, line in list(self.lines.items()):
             line.release_ended()
             while line.can_advance():
                 part = line.take_next(now_ms)
-                line.ask(part, self._expected_bytes(part.request))
+                line.ask(part, self._expected_bytes(part))
                 parts.append(part)
             if not line.asked:
-                del self.lines[table]
+                del self.lines[name]
         return parts
 
     def next_ms(self) -> int:
@@ -140,7 +161,10 @@ class ReadWindow:
         shape = _shape_of(request)
         self._estimates[shape] = (3 * self._estimates.get(shape, size) + size) // 4
 
-    def _expected_bytes(self, request: KeyRequest[object]) -> int:
+    def _expected_bytes(self, part: SubRequest) -> int:
+        request = part.request
+        if request.kind == WRITE:
+            return part.size
         if request.kind == PIECE:
             return limits.PIECE_BYTES
         if request.kind == SCAN or (request.kind == READ and len(request.items) > 1):
@@ -158,6 +182,18 @@ class ReadWindow:
         deadlines = [part.request.deadline_ms for part in parts if part.request.deadline_ms > now_ms]
         self._sweep_at_ms = max(min(deadlines), now_ms + _SWEEP_MS) if deadlines else NEVER
         return [part for part in parts if part.request.deadline_ms <= now_ms]
+
+
+def _has_ended(part: SubRequest) -> bool:
+    """Whether an admitted part has its result. A new batch is also `done` when the parts for its shards replace it."""
+    request = part.request
+    if request.single or (request.is_atomic and not request.is_separate) or (request.kind == WRITE and part.tries):
+        return part.done
+    return not request.remaining
+
+
+def _line_of(request: KeyRequest[object]) -> tuple[str, bool]:
+    return request.table, request.kind == WRITE
 
 
 def _rows_of(request: KeyRequest[object]) -> int:

@@ -5,7 +5,7 @@ import pytest
 from tests.core.client.fake_cluster import FakeCluster
 from zkv import errors, limits
 from zkv.core.client import operations as ops
-from zkv.core.shard.commands import ReadGroup, Reason, Rejected
+from zkv.core.shard.commands import WRITE_QUEUE_FULL, ReadGroup, Reason, Rejected
 
 
 @pytest.fixture
@@ -32,6 +32,18 @@ def test_large_reads_wait_in_order_and_a_get_passes(cluster: FakeCluster, keys: 
     assert max(len(group.keys) for _, group in cluster.groups(ReadGroup)) == 5
 
 
+def test_refused_writes_are_repeated_in_order_before_new_ones(cluster: FakeCluster, keys: list[bytes]) -> None:
+    cluster.fault = lambda address, group: Rejected(group.id, Reason.OVERLOADED, 0, WRITE_QUEUE_FULL)
+    calls = [cluster.ask(ops.put(keys[0], bytes(80_000))) for _ in range(5)]
+    cluster.run(for_ms=300)
+    calls += [cluster.ask(ops.put(keys[0], bytes(80_000))) for _ in range(5)]
+    assert len(cluster.groups()[-1][1].operations) == 1
+    cluster.fault = lambda address, group: None
+    cluster.run(*calls)
+    first = calls[0].outcome
+    assert [call.outcome for call in calls] == list(range(first, first + 10))
+
+
 def test_shard_without_a_leader_does_not_fill_the_window(cluster: FakeCluster, keys: list[bytes]) -> None:
     cluster.fault = lambda address, group: Rejected(group.id, Reason.UNAVAILABLE, 0, "") if group.shard == 1 else None
     for _ in range(10):
@@ -46,5 +58,5 @@ def test_waiting_read_ends_at_its_deadline_or_with_the_client(cluster: FakeClust
     short = cluster.ask(ops.mget(keys), timeout_ms=100)
     cluster.run(for_ms=120)
     assert isinstance(short.outcome, errors.Timeout)
-    assert "behind other large reads" in str(short.outcome)
+    assert "behind other large requests" in str(short.outcome)
     assert len(cluster.router.abandon()) == len(calls)

@@ -1,10 +1,14 @@
 """A client asks for a bounded amount of rows at a time. Its other large reads wait in order."""
 
+import itertools
+
 import pytest
 
 from tests.core.client.fake_cluster import FakeCluster
 from zkv import errors, limits
 from zkv.core.client import operations as ops
+from zkv.core.message import Message
+from zkv.core.protocol.frames import ReplyFrame
 from zkv.core.shard.commands import WRITE_QUEUE_FULL, ReadGroup, Reason, Rejected
 
 
@@ -42,6 +46,20 @@ def test_refused_writes_are_repeated_in_order_before_new_ones(cluster: FakeClust
     cluster.run(*calls)
     first = calls[0].outcome
     assert [call.outcome for call in calls] == list(range(first, first + 10))
+
+
+def test_read_behind_slow_replies_is_not_sent_again(cluster: FakeCluster, keys: list[bytes]) -> None:
+    reply, delays = cluster.reply, itertools.count(200, 200)
+
+    def reply_slowly(address: str, message: Message) -> None:
+        reply(address, message, after_ms=next(delays) if isinstance(message, ReplyFrame) else 1)
+
+    cluster.reply, before, calls = reply_slowly, len(cluster.groups(ReadGroup)), []
+    for _ in range(8):
+        calls.append(cluster.ask(ops.get(keys[0])))
+        cluster.run(for_ms=2)
+    cluster.run(*calls)
+    assert (len(cluster.groups(ReadGroup)) - before, next(delays)) == (8, 1_800)
 
 
 def test_shard_without_a_leader_does_not_fill_the_window(cluster: FakeCluster, keys: list[bytes]) -> None:

@@ -47,6 +47,7 @@ from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import Conflict, NoSuchTable, QuotaExceeded
 
 _LAST_WAIT_MS: Final = 300  # less time is not worth another request
+_SLOW_MS: Final = 100  # a faster reply may have passed a queue of large ones
 _DIVIDED_PARTS_MAX: Final = 16  # a refused request group with more reads probably has small rows, and stays together
 
 
@@ -102,6 +103,8 @@ class ReplyHandler:
         endpoint = self._endpoints.by_address.get(address)
         if endpoint is not None and of_holder < len(message.replies):
             endpoint.record_round_trip(now_ms - sent_ms)
+            if now_ms - sent_ms >= _SLOW_MS:
+                self._in_flight.slow_replies[address] = (sent_ms, now_ms)
 
     def _handle_one(self, attempt: Attempt, reply: GroupReply, node: str, now_ms: int) -> bool:
         """End the parts of an attempt with the reply's results, or retry them. Returns False if it does not match.

@@ -146,13 +146,15 @@ class TimeoutHandler:
                 part.request.deadline_ms = now_ms + LOOK_AGAIN_MS
 
     def _further_wait_ms(self, attempt: Attempt, live: list[SubRequest], now_ms: int) -> int:
-        """Return how much longer a slow link can explain that an attempt is late; 0 if it counts as lost.
+        """Return how much longer a slow link or a queue can explain that an attempt is late; 0 if it counts as lost.
 
         The client sees no progress behind a proxy or between the servers. So the attempt also gets the time that the
         outstanding bytes need on a slow link, as far as that leaves time for a retry.
         """
         attempt.late = attempt.late or (attempt.timeout_ms, self._count_outstanding(now_ms))
         late_ms, size = attempt.late
+        if attempt.kind != WRITE and self._in_flight.is_behind_others(attempt, now_ms):
+            return LOOK_AGAIN_MS
         if self._liveness.is_transferring(attempt.address, late_ms - 1, now_ms):
             return LOOK_AGAIN_MS
         endpoint = self._endpoints.by_address.get(attempt.address)

@@ -5,7 +5,7 @@ from heapq import heapify, heappop, heappush
 
 from zkv.core.client.attempts import NEVER, Attempt, SubRequest
 from zkv.core.client.endpoints import RequestTarget
-from zkv.core.client.retry_policy import DEADLINE_MARGIN_MS, pause_ms
+from zkv.core.client.retry_policy import ATTEMPT_MS, DEADLINE_MARGIN_MS, pause_ms
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.descriptor import ShardDescriptor
 
@@ -17,6 +17,7 @@ class InFlight:
         self.attempts: dict[int, Attempt] = {}
         self._timers: list[tuple[int, int]] = []  # heap of (ms, attempt id); entries of ended attempts are skipped
         self._next_id = 1
+        self.slow_replies: dict[str, tuple[int, int]] = {}  # by address: when the last was asked for, and arrived
 
     def make(self, kind: int, info: ShardDescriptor, parts: list[SubRequest], target: RequestTarget) -> Attempt:
         """Create an attempt. Its id is also the id of its request group."""
@@ -39,6 +40,11 @@ class InFlight:
                 soonest = part.request.deadline_ms
         self.attempts[attempt.id] = attempt
         heappush(self._timers, (soonest, attempt.id))
+
+    def is_behind_others(self, attempt: Attempt, now_ms: int) -> bool:
+        """Whether replies to requests of the attempt's age still arrive from its node, so that its own can follow."""
+        sent_ms, arrived_ms = self.slow_replies.get(attempt.address, (NEVER, 0))
+        return sent_ms <= attempt.sent_ms and now_ms - arrived_ms < ATTEMPT_MS
 
     def due(self, now_ms: int) -> Iterator[Attempt]:
         """Attempts with an expired timer. The caller ends each of them or sets its timer again."""

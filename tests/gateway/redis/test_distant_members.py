@@ -18,6 +18,8 @@ def test_membership_has_no_gap() -> None:
     with two_gateways() as simulation:
         world, gateway, address = simulation.world, simulation.gateways[0], Address("gateway", 1)
         simulation.cluster.network.shape(HostLink(300))
+        for node in simulation.cluster.nodes:
+            node.host.loads.inline_keys = 1_000  # a simulated load of cold rows can stall for longer than a renewal
         members, samples = Members(gateway.client, "far", limits.CLUSTER_NODE_TTL_S), []
         members.add(address, address, id)
 

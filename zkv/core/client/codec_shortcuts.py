@@ -64,7 +64,7 @@ def _by_entries(given: dict[str, Any], decoded: dict[str, Any], depth: int) -> b
 
 def _by_items(given: Any, decoded: Any, depth: int) -> bool:
     try:
-        marshal.dumps((given, decoded), 2)  # refuses all but built-in classes, whose `==` is exact
+        marshal.dumps((given, decoded))  # refuses all but built-in classes, whose `==` is exact
         return bool(given == decoded)
     except ValueError:
         if len(given) != len(decoded):
@@ -84,8 +84,10 @@ def _by_columns(given: Any, decoded: Any, depth: int) -> bool:
     """Compare records of one class, one attribute of all at a time."""
     _, slots, has_dict, skipped, _ = layout_of(type(given[0]))
     names = set(slots).union(*map(vars, given + decoded)) if has_dict else set(slots)
+    if names & skipped:
+        return False
     try:
-        columns = [([*map(read, given)], [*map(read, decoded)]) for read in map(attrgetter, names - skipped)]
+        columns = [([*map(read, given)], [*map(read, decoded)]) for read in map(attrgetter, names)]
     except AttributeError:
         return False
     return all(_by_items(column, other, depth) for column, other in columns)

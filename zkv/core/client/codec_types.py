@@ -23,7 +23,14 @@ from zkv.core.client.codec_hooks import (
     is_object_id,
     with_object_ids,
 )
-from zkv.core.client.codec_validation import ALIAS_TARGETS, open_adapter, reachable, validation_error, validator_of
+from zkv.core.client.codec_validation import (
+    ALIAS_TARGETS,
+    constructors_of,
+    open_adapter,
+    reachable,
+    validation_error,
+    validator_of,
+)
 
 Functions: TypeAlias = tuple[Callable[[Any], bytes], Callable[[bytes], Any]]  # encode, decode
 _JSON_CLASSES: Final = (dict, list, str, int, float)
@@ -100,13 +107,19 @@ def _pydantic_functions(kind: Any, parts: list[object]) -> Functions:
         data: bytes = adapter.dump_json(value, by_alias=False, round_trip=True, warnings=False, fallback=convert)
         return data.replace(b'{"$oid":', ID_MARK) if ids else data
 
+    validate = constructors_of(kind)
+
     def decode(data: bytes) -> Any:
         try:
             if has_marked_ids(data):  # pydantic takes an ObjectId only from Python values
-                return adapter.validate_python(with_object_ids(msgspec.json.decode(data)), strict=False, by_name=True)
-            return adapter.validate_json(data, by_name=True)
+                value = adapter.validate_python(with_object_ids(msgspec.json.decode(data)), strict=False, by_name=True)
+            else:
+                value = adapter.validate_json(data, by_name=True)
         except pydantic.ValidationError as error:
             raise validation_error(error) from error
+        if validate is not None:
+            validate(value)
+        return value
 
     return encode, decode
 

@@ -26,8 +26,24 @@ def validator_of(kind: Any) -> Check | None:
     It raises msgspec.ValidationError.
     """
     classes = [part for part in reachable(kind, declared_parts) if _has_fields(part)]
-    checks = {one: list(_checks(one)) for one in classes}
-    whole = _constraints(kind)
+    return _validator({one: list(_checks(one)) for one in classes}, _constraints(kind))
+
+
+def constructors_of(kind: Any) -> Check | None:
+    """As `validator_of`, for a value from pydantic, which skips only the constructors of plain dataclasses."""
+    checks: dict[Any, list[Check]] = {part: [] for part in reachable(kind, _pydantic_parts) if _has_fields(part)}
+    for one, own in checks.items():
+        if dataclasses.is_dataclass(one) and not hasattr(one, "__pydantic_fields__"):
+            own.extend(_constructor_checks(one))
+    return _validator(checks, None)
+
+
+def _pydantic_parts(kind: Any) -> Iterable[object]:
+    fields = getattr(kind, "__pydantic_fields__", None)
+    return declared_parts(kind) if fields is None else [field.annotation for field in fields.values()]
+
+
+def _validator(checks: dict[Any, list[Check]], whole: Check | None) -> Check | None:
     if whole is None and not any(checks.values()):
         return None
 
@@ -103,10 +119,14 @@ def _checks(kind: Any) -> Iterator[Check]:
     if dataclasses.is_dataclass(kind) and "__pydantic_validator__" in vars(kind):
         yield _check_pydantic_dataclass
         return
-    hints = _hints(kind)
-    for name, hint in hints.items():
+    for name, hint in _hints(kind).items():
         if check := _constraints(hint):
             yield partial(_check_field, name, check)
+    yield from _constructor_checks(kind)
+
+
+def _constructor_checks(kind: Any) -> Iterator[Check]:
+    hints = _hints(kind)
     if _has_own_constructor(kind) and (names := list(inspect.signature(kind).parameters)) and hints.keys() >= {*names}:
         yield lambda value: type(value)(**{name: getattr(value, name) for name in names})
 

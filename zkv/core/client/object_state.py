@@ -3,6 +3,7 @@
 import dataclasses
 import sys
 from collections.abc import Callable
+from enum import Enum
 from functools import cached_property, lru_cache
 from types import MemberDescriptorType, WrapperDescriptorType
 from typing import Any, Final, NamedTuple
@@ -60,13 +61,30 @@ def attributes_of(value: Any) -> dict[str, Any]:
     _, slots, has_dict, skipped, _ = layout_of(type(value))
     found: dict[str, Any] = value.__dict__ if has_dict else {}
     if not skipped.isdisjoint(found):
-        found = {name: part for name, part in found.items() if name not in skipped}
+        found = {name: part for name, part in found.items() if name not in skipped or _is_assigned(value, name, part)}
     if slots:
         found = found.copy()
         for name in slots:
             if (part := getattr(value, name, dataclasses.MISSING)) is not dataclasses.MISSING:
                 found[name] = part
     return found
+
+
+def _is_assigned(value: object, name: str, cached: object) -> bool:
+    """Whether a cached property holds other data than its function gives. Objects such as connections are no data."""
+    if name in _BOOKKEEPING or not _is_data(cached):
+        return False
+    try:
+        return bool(getattr(type(value), name).func(value) != cached)
+    except Exception:  # so it cannot be computed again
+        return True
+
+
+def _is_data(value: Any) -> bool:
+    if isinstance(value, dict | list | tuple | set | frozenset):
+        return all(map(_is_data, value.values() if isinstance(value, dict) else value))
+    layout = layout_of(type(value))
+    return value is None or layout.is_record or layout.base is not object or isinstance(value, Enum)
 
 
 def _is_cached(member: object) -> bool:

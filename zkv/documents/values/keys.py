@@ -62,6 +62,18 @@ def encoded_size(key: bytes, *, descending: bool = False) -> int:
         return len(key)
 
 
+def key_in_words(encoded: bytes) -> str:
+    """Show an encoded string, ObjectId or double in a message. Any other value appears as its encoded bytes."""
+    rank, content = encoded[0], encoded[1:]
+    if rank == order.STRING:
+        return repr(content[:-2].replace(b"\0\xff", b"\0").decode(errors="backslashreplace"))
+    if rank == order.OBJECT_ID:
+        return f"ObjectId('{content.hex()}')"
+    if rank == order.NUMBER and not content[8]:
+        return repr(_double_at(content, 0)).removesuffix(".0")
+    return f"<encoded as {encoded.hex()}>"
+
+
 def _after_value(key: bytes, at: int) -> int:
     return _after_part(key, key[at], at + 1)
 
@@ -83,9 +95,13 @@ def _after_part(key: bytes, rank: int, at: int) -> int:
 
 
 def _rest_size(key: bytes, at: int) -> int:
+    return 9 if _NORMAL_MIN <= abs(_double_at(key, at)) < _DOUBLE_MAX else 17
+
+
+def _double_at(key: bytes, at: int) -> float:
+    """The inverse of `_sortable`."""
     (bits,) = _LONG.unpack_from(key, at)
-    (below,) = _DOUBLE.unpack(_LONG.pack(bits if bits & _SIGN else bits ^ (2 * _SIGN - 1)))
-    return 9 if _NORMAL_MIN <= abs(below) < _DOUBLE_MAX else 17
+    return float(_DOUBLE.unpack(_LONG.pack(bits ^ _SIGN if bits & _SIGN else bits ^ (2 * _SIGN - 1)))[0])
 
 
 def _encode(key: SortKey) -> bytes:

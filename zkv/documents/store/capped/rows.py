@@ -91,11 +91,12 @@ def read_places(
     while after < upto:
         page = yield requests.scan_page(start, end, limit=limit, reverse=reverse, position=position)
         if page.rows or (position := page.position) is None:
-            return list(map(_place_of, page.rows))
+            return list(map(place_of, page.rows))
     return []
 
 
-def _place_of(row: ScanRow) -> Place:
+def place_of(row: ScanRow) -> Place:
+    """Decode a row that says which document was inserted with a number."""
     key, _, value = row
     size = int.from_bytes(value[:_SIZE_BYTES], "big")
     return Place(int.from_bytes(key[-_NUMBER_BYTES:], "big"), size, value[_SIZE_BYTES:])

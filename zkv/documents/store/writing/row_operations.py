@@ -83,7 +83,7 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool | Write
     for index in collection.indexes:
         if old is not None and new is not None and has_same_entries(index, old.document, new.document):
             continue
-        before = _stored_entries(index, old.document) if old is not None else frozenset()
+        before = stored_entries(index, old.document) if old is not None else frozenset()
         after = (
             entries_of(index, new.document, old.document if old is not None else {}) if new is not None else NO_ENTRIES
         )
@@ -165,7 +165,7 @@ def record(journal: Journal, collection: Collection, changes: Sequence[Change]) 
         journal.add(roots[bucket], key, description, after.content if after is not None else None)
 
 
-def _stored_entries(index: Index, document: Document) -> frozenset[bytes]:
+def stored_entries(index: Index, document: Document) -> frozenset[bytes]:
     """The entries that a stored document has, or will get from the build of this index.
 
     If an unready index cannot hold the document at all, there are none, so the document can still be corrected or

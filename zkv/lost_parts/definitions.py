@@ -1,0 +1,188 @@
+"""Gives each collection that has rows a name in the catalogue, and equal index rows in all its buckets.
+
+Only a drop makes rows garbage, so the documents of a collection without a name stay. The collection gets its id as its
+name, in the database LOST_AND_FOUND. No other row proves its database, and a guess could show it to the wrong users.
+"""
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from zkv.core.client.steps import Steps
+from zkv.core.formats.documents import RESTORE_MARK, is_of_collection
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
+from zkv.core.shard.commands import Delete, Put, PutIf
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.store.catalogue.catalogue import index_rows, name_in, name_rows
+from zkv.documents.store.catalogue.index_library_versions import id_index
+from zkv.documents.store.catalogue.validators import IMAGES, validation_of
+from zkv.documents.store.catalogue.view import VIEW_ON
+from zkv.documents.store.index_builds.backfill import progress_key
+from zkv.documents.store.layout import keys as k
+from zkv.documents.store.layout import requests
+from zkv.documents.store.layout.bson_codec import decode
+from zkv.documents.store.layout.buckets import bucket_prefixes
+from zkv.documents.store.layout.collection import (
+    ID_INDEX,
+    Collection,
+    Namespace,
+    decode_name_row,
+    encode_name_row,
+    index_row_keys,
+    with_indexes,
+)
+from zkv.lost_parts.losses import Loss, Report, attempts, can_break
+from zkv.lost_parts.reading import Snapshot, first_bytes, take_snapshot
+
+LOST_AND_FOUND: Final = "lost+found"
+_LISTINGS: Final = (k.CATALOGUE_DROPPED, after_prefix(k.CATALOGUE_NAMES))
+_ALL_IDS: Final = (b"0", b"g")
+
+
+def span_of(collection_id: bytes) -> tuple[bytes, bytes]:
+    """[start, end) of all keys of a collection."""
+    return collection_id, after_prefix(collection_id)
+
+
+def repair_definitions(losses: Sequence[Loss], report: Report) -> Steps[list[Collection]]:
+    """Repair names and index rows, and return the collections whose other rows may not fit each other."""
+    broken: list[Collection] = []
+    done: set[bytes] = set()
+    for _ in attempts("the catalogue"):
+        snapshot = yield from take_snapshot(k.TABLE)
+        named = yield from _named(snapshot)
+        ids = {*named, *(yield from _stored_ids(snapshot, losses))}
+        ids = {one for one in ids if can_break(losses, _LISTINGS, span_of(one))}
+        for collection_id in sorted(ids - done):
+            definition = _Definition(snapshot, collection_id, is_broken=can_break(losses, span_of(collection_id)))
+            operations = yield from definition.plan(named.get(collection_id))
+            if operations and (yield from requests.written(operations)).failed is not None:
+                continue
+            done.add(collection_id)
+            broken += [definition.collection] if definition.collection and definition.is_broken else []
+            for sentence in definition.sentences:
+                report(sentence)
+        yield from snapshot.close()
+        if ids <= done:
+            break
+    return broken
+
+
+def _named(snapshot: Snapshot) -> Steps[dict[bytes, Collection]]:
+    found = {}
+    for key, version, value in (yield from snapshot.pages(k.CATALOGUE_NAMES).all()):
+        collection = decode_name_row(name_in(key.removeprefix(k.CATALOGUE_NAMES)), value, version)
+        if VIEW_ON not in collection.options:
+            found[collection.id] = collection
+    return found
+
+
+def _stored_ids(snapshot: Snapshot, losses: Sequence[Loss]) -> Steps[set[bytes]]:
+    """Find the ids that have rows and may have no name. The collections of a running restore have none yet."""
+    if (yield from snapshot.read([RESTORE_MARK])):
+        return set()
+    if not any(loss.is_outdated or loss.overlaps(*_LISTINGS) for loss in losses):
+        return set()
+    return (yield from snapshot.between(*_ALL_IDS).prefixes(_id_in))
+
+
+def _id_in(key: bytes, value: bytes) -> bytes:
+    return key[: k.COLLECTION_ID_BYTES] if is_of_collection(key) and k.is_in_bucket(key) else b""
+
+
+class _Definition:
+    """Plans the repair for one id. Afterwards, `collection` is the repaired one, or None if it was dropped."""
+
+    def __init__(self, snapshot: Snapshot, collection_id: bytes, *, is_broken: bool) -> None:
+        self.collection: Collection | None = None
+        self.is_broken = is_broken
+        self.sentences: list[str] = []
+        self._snapshot = snapshot
+        self._id = collection_id
+
+    def plan(self, named: Collection | None) -> Steps[list[AtomicOperation]]:
+        """Return the operations. They write all index rows, so clients forget what they have cached."""
+        first_key = b"".join([row[0] for row in (yield from self._snapshot.pages(self._id).next())[:1]])
+        found = named or self._unnamed(first_key)
+        marks = [prefix + k.HAS_ROOT for prefix in found.prefixes]
+        places = index_row_keys([*found.with_roots().roots, *found.prefixes])
+        garbage, dropped = k.CATALOGUE_GARBAGE + self._id, k.CATALOGUE_DROPPED + self._id
+        rows = yield from self._snapshot.read([*places, *marks, garbage, dropped])
+        copies = [with_indexes(found, first_bytes(rows[key][1]), ()) for key in places if key in rows]
+        if named is None and (garbage in rows or dropped in rows):
+            return [] if garbage in rows else [CheckVersion(dropped, rows[dropped][0]), Put(garbage, b"")]
+        if named is None and not copies and not (yield from self._has_documents(found)):
+            return []
+        found = yield from self._with_indexes(found, copies)
+        if k.is_in_root(first_key) or any(mark in rows for mark in marks):
+            found = found.with_roots()
+        if named is None:
+            found = found._replace(options=_options_in(found))
+            self.sentences.append(f"A collection has lost its name. It is now {found.namespace}; rename it.")
+        keys = index_row_keys(found.roots)
+        versions = tuple([rows[key][0] if key in rows else 0 for key in keys])
+        self.collection = found = found._replace(versions=versions, validation=validation_of(found.options))
+        operations = [_name_row(named, found), *index_rows(found), *name_rows(found)]
+        operations += [Delete(key, rows[key][0]) for key in places if key in rows and key not in keys]
+        operations += [Put(mark, b"") for mark in marks if found.has_roots and mark not in rows]
+        for build in sorted({index.build for index in found.indexes if self.is_broken and not index.is_ready}):
+            operations += [Put(progress_key(prefix, build), b"") for prefix in found.prefixes]  # it begins again
+        return operations
+
+    def _unnamed(self, key: bytes) -> Collection:
+        prefixes = bucket_prefixes(self._id, is_sharded=k.bucket_prefix_of(key) != self._id + k.SLASH)
+        return Collection(Namespace(LOST_AND_FOUND, self._id.decode()), self._id, self._id, {}, prefixes)
+
+    def _has_documents(self, collection: Collection) -> Steps[bool]:
+        for prefix in collection.prefixes:
+            if (yield from self._snapshot.pages(prefix + k.DOCUMENT).next()):
+                return True
+        return False
+
+    def _with_indexes(self, collection: Collection, copies: Sequence[Collection]) -> Steps[Collection]:
+        """Take the indexes of the newest copy, without dropped ones. No later index gets a number that was in use."""
+        marks = yield from self._snapshot.pages(k.CATALOGUE_GARBAGE + self._id).all()
+        prefixes = [key.removeprefix(k.CATALOGUE_GARBAGE) for key, _, _ in marks]
+        dropped = {k.index_number_of(prefix) for prefix in prefixes if k.SLASH in prefix and _is_entry(prefix)}
+        self.is_broken |= not copies
+        stored = (yield from _highest_number(collection)) if self.is_broken else 0
+        unused = max([stored, *dropped]) + 1
+        if not copies:
+            self.sentences.append(f"{collection.namespace} has lost the definitions of its indexes; create them again.")
+            indexes = id_index(collection.options, unused, is_approximate=False)
+            return collection._replace(indexes=tuple(indexes), next_index=unused + 1)
+        newest = max(copies, key=lambda copy: copy.next_index)
+        indexes = [index for index in newest.indexes if index.number not in dropped]
+        return newest._replace(indexes=tuple(indexes), next_index=max(newest.next_index, unused))
+
+
+def _name_row(named: Collection | None, repaired: Collection) -> AtomicOperation:
+    key, version = k.name_key(*repaired.namespace), 0 if named is None else named.name_versions[-1]
+    if named is not None and named.has_roots == repaired.has_roots:
+        return CheckVersion(key, version)
+    return PutIf(key, encode_name_row(repaired), version)
+
+
+def _is_entry(key: bytes) -> bool:
+    return k.kind_of(key) in (k.ENTRY, k.UNIQUE_ENTRY)
+
+
+def _highest_number(collection: Collection) -> Steps[int]:
+    """The highest number of an index that has entries, or 0."""
+    numbers = [0]
+    for start in [prefix + kind for prefix in collection.prefixes for kind in (k.ENTRY, k.UNIQUE_ENTRY)]:
+        page = yield from requests.first_page(start, after_prefix(start), limit=1, reverse=True)
+        numbers += [k.index_number_of(key) for key, _, _ in page.rows]
+    return max(numbers)
+
+
+def _options_in(collection: Collection) -> dict[str, Any]:
+    """The options that an index row repeats: the default collation, the validator, and whether to keep pre-images."""
+    collations = [index.options["collation"] for index in collection.indexes if index.name == ID_INDEX]
+    options = {"collation": collations[0]} if collations else {}
+    validation = decode(collection.validation) if collection.validation else {}
+    if validation.get("validator"):
+        level = "moderate" if validation.get("moderate") else "strict"
+        options |= {"validator": validation["validator"], "validationLevel": level}
+    if validation.get("before"):
+        options[IMAGES] = {"enabled": True}
+    return options

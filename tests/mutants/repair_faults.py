@@ -12,6 +12,13 @@ def _fault(name: str, breaks: str, file: str, old: str, new: str) -> Mutant:
 
 FAULTS = (
     _fault(
+        "damaged replica does not offer its kept log",
+        "a sound replica that was down never leads",
+        "node/repair/log_copies",
+        "self._kept.start(replica) or replica.start",
+        "replica.start",
+    ),
+    _fault(
         "replica with lost rows not marked",
         "a replica serves without some of its rows",
         "node/repair/marks",

@@ -1,12 +1,13 @@
 """A replica with damaged rows keeps its log and its vote, serves nothing, and gets a snapshot (rule 77)."""
 
+from itertools import count
 from unittest.mock import Mock
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
-from tests.core.node.kept_logs import KeepingTrio
+from tests.core.node.kept_logs import KeepingTrio, keeping_trio
 from tests.core.node.only_replica import with_only_replica
 from tests.core.node.requests import ME
 from tests.core.node.three_nodes import CLIENT, CLUSTER, NAMES, RIGHT, SHARD
@@ -20,7 +21,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyAnswer, UserRequest
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.messages import PromoteReplica
-from zkv.core.protocol.repairs import RepairMessage, RepairRequest
+from zkv.core.protocol.repairs import LogCopy, RepairMessage, RepairRequest
 from zkv.core.raft.messages import AppendReply, LogBatch, Member, Membership
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, RaiseVersion
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
@@ -304,3 +305,31 @@ def test_node_does_not_start_if_neither_engine_nor_log_describes_a_replica() -> 
     machine.flushed = [codec.encode(LogBatch(tuple(replace(item, descriptor=b"") for item in items)))]
     with pytest.raises(LostStateError, match="the log has its entries"):
         damage(trio, trio.third, (b"d", b"e"))
+
+
+@pytest.mark.parametrize("loses_copies", [False, True])
+def test_sound_replica_catches_up_from_the_kept_logs_of_damaged_ones(loses_copies: bool) -> None:
+    with keeping_trio() as trio:
+        trio.write(5)
+        trio.isolate(trio.third)
+        trio.write(60)
+        for name in (trio.first, trio.second):
+            trio.restart(name)
+            damage(trio, name)
+            trio.restart(name)
+            assert trio.replica(name).start.index > trio.replica(trio.third).last.index
+        numbers = count()
+        trio.heal()
+        trio.lost = lambda source, target, one: loses_copies and isinstance(one, LogCopy) and next(numbers) % 5 < 2
+        trio.run(lambda: trio.machines[trio.third].node.repairs.is_repairing_peers, step_ms=20)
+        wait_for_repair(trio, 65)
+        trio.run(lambda: not trio.machines[trio.third].node.repairs.is_repairing_peers, step_ms=20)
+
+
+def test_entries_from_before_the_restart_take_no_room(trio: KeepingTrio, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service, "_UNAPPLIED_BYTES_MAX", 3_000)
+    trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk)
+    for name in (trio.second, trio.third):
+        damage(trio, name, flushed=False)
+    trio.pass_ms(800)
+    trio.write(1)

@@ -8,6 +8,7 @@ from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.multiraft.snapshots import SnapshotStreams
 from zkv.core.node.catch_up.reports import LagReports
 from zkv.core.node.catch_up.streams import Hosted, LogStreams
+from zkv.core.node.repair.log_copies import LogCopies
 from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.raft.progress import Phase, Progress
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -18,7 +19,7 @@ _STUCK_MS: Final = 3_000  # no write waits for a member that has acknowledged no
 
 
 class CatchUp:
-    """The `reports` and `streams` of one node. `size_of` gives the bytes of a shard, or -1."""
+    """The `reports`, `streams` and `copies` of one node. `size_of` gives the bytes of a shard, or -1."""
 
     def __init__(
         self,
@@ -28,6 +29,7 @@ class CatchUp:
     ) -> None:
         self.reports = LagReports(host)
         self.streams = LogStreams(host, self.reports, snapshots.request, size_of)
+        self.copies = LogCopies(host)
         self._host = host
         self._kept = host.log_cache.kept
         self._lag_bytes: dict[NodeId, int] = {}
@@ -38,6 +40,7 @@ class CatchUp:
         """Continue the reports and the streams, in each turn with timers."""
         self.reports.run(conditions)
         if self.streams.active or self._kept.loaded:
+            self.copies.send_loaded()  # first, because the streams discard the loaded blocks
             self.streams.run()
 
     def is_lagging(self, hosted: Hosted) -> bool:

@@ -6,7 +6,7 @@ from zkv.core.log_lines import warning
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.multiraft.snapshots import SnapshotStreams
 from zkv.core.node.refusals import damage_text
-from zkv.core.node.repair.log_copies import copy_parts, copy_request, take_copy
+from zkv.core.node.repair.log_copies import LogCopies, copy_request, take_copy
 from zkv.core.protocol.repairs import LogCopy, LogCopyRequest, RepairMessage, RepairRequest
 from zkv.core.raft.election import NO_REPLICA
 from zkv.core.raft.messages import Member
@@ -14,11 +14,11 @@ from zkv.core.raft.progress import Progress
 from zkv.core.raft.replica import Replica
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.map_follower import MapFollower
-from zkv.ids import NodeId, ShardId
+from zkv.ids import NodeId, ReplicaId, ShardId
 
 _REQUEST_MS: Final = 250
 _REPAIRED_MS: Final = 1_500  # a member that answers its leader for this long without a request counts as sound
-# Damaged replicas keep their entries in memory. Above this sum they report a full disk, and so get no more (rule 6).
+# Damaged replicas keep new entries in memory. Above this sum they report a full disk, and so get no more (rule 6).
 _UNAPPLIED_BYTES_MAX: Final = 32 * 1024 * 1024
 
 Hosted = LocalReplica[ShardStateMachine]
@@ -32,15 +32,23 @@ class Repairs:
         host: MultiRaft[ShardStateMachine],
         snapshots: SnapshotStreams[ShardStateMachine],
         follower: MapFollower,
+        copies: LogCopies,
     ) -> None:
         self.repaired = 0
         self._host = host
         self._snapshots = snapshots
         self._follower = follower
+        self._copies = copies
         self._damaged = host.lifecycle.damaged
         self._logged: set[ShardId] = set()
         self._peers: dict[Progress, tuple[Hosted, int]] = {}  # damaged members, with their leader and last request
+        self._last_at_start: dict[ReplicaId, int] = {}
         self._due_ms = 0
+
+    @property
+    def is_repairing_peers(self) -> bool:
+        """Whether this node leads a shard with a damaged member, and so may have its only sound copy."""
+        return bool(self._peers)
 
     def figures(self) -> dict[str, object]:
         """Return the fields for the node's status."""
@@ -56,8 +64,7 @@ class Repairs:
             return []
         self._due_ms = self._host.now_ms + _REQUEST_MS
         self._forget_repaired_peers()
-        logs = [hosted.replica.log for hosted in self._damaged]
-        has_no_room = sum([log.bytes_after(log.applied) for log in logs]) > _UNAPPLIED_BYTES_MAX
+        has_no_room = sum([self._new_bytes(hosted.replica) for hosted in self._damaged]) > _UNAPPLIED_BYTES_MAX
         lines: list[str] = []
         for hosted in self._damaged:
             hosted.replica.disk_full = is_disk_full or (has_no_room and hosted.damaged is not None)
@@ -72,13 +79,18 @@ class Repairs:
             return
         replica = self._host.activate(hosted)
         if isinstance(message, LogCopyRequest):
-            self._host.effects.bulk.setdefault((sender, 0), []).extend(copy_parts(replica, message))
+            self._copies.answer(replica, message, sender)
         elif hosted.machine is None:
             return
         elif isinstance(message, LogCopy):
             take_copy(replica, message)
         else:
             self._on_request(hosted, message, sender)
+
+    def _new_bytes(self, replica: Replica) -> int:
+        """Return the size of the entries that a damaged replica has stored since the node's start."""
+        log = replica.log
+        return log.bytes_after(min(self._last_at_start.setdefault(replica.id, log.last_index), log.last_index))
 
     def _on_request(self, hosted: Hosted, request: RepairRequest, sender: NodeId) -> None:
         replica = hosted.replica
@@ -118,5 +130,5 @@ class Repairs:
         for voter in dict.fromkeys(replica.membership.voters + (shown.membership.voters if shown is not None else ())):
             if voter.replica == replica.id or replica.leader not in (NO_REPLICA, voter.replica):
                 continue
-            start, last = (log.start_index, log.start_term), (log.last_index, log.last_term)
-            self._host.send(voter, RepairRequest(replica.id, voter.replica, start, last))
+            start, last = self._copies.start(replica), (log.last_index, log.last_term)
+            self._host.send(voter, RepairRequest(replica.id, voter.replica, (start.index, start.term), last))

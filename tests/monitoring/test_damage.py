@@ -1,7 +1,11 @@
-"""The metrics and the console show findings of damage and repairs."""
+"""Monitoring shows damage and repairs, and no check counts a damaged replica as a copy."""
+
+import pytest
 
 from tests.core.coordinator.fake_cluster import serving_cluster
 from tests.monitoring.clusters import NODES, answers_of, samples, state_with
+from zkv.backup.obstacles import require_majorities
+from zkv.errors import Unavailable
 from zkv.gateway.dashboard.overview_stream import picture_of
 
 
@@ -14,3 +18,21 @@ def test_findings_and_repairs_are_shown() -> None:
     summary = picture_of(state_with(fake, answers)).summary
     assert summary["nodes"][0]["conditions"] == ["findings of damage: 2", "replicas repaired: 3"]
     assert any("n1 has damaged rows in shard 4" in line for line in summary["warnings"])
+
+
+@pytest.mark.parametrize("damaged", range(4))
+def test_damaged_replicas_are_no_copies(damaged: int) -> None:
+    fake = serving_cluster(*NODES)
+    fake.damaged, shards = set(NODES[:damaged]), sorted(fake.state.map.shards)
+    fake.run(1_000)
+    answers = answers_of(fake)
+    for node in fake.damaged:
+        answers[node] |= {"damaged_shards": shards}
+    state = state_with(fake, answers)
+    coordinator = next(one for one in answers.values() if one.get("leading") is True)
+    assert state.under_replicated == coordinator["below_replicas"] == (shards if damaged else [])
+    assert coordinator["without_majority"] == (shards if damaged == 3 else [])
+    require_majorities(state.map.snapshot(), state.statuses, ["default" if damaged < 2 else "another"])
+    if damaged >= 2:
+        with pytest.raises(Unavailable, match=r"is damaged on n1 and n2.*zkv recover cluster"):
+            require_majorities(state.map.snapshot(), state.statuses, ["default"])

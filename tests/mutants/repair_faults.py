@@ -11,6 +11,15 @@ def _fault(name: str, breaks: str, file: str, old: str, new: str) -> Mutant:
 
 
 FAULTS = (
+    Mutant(
+        "damaged replica counts as a copy",
+        "77",
+        "a restore stops sound tables, or the node with the last sound copy is removed",
+        (Edit("zkv/core/shardmap/copies.py", "len(up) - len(damaged)", "len(up)"),),
+        seeds=0,
+        tests=("tests/monitoring/test_damage.py",),
+        why="the simulator removes no node that has the last sound copy",
+    ),
     _fault(
         "damaged replica does not offer its kept log",
         "a sound replica that was down never leads",

@@ -15,13 +15,16 @@ import msgspec
 import zkv
 from zkv import limits
 from zkv.backup.format import ArchivedTable, Content, LargePart
+from zkv.core.coordinator.operators.recovery import is_lost
 from zkv.core.protocol.quotas import Quota
 from zkv.core.raft.quorum import majority
-from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES
-from zkv.core.shardmap.messages import MapSnapshot, NodeAdminState, NodeState
+from zkv.core.shardmap.messages import MapSnapshot
+from zkv.core.shardmap.shard_map import ShardMap, is_live
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.errors import NotPossible, QuotaExceeded, Unavailable
+from zkv.monitoring.live_nodes import LiveNodes
 from zkv.monitoring.process_status import NodeStatus
 from zkv.storage.disk_reserve import file_sizes
 
@@ -73,21 +76,29 @@ def require_room_for_collections(quotas: Iterable[tuple[Quota, int]], size: int)
             raise QuotaExceeded(what, advice=_RAISE_QUOTA)
 
 
-def require_majorities(shard_map: MapSnapshot, dropped: Collection[str]) -> None:
-    """Raise Unavailable if a shard of a table in `dropped` has a majority of its replicas on nodes that are down.
+def require_majorities(shard_map: MapSnapshot, statuses: Mapping[str, NodeStatus], replaced: Collection[str]) -> None:
+    """Raise Unavailable if a shard of a table in `replaced` lacks a majority because replicas are damaged or down.
 
-    The drop would wait for those nodes, and the restore could not create the new table until then.
+    The drop would wait for those replicas, and none of the replaced tables would serve until then. It does not wait
+    for replicas whose disks are lost.
     """
-    down = {
-        (node.node, node.incarnation)
-        for node in shard_map.nodes
-        if node.state != NodeState.UP and node.admin_state != NodeAdminState.REMOVED
-    }
-    for name, info in shards_of(shard_map, dropped):
-        voters = info.membership.voters
-        awaited = sorted([one.node for one in voters if (one.node, one.incarnation) in down])
-        if len(awaited) >= majority(len(voters)):
-            what = f"the table {name} cannot be dropped: a majority of its replicas is on nodes that are down"
+    live = LiveNodes(ShardMap(shard_map), statuses, is_map_current=True)
+    for name, info in shards_of(shard_map, replaced):
+        copies, voters = live.count(info), info.membership.voters
+        if copies.has_majority:
+            continue
+        is_dropping = info.state == ShardState.DROPPING  # then only a majority that may still serve delays the drop
+        if copies.damaged and not is_dropping:
+            what = f"the table {name} cannot be replaced: its shard {info.shard} is {copies.damage_text}"
+            advice = (
+                "start all nodes and wait for the repair; if no sound copy is left, run `zkv recover cluster` first"
+            )
+            raise Unavailable(what, advice=advice, effect="none")
+        awaited = sorted([one.node for one in voters if not is_live(live.map, one) and not is_lost(live.map, one)])
+        if len(awaited) >= (majority(len(voters)) if is_dropping else 1):
+            what = (
+                f"the table {name} cannot be replaced: its shard {info.shard} needs nodes that are down for a majority"
+            )
             raise Unavailable(what, advice=f"start or remove {', '.join(awaited)}")
 
 

@@ -163,12 +163,12 @@ class Restore:
         kept = {name for name in sizes if name not in lifted and (name in self._usable or is_redis_database(name))}
         quotas = present_quotas(client, self._timeout_s) if kept else []
         obstacles.require_quotas([quota for quota in quotas if quota.name in kept], sizes)
-        if not self._dropped:
-            return
-        if self._checked.collections:
+        if self.replaced:
+            shared = [DOCUMENTS] if self._checked.collections or self._checked.apps else []
+            obstacles.require_majorities(client.shard_map(), obstacles.node_statuses(client), self._dropped + shared)
+        if self._dropped and self._checked.collections:
             size = sum([saved.size for saved in self._checked.collections.values()])
             obstacles.require_room_for_collections(quotas_with_sizes(client, self._timeout_s), size)
-        obstacles.require_majorities(client.shard_map(), self._dropped)
 
     def _choose_way(self, staged: StagedTables) -> None:
         """Use the staged tables if possible. Raises NotPossible if the rows would not even fit after a drop."""

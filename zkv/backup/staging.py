@@ -81,8 +81,8 @@ class StagedTables:
 
     def switch(self, without_quota: Iterable[str]) -> None:
         """Replace the present tables, and remove the quotas of those in `without_quota`. Raises ZkvError."""
-        obstacles.require_majorities(self._client.shard_map(), self.names)
         request = admin.switch_tables(self._ids, self._highest_version(), without_quota)
+        obstacles.require_majorities(self._client.shard_map(), obstacles.node_statuses(self._client), self.names)
         with keeping_reports(self._client, self.names):
             self.may_have_switched = True
             try:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from zkv.core.raft.messages import Member
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
+from zkv.core.shardmap.copies import Copies, copies_of
 from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, ShardId
@@ -57,13 +58,23 @@ class LiveNodes:
             return f"{leader} is the leader, elected in term {term}"
         absent = sorted(voter.node for voter in voters if not self._is_up(voter))
         reason = f"no answer from {' and '.join(absent)}" if absent else "an election is running"
+        if (copies := self.count(shard)).damaged:
+            reason = f"it is {copies.damage_text}" + (f"; {reason}" if absent else "")
         ages_ms = [status.leader_seen_ms_ago for status in statuses.values() if status.leader_seen_ms_ago >= 0]
         last = f"; the last message of a leader came {human_duration(min(ages_ms) / 1_000)} ago" if ages_ms else ""
         return f"the shard has no leader: {reason}{last}"
 
     def copies(self, shard: ShardDescriptor) -> int:
-        """Return the number of voters that are up."""
-        return sum(self._is_up(voter) for voter in shard.membership.voters)
+        """Return the number of voters that are up and not damaged."""
+        return self.count(shard).sound
+
+    def count(self, shard: ShardDescriptor) -> Copies:
+        """Return the sound and the damaged voters that are up."""
+
+        def is_damaged(voter: Member) -> bool:
+            return voter.node in self.statuses and shard.shard in self.statuses[voter.node].damaged_shards
+
+        return copies_of(shard, self._is_up, is_damaged)
 
     def takes_writes(self, shard: ShardDescriptor) -> bool:
         """Return whether the shard can accept writes: its leader and a majority of its voters are up and have space."""

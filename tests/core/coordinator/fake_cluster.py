@@ -117,6 +117,7 @@ class FakeCluster:
         self.events: list[str] = []
         self.on_order: Callable[[FakeNode, Message], bool] = lambda node, order: True
         self.electing = True
+        self.damaged: set[str] = set()  # nodes that report their replicas as damaged
         self.without_membership_change: set[str] = (
             set()
         )  # nodes with followers that have not applied any membership change
@@ -266,7 +267,8 @@ class FakeCluster:
         }:
             old = msgspec.structs.replace(info.membership, version=0)
             info = info if info.leader == replica else msgspec.structs.replace(info, membership=old)
-        return m.ShardReport(replica, info, info.leader == replica, applied=1, rows=-1, bytes=-1)
+        rows = m.DAMAGED_ROWS if node.name in self.damaged else -1
+        return m.ShardReport(replica, info, info.leader == replica, applied=1, rows=rows, bytes=-1)
 
     def _commit(self) -> None:
         """Commit and apply proposed commands until there are no more."""

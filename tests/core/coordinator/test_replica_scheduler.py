@@ -362,6 +362,20 @@ def test_removal_that_would_lose_rows_is_refused() -> None:
     assert "has no live majority without n2: its rows would be lost" in answer.what
 
 
+@pytest.mark.parametrize("action", ["remove", "drain"])
+def test_node_with_the_only_sound_copies_stays_until_the_repair(action: str) -> None:
+    cluster = serving_cluster(*FOUR)
+    cluster.damaged = {"n1", "n3", "n4"}
+    cluster.kill("n2")
+    cluster.run(3_000)
+    answer = change(cluster, action, "n2")
+    assert isinstance(answer, m.AdminError)
+    assert "is damaged on n" in answer.what
+    cluster.damaged = set()
+    cluster.run(1_000)
+    assert isinstance(change(cluster, action, "n2", number=71), m.AdminOk)
+
+
 def test_second_simultaneous_drain_is_refused() -> None:
     cluster = serving_cluster(*FOUR)
     cluster.coordinator.receive(CLIENT, m.ChangeNode(70, NodeId("n1"), "drain"))

@@ -17,6 +17,7 @@ from zkv.core.access.rules import AccessPolicy
 from zkv.core.multiraft.restart import LostStateError
 from zkv.core.node.clients.user_access import LOGGED_OUT, NOT_LOGGED_IN
 from zkv.core.node.repair import service
+from zkv.core.node.turn_contract import Turn
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyAnswer, UserRequest
 from zkv.core.protocol.frames import RequestFrame
@@ -333,3 +334,22 @@ def test_entries_from_before_the_restart_take_no_room(trio: KeepingTrio, monkeyp
         damage(trio, name, flushed=False)
     trio.pass_ms(800)
     trio.write(1)
+
+
+def test_heartbeats_report_the_damage_and_its_end(trio: KeepingTrio) -> None:
+    trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk)
+    damage(trio, trio.third)
+    session, reported = trio.machines[trio.third].node.registration, []
+
+    def acknowledge(name: str, turn: Turn) -> None:
+        for one in turn.coordinator:
+            if name == trio.third and isinstance(one, m.NodeHeartbeat):
+                reported.extend(report.is_damaged for report in one.reports)
+                session.on_heartbeat_ack(Mock(known=True, number=one.number))
+
+    trio.watch = acknowledge
+    session.on_registered()
+    trio.pass_ms(1_000, 20)
+    assert set(reported) == {True}
+    wait_for_repair(trio, 5)
+    trio.run(lambda: not reported[-1], step_ms=20)

@@ -96,6 +96,13 @@ def coordinator_stats(
     shard_map = state.map
     reporters = reachability.reporters_by_node()
     doubtful = _may_lack_voters(shard_map)
+    below, leaderless = set(below_replica_count(shard_map, doubtful)), set(_without_majority(shard_map, doubtful))
+    for damaged in reports.damaged_shards(shard_map):
+        sound = reports.copies(shard_map, damaged).sound
+        if sound < shard_map.tables[damaged.table].replicas:
+            below.add(damaged.shard)
+        if not sound:
+            leaderless.add(damaged.shard)
     scrub = state.scrub or ScrubSettings()
     tuning = (
         structs.asdict(shard_map.tuning)
@@ -113,8 +120,8 @@ def coordinator_stats(
         "tables": len(shard_map.tables),
         "tables_made": state.counters.table - 1,
         "nodes": [_node(info, shard_map, liveness, reporters) for _, info in sorted(shard_map.nodes.items())],
-        "below_replicas": below_replica_count(shard_map, doubtful),
-        "without_majority": _without_majority(shard_map, doubtful),
+        "below_replicas": sorted(below),
+        "without_majority": sorted(leaderless),
         "operators": [row._asdict() for row in operator_rows(state, reports)],
         "tuning": tuning,
         "backups": state.backups,

@@ -17,6 +17,7 @@ from zkv.core.node.stats.cpu_reporter import CpuReporter
 from zkv.core.node.stats.shard_stats import ShardStatsCollector
 from zkv.core.protocol import versions
 from zkv.core.protocol.messages import (
+    DAMAGED_ROWS,
     HeartbeatAck,
     NodeHeartbeat,
     Register,
@@ -35,7 +36,7 @@ from zkv.ids import NodeId, ReplicaId, ShardId
 _SCAN_MS = 50  # how often changed replicas are looked for
 _STATS_MS = 2_000
 _UNACKNOWLEDGED_MAX = 100  # heartbeats with changes; above this, the two oldest are combined
-_Key = tuple[int, int, int, int, bool]
+_Key = tuple[int, int, int, int, bool, bool]
 
 
 @dataclass(frozen=True, slots=True)
@@ -239,7 +240,7 @@ def report_of(hosted: LocalReplica[ShardStateMachine]) -> ShardReport | None:
         info=msgspec.structs.replace(info, leader=replica.leader, term=replica.published_term),
         is_leader=leading,
         applied=replica.applied,
-        rows=-1,
+        rows=-1 if hosted.damaged is None else DAMAGED_ROWS,
         bytes=-1,
         matches=replica.progress() if leading else (),
         last_index=replica.last.index,
@@ -249,4 +250,4 @@ def report_of(hosted: LocalReplica[ShardStateMachine]) -> ShardReport | None:
 def _key(hosted: LocalReplica[ShardStateMachine]) -> _Key:
     info = hosted.descriptor
     assert info is not None
-    return (info.range_version, info.membership.version, *hosted.replica.leadership)
+    return (info.range_version, info.membership.version, *hosted.replica.leadership, hosted.damaged is None)

@@ -17,6 +17,8 @@ from zkv.core.shardmap import creation_options
 from zkv.core.shardmap.messages import Address, MapSnapshot, MapVersion, Name, Partitioner
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
+DAMAGED_ROWS = -2  # see ShardReport; a coordinator of protocol 6 would refuse a further field
+
 
 class Hello(Message, tag=40, frozen=True, gc=False):
     """First message of a client to a node or a coordinator. `cluster` 0: not known yet."""
@@ -277,10 +279,15 @@ class ShardReport(Report, frozen=True, gc=False):
     info: ShardDescriptor
     is_leader: bool
     applied: int
-    rows: int  # -1: not counted yet
+    rows: int  # -1: not counted yet; or DAMAGED_ROWS
     bytes: int
     matches: tuple[tuple[ReplicaId, int], ...] = ()  # of a leader: the last index that each member has
     last_index: int = 0
+
+    @property
+    def is_damaged(self) -> bool:
+        """Whether the replica is damaged (rule 77). Nodes of protocol 6 do not report that."""
+        return self.rows == DAMAGED_ROWS
 
 
 class Register(Message, tag=60, frozen=True, gc=False):

@@ -16,6 +16,7 @@ from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, Pendi
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.nodes.registry import NODE_NAME_CHARACTERS_MAX, WEIGHT_MAX
+from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
 from zkv.core.coordinator.schedulers.replica_targets import Move
 from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler, cancel_reject_reason, change_settings
 from zkv.core.coordinator.state.changeset import Changeset
@@ -32,11 +33,9 @@ from zkv.core.protocol.messages import (
     PlannedMove,
     PlanRequest,
 )
-from zkv.core.raft.quorum import majority
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import NodeAdminState, NodeInfo, NodeState
-from zkv.core.shardmap.shard_map import is_live
 from zkv.ids import NodeId, ShardId
 
 CHANGE_WAIT_MS: Final = 10_000  # then the reply is Timeout
@@ -67,10 +66,13 @@ class NodeRequests(PendingRequests[Change]):
     limit = 100
     kind = "cluster changes"
 
-    def __init__(self, state: CoordinatorState, replica_scheduler: ReplicaScheduler, liveness: Liveness) -> None:
+    def __init__(
+        self, state: CoordinatorState, replica_scheduler: ReplicaScheduler, liveness: Liveness, reports: ReplicaReports
+    ) -> None:
         super().__init__(state)
         self._replica_scheduler = replica_scheduler
         self._liveness = liveness
+        self._reports = reports
 
     def apply_to(self, changeset: Changeset) -> None:
         """Write the requested changes that are possible and not done yet."""
@@ -281,6 +283,10 @@ class NodeRequests(PendingRequests[Change]):
                     f"{node.node} holds one of {wanted} replicas of shard {shard}, and without it there would be "
                     f"{len(rest)} nodes: add a node first"
                 )
+            copies = self._reports.copies(self._state.map, self._state.map.shards[shard])
+            if copies.damaged and not copies.sound:
+                advice = "start a node that has one, or see `zkv recover cluster`"
+                return f"shard {shard} is {copies.damage_text}, and has no sound copy to move: {advice}"
         return None
 
     def _removal_reject_reason(self, node: NodeInfo) -> str | None:
@@ -289,12 +295,14 @@ class NodeRequests(PendingRequests[Change]):
             info = self._state.map.shards[shard]
             if info.state == ShardState.DROPPING:
                 continue  # the drop may wait for this removal (rule 38)
-            voters = info.membership.voters
-            live = [voter for voter in voters if voter.node != node.node and is_live(self._state.map, voter)]
-            if len(live) >= majority(len(voters)):
+            copies = self._reports.copies(self._state.map, info, without=node.node)
+            if copies.has_majority:
                 continue
             reason = f"shard {shard} has no live majority without {node.node}"
             if info.table not in self._state.closed_tables:
+                if copies.damaged:
+                    advice = f"wait for the repair, start {node.node}, or see `zkv recover cluster`"
+                    return f"{reason}, because it is {copies.damage_text}: {advice}"
                 return f"{reason}: its rows would be lost"
             name = self._state.map.tables[info.table].name
             return f"{reason}, and the drop of its table waits for it: see `zkv recover drop {name}`"

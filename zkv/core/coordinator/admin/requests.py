@@ -64,7 +64,7 @@ class AdminRequests:
         self.switches = SwitchRequests(state, self.drops)
         self.splits = SplitRequests(state)
         self.merges = MergeRequests(state)
-        self.nodes = NodeRequests(state, replica_scheduler, liveness)
+        self.nodes = NodeRequests(state, replica_scheduler, liveness, dispatcher.reports)
         self.coordinators = CoordinatorRequests(state)
         self.moves = MoveRequests(state, replica_scheduler, leader_scheduler, eligibility)
         self.users = UserRequests(state, rng)

@@ -11,8 +11,9 @@ from zkv.core.protocol.messages import ShardReport
 from zkv.core.raft.messages import Member
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, have_common_keys, members_of
+from zkv.core.shardmap.copies import Copies, copies_of
 from zkv.core.shardmap.messages import NodeState
-from zkv.core.shardmap.shard_map import ShardMap, descriptor_epoch
+from zkv.core.shardmap.shard_map import ShardMap, descriptor_epoch, is_live
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
 
@@ -48,6 +49,7 @@ class ReplicaReports:
         # the replicas of reported shards that the map lacks: dropped, or not published yet
         self._unknown_shards: dict[ShardId, dict[ReplicaId, NodeId]] = {}
         self._suspects: dict[ReplicaId, NodeId] = {}  # includes each reported replica that is no member by the map
+        self._damaged: dict[ReplicaId, NodeId] = {}  # includes each replica whose last report says so
         self._cursor = MapCursor()
 
     def clear(self) -> None:
@@ -57,6 +59,7 @@ class ReplicaReports:
         self._newer.clear()
         self._unknown_shards.clear()
         self._suspects.clear()
+        self._damaged.clear()
 
     def registered(self, node: NodeId, reports: tuple[ShardReport, ...], shard_map: IndexedMap) -> None:
         """Replace all earlier reports of the node by those of its registration."""
@@ -73,6 +76,8 @@ class ReplicaReports:
                 continue  # a late message; the node knows that the newer report arrived and will not repeat it
             has_changes |= current is None
             stored[report.replica] = report
+            if report.is_damaged:
+                self._damaged[report.replica] = node
             if report.replica not in shard_map.members:
                 self._suspects[report.replica] = node
             if report.info.shard not in shard_map.shards:
@@ -108,6 +113,22 @@ class ReplicaReports:
     def has(self, member: Member) -> bool:
         """Whether the member's node has reported it. Reports belong to the node's current data directory."""
         return member.replica in self.by_node.get(member.node, {})
+
+    def is_damaged(self, member: Member) -> bool:
+        """Whether the member's last report says that it is damaged."""
+        report = self.by_node.get(member.node, {}).get(member.replica)
+        return report is not None and report.is_damaged
+
+    def damaged_shards(self, shard_map: ShardMap) -> list[ShardDescriptor]:
+        """Return the shards of the map that have a damaged replica, and are not being dropped."""
+        found = [(node, report) for node, report in self._stored(self._damaged) if report.is_damaged]
+        self._damaged = {report.replica: node for node, report in found}
+        shards = [shard_map.shards.get(shard) for shard in sorted({report.info.shard for _, report in found})]
+        return [info for info in shards if info is not None and info.state != ShardState.DROPPING]
+
+    def copies(self, shard_map: ShardMap, info: ShardDescriptor, without: NodeId | None = None) -> Copies:
+        """Count the shard's copies on the nodes that are up, apart from the node `without`."""
+        return copies_of(info, lambda voter: voter.node != without and is_live(shard_map, voter), self.is_damaged)
 
     def newer_descriptors(self, shard_map: IndexedMap) -> list[ShardDescriptor]:
         """Return the map's descriptors that reports have overtaken, with the reported range, members and leader.

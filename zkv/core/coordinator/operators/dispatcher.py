@@ -50,7 +50,7 @@ class OrderDispatcher:
         self.closings = TableClosings(state, liveness)
         self.drops = TableDrops(state, liveness)
         self._state = state
-        self._reports = reports
+        self.reports = reports
         self._liveness = liveness
         self._lost_replicas = lost_replicas  # replicas that their nodes have lost; never created a second time (rule 1)
         self._sent_ms: dict[_Key, int] = {}
@@ -94,7 +94,7 @@ class OrderDispatcher:
         yield from self._merges()
         yield from ((node, order) for node, order in self.requested_transfers() if self._is_up(node))
         awaited = shards_being_created(self._state.splits.values())
-        for node, report in self._reports.orphans(
+        for node, report in self.reports.orphans(
             self._state.map, ShardId(self._state.counters.shard), awaited, self._state.dropped_tables()
         ):
             if self._is_up(node):
@@ -105,7 +105,7 @@ class OrderDispatcher:
     def _creations(self, info: ShardDescriptor) -> Iterator[tuple[NodeId, NodeCommand]]:
         for member in info.membership.voters:
             is_lost = member.replica in self._lost_replicas
-            if not self.is_live(member) or is_lost or self._reports.has(member):
+            if not self.is_live(member) or is_lost or self.reports.has(member):
                 continue
             yield member.node, CreateReplica(member.incarnation, member.replica, info)
 
@@ -153,7 +153,7 @@ class OrderDispatcher:
 
         The leader passes the notice on, because a replica accepts its removal only from its own Raft group.
         """
-        for member, info in self._reports.removed_members(self._state.map):
+        for member, info in self.reports.removed_members(self._state.map):
             leader = info.leader_member()
             if leader is not None and self.is_live(leader) and self.is_live(member):
                 yield leader.node, NotifyRemovedReplica(info.shard, member)

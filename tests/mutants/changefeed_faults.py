@@ -58,7 +58,7 @@ FAULTS = (
         "new shard of a split lacks the older changes",
         "36",
         "a consumer misses the changes from before the split",
-        (Edit("zkv/core/multiraft/multiraft.py", "more, older=split.older)", "more)"),),
+        (Edit("zkv/core/multiraft/replica_lifecycle.py", "more, older=split.older)", "more)"),),
         seeds=0,
         tests=("tests/core/node/test_changefeeds.py",),
         why=_UNTRIED,

@@ -183,7 +183,7 @@ FAULTS = (
         "a retry for a key of the new shard is applied again",
         (
             Edit(
-                _MULTIRAFT,
+                "zkv/core/multiraft/replica_lifecycle.py",
                 "            changes[session_key(sessions, client)] = records.encode(record)\n",
                 "            pass\n",
             ),
@@ -196,7 +196,7 @@ FAULTS = (
         "if_version matches two different values",
         (
             Edit(
-                _MULTIRAFT,
+                "zkv/core/multiraft/replica_lifecycle.py",
                 "records.Applied(*FIRST, split.counter, split.floor)",
                 "records.Applied(*FIRST, 0, split.floor)",
             ),

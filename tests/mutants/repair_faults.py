@@ -31,8 +31,8 @@ FAULTS = (
         "replica with lost rows not marked",
         "a replica serves without some of its rows",
         "node/repair/marks",
-        "elif keys is not None:",
-        "elif False:",
+        "elif record.damage is not None or self._lost_keys(record):",
+        "elif record.damage is not None:",
     ),
     _fault(
         "repair drops the entries after its snapshot",

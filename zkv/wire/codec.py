@@ -40,7 +40,9 @@ from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersio
 from zkv.errors import BadFrame
 from zkv.wire.version_handshake import decode_incompatible_hello
 
-ClientFrame = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | Login | UserRequest
+ClientFrame = (
+    RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | m.LossRequest | Login | UserRequest
+)
 ToNode: TypeAlias = ClientFrame | PeerFrame
 ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion | ClosedShards
 StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport | SpeedReport
@@ -48,7 +50,7 @@ _QuotaReply = UseReply | UpgradedUseReply | WeightedUseReply
 _QuotaReport = UseReport | CountingUseReport | KnownQuotas
 NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | PolicyAnswer | _QuotaReport
 GroupFrame = PeerFrame | CoordinatorHello | BootstrapGroup | RemovedFromGroup
-SessionFrame = m.Hello | m.ClockRequest | Login | UserRequest
+SessionFrame = m.Hello | m.ClockRequest | m.LossRequest | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame
 RegisterReply = m.Registered | m.RegisteredAgain | m.RegisterRefused
 NodeReply = RegisterReply | m.HeartbeatAck | m.MapAnswer | PolicyAnswer | NotLeader

@@ -1,121 +1,129 @@
-"""An only replica continues without its lost rows only if its unapplied entries keep their versions (rule 77)."""
+"""A shard continues from a damaged replica, and lists what that has lost (rule 77)."""
 
 import pytest
-from msgspec.msgpack import encode
 from msgspec.structs import replace
 
 from tests.core.node.kept_logs import KeepingTrio
-from tests.core.node.only_replica import with_only_replica
 from tests.core.node.requests import ME
-from tests.core.node.three_nodes import RIGHT, SHARD
-from zkv.core.protocol.messages import PromoteReplica
-from zkv.core.raft.messages import Entry, EntryKind
-from zkv.core.shard.atomic_batch import (
-    Append,
-    AppendLarge,
-    AtomicBatch,
-    AtomicGroup,
-    CheckRange,
-    ExtendTtl,
-    PutLarge,
-    PutPiece,
-    appended_key,
-)
-from zkv.core.shard.commands import ConditionError, Delete, Failed, Put, PutIf, WriteGroup
-from zkv.core.shard.eviction import EvictRows
-from zkv.core.shard.expiry.records import AdvanceClock, Expire
-from zkv.core.shard.key_layout import row_range
-from zkv.core.shard.large_values.messages import LargeValue
-from zkv.core.shard.lost_rows import may_shift_versions
-from zkv.core.shard.records import ClockedBatch
-from zkv.core.shard.recovery import RECOVERY_STEP
-from zkv.core.shard.transactions.records import CommitShard, PreparedWrites, TransactionId, prepared_key
-from zkv.ids import ReplicaId
+from tests.core.node.three_nodes import NAMES, RIGHT, SHARD
+from zkv.core.node.repair.last_resort import stored_losses
+from zkv.core.protocol.messages import LossRequest, PromoteReplica
+from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup
+from zkv.core.shard.commands import Delete, Increment, Put, PutIf, Reason
+from zkv.core.shard.key_layout import SPACE_BYTES, Row, row_range, unpack_row
+from zkv.core.shard.recovery import COUNTER_STEP, RECOVERY_STEP
+from zkv.core.shard.salvage.key_ranges import only
+from zkv.core.shard.salvage.records import Loss
+from zkv.ids import ShardId
 from zkv.storage.salvage import lose_ranges
 
-LOST = (b"a2", b"a4")
-OTHER = Put(b"j", b"x")
+A2, A4 = only(b"a2"), only(b"a4")
 
 
-def atomic(*operations: object, commit: CommitShard | None = None) -> AtomicGroup:
-    return AtomicGroup(6, RIGHT, 1, 5_000, ME, 1, -1, False, (AtomicBatch(6, operations, commit),))
-
-
-def accepts_loss(trio: KeepingTrio, only: ReplicaId, lost: tuple[bytes, bytes]) -> bool:
-    """Write a row twice and lose other rows. If the replica continues, check that the row has kept its version."""
-    name, machine = trio.first, trio.machines[trio.first]
-    old, new = (trio.answer(name, trio.put(b"k", 4, RIGHT))[0].results[0] for _ in range(2))
-    machine.rows.crash(0)
-    lose_ranges(machine.rows, [row_range(2, *lost)], machine.recovered())
-    trio.crash(name)
-    trio.tell_map(machine)
-    machine.node.from_coordinator(PromoteReplica(1, RIGHT, only, 1 + RECOVERY_STEP))
-    trio.pass_ms(3_000, 100)
-    is_accepted = not machine.node.figures()["damaged_shards"]
-    if is_accepted:
-        stale = replace(trio.put(b"k", 1, RIGHT), operations=(PutIf(b"k", b"stale", old),))
-        assert trio.answer(name, stale)[0].results == (Failed(ConditionError.VERSION, new),)
-    return is_accepted
-
-
-@pytest.mark.parametrize(
-    ("group", "is_refused"),
-    [
-        (atomic(PutIf(b"a2", b"x", 3), OTHER), True),
-        (atomic(CheckRange(b"a", b"", 5, 5), OTHER), True),
-        (atomic(PutIf(b"a4", b"x", 5), Put(b"a2", b"x")), False),
-        (atomic(CheckRange(b"a", b"a2", 2, 2), OTHER), False),
-        (WriteGroup(6, RIGHT, 1, 5_000, ME, 6, 1, -1, False, (PutIf(b"a2", b"x", 3), OTHER)), False),
-    ],
-)
-def test_stale_write_never_succeeds_after_an_accepted_loss(group: AtomicGroup | WriteGroup, is_refused: bool) -> None:
-    trio, only = with_only_replica()
-    name, machine = trio.first, trio.machines[trio.first]
-    machine.rows.flush()
-    assert Failed not in map(type, trio.answer(name, group)[0].results)
-    trio.sequence = 7
-    assert accepts_loss(trio, only, LOST) != is_refused
-
-
-@pytest.mark.parametrize("is_row_lost", [False, True])
-def test_large_put_depends_on_the_appended_row_that_had_its_upload(is_row_lost: bool) -> None:
-    trio, only = with_only_replica()
-    header = LargeValue(1, 1, 1, b"x")
-
-    def write(operation: object) -> int:
-        trio.sequence += 1
-        group = replace(atomic(), id=trio.sequence, batches=(AtomicBatch(trio.sequence, (operation,)),))
-        (result,) = trio.answer(trio.first, group)[0].results
-        assert type(result) is int
-        return result
-
-    write(PutPiece(b"q", 1, 0, b"x"))
-    row = appended_key(b"q", write(AppendLarge(b"q", encode(replace(header, is_appended=True)))))
-    trio.machines[trio.first].rows.flush()
-    trio.answer(trio.first, replace(trio.put(row, 1, RIGHT), operations=(Delete(row, -1),)))
-    write(PutLarge(b"q", header))
-    assert accepts_loss(trio, only, (row, row + b"\0") if is_row_lost else LOST) != is_row_lost
-
-
-@pytest.mark.parametrize(("key", "is_lost"), [(b"a1", False), (b"a2", True), (b"a4", False)])
-def test_only_lost_keys_can_shift_versions(key: bytes, is_lost: bool) -> None:
+@pytest.fixture
+def trio() -> KeepingTrio:
+    """The rows a0 to a4 have the versions 1 to 5, and are flushed."""
     trio = KeepingTrio()
-    machine = trio.machines[trio.first].node.host.hosted[SHARD].machine
+    trio.write(5)
+    trio.pass_ms(100)
+    for name in NAMES:
+        trio.restart(name)
+    trio.run(lambda: any(trio.leads(name) for name in NAMES))
+    return trio
 
-    def may_shift(kind: EntryKind, payload: object) -> bool:
-        return may_shift_versions(machine, [Entry(1, 1, kind, encode(payload))], LOST)
 
-    assert may_shift(EntryKind.EXPIRE, Expire(9, 9, (key,))) == is_lost
-    assert may_shift(EntryKind.BATCH, ClockedBatch(Expire(9, 9, (key,)), ())) == is_lost
-    assert may_shift(EntryKind.BATCH, ClockedBatch(Expire(9, 9, ()), (atomic(ExtendTtl(key, 9)),))) == is_lost
-    assert may_shift(EntryKind.EVICT_ROWS, EvictRows(1, False, ((key, 1),))) == is_lost
-    assert may_shift(EntryKind.BATCH, [atomic(ExtendTtl(key, 9))]) == is_lost
-    assert may_shift(EntryKind.BATCH, [atomic(Append(key, b""))]) == is_lost
-    assert may_shift(EntryKind.BATCH, [atomic(Put(key, b""), commit=CommitShard(1, b"z", 1, 1))]) == is_lost
-    machine.expirations.old.put(key, 5)
-    assert may_shift(EntryKind.ADVANCE_CLOCK, AdvanceClock(9)) == is_lost
-    machine.expirations.old.remove(key)
-    assert not may_shift(EntryKind.ADVANCE_CLOCK, AdvanceClock(9))
-    held = PreparedWrites(1, b"z", (), ((key, b""),), 1, ((key, 5),))
-    machine.transactions.prepare(prepared_key(TransactionId(ME, 1), 1, 0), held)
-    assert may_shift(EntryKind.ADVANCE_CLOCK, AdvanceClock(9)) == is_lost
+def write(trio: KeepingTrio, *operations: object) -> None:
+    group = replace(trio.put(b"", 0), operations=operations)
+    if len(operations) > 1:
+        group = AtomicGroup(group.id, SHARD, 1, 5_000, ME, 1, -1, False, (AtomicBatch(group.first, operations),))
+    trio.sequence += len(operations)
+    assert trio.answer(trio.leader(), group)[0].results
+
+
+def damage_all(trio: KeepingTrio, *lost: tuple[bytes, bytes]) -> dict[bytes, Row]:
+    """Lose these engine ranges on all nodes, and return the rows from before."""
+    trio.pass_ms(200)
+    before = rows_of(trio)
+    for name, machine in trio.machines.items():
+        machine.rows.crash(0)
+        lose_ranges(machine.rows, list(lost), machine.recovered())
+        trio.crash(name)
+    return before
+
+
+def rows_of(trio: KeepingTrio) -> dict[bytes, Row]:
+    return {key[SPACE_BYTES:]: unpack_row(row) for key, row in trio.machines[trio.first].rows.scan(b"r", b"s")}
+
+
+def accept(trio: KeepingTrio, shard: ShardId = SHARD) -> Loss:
+    machine = trio.machines[trio.first]
+    order = PromoteReplica(1, shard, machine.node.host.hosted[shard].replica.id, 1 + RECOVERY_STEP)
+    trio.run(lambda: trio.leads(trio.first, shard) or bool(machine.node.from_coordinator(order)), step_ms=50)
+    trio.crash(trio.first)
+    trio.run(lambda: trio.leads(trio.first, shard), step_ms=50)
+    return next(loss for loss in stored_losses(machine.rows) if loss.shard == shard)
+
+
+def without(rows: dict[bytes, Row], *keys: bytes) -> dict[bytes, Row]:
+    return {key: row for key, row in rows.items() if key not in keys}
+
+
+def test_only_unconditional_writes_make_lost_keys_known(trio: KeepingTrio) -> None:
+    for operation in (Put(b"a0", b"1"), Increment(b"a0", 1), Delete(b"a1"), PutIf(b"a2", b"x", 0), Increment(b"a4", 5)):
+        write(trio, operation)
+    write(trio, PutIf(b"a3", b"x", 4))
+    before = damage_all(trio, *[row_range(1, *only(key)) for key in (b"a0", b"a1", b"a2", b"a4")])
+    loss = accept(trio)
+    assert (loss.lost, loss.doubtful) == ((A2, A4), ())
+    assert rows_of(trio) == without(before, b"a2", b"a4")
+
+
+def test_batch_that_depends_on_a_lost_row_loses_its_keys_and_later_rows_get_new_versions(trio: KeepingTrio) -> None:
+    write(trio, PutIf(b"a2", b"x", 3), Put(b"a4", b"x"))
+    write(trio, PutIf(b"a2", b"y", 6), PutIf(b"a1", b"refused in any case", 1))
+    write(trio, Put(b"k", b"later"))
+    before = damage_all(trio, row_range(1, *A2))
+    assert accept(trio).lost == (A2, A4)
+    rows = rows_of(trio)
+    later = rows.pop(b"k")
+    assert later.value == b"later"
+    assert later.version > COUNTER_STEP
+    assert rows == without(before, b"a2", b"a4", b"k")
+
+
+@pytest.mark.parametrize("shards", [(SHARD, RIGHT), (RIGHT, SHARD)])
+def test_halves_of_an_unapplied_split_continue_in_any_order(trio: KeepingTrio, shards: tuple[ShardId, ...]) -> None:
+    trio.split(b"a3")
+    trio.run(lambda: any(trio.leads(name, RIGHT) for name in NAMES))
+    trio.pass_ms(200)
+    trio.write(2, RIGHT, b"b")
+    before = damage_all(trio, row_range(1, *A2), row_range(1, *A4))
+    assert {shard: accept(trio, shard).lost for shard in shards} == {SHARD: (A2,), RIGHT: (A4,)}
+    assert rows_of(trio) == without(before, b"a2", b"a4")
+
+
+def test_lost_sessions_keep_the_rows_and_refuse_old_clients(trio: KeepingTrio) -> None:
+    put = trio.put(b"b", 1)
+    before = damage_all(trio, (b"", b"r"), (b"s", b"z"))
+    loss = accept(trio)
+    assert (loss.lost, [(one.start, one.end) for one in loss.doubtful]) == ((), [(b"", b"")])
+    assert rows_of(trio) == before
+    assert trio.answer(trio.first, put)[0].reason == Reason.SESSION_EXPIRED
+
+
+def test_replica_without_any_state_continues_with_the_puts_of_its_log(trio: KeepingTrio) -> None:
+    write(trio, Put(b"k", b"x"))
+    damage_all(trio, (b"", b"\xff"))
+    assert accept(trio).lost == ((b"", b"k"), (b"k\0", b""))
+    assert [(row.value, row.version > COUNTER_STEP) for row in rows_of(trio).values()] == [(b"x", True)]
+
+
+def test_loss_survives_further_damage_until_it_is_forgotten(trio: KeepingTrio) -> None:
+    damage_all(trio, row_range(1, *A2))
+    loss, machine = accept(trio), trio.machines[trio.first]
+    damage_all(trio, (b"", b"r"))
+    assert stored_losses(machine.rows) == [loss]
+    machine.node.from_client(b"operator", LossRequest(1, "forget", SHARD, loss.version))
+    trio.pass_ms(20)
+    trio.crash(trio.first)
+    assert stored_losses(machine.rows) == []

@@ -53,7 +53,8 @@ def damage(trio: KeepingTrio, name: str, lost: tuple[bytes, bytes] = ROWS, *, fl
     machine = trio.machines[name]
     if not flushed:
         machine.rows.crash(0)
-    lose_ranges(machine.rows, [lost], machine.recovered())
+    second_copies = (b"z" + lost[0], b"z" + lost[1])
+    lose_ranges(machine.rows, [lost, second_copies], machine.recovered())
     trio.crash(name)
     trio.tell_map(machine)
 
@@ -242,16 +243,19 @@ def test_accepted_loss_skips_versions_despite_a_crash(turns: int, is_engine_flus
     damage(trio, name, row_range(2, b"a2", b"a4"), flushed=False)
     assert damaged(trio, name) == [RIGHT]
     command = PromoteReplica(1, RIGHT, only, 1 + RECOVERY_STEP)
+    trio.pass_ms(1_500, 100)
     machine.node.from_coordinator(command)
     trio.pass_ms(turns, 1)
     if is_engine_flushed:
         machine.rows.flush()
     trio.crash(name)
     if damaged(trio, name):
+        trio.pass_ms(1_500, 100)
         machine.node.from_coordinator(command)
     trio.run(lambda: trio.leads(name, RIGHT), step_ms=20)
     assert list(machine.rows.scan(b"r", b"s")) == rows
-    assert trio.answer(name, trio.put(b"b", 1, RIGHT))[0].results == (COUNTER_STEP + 6,)
+    put = msgspec.structs.replace(trio.put(b"b", 1, RIGHT), client=b"\x7f" * 16)
+    assert trio.answer(name, put)[0].results == (COUNTER_STEP + 6,)
 
 
 def with_high_versions() -> KeepingTrio:

@@ -93,6 +93,7 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (m.MapRequest(1), USERS),
     (m.StatsRequest(1), USERS),
     (m.ClockRequest(1), USERS),
+    (m.LossRequest(1), ADMINS),
     (m.CreateTable(1, 1, "orders", Partitioner.HASH, 3, 0), TABLE_ADMINS),
     (m.DropTable(1, "orders"), TABLE_ADMINS),
     (m.DropTableById(1, "orders", 2), TABLE_ADMINS),

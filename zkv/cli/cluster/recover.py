@@ -1,28 +1,23 @@
 """Commands that repair by hand what the cluster cannot repair alone: recover shard, recover map, recover drop."""
 
 import time
-from contextlib import suppress
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
-import zkv
 from zkv.cli import options as o
+from zkv.cli.cluster.last_resort import continue_from, finish, losses
 from zkv.cli.cluster.recover_drop import recover_drop
 from zkv.cli.cluster.recover_map import recover_map
+from zkv.cli.cluster.recover_parts import Loss
 from zkv.cli.cluster.status import load_cluster_state
-from zkv.core.client import admin
-from zkv.core.coordinator.operators.recovery import is_only_copy, lost_voters, recovery_reject_reason
-from zkv.core.shard.recovery import RECOVERY_STEP
-from zkv.core.shardmap.shard_map import ShardMap
-from zkv.errors import NotPossible, Timeout
+from zkv.core.coordinator.operators.recovery import damage_reject_reason, lost_voters, recovery_reject_reason
+from zkv.errors import NotPossible
 from zkv.ids import NodeId, ShardId
 
 app = typer.Typer(help="Recover data after the loss of a majority of disks.", no_args_is_help=True)
 app.command("map")(recover_map)
 app.command("drop")(recover_drop)
-_POLL_S: Final = 0.2
-_WAIT_S: Final = 30.0
 
 
 @app.callback()
@@ -40,7 +35,7 @@ def recover_shard(
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
 ) -> None:
-    """Continue a shard with the copy on one node, after the other disks are lost.
+    """Continue a shard with the copy on one node, after the other disks are lost or all copies are damaged.
 
     Acknowledged writes that this copy lacks are lost. The other replicas are rebuilt from it.
 
@@ -51,23 +46,30 @@ def recover_shard(
         info = state.map.shards.get(ShardId(shard))
         status = state.statuses.get(node)
         reason = recovery_reject_reason(state.map, info, NodeId(node))
-        if info is not None and status is not None and shard in status.damaged_shards:
-            if not is_only_copy(info, NodeId(node)):
-                raise NotPossible(f"the copy on {node} is damaged", advice="see docs/operate/damage.md")
-            print(f"Shard {shard} continues without its damaged rows. The log of {node} names their keys.")
-        elif reason or info is None:
+        damaged = [NodeId(name) for name, one in state.statuses.items() if one and shard in one.damaged_shards]
+        if info is not None and node in damaged:
+            reason = damage_reject_reason(state.map, info, damaged)
+        elif reason and accept and any(loss.shard == shard for _, loss in losses(client)):
+            finish(client)  # an earlier run has recovered the shard
+            return
+        if reason or info is None:
             raise NotPossible(reason, advice="see `zkv shards` and `zkv nodes`")
+        if node in damaged:
+            print(f"Shard {shard} continues without its damaged rows, from the copy on {node}.")
         else:
             names = " and ".join(sorted(voter.node for voter in lost_voters(state.map, info)))
+            print(f"Shard {shard} continues with the copy on {node}. {names} lost their disks.")
+        if len(info.membership.voters) > 1:
             replica = status.shards.get(str(shard)) if status is not None else None
             since = _since(replica.leader_seen_ms_ago if replica is not None else -1)
-            print(f"Shard {shard} continues with the copy on {node}. {names} lost their disks.")
             print(f"Writes that were acknowledged {since} may be missing.")
         if not accept:
             print("Nothing was changed. Add --accept-data-loss to do it.")
             return
-        _promote(client, ShardId(shard), NodeId(node), info.membership.version + RECOVERY_STEP)
+        continue_from(client, ShardId(shard), NodeId(node), is_damaged=node in damaged)
         print(f"{node} has recovered shard {shard}. The other replicas are rebuilt from it.")
+        could_lag = len(info.membership.voters) > 1
+        finish(client, [Loss(info.table, info.start, info.end, is_outdated=True)] if could_lag else [])
 
 
 def _since(leader_seen_ms_ago: int) -> str:
@@ -75,22 +77,3 @@ def _since(leader_seen_ms_ago: int) -> str:
         return "since some time before the last start of this node"
     at_s = time.time() - leader_seen_ms_ago / 1_000
     return f"since {time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime(at_s))}"
-
-
-def _promote(client: zkv.Client, shard: ShardId, node: NodeId, version: int) -> None:
-    """Ask the coordinator to recover the shard from the copy on `node`, until its membership has this version.
-
-    Raises Timeout after _WAIT_S.
-    """
-    end = time.monotonic() + _WAIT_S
-    while time.monotonic() < end:
-        shard_map = ShardMap(client.shard_map())
-        info = shard_map.shards[shard]
-        if info.membership.version >= version:
-            return
-        with suppress(NotPossible):  # done meanwhile; otherwise the map shows that the shard still needs it
-            client.ask(admin.recover_shard(shard, node)).result()
-        time.sleep(_POLL_S)
-    raise Timeout(
-        f"{node} does not lead shard {shard} after {_WAIT_S:g} s", effect="unknown", advice="see its log, and try again"
-    )

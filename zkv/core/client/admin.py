@@ -8,7 +8,7 @@ import msgspec
 from zkv import limits
 from zkv.core.access.rules import AccessRules
 from zkv.core.client.operations import Bytes, all_of, key_bytes, plain_bytes
-from zkv.core.client.request import AdminRequest, ClocksRequest
+from zkv.core.client.request import AdminRequest, ClocksRequest, LossesRequest
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
@@ -317,6 +317,11 @@ def clocks() -> AdminRequest[dict[str, Statistics | None]]:
     The result has None or `cluster_clock.DOWN` for a silent process.
     """
     return ClocksRequest(all_nodes=True)
+
+
+def losses(message: m.LossRequest, node: str = "") -> AdminRequest[dict[str, Statistics | None]]:
+    """Send a LossRequest to one node or to all. The result has each reply, or None for a silent node."""
+    return LossesRequest(message, node)
 
 
 def access_rules() -> AdminRequest[AccessRules]:

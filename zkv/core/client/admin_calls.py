@@ -10,7 +10,7 @@ from zkv.core.client.admin import Statistics
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.endpoints import Endpoint
 from zkv.core.client.liveness import LOOK_AGAIN_MS
-from zkv.core.client.request import AdminCommand, AdminRequest, ClocksRequest
+from zkv.core.client.request import AdminCommand, AdminRequest, ClocksRequest, LossesRequest
 from zkv.core.client.retry_policy import DEADLINE_MARGIN_MS, NO_CLUSTER_ADVICE, pause_ms
 from zkv.core.client.state import ClientState
 from zkv.core.cluster_clock import DOWN
@@ -375,13 +375,28 @@ class AdminCalls:
         for endpoint in endpoints:
             if not endpoint.usable or not self._endpoints.is_own(endpoint):
                 continue
-            if endpoint.protocol or not only_clocks:
-                number = self._new_id()
-                self._in_flight[number] = call
-                call.unanswered[number] = endpoint.address
-                self._outbox.add_message(endpoint.address, (m.ClockRequest if only_clocks else m.StatsRequest)(number))
+            if isinstance(call.request, LossesRequest):
+                self._request_losses(call, call.request, endpoint)
+            elif endpoint.protocol or not only_clocks:
+                self._ask(call, endpoint, (m.ClockRequest if only_clocks else m.StatsRequest)(0))
         wanted_ms, left_ms = wait_ms(STATS_MS, self._endpoints.distance_ms), call.request.deadline_ms - now_ms
         call.sent_ms, call.next_ms = now_ms, now_ms + within_timeout(wanted_ms, STATS_MS, left_ms)
+
+    def _request_losses(self, call: _Call, request: LossesRequest[object], endpoint: Endpoint) -> None:
+        if endpoint.role != "node" or request.node not in ("", endpoint.node):
+            return
+        if endpoint.protocol >= features.LAST_RESORT.since:
+            self._ask(call, endpoint, request.message)
+        elif endpoint.protocol and request.node:
+            self._end(call, errors.NotPossible(f"{features.LAST_RESORT.text} needs an upgrade of {request.node}"))
+        elif endpoint.protocol:
+            call.stats[endpoint.node] = {}  # an older node keeps no losses
+
+    def _ask(self, call: _Call, endpoint: Endpoint, message: m.StatsRequest) -> None:
+        number = self._new_id()
+        self._in_flight[number] = call
+        call.unanswered[number] = endpoint.address
+        self._outbox.add_message(endpoint.address, msgspec.structs.replace(message, id=number))
 
     def _awaits_connection(self, call: _Call, endpoint: Endpoint, now_ms: int, *, is_down: bool) -> bool:
         """Whether a request for statistics still waits for this process to connect and state its cluster.

@@ -19,8 +19,9 @@ from zkv.core.raft.ready import EntryId, Rng, Timing
 from zkv.core.raft.replica import Replica
 from zkv.core.shard import records
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.key_layout import KvReader, numbered_range, prefixed_key
+from zkv.core.shard.key_layout import KvReader, numbered_range, prefixed_key, session_key
 from zkv.core.shard.merge.entries import MergeState
+from zkv.core.shard.split import SplitResult
 from zkv.core.snapshot.messages import SnapshotOffer
 from zkv.ids import ReplicaId, ShardId, Space
 
@@ -127,11 +128,32 @@ class ReplicaLifecycle(Generic[M]):
         self.creating.add(replica)
         space = self.new_space()
         changes = self.turn.effects.changes
-        changes[prefixed_key(b"d", replica)] = records.encode(records.ReplicaRecord(info, space, damage=damage))
+        records.store_record(changes, replica, records.ReplicaRecord(info, space, damage=damage))
         counter = max(info.range_version - 1, 0)  # rule 37
-        changes[prefixed_key(b"a", replica)] = records.encode(records.Applied(*FIRST, counter, b"\0" * 6))
+        records.store_applied(changes, replica, records.Applied(*FIRST, counter, b"\0" * 6))
         self.after_engine_flush(lambda: self.log_creation(replica))
         return True
+
+    def begin_split_child(self, replica: ReplicaId, learner: LocalReplica[M] | None) -> HardState:
+        """Begin to create the new replica of a split, in place of an empty `learner`. Return its term and vote."""
+        self.creating.add(replica)
+        if learner is None:
+            return INITIAL_HARD_STATE
+        learner.installing = True
+        return max(learner.replica.hard_state, INITIAL_HARD_STATE, key=lambda state: state.term)
+
+    def store_split_child(self, replica: ReplicaId, split: SplitResult) -> records.ReplicaRecord:
+        """Store the records, sessions and metadata of the new replica of a split, and return its record."""
+        changes, sessions = self.turn.effects.changes, self.new_space()
+        space, more = split.spaces.space, split.spaces.more
+        descriptor = records.ReplicaRecord(split.descriptor, space, sessions, more, older=split.older)
+        records.store_record(changes, replica, descriptor)
+        records.store_applied(changes, replica, records.Applied(*FIRST, split.counter, split.floor))
+        for client, record in split.sessions.items():
+            changes[session_key(sessions, client)] = records.encode(record)
+        for key, value in split.metadata.items():
+            changes[session_key(sessions, key)] = value
+        return descriptor
 
     def log_creation(
         self,
@@ -256,7 +278,7 @@ class ReplicaLifecycle(Generic[M]):
         self.turn.unfinished.pop(replica, None)
         self.add_tombstone(hosted.shard, replica)
         for kind in (b"d", b"a"):
-            self.turn.effects.changes[prefixed_key(kind, replica)] = None
+            records.store_twice(self.turn.effects.changes, prefixed_key(kind, replica), None)
         self._drop_state(hosted)
         self.drop_partial_snapshot(replica)
         self.after_engine_flush(lambda: self._log_deletion(hosted.shard, replica))
@@ -329,17 +351,22 @@ class ReplicaLifecycle(Generic[M]):
 
         The replica is `installing` until the engine and the log have that on disk. Then `then` runs.
         """
-        hosted.installing = True
         replica = hosted.replica
         changes = self.turn.effects.changes
         descriptor = records.ReplicaRecord(offer.info, space, merging=merging)
-        changes[prefixed_key(b"d", replica.id)] = records.encode(descriptor)
-        changes[prefixed_key(b"a", replica.id)] = records.encode(
-            records.Applied(offer.index, offer.index_term, offer.counter, offer.floor)
+        records.store_record(changes, replica.id, descriptor)
+        records.store_applied(
+            changes, replica.id, records.Applied(offer.index, offer.index_term, offer.counter, offer.floor)
         )
         self._drop_state(hosted)
         self.partial_snapshots.end(replica.id, changes)
         self.turn.unfinished.pop(replica.id, None)
+        self.install_stored(hosted, then)
+
+    def install_stored(self, hosted: LocalReplica[M], then: Callable[[], None]) -> None:
+        """Continue the replica from the records that this turn has stored, as `install` describes."""
+        hosted.installing = True
+        descriptor = self.record_of(hosted.replica.id)
         self.after_engine_flush(lambda: self._log_install(hosted, descriptor, then))
 
     def _log_install(

@@ -1,10 +1,10 @@
 """Executes the coordinator's commands on the replicas of a node. The shard decides (rule 24)."""
 
-from zkv.core.multiraft.damaged_replicas import accept_loss
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.merge.merge_driver import MergeDriver
 from zkv.core.node.registration import CoordinatorSession
+from zkv.core.node.repair.last_resort import LastResort
 from zkv.core.node.shard_closer import ShardCloser
 from zkv.core.node.split_proposer import SplitProposer
 from zkv.core.node.transactions.transaction_resolver import TransactionResolver
@@ -29,6 +29,7 @@ class CoordinatorOrders:
         splits: SplitProposer,
         grants: GrantService,
         closer: ShardCloser,
+        last_resort: LastResort,
     ) -> None:
         self._host = host
         self._incarnation = registration.identity.incarnation
@@ -37,6 +38,7 @@ class CoordinatorOrders:
         self._splits = splits
         self._grants = grants
         self._closer = closer
+        self._last_resort = last_resort
         self._transactions = transactions
         self._last_line: dict[ShardId, str] = {}  # the last log line about the members of each shard
 
@@ -133,9 +135,7 @@ class CoordinatorOrders:
         if command.incarnation != self._incarnation or hosted is None or hosted.installing or hosted.is_empty:
             return ""
         if hosted.damaged is not None:
-            if accept_loss(self._host.lifecycle, hosted):
-                return f"shard {command.shard}: an administrator gives up its damaged rows"
-            return f"shard {command.shard}: this damaged replica cannot continue; see docs/operate/damage.md"
+            return self._last_resort.accept(hosted, command.version)
         replica, timing = self._host.activate(hosted), self._host.timing
         if replica.has_leader_contact and timing.election_ms > timing.election_ms_min:
             return ""  # its promise can outlast the time after which the leader's node counts as down (rule 78)

@@ -12,9 +12,8 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.records import ReplicaRecord
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.state_machine import FROZEN, FROZEN_RETRY_MS, ShardStateMachine
-from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.key_texts import keys_text
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.core.shardmap.slots import slot_of
 from zkv.ids import NodeId
 
 _SPLIT_RETRY_MS = 5
@@ -71,11 +70,7 @@ def damage_text(record: ReplicaRecord, shard_map: ShardMap | None) -> str:
     """Return the sentence that names the table and the keys of a damaged replica."""
     info, (start, end) = record.descriptor, record.damage or (b"", b"")
     table = shard_map.tables.get(info.table) if shard_map is not None else None
-    if info.partitioner == Partitioner.HASH:
-        keys = f"the keys of the hash slots from {slot_of(start)} to {slot_of(end) if end else 'the last'}"
-    else:
-        first, last = [repr(key.rstrip(b"\0\1"))[1:] for key in (start, end)]  # without the padding of a bound
-        keys = f"the keys between {first if start else 'the start'} and {last if end else 'the end'}"
+    keys = keys_text(info.partitioner, start, end)
     return f"the replica of shard {info.shard} of table {table.name if table else info.table} is damaged in {keys}"
 
 

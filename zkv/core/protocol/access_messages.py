@@ -140,7 +140,7 @@ SettingFrame = (
 )
 StagingFrame = StageTable | RenewStaging | SwitchTables
 AdminFrame = TableFrame | StagingFrame | SettingFrame | m.PlanRequest | MoveReplica | MoveLeadership | PolicyFrame
-ClientRequest = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | AdminFrame
+ClientRequest = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | m.LossRequest | AdminFrame
 
 
 class UserRequest(Message, tag=96, frozen=True, gc=False):

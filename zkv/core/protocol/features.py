@@ -25,6 +25,7 @@ CLOCK_IN_BATCH: Final = Feature(7, "the shard clock in the log entry of the writ
 FIRST_BYTE_CHECKS: Final = Feature(6, "a deletion of Redis strings that ignores their overwrites")
 OPTIONAL_OPERATIONS: Final = Feature(6, "the deletion of a range, and the condition that no changes are kept")
 APP_RIGHTS: Final = Feature(7, "a right on one database")
+LAST_RESORT: Final = Feature(7, "the recovery from a damaged replica")
 UNIQUE_APPENDS: Final = Feature(7, "a job of a transaction that gets its key from the leader")
 
 

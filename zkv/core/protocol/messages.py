@@ -3,7 +3,7 @@
 A coordinator replies on its ROUTER. A node sends to it over one DEALER. The broadcast carries MapDelta and MapVersion.
 """
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import Meta
 
@@ -130,6 +130,18 @@ class StatsRequest(Message, tag=48, frozen=True, gc=False):
 
 class ClockRequest(StatsRequest, tag=190, frozen=True, gc=False):
     """Client to a node or a coordinator: request only the metric `clock`, its time of day. Protocol version 6."""
+
+
+class LossRequest(StatsRequest, tag=249, frozen=True, gc=False):
+    """Client to a node: request only the metric `losses`, what its damaged replicas have given up. Protocol version 7.
+
+    "accept" also makes its damaged replica of `shard` the only member. The client repeats that until the map has the
+    membership `version`. "forget" deletes the loss with this shard and version.
+    """
+
+    action: Literal["list", "accept", "forget"] = "list"
+    shard: Annotated[ShardId, Meta(ge=0)] = ShardId(0)
+    version: Annotated[int, Meta(ge=0)] = 0
 
 
 class StatusAnswer(Message, tag=49, frozen=True, gc=False):

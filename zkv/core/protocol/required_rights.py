@@ -99,6 +99,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     RecordBackup: Right.ADMIN,  # a reader could otherwise silence the alert
     ChangeCoordinators: Right.ADMIN,
     m.RecoverMap: Right.ADMIN,
+    m.LossRequest: Right.ADMIN,
     m.RecoverShard: Right.ADMIN,
     ForceDrop: Right.ADMIN,  # on all tables, because it can undo writes in any of them
     m.PlanRequest: Right.ADMIN,

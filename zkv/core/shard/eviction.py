@@ -38,6 +38,12 @@ def named_keys(payload: bytes) -> list[bytes]:
     return [key for key, _ in _decoder.decode(payload).rows]
 
 
+def named_rows(payload: bytes, range_version: int) -> tuple[tuple[bytes, int], ...]:
+    """The partition keys and versions that an EVICT_ROWS entry names, if it is for this range version."""
+    entry = _decoder.decode(payload)
+    return entry.rows if entry.range_version == range_version else ()
+
+
 def is_lock_owner(value: bytes) -> bool:
     """Whether the value looks like the owner of a lock: `host:pid`, and perhaps a random text after it.
 

@@ -23,9 +23,19 @@ def deletable_range(
     operation = batch.operations[0]
     if not isinstance(operation, DeleteOnward) or len(batch.operations) > 1 or batch.is_part:
         return None
+    span = onward_range(operation, own, partition)
+    if span is None or rows.keeps_changes:
+        return None
+    start, end = span
+    return None if transactions.has_locks_in(start, end) or rows.has_records_in(start, end) else (start, end)
+
+
+def onward_range(
+    operation: DeleteOnward, own: ShardDescriptor, partition: Callable[[bytes], bytes]
+) -> tuple[bytes, bytes] | None:
+    """Return the shard's keys from that of the operation to the end of its prefix, if they form a range."""
     start, stem = operation.key, operation.prefix.rstrip(b"\xff")
-    if partition(start) != start or not stem or rows.keeps_changes:  # a hash table has no ranges of user keys
+    if partition(start) != start or not stem:  # a hash table has no ranges of user keys
         return None
     after = stem[:-1] + bytes([stem[-1] + 1])
-    end = min(after, own.end or after)
-    return None if transactions.has_locks_in(start, end) or rows.has_records_in(start, end) else (start, end)
+    return start, min(after, own.end or after)

@@ -9,12 +9,14 @@ from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard.commands import Result
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.expiry.records import Expire, decode_expire
-from zkv.core.shard.key_layout import KvReader, numbered_range, prefixed_key
+from zkv.core.shard.key_layout import KvReader, WriteBatch, numbered_range, prefixed_key
 from zkv.core.shard.merge.entries import MergeState
 from zkv.core.shard.request_groups import WritingGroup
+from zkv.core.shard.salvage.records import Unknown
 from zkv.core.shard.space_map import SpaceMap
 from zkv.ids import ReplicaId, ShardId
 
+SECOND_COPY: Final = b"z"  # the prefix of its engine key
 CLOCKED: Final = 0x82  # the first byte of a ClockedBatch: in msgpack, a map with two keys
 
 
@@ -52,7 +54,7 @@ class ReplicaRecord(Message, frozen=True, gc=False):
     `sessions` is their space, 0 if it is `space`. `more`: further spaces, from merged shards (`space_map`). `older`:
     spaces with past changes from before a split or a merge, each with the last version there (`changefeed`).
     `damage`: the replica needs a snapshot, because it has lost state of this range of partition keys (rule 77).
-    `lost_only_rows`: all its other state is complete, and so are the node's tombstones and derived data.
+    `lost_only_rows`: all its other state is complete, and so are the node's tombstones. `unknown` has the details.
     """
 
     descriptor: ShardDescriptor
@@ -63,6 +65,7 @@ class ReplicaRecord(Message, frozen=True, gc=False):
     older: tuple[tuple[int, int], ...] = ()
     damage: tuple[bytes, bytes] | None = None
     lost_only_rows: bool = False
+    unknown: Unknown | None = None
 
 
 class PartialSnapshotRecord(Message, frozen=True, gc=False):
@@ -98,6 +101,37 @@ def decode_applied(data: bytes) -> Applied:
 def stored_applied(rows: KvReader, replica: ReplicaId) -> Applied:
     """Read the Applied record of a replica that has one."""
     return decode_applied(rows.get(prefixed_key(b"a", replica)) or b"")
+
+
+def store_twice(changes: WriteBatch, key: bytes, value: bytes | None) -> None:
+    """Store or delete a record and its second copy, so that one damaged block cannot lose it (rule 77)."""
+    changes[key] = changes[SECOND_COPY + key] = value
+
+
+def store_applied(changes: WriteBatch, replica: ReplicaId, applied: Applied) -> None:
+    """Store a replica's applied position."""
+    store_twice(changes, prefixed_key(b"a", replica), encode(applied))
+
+
+def store_record(changes: WriteBatch, replica: ReplicaId, record: ReplicaRecord) -> None:
+    """Store a replica's record."""
+    store_twice(changes, prefixed_key(b"d", replica), encode(record))
+
+
+def marked(record: ReplicaRecord, unknown: Unknown, *, lost_only_rows: bool = False) -> ReplicaRecord:
+    """Return the record of a replica that is damaged in this way."""
+    damage = record.descriptor.start, record.descriptor.end
+    if unknown.rows and not unknown.lacks_state:
+        damage = unknown.rows[0][0], unknown.rows[-1][1]
+    return msgspec.structs.replace(record, damage=damage, lost_only_rows=lost_only_rows, unknown=unknown)
+
+
+def unknown_of(record: ReplicaRecord) -> Unknown:
+    """Return what a replica does not know. A mark without details, as of data format 6, means the worst."""
+    if record.damage is None:
+        return Unknown()
+    lacks_more = not record.lost_only_rows
+    return record.unknown or Unknown((record.damage,), lacks_state=lacks_more, lacks_counter=lacks_more)
 
 
 def decode_replica_record(data: bytes) -> ReplicaRecord:

@@ -32,10 +32,14 @@ def client_id_birth_max(wall_ms: int) -> bytes:
     return (wall_ms + limits.CLIENT_ID_AHEAD_MS_MAX).to_bytes(BIRTH_BYTES, "big")
 
 
+def wall_ms_of(birth_max: bytes) -> int:
+    """The time of day at which `client_id_birth_max` has this result."""
+    return int.from_bytes(birth_max, "big") - limits.CLIENT_ID_AHEAD_MS_MAX
+
+
 def idle_birth_max(birth_max: bytes) -> bytes:
     """The creation time of a client id that is SESSION_IDLE_MS old, given the result of `client_id_birth_max`."""
-    wall_ms = int.from_bytes(birth_max, "big") - limits.CLIENT_ID_AHEAD_MS_MAX
-    return max(wall_ms - limits.SESSION_IDLE_MS, 0).to_bytes(BIRTH_BYTES, "big")
+    return max(wall_ms_of(birth_max) - limits.SESSION_IDLE_MS, 0).to_bytes(BIRTH_BYTES, "big")
 
 
 class Session:

@@ -1,6 +1,6 @@
 """Shards that have lost the disks of a majority of their replicas, and their recovery from one copy by hand."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from zkv.core.coordinator.nodes.liveness import NodeConnection
 from zkv.core.message import Message
@@ -61,6 +61,22 @@ def recovery_reject_reason(shard_map: ShardMap, info: ShardDescriptor | None, no
     if source is None or source in lost:
         return f"{node} has no copy of shard {info.shard}"
     return "" if is_live(shard_map, source) else f"{node} is down: start it first"
+
+
+def damage_reject_reason(shard_map: ShardMap, info: ShardDescriptor, damaged: Collection[NodeId]) -> str:
+    """Return why the shard must not continue from a damaged copy yet, or "". `damaged`: the nodes with such a copy.
+
+    A voter that is down may be sound, and could get a majority without the chosen copy.
+    """
+    voters = [voter for voter in info.membership.voters if not is_lost(shard_map, voter)]
+    if needs_recovery(shard_map, info):
+        return ""
+    if not all(is_live(shard_map, voter) for voter in voters):
+        return recovery_reject_reason(shard_map, info, voters[0].node)
+    sound = sorted(voter.node for voter in voters if voter.node not in damaged)
+    if len(sound) >= majority(len(info.membership.voters)):
+        return f"shard {info.shard} needs no recovery: {' and '.join(sound)} will repair the damaged copy"
+    return ""
 
 
 def is_only_copy(info: ShardDescriptor, node: NodeId) -> bool:

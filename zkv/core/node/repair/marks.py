@@ -16,15 +16,17 @@ from zkv.core.multiraft.turn_state import Effects
 from zkv.core.node.deleted_versions import LOST_VERSION
 from zkv.core.raft.messages import Entry
 from zkv.core.shard import records
-from zkv.core.shard.derived.layout import BACKFILL_KEY
+from zkv.core.shard.derived.layout import with_derived
 from zkv.core.shard.descriptor import ShardDescriptor, members_of
-from zkv.core.shard.key_layout import SPACE_BYTES, KvReader, numbered_range, prefixed_key
+from zkv.core.shard.key_layout import SPACE_BYTES, KvReader, WriteBatch, numbered_range, prefixed_key
+from zkv.core.shard.salvage.key_ranges import KeyRanges
 from zkv.core.shard.space_map import SpaceMap
 from zkv.ids import ReplicaId, ShardId
 
 KeyRange = tuple[bytes, bytes]
 _DERIVED: Final = ((b"e", b"f"), (b"k", b"l"))
 _PARTIAL_SNAPSHOTS: Final = (b"i", b"j")
+_STORED_TWICE: Final = ((b"a", b"b"), (b"d", b"e"), (b"l", b"m"))
 _TOMBSTONES: Final = (b"t", b"u")
 
 
@@ -38,6 +40,8 @@ def mark_damage(rows: KvReader, lost: Sequence[KeyRange], logs: Mapping[ReplicaI
     marks.replace_missing_records()
     effects = marks.effects
     effects.delete_now.append(_PARTIAL_SNAPSHOTS)
+    of_rows = marks.lost_parts([(b"r", b"s")])
+    effects.delete_now += [one for one in with_derived(of_rows) if one not in of_rows]  # these can have sound rows
     if marks.loses_derived_data():
         effects.delete_now += _DERIVED
     if marks.is_lost(b"n"):
@@ -53,11 +57,26 @@ def mark_damage(rows: KvReader, lost: Sequence[KeyRange], logs: Mapping[ReplicaI
     return effects
 
 
+def missing_copies(rows: KvReader) -> WriteBatch:
+    """Return the changes that give each record both its copies again. Data format 6 has only the first."""
+    first, second = _copies(rows, b""), _copies(rows, records.SECOND_COPY)
+    changes: WriteBatch = {key: value for key, value in second.items() if key not in first}
+    changes.update({records.SECOND_COPY + key: value for key, value in first.items() if key not in second})
+    return changes
+
+
+def _copies(rows: KvReader, prefix: bytes) -> dict[bytes, bytes]:
+    scans = [rows.scan(prefix + start, prefix + end) for start, end in _STORED_TWICE]
+    return {key[len(prefix) :]: value for scan in scans for key, value in scan}
+
+
 class _Marks:
     """The replicas that were found so far, and the changes of their records."""
 
     def __init__(self, rows: KvReader, lost: Sequence[KeyRange], logs: Mapping[ReplicaId, RecoveredReplica]) -> None:
-        self.effects = Effects()
+        self.effects = Effects(changes=missing_copies(rows))
+        self._second = _copies(rows, records.SECOND_COPY)
+        self._stored = self._second | _copies(rows, b"")
         self._rows = rows
         self._lost = lost
         self._logs = logs
@@ -80,24 +99,23 @@ class _Marks:
 
     def check_records(self) -> None:
         """Mark each replica with a stored record that has lost anything."""
-        for key, value in self._rows.scan(b"d", b"e"):
+        for key, value in sorted([one for one in self._stored.items() if one[0].startswith(b"d")]):
             replica, record = ReplicaId(int.from_bytes(key[1:], "big")), records.decode_replica_record(value)
             self._records[replica] = record
             self._shards.add(record.descriptor.shard)
-            applied, keys = self._applied(replica), self._lost_keys(record)
-            if applied is None or self._has_lost_state(record):
-                self._mark(replica, record, None)
-            elif record.damage is not None:
-                self._mark(replica, record, None if keys else record.damage, only_rows=record.lost_only_rows)
-            elif keys is not None:
-                self._mark(replica, record, keys, only_rows=True)
+            applied, has_lost_state = self._applied(replica), self._has_lost_state(record)
+            if applied is None or has_lost_state:
+                self._mark(replica, record)
+            elif record.damage is not None or self._lost_keys(record):
+                self._mark(replica, record, only_rows=record.damage is None or record.lost_only_rows)
             elif (log := self._logs.get(replica)) is not None:
                 self._unapplied.append(([entry for entry in log.entries if entry.index > applied], log.commit))
 
     def replace_missing_records(self) -> None:
         """Mark each replica that only the log has, unless it was deleted or a sound replica's split will create it."""
         for replica in sorted(self._logs, reverse=True):
-            if self.is_lost(prefixed_key(b"d", replica)):
+            key = prefixed_key(b"d", replica)
+            if self.is_lost(key) and (not self._second or self.is_lost(records.SECOND_COPY + key)):
                 self._replace_record(replica)
         children = find_split_children(self._unapplied, self._logs, self._shards, self._is_tombstoned)
         for replica in sorted(set(self._logs) - {child for child, _ in children.values()}, reverse=True):
@@ -119,39 +137,39 @@ class _Marks:
             return
         self._shards.add(info.shard)
         record = self._records[replica] = records.ReplicaRecord(info, 0)  # no rows are ever stored in space 0
-        self._mark(replica, record, None)
+        self._mark(replica, record)
 
-    def _mark(
-        self, replica: ReplicaId, record: records.ReplicaRecord, keys: KeyRange | None, *, only_rows: bool = False
-    ) -> None:
-        keys = keys or (record.descriptor.start, record.descriptor.end)
-        marked = msgspec.structs.replace(record, damage=keys, lost_only_rows=only_rows and self._has_derived_data())
-        self.effects.changes[prefixed_key(b"d", replica)] = records.encode(marked)
-        if self._applied(replica) is None or not record.space:  # the log's descriptor may be as old as its start
+    def _mark(self, replica: ReplicaId, record: records.ReplicaRecord, *, only_rows: bool = False) -> None:
+        """Add what is lost now to what the replica did not know before."""
+        info, before = record.descriptor, records.unknown_of(record)
+        lacks_position = self._applied(replica) is None or not record.space
+        sessions = [one for one in records.owned_ranges(record) if one[0].startswith(b"s")]
+        keys = self._lost_keys(record) if record.space else [(info.start, info.end)]
+        unknown = msgspec.structs.replace(
+            before,
+            rows=KeyRanges([*before.rows, *keys]).within(),
+            lacks_state=before.lacks_state or lacks_position or bool(self.lost_parts(sessions)),
+            lacks_counter=before.lacks_counter or lacks_position,
+        )
+        records.store_record(self.effects.changes, replica, records.marked(record, unknown, lost_only_rows=only_rows))
+        if lacks_position:  # the log's descriptor may be as old as its start
             index, term = self._logs[replica].start if replica in self._logs else (FIRST.index, FIRST.term)
-            applied = records.Applied(index, term, record.descriptor.range_version, b"")
-            self.effects.changes[prefixed_key(b"a", replica)] = records.encode(applied)
-
-    def _has_derived_data(self) -> bool:
-        """Whether all rows have their derived data. The backfill skips damaged replicas."""
-        stored = None if self.loses_derived_data() else self._rows.get(BACKFILL_KEY)
-        if stored is None:
-            return False
-        start, end = msgspec.msgpack.decode(stored, type=tuple[bytes, bytes])
-        return start >= end
+            records.store_applied(self.effects.changes, replica, records.Applied(index, term, info.range_version, b""))
 
     def _applied(self, replica: ReplicaId) -> int | None:
         """Return the replica's applied index, or None if that is lost or lies before its log."""
-        key = prefixed_key(b"a", replica)
-        stored = None if self.is_lost(key) else self._rows.get(key)
+        stored = self._stored.get(prefixed_key(b"a", replica))
         index = -1 if stored is None else records.decode_applied(stored).index
         return index if index >= (self._logs[replica].start[0] if replica in self._logs else 0) else None
 
-    def _lost_keys(self, record: records.ReplicaRecord) -> KeyRange | None:
-        """Return a range of partition keys that covers the replica's lost rows, if it has any."""
-        info = record.descriptor
-        parts = self.lost_parts(SpaceMap(record.space, record.more).ranges(info.start, info.end))
-        return (parts[0][0][SPACE_BYTES:], parts[-1][1][SPACE_BYTES:]) if parts else None
+    def _lost_keys(self, record: records.ReplicaRecord) -> list[KeyRange]:
+        """Return the ranges of partition keys with lost rows, also of those that a merge has copied."""
+        info, copying = record.descriptor, record.merging.copying
+        ranges = SpaceMap(record.space, record.more).ranges(info.start, info.end)
+        if copying is not None:
+            ranges += SpaceMap(copying.space).ranges(copying.merge.at, copying.merge.end)
+        parts = self.lost_parts(ranges)
+        return [(start[SPACE_BYTES:], end[SPACE_BYTES:]) for start, end in parts]
 
     def _has_lost_state(self, record: records.ReplicaRecord) -> bool:
         """Whether the replica has lost more than users' rows.

@@ -33,6 +33,11 @@ def owner_of(key: bytes) -> bytes:
     return key[: int.from_bytes(key[PADDED_BYTES : PADDED_BYTES + 2], "big")] if is_piece(key) else key
 
 
+def place_of(piece: bytes) -> tuple[int, int]:
+    """The upload and the place of the piece with this partition key."""
+    return int.from_bytes(piece[-10:-2], "big"), int.from_bytes(piece[-2:], "big")
+
+
 def pieces_around(key: bytes) -> tuple[bytes, bytes]:
     """[start, end) of partition keys with this piece, all others of its key, and no user's row."""
     return key[:PADDED_BYTES] + b"\0", key[:PADDED_BYTES] + b"\xff"

@@ -64,14 +64,14 @@ class UploadTable:
         if lengths[place] or record.row:
             return False
         lengths[place] = length
-        self._store(replace(record, lengths=tuple(lengths)))
+        self.store(replace(record, lengths=tuple(lengths)))
         return True
 
     def end(self, key: bytes, upload: int) -> None:
         """The client has finished with the upload."""
         record = self.records.get((key, upload))
         if record is not None and not record.is_ended:
-            self._store(replace(record, is_ended=True))
+            self.store(replace(record, is_ended=True))
 
     def named_by(self, key: bytes, value: LargeValue) -> bytes | None:
         """The row that names the upload of this key; b"": none does. None: its pieces are not those of the value."""
@@ -84,9 +84,9 @@ class UploadTable:
         """Note that the row now has the header `value`. With None, the row has an ordinary value or is deleted."""
         before = self.by_row.pop(key, None)
         if before is not None:
-            self._store(replace(before, row=b"", is_ended=True))
+            self.store(replace(before, row=b"", is_ended=True))
         if value is not None:
-            self._store(replace(self.records[upload_key(key, value), value.upload], row=key))
+            self.store(replace(self.records[upload_key(key, value), value.upload], row=key))
 
     def remove(self, record: UploadRecord) -> None:
         """Delete the record of an upload that no row names."""
@@ -99,7 +99,8 @@ class UploadTable:
             return True
         return at.endswith(b"\0") and any(key < at <= piece_key(key, upload, 0) for key, upload in self.records)
 
-    def _store(self, record: UploadRecord) -> None:
+    def store(self, record: UploadRecord) -> None:
+        """Add or replace a record."""
         self._metadata.put(record_key(record.key, record.upload), encode(record))
         self._index(record)
 

@@ -78,3 +78,18 @@ def test_waiting_read_ends_at_its_deadline_or_with_the_client(cluster: FakeClust
     assert isinstance(short.outcome, errors.Timeout)
     assert "behind other large requests" in str(short.outcome)
     assert len(cluster.router.abandon()) == len(calls)
+
+
+def test_refused_write_does_not_wait_for_writes_that_need_its_numbers(cluster: FakeCluster, keys: list[bytes]) -> None:
+    rows = dict.fromkeys(cluster.keys_in(1, 1_000), bytes(40))
+    cluster.fault = lambda address, group: Rejected(group.id, Reason.OVERLOADED, 0, WRITE_QUEUE_FULL)
+    calls = [cluster.ask(ops.mput(rows)) for _ in range(12)]
+    cluster.run(for_ms=10)
+    calls += [cluster.ask(ops.mput(rows)) for _ in range(2)]
+    refusal, cluster.fault = cluster.fault, lambda address, group: None
+    cluster.run(*calls[:5])
+    cluster.fault = refusal
+    cluster.run(for_ms=50)
+    cluster.fault = lambda address, group: None
+    cluster.run(*calls)
+    assert [type(call.outcome) for call in calls] == [dict] * 14

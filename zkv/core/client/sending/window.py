@@ -31,13 +31,18 @@ _Shape = tuple[str, int, int]  # the table, the kind, and the binary digits of t
 
 
 class _Line:
-    """The large reads or writes of one table. `late` has waiting ones that would probably miss their deadlines."""
+    """The large reads or writes of one table. `late` has waiting ones that would probably miss their deadlines.
+
+    `refused` has the waiting writes that have sequence numbers. They wait only for other numbered writes, because
+    they can fill the session's window, and a new write then gets no numbers until they have ended.
+    """
 
     def __init__(self) -> None:
         self.asked: dict[SubRequest, int] = {}  # with their bytes
         self.asked_bytes = 0
         self.waiting: deque[SubRequest] = deque()
         self.late: list[SubRequest] = []
+        self.refused: list[SubRequest] = []
 
     def ask(self, part: SubRequest, size: int) -> None:
         self.asked[part] = size
@@ -61,10 +66,15 @@ class _Line:
                 own.deadline_ms = max([one.deadline_ms for one in (own, *earlier)])
 
     def can_advance(self) -> bool:
+        if self.refused:
+            numbered = [size for part, size in self.asked.items() if part.first and not part.done]
+            return sum(numbered) < limits.ASKED_REPLY_BYTES
         return self.asked_bytes < limits.ASKED_REPLY_BYTES and bool(self.waiting or self.late)
 
     def take_next(self, now_ms: int) -> SubRequest:
         """Remove the oldest read with enough time left. In strict order, a long line would make every read too late."""
+        if self.refused:
+            return self.refused.pop(0)
         while self.waiting:
             part = self.waiting.popleft()
             request = part.request
@@ -93,7 +103,7 @@ class ByteWindow:
             if request.kind == WRITE:
                 return False
             line = self.lines[_line_of(request)] = _Line()
-        if line.asked_bytes < limits.ASKED_REPLY_BYTES and not line.waiting:
+        if line.asked_bytes < limits.ASKED_REPLY_BYTES and not (line.waiting or line.refused):
             line.ask(part, size)
             return False
         part.detail = "the request has waited behind other large requests of this client"
@@ -112,7 +122,7 @@ class ByteWindow:
         line = self.lines.setdefault(_line_of(request), _Line())
         if any(one.request is request for one in line.asked):
             return False
-        insort(line.waiting, part, key=submitted_ms)
+        insort(line.refused, part, key=submitted_ms)
         self._sweep_at_ms = min(self._sweep_at_ms, request.deadline_ms)
         return True
 
@@ -138,7 +148,7 @@ class ByteWindow:
     def next_ms(self) -> int:
         """When `due` must be called next, while there are lines."""
         for line in self.lines.values():
-            if line.waiting or line.late:
+            if line.waiting or line.late or line.refused:
                 line.release_ended()
                 if line.can_advance():
                     return 0
@@ -176,7 +186,8 @@ class ByteWindow:
         parts: list[SubRequest] = []
         for line in self.lines.values():
             line.extend_deadlines(now_ms)
-            parts += [*line.late, *line.waiting]
+            parts += [*line.refused, *line.late, *line.waiting]
+            line.refused = [part for part in line.refused if part.request.deadline_ms > now_ms]
             line.late = [part for part in line.late if part.request.deadline_ms > now_ms]
             line.waiting = deque([part for part in line.waiting if part.request.deadline_ms > now_ms])
         deadlines = [part.request.deadline_ms for part in parts if part.request.deadline_ms > now_ms]

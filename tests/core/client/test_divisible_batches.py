@@ -70,6 +70,12 @@ def test_refused_row_fails_alone(reason: Reason, detail: str) -> None:
     assert [key for key, result in error.results.items() if result != 7] == [b"9"]
 
 
+def test_full_table_weighs_each_row_only_twice() -> None:
+    cluster = refusing(Reason.DISK_FULL, ABOVE_QUOTA, lambda keys: True)
+    assert 7 not in cluster.result(ops.mput(VALUES, ttl_s=5)).results.values()
+    assert sum([len(group.operations) for _, group in cluster.groups(AtomicGroup)]) == 2 * len(VALUES)
+
+
 def test_shared_batch_reports_the_other_rows_while_one_waits() -> None:
     cluster, plain = refusing(Reason.OVERLOADED, RESERVED, lambda keys: b"9" in keys), ops.mput(VALUES)
     batch, reported = SharedBatch(WRITE, plain.table, plain.level, plain.items, plain.convert, 1, single=False), {}

@@ -1,5 +1,6 @@
 """Handles replies: passes results to their callers, and follows the retry rule of each rejection."""
 
+from collections.abc import Sequence
 from typing import Final
 
 from zkv.core.client.attempts import Attempt, SubRequest
@@ -243,7 +244,7 @@ class ReplyHandler:
             self._results.part_done(part, Conflict(f"{part.detail} of table {part.request.table}"))
             return
         part.alone = True
-        if part.request.is_separate and len(part.items) > 1:  # only the reserved rows must wait
+        if _is_divisible(part):  # only the reserved rows must wait
             self._place_halves(part, now_ms)
         else:
             self._redirect(part, now_ms)
@@ -289,8 +290,8 @@ class ReplyHandler:
             case RetryAction.FAIL if shared and rejection.reason is Reason.DISK_FULL:
                 part.alone = True  # a full table or disk refuses a whole request group for one write that adds data
                 self._routing.place(part, now_ms)
-            case RetryAction.FAIL if part.request.is_separate and rejection.reason is Reason.DISK_FULL:
-                self._halve(part, rule, rejection, now_ms, shared=False)  # each row gets its own outcome
+            case RetryAction.FAIL if rejection.reason is Reason.DISK_FULL and _is_divisible(part):
+                self._place_cut(part, range(1, len(part.items)), now_ms)  # each row gets its own outcome
             case RetryAction.FAIL if rejection.reason is Reason.WRONG_CLUSTER and effect_of(part) == "none":
                 self._results.part_done(part, self._endpoints.rejection())
             case RetryAction.FAIL:
@@ -339,10 +340,13 @@ class ReplyHandler:
             self._place_halves(part, now_ms)
 
     def _place_halves(self, part: SubRequest, now_ms: int) -> None:
-        rest = part.cut(len(part.items) // 2)
-        rest.alone = True
-        self._routing.place(rest, now_ms)
-        self._routing.place(part, now_ms)
+        self._place_cut(part, [len(part.items) // 2], now_ms)
+
+    def _place_cut(self, part: SubRequest, positions: Sequence[int], now_ms: int) -> None:
+        """Cut the part at these rising positions, and queue each result for a request group of its own."""
+        for one in [*map(part.cut, reversed(positions)), part]:
+            one.alone = True
+            self._routing.place(one, now_ms)
 
     def _has_other_leader(self, attempt: Attempt) -> bool:
         """Whether the map has a usable leader for the shard other than the node that rejected the attempt."""
@@ -352,3 +356,7 @@ class ReplyHandler:
         node = shard_map.nodes.get(leader.node) if shard_map is not None and leader is not None else None
         endpoint = self._endpoints.by_address.get(node.address) if node is not None else None
         return endpoint is not None and endpoint.usable and endpoint.address != attempt.address
+
+
+def _is_divisible(part: SubRequest) -> bool:
+    return part.request.is_separate and len(part.items) > 1

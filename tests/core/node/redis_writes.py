@@ -5,6 +5,7 @@ import asyncio
 from tests.core.node.quotas import Limited
 from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
+from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.commands import Rejected
 from zkv.errors import QuotaExceeded
 from zkv.gateway.redis.cluster.pubsub import Channels
@@ -21,7 +22,8 @@ class _CopiedRows(MemoryRows):
     async def commit(self, required, writes, flushed=(), in_parts=False, reservation=None):
         if not await self.hold(required):
             return None
-        if isinstance(reply := self._trio.write(*[operation for _, operation in writes]), Rejected):
+        checks = [CheckVersion(b"absent", 0)] if required else []  # the shard has other versions than the memory
+        if isinstance(reply := self._trio.write(*checks, *[operation for _, operation in writes]), Rejected):
             raise QuotaExceeded(reply.detail, effect="none")
         return await super().commit(required, writes, flushed, in_parts)
 

@@ -98,6 +98,12 @@ def test_bookkeeping_cannot_be_exchanged_for_data() -> None:
     assert trio.is_refused(Delete(head), Put(r.metadata_key(b"new"), r.encode_string(b"")))
 
 
+def test_a_put_that_shrinks_its_row_gives_other_puts_no_credit() -> None:
+    trio = full("cache", Put(b"old", b"12"))
+    assert trio.is_refused(PutWithTtl(b"old", b"1", HOUR_MS), PutWithTtl(b"new", bytes(100), HOUR_MS))
+    assert not trio.is_refused(PutWithTtl(b"old", b"1", HOUR_MS))
+
+
 def test_a_worker_learns_that_another_one_has_taken_its_job() -> None:
     trio, ready = full("jobs"), MAIL.ready.start + b"1"
     hold = Put(MAIL.held_key(JOB.id), JOB.encode())

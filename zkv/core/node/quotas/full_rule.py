@@ -13,6 +13,7 @@ from zkv.core.shard.atomic_batch import (
     CheckRange,
     CheckVersion,
     PutWithTtl,
+    blind_puts_from,
 )
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shard.key_layout import VERSION_BYTES
@@ -26,7 +27,8 @@ class FullRule:
     """Decides at one node which writes a full table accepts, or its shards with full disks.
 
     A batch that moves data, such as a pop that keeps a copy, can add a few bytes. Without it, a full list would stay
-    full. Such batches use up a credit, which deletions restore.
+    full. Such batches use up a credit, which deletions restore. Puts without conditions move nothing, and get no
+    credit: their batch can be the unrelated writes of many callers.
     """
 
     def __init__(self) -> None:
@@ -39,10 +41,11 @@ class FullRule:
 
         `take` charges a batch to the allowance of the table or the disks, and returns whether it fits.
         """
-        credit = self._credit
+        credit, is_part = self._credit, isinstance(group, AtomicGroup) and group.is_part
         for operations in _batches_of(group):
             growth = Growth(machine, layout, operations)
-            if growth.data <= (credit if growth.frees else 0) and take(growth):
+            moves = growth.frees and (is_part or blind_puts_from(operations) > 0)
+            if growth.data <= (credit if moves else 0) and take(growth):
                 credit = min(credit - growth.data, _CREDIT_BYTES)
             elif not _is_outdated(machine, operations):
                 return False
@@ -50,7 +53,7 @@ class FullRule:
         return True
 
 
-def _batches_of(group: WritingGroup) -> Sequence[Sequence[AtomicOperation]]:
+def _batches_of(group: WritingGroup) -> Sequence[tuple[AtomicOperation, ...]]:
     """The operations of the request group that take effect together: each atomic batch, or each single operation."""
     if isinstance(group, AtomicGroup):
         return [batch.operations for batch in group.batches]

@@ -140,3 +140,27 @@ def test_skip_drops_one_reply_of_a_pipeline(name, reply):
         assert len(gateway.client.requests) + gateway.rows.commits == sum(USUAL[name]) + 1
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("name", ["SET", "HSET"])
+def test_monitor_sees_the_begun_writes_of_a_closed_connection(name):
+    async def run():
+        gateway = Gateway()
+        monitor, connection, commit = gateway.connect(), gateway.server.connection(), gateway.rows.commit
+
+        async def commit_and_close(*arguments):
+            await commit(*arguments)
+            connection.disconnect()
+            await asyncio.Event().wait()
+
+        gateway.rows.commit = commit_and_close
+        gateway.client.before = lambda _: asyncio.get_running_loop().call_soon(connection.disconnect)
+        await monitor("MONITOR")
+        connection.connection_made(Transport())
+        connection.data_received("\r\n".join([*PIPELINES[name][:3], "CLIENT ID", ""]).encode())
+        while connection.is_busy:
+            await asyncio.sleep(0)
+        assert len(gateway.client.requests) + gateway.rows.commits == 1
+        return (await monitor()).decode().splitlines()
+
+    assert [line.partition("] ")[2].replace('"', "") for line in asyncio.run(run())] == PIPELINES[name][:3]

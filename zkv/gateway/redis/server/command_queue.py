@@ -76,6 +76,7 @@ class CommandQueue:
         self._sizes: deque[tuple[int, int]] = deque()
         self._done = 0  # commands that were answered
         self._to_execute = 0  # the commands at the front that the shortcut has given back
+        self._executing = 0  # the commands at the front that are being executed together
         self._together_max = _UNLIMITED  # the most commands that are started together; few after large replies
 
     def begin(self, session: Session) -> None:
@@ -108,6 +109,12 @@ class CommandQueue:
         self._done += count
         while sizes and sizes[0][0] <= self._done:
             self.size -= sizes.popleft()[1]
+
+    def drop_all(self) -> None:
+        """Remove all commands without replies. Those that have begun can take effect, so MONITOR shows them."""
+        begun = [*islice(self.pending, self.in_shortcut + self._executing)] if self._monitors else []
+        self.remove(len(self.pending))
+        self._show(begun)
 
     def take_shortcut(self) -> bool:
         """Offer the pending commands to the shortcut, and return whether it has started or answered any.
@@ -178,11 +185,14 @@ class CommandQueue:
             count = max(len(calls), 1)
             if count == 1:
                 return [await session.handle(words)]
+            self._executing = count
             replies = await session.handle_together(calls)
         except Exception as error:
             if session.deliveries is not None:
                 session.deliveries.taken.clear()
             return [encode(error_reply(self._client.unexpected(error)), 2)] * count
+        finally:
+            self._executing = 0
         if self._monitors:
             self._show(islice(self.pending, len(replies)))
         return replies

@@ -130,7 +130,7 @@ class RedisConnection(Connection):
         if not self._is_member:
             return
         self._session.is_closing = True
-        self._queue.remove(len(self._pending))
+        self._queue.drop_all()
         self._parser = CommandParser(self._pending)
         if self._task is not None:
             self._task.cancel()

@@ -107,6 +107,7 @@ _CALLED: Final = (
     "net/machine.py",
     # These inherit from classes that are not compiled.
     *("server/logs.py", "server/line_writer.py", "storage/whole_files.py"),
+    *("storage/flipped_bits.py", "storage/rocks_blocks.py", "storage/rocks_manifest.py"),  # they mix kinds of buffers
     "salvage.py",  # damage can give a stored value any type
 )
 

@@ -82,3 +82,4 @@ def test_only_replica_continues_without_its_lost_rows(tmp_path: Path) -> None:
         left = {key: value for key, value in client.mget(list(rows), table="orders").items() if value is not None}
         assert left.items() < rows.items()
         assert len(left) > 900
+        assert list(cluster.folder_of("node1").glob("rows.damaged/*.kept/*.sst"))

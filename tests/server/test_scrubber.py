@@ -57,19 +57,22 @@ def test_files_that_compactions_delete_are_no_damage(tmp_path: Path, monkeypatch
 
 
 @pytest.mark.slow
-def test_damage_of_a_cached_row_is_raised_once(engine: DiskEngine, tmp_path: Path) -> None:
+def test_damage_of_a_cached_row_is_remembered_until_its_repair(engine: DiskEngine, tmp_path: Path) -> None:
     engine.get(b"r050")
     assert flip(tmp_path / "rows", ROWS[b"r050"][100:130])
     assert engine.get(b"r050") == ROWS[b"r050"]
     with closing(Scrubber(tmp_path / "rows", tmp_path / "scrub")) as scrubber:
         scrubber.maintain(AT_ONCE, 0)
         scrubber._child.wait(60)
-        with pytest.raises(DamagedRows, match="the scrub has found damage"):
-            scrubber.maintain(AT_ONCE, 0)
+        scrubber.maintain(AT_ONCE, 0)
+    waiting = Scrubber(tmp_path / "rows", tmp_path / "scrub")
+    assert "the scrub has found damage" in waiting.finding
+    waiting.postpone()
     restarted = Scrubber(tmp_path / "rows", tmp_path / "scrub")
     for settings in (ScrubSettings(), ScrubSettings(0, 0)):
         restarted.maintain(settings, 0)
         assert restarted._child is None
+    assert not restarted.finding
     assert restarted.figures()["scrub_passed_s"] is None
 
 

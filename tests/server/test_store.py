@@ -43,6 +43,12 @@ class Owner:
         return LOGGED
 
 
+@pytest.fixture(autouse=True)
+def without_examination(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These tests log replicas that have no record in the engine."""
+    monkeypatch.setattr("zkv.server.store.examine", lambda directory, logs: None)
+
+
 def wait_for_engine(store: Store) -> None:
     """Wait for the thread that flushes the engine, so that the number of turns does not depend on the disk."""
     if store.engine._flushing is not None:

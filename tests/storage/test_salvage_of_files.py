@@ -60,8 +60,9 @@ def read_and_repair(path: Path, model: Rows, level_bytes: int = LEVEL_BYTES_MAX)
         try:
             with closing(rocks.RocksEngine(path / "rows")) as engine:
                 lost = [one for call in marks.call_args_list for one in call.args[1]]
-                rows = {key: model[key] for key in model if not any(start <= key < end for start, end in lost)}
-                assert dict(engine.scan(b"r", b"s")) == rows
+                rows = dict(engine.scan(b"r", b"s"))
+                assert rows.items() <= model.items()
+                assert all(any(start <= key < end for start, end in lost) for key in model.keys() - rows.keys())
                 assert [engine.get(key) for key in KEYS] == [rows.get(key) for key in KEYS]
                 engine._db.compact_range(None, None)
                 engine.flush()
@@ -107,6 +108,7 @@ def test_files_with_lost_keys_are_kept(tmp_path: Path) -> None:
     model = fill(tmp_path, Random(1))
     files = sorted(tmp_path.glob("rows/*.sst"))
     flip(files[-1], -1)
+    flip(files[-1], -2)
     assert len(read_and_repair(tmp_path, model)) < 100
     assert len(list(tmp_path.glob("rows.damaged/*/*.sst"))) == len(files)
 

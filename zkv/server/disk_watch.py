@@ -11,6 +11,7 @@ from pathlib import Path
 from zkv import limits
 from zkv.core.slow_nodes import SLOW_LEADER_MS
 from zkv.net.clock import now_ms
+from zkv.storage.disk import UNREADABLE
 from zkv.storage.flushing import flush_fully
 
 
@@ -59,7 +60,7 @@ class DiskWatch:
             os.pwrite(self._file, b"\0", 0)
             flush_fully(self._file, data_only=True, allow_fsync=True)
         except OSError as error:
-            return error.errno not in (errno.EIO, errno.EROFS)  # a lack of space or descriptors is no fault of the disk
+            return error.errno not in {*UNREADABLE, errno.EROFS}  # a lack of space or descriptors is no fault
         self._took_ms = took_ms = now_ms() - self.waits_since_ms
         self._was_slow = took_ms >= SLOW_LEADER_MS
         return True

@@ -61,7 +61,7 @@ class NodeMetrics:
     def figures(self) -> dict[str, int | float | str]:
         """Return all metrics by name."""
         return process_gauges(self._store, self._began_s, self.restarts) | {
-            "damage_found": self._store.damage_found + (self._store.unrepaired is not None),
+            "damage_found": self._store.damage_found + bool(self._store.unrepaired),
             "kept_log_bytes": self._store.kept.files.size_bytes,
             "log_bytes": self._store.log.size_bytes,
             "engine_bytes": self._store.engine.size_bytes(),

@@ -22,7 +22,7 @@ from zkv.server.node import NodeProcess
 from zkv.server.probes import Probes
 from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, raise_open_files_limit, tune_malloc
 from zkv.server.settings import CoordinatorSettings, NodeSettings
-from zkv.storage.errors import DamagedRows, DiskFull
+from zkv.storage.errors import DamagedRows, DiskFull, RecordedDamage
 from zkv.storage.salvage import record_finding
 
 log = logging.getLogger("zkv")
@@ -62,7 +62,8 @@ def _run_and_repair(settings: NodeSettings, probes: Probes) -> None:
         stable_at_ms = now_ms() + STABLE_MS
         _run(process, probes)
     except DamagedRows as error:
-        record_finding(settings.data, error.what)
+        if not isinstance(error, RecordedDamage):
+            record_finding(settings.data, error.what)
         if process is None:
             restart(error, was_of_use=False)
         process.scrubber.close()

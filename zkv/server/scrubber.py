@@ -11,7 +11,6 @@ from typing import Final
 
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.storage import scrub
-from zkv.storage.errors import DamagedRows
 
 _RETRY_MS: Final = 600_000
 
@@ -29,10 +28,15 @@ class Scrubber:
         self._retry_at_ms = 0
         self._progress = scrub.Progress.load(file)
         if not file.exists():
-            self._postpone()
+            self.postpone()
+
+    @property
+    def finding(self) -> str:
+        """The damage that a scrub has found, also before a restart, until `postpone` is called."""
+        return self._progress.finding
 
     def maintain(self, settings: ScrubSettings, now_ms: int) -> None:
-        """Start, stop or finish a scrub. Raises DamagedRows if it has found damage."""
+        """Start, stop or finish a scrub. None starts while a finding waits."""
         child = self._child
         if child is not None:
             has_ended = child.poll() is not None
@@ -57,7 +61,7 @@ class Scrubber:
 
     def _is_due(self, settings: ScrubSettings) -> bool:
         elapsed_s = abs(time.time() - self._progress.began_s)  # the clock may have been far ahead
-        return self._progress.position is not None or elapsed_s >= settings.every_s
+        return not self.finding and (self._progress.position is not None or elapsed_s >= settings.every_s)
 
     def _start(self, bytes_per_s: int, now_ms: int) -> None:
         self._bytes_per_s = bytes_per_s
@@ -77,13 +81,18 @@ class Scrubber:
         self._child = None
         message = child.communicate()[1].decode(errors="replace").strip()
         if child.returncode == scrub.FOUND_DAMAGE:
-            self._postpone()  # the repair reads all rows, and damage that it must keep is not reported again at once
-            raise DamagedRows(f"the scrub has found damage: {message}")
-        if child.returncode:
+            self._progress.finding = f"the scrub has found damage: {message}"
+            self._save()  # if that fails, the scrub is still due after a restart
+            log.error("%s; the repair begins when a copy of the rows fits on the disk", self.finding)
+        elif child.returncode:
             self._failed(message or f"exit code {child.returncode}", now_ms)
 
-    def _postpone(self) -> None:
-        self._progress.began_s, self._progress.position = time.time(), None
+    def postpone(self) -> None:
+        """Forget the finding, because its repair begins. Damage that this must keep is not reported again at once."""
+        self._progress.began_s, self._progress.position, self._progress.finding = time.time(), None, ""
+        self._save()
+
+    def _save(self) -> None:
         with suppress(OSError):  # the disk may be full
             self._progress.save(self._file)
 

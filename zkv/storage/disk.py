@@ -14,6 +14,11 @@ from zkv.storage.flushing import flush_fully
 
 FULL: frozenset[int] = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 OUT_OF_FILES: frozenset[int] = frozenset({errno.EMFILE, errno.ENFILE})
+# Errors of the medium. Linux gives a direct read ENODATA for a bad sector, and EILSEQ for a wrong checksum of the
+# device. File systems report their own damage as EBADMSG or EUCLEAN, which macOS lacks.
+UNREADABLE: frozenset[int] = frozenset(
+    {errno.EIO, errno.ENODATA, errno.EILSEQ, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO)}
+)
 _NO_FALLOCATE = frozenset({errno.EOPNOTSUPP, errno.EINVAL})  # glibc writes zeros itself; musl returns these errors
 _ZEROS = bytes(1024 * 1024)
 _NEW_FILE = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC

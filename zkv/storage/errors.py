@@ -39,3 +39,7 @@ class CorruptionError(StorageError):
 
 class DamagedRows(CorruptionError):
     """The engine's files are damaged, but not the log. A node repairs that (rule 77); a coordinator stops."""
+
+
+class RecordedDamage(DamagedRows):
+    """Damage that is already recorded in the data directory, so that the node only has to start again."""

@@ -35,20 +35,34 @@ def open_engine(
     """
     if select_kind(directory, kind) == "sqlite":
         return SqliteEngine(directory, cache_bytes)
+    return _require_rocks()(directory, level_bytes, cache_bytes)
+
+
+def _require_rocks() -> Callable[[Path, int, int], DiskEngine]:
     if _rocks is None:
         raise StorageError(
             "the rows are in RocksDB, but rocksdict is not installed",
             advice="install zkv with Python 3.11 to 3.14, for which rocksdict has wheels; to change to SQLite, use "
             "`zkv backup` there, and `zkv restore` in a new cluster",
         )
-    return _rocks(directory, level_bytes, cache_bytes)
+    return _rocks
 
 
-def readable_rows(directory: Path, lost: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+def readable_rows(
+    directory: Path, lost: list[tuple[bytes, bytes]], running: DiskEngine | None = None
+) -> Iterator[tuple[bytes, bytes]]:
     """Yield the rows of a damaged engine in key order. At the end, `lost` has the ranges that cannot be trusted."""
     if stored_kind(directory) == "sqlite":
         return sqlite_salvage.readable_rows(directory, lost)
-    return rocks_salvage.readable_rows(directory, lost)
+    return rocks_salvage.readable_rows(directory, lost, running)
+
+
+def read_ranges(directory: Path, ranges: list[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
+    """Return the rows of these ranges, without opening the engine for writing. Raises StorageError."""
+    if stored_kind(directory) == "sqlite":
+        return sqlite_salvage.read_ranges(directory, ranges)
+    _require_rocks()
+    return rocks_salvage.read_ranges(directory, ranges)
 
 
 def select_kind(directory: Path, kind: Kind | None = None) -> Kind:
@@ -69,6 +83,6 @@ def select_kind(directory: Path, kind: Kind | None = None) -> Kind:
 
 def stored_kind(directory: Path) -> Kind | None:
     """The kind of the engine in `directory`, or None if it contains none."""
-    if (directory / "CURRENT").exists():
+    if (directory / "CURRENT").exists() or any(directory.glob("*.sst")):
         return "rocksdb"
     return "sqlite" if (directory / FILE_NAME).exists() else None

@@ -1,12 +1,15 @@
 """Reads all rows that a damaged RocksDB still has for certain.
 
 An iterator merges all files, and fails wherever one of them has a damaged block. So it never returns a row whose newer
-version or deletion may be in that block. The directory is opened read-only, and no compaction runs.
+version or deletion may be in that block. A get is as safe, and also succeeds if a newer file has the key, or if the
+damaged file's bloom filter excludes it. No compaction runs meanwhile.
 """
 
 import errno
 import os
-from collections.abc import Iterator
+from bisect import bisect_left
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -14,12 +17,14 @@ import rocksdict
 
 from zkv.errors import StorageError
 from zkv.storage.disk_reserve import LEVEL_BYTES_MAX
-from zkv.storage.engine import AFTER_ALL_KEYS
+from zkv.storage.engine import AFTER_ALL_KEYS, Engine
 from zkv.storage.errors import DamagedRows
-from zkv.storage.rocks import engine_options, storage_error
+from zkv.storage.rocks import RocksEngine, engine_options, storage_error
+from zkv.storage.rocks_blocks import correct_block, correct_footers
 
-_SEARCH_BYTES: Final = 64  # the end of a lost range is exact to this many bytes of a key
-_SEARCH_END: Final = int.from_bytes(AFTER_ALL_KEYS.ljust(_SEARCH_BYTES, b"\0"), "big")
+_LAST_SUFFIX: Final = b"\xff" * 65_536  # longer than each key
+_ROWS_START: Final = b"e"  # the records of the replicas lie before it
+_ROWS_END: Final = b"s"  # their sessions and tombstones begin here
 
 
 def open_read_only(directory: Path) -> rocksdict.Rdict:
@@ -31,46 +36,112 @@ def open_read_only(directory: Path) -> rocksdict.Rdict:
     try:
         return rocksdict.Rdict(str(directory), options, {"default": options}, rocksdict.AccessType.read_only())
     except Exception as error:  # rocksdict raises no narrower type
-        raise storage_error(error) from error
+        raise read_error(error) from error
+
+
+def read_error(error: Exception) -> StorageError:
+    """Like `storage_error`, but a missing file is damage too."""
+    failure = storage_error(error)
+    return DamagedRows(failure.what) if os.strerror(errno.ENOENT) in failure.what else failure
+
+
+def read_ranges(directory: Path, ranges: list[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
+    """Return the rows of these ranges, and change no file of RocksDB. Raises StorageError."""
+    found: dict[bytes, bytes] = {}
+    with closing(open_read_only(directory)) as db:
+        for start, end in ranges:
+            bounds = rocksdict.ReadOptions()
+            bounds.set_iterate_upper_bound(end)
+            rows = db.iter(bounds)
+            rows.seek(start)
+            while (key := rows.key()) is not None:
+                found[key] = rows.value()
+                rows.next()
+            if damage := _damage(rows):
+                raise DamagedRows(damage)
+    return found
+
+
+@contextmanager
+def damaged_database(directory: Path, running: Engine | None) -> Iterator[rocksdict.Rdict]:
+    """Yield the database to salvage. An engine that is still `running` can read more than a newly opened one."""
+    correct_footers(directory)
+    if isinstance(running, RocksEngine):
+        yield running.freeze()
+    else:
+        with closing(open_read_only(directory)) as db:
+            yield db
 
 
 def readable_rows(
-    directory: Path, lost: list[tuple[bytes, bytes]], start: bytes = b"", end: bytes = AFTER_ALL_KEYS
+    directory: Path, lost: list[tuple[bytes, bytes]], running: Engine | None
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the readable rows of [start, end) in key order, and add the ranges of all its other rows to `lost`."""
+    """Yield the readable rows in key order, and add the ranges of all other rows to `lost`."""
     try:
-        db = open_read_only(directory)
-    except StorageError as error:
-        if not _proves_loss(error):
-            raise
-        lost.append((start, end))
-        return
+        with damaged_database(directory, running) as db:
+            yield from readable_range(db, lost, b"", AFTER_ALL_KEYS)
+    except DamagedRows:
+        lost.append((b"", AFTER_ALL_KEYS))
+
+
+def readable_range(
+    db: rocksdict.Rdict, lost: list[tuple[bytes, bytes]], start: bytes, end: bytes, sound_files: Engine | None = None
+) -> Iterator[tuple[bytes, bytes]]:
+    """Like `readable_rows`, for [start, end). Within a lost range, it tries each key that `sound_files` has."""
+    corrected: set[str] = set()
     while start < end:
         rows = _seek(db, start)
         while (key := rows.key()) is not None and key < end:
             yield key, rows.value()
             start = key + b"\0"
             rows.next()
-        if start >= end or _is_sound(rows):
-            break
-        lost.append((start, min(_next_readable(db, start), end)))
-        start = lost[-1][1]
-    db.close()
+        if start >= end or not (damage := _damage(rows)):
+            return
+        after = _end_of_damage(db, damage, start, end)
+        has_records = start < _ROWS_START or after > _ROWS_END
+        if damage not in corrected and correct_block(Path(db.path()), damage, has_records=has_records):
+            corrected.add(damage)
+            continue
+        lost.append((start, after))
+        if sound_files is not None:
+            yield from _current_rows(db, sound_files.scan(start, after))
+        start = after
 
 
-def _next_readable(db: rocksdict.Rdict, start: bytes) -> bytes:
-    """Return a key soon after `start` at which a seek succeeds. Keys count as numbers: double the step, then bisect."""
+def _current_rows(db: rocksdict.Rdict, candidates: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+    for key, _ in candidates:
+        try:
+            value = db.get(key)
+        except Exception as error:
+            _require_damage(error)
+            continue
+        if value is not None:
+            yield key, value
 
-    def is_readable(number: int) -> bool:
-        return number >= _SEARCH_END or _is_sound(_seek(db, number.to_bytes(_SEARCH_BYTES, "big")))
 
-    bad, step = int.from_bytes(start[:_SEARCH_BYTES].ljust(_SEARCH_BYTES, b"\0"), "big"), 1
-    while not is_readable(bad + step):
-        bad, step = bad + step, 2 * step
-    while step := step // 2:
-        if not is_readable(bad + step):
-            bad += step
-    return (bad + 1).to_bytes(_SEARCH_BYTES, "big")
+def _end_of_damage(db: rocksdict.Rdict, damage: str, start: bytes, end: bytes) -> bytes:
+    """Return the first key after `start` at which a seek does not meet this damage, or `end`.
+
+    The last key that meets it is built byte by byte, so the work follows the length of that key.
+    """
+    errors = {damage, _damage(_seek(db, start))} - {""}  # for a bad sector, a scan and a seek name different reads
+
+    def is_past(key: bytes) -> bool:
+        return key > end or (key > start and _damage(_seek(db, key)) not in errors)
+
+    last = b""
+    while not is_past(last + b"\0"):
+        last = _extended(last, is_past)
+        if last.endswith(b"\xff") and not is_past(last + _LAST_SUFFIX):  # the damage covers all keys with this prefix
+            prefix = last.rstrip(b"\xff")
+            return min(prefix[:-1] + bytes([prefix[-1] + 1]), end)
+    return min(last + b"\0", end)
+
+
+def _extended(prefix: bytes, is_past: Callable[[bytes], bool]) -> bytes:
+    """Append the highest byte with which the key is not past the damage."""
+    first_past = bisect_left(range(256), True, lo=1, key=lambda byte: is_past(prefix + bytes([byte])))
+    return prefix + bytes([first_past - 1])
 
 
 def _seek(db: rocksdict.Rdict, key: bytes) -> rocksdict.RdictIter:
@@ -79,16 +150,18 @@ def _seek(db: rocksdict.Rdict, key: bytes) -> rocksdict.RdictIter:
     return rows
 
 
-def _is_sound(rows: rocksdict.RdictIter) -> bool:
+def _damage(rows: rocksdict.RdictIter) -> str:
+    """Return the damage at which the iterator has stopped, or ""."""
     try:
         rows.status()
     except Exception as error:
-        if _proves_loss(failure := storage_error(error)):
-            return False
+        return _require_damage(error)
+    return ""
+
+
+def _require_damage(error: Exception) -> str:
+    """Return the text of an error that shows damage. Any other one may pass, and is raised."""
+    failure = read_error(error)
+    if not isinstance(failure, DamagedRows):
         raise failure from error
-    return True
-
-
-def _proves_loss(failure: StorageError) -> bool:
-    """Whether the error shows damage or a missing file. Any other one may pass."""
-    return isinstance(failure, DamagedRows) or os.strerror(errno.ENOENT) in failure.what
+    return failure.what

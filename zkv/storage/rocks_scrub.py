@@ -7,7 +7,7 @@ from pathlib import Path
 
 import rocksdict
 
-from zkv.storage.rocks import storage_error
+from zkv.storage.rocks_salvage import read_error
 
 _OPEN_FILES_MAX = 64  # without a limit, RocksDB opens all files at once
 _READ_BYTES = 256 * 1024
@@ -30,7 +30,7 @@ def flushed_rows(directory: Path, start: bytes) -> Generator[tuple[bytes, bytes]
                 rows.next()
             rows.status()
     except Exception as error:  # rocksdict raises no narrower type
-        raise storage_error(error) from error
+        raise read_error(error) from error
 
 
 def _allows_direct_reads(file: Path) -> bool:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from itertools import groupby
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -17,6 +18,7 @@ from zkv.core.shard.key_layout import SPACE_BYTES
 from zkv.storage.disk_reserve import Pressure
 from zkv.storage.engine import PRIVATE_PREFIX, CompactionBacklog
 from zkv.storage.rocks_garbage import LARGE, Garbage, Span
+from zkv.storage.rocks_manifest import extend_copy
 
 LEVELS_PER_COMPACTION: Final = 3  # a compaction below the first level reads at most this multiple of its size
 _MIB: Final = 1024 * 1024
@@ -92,6 +94,7 @@ class RocksSpace:
         self._is_changed: bool = False  # the garbage, since it was stored
         self._has_new_deletions: bool = False
         self._checks = 0  # calls of `adapt`
+        self._files_version = 0
         self._deleted_ms = 0
         self._decide_at_ms = 0
         self._pressure = Pressure.NONE
@@ -175,6 +178,10 @@ class RocksSpace:
         self.backlog = self._measure_backlog()
         self._pressure = pressure
         self._checks += 1
+        version = self._db.property_int_value("rocksdb.current-super-version-number") or 0
+        if version != self._files_version:  # RocksDB has no call that reports the end of a compaction
+            self._files_version = version
+            extend_copy(Path(self._db.path()))
         while self._unmeasured and self._unmeasured[0].last_check <= self._checks:
             self._add_range(self._unmeasured.popleft(), LARGE)
 

@@ -7,7 +7,7 @@ A crash may interrupt each step:
   rows/DAMAGED    the error with which a process has found damage, so the next start copies the rows
   rows.part/      the copy while it is written; a start begins it again
   rows.new/       the complete copy, in which the damaged replicas are marked; a start renames it
-  rows.damaged/   the replaced engines, until a sound copy of each damaged replica is known
+  rows.damaged/   the replaced engines, until their replicas are whole again (`zkv.server.replaced_rows`)
 """
 
 import logging
@@ -24,11 +24,13 @@ from zkv.core.node.repair.marks import KeyRange, mark_damage
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.errors import StorageError
 from zkv.ids import ReplicaId
+from zkv.storage import rocks_manifest
 from zkv.storage.data_dir import SALVAGED_ROWS
 from zkv.storage.disk import Disk, storage_error
 from zkv.storage.disk_reserve import Pressure
 from zkv.storage.engine import DiskEngine, Engine
-from zkv.storage.errors import REJOIN_ADVICE, DiskFull
+from zkv.storage.errors import REJOIN_ADVICE, DamagedRows, DiskFull
+from zkv.storage.examination import outdated_ranges
 from zkv.storage.open_engine import open_engine, readable_rows, stored_kind
 from zkv.storage.replay import RecoveredReplica
 
@@ -49,9 +51,13 @@ def record_finding(path: Path, what: str) -> None:
     with suppress(OSError, StorageError):
         (path / "rows" / _MARK).touch()
         Disk().sync_directory(path / "rows")
-        for file in (path / "rows" / _MARK, path / _FINDINGS):
-            with file.open("a", errors="replace") as findings:
-                findings.write(" ".join(what.split()) + "\n")
+        _append_line(path / "rows" / _MARK, what)
+        _append_line(path / _FINDINGS, what)
+
+
+def _append_line(file: Path, what: str) -> None:
+    with suppress(OSError), file.open("a", errors="replace") as findings:
+        findings.write(" ".join(what.split()) + "\n")
 
 
 def count_findings(path: Path) -> int:
@@ -72,12 +78,28 @@ def space_for_copy(rows: Path, finding: str, engine_bytes: int) -> int:
     return size + size // 8
 
 
-def salvage(path: Path, logs: Mapping[ReplicaId, RecoveredReplica], level_bytes: int) -> None:
-    """Replace the engine of the locked data directory if damage was found. After DiskFull, call it again."""
+def delete_unnamed_files(replaced: Path) -> None:
+    """Free the space of a replaced engine, except for the files that its finding names."""
+    with suppress(OSError):
+        names = _named_files((replaced / _MARK).read_text(errors="replace")) | {_MARK}
+        for file in replaced.iterdir():
+            if file.is_file() and file.name not in names:
+                file.unlink()
+
+
+def salvage(
+    path: Path, logs: Mapping[ReplicaId, RecoveredReplica], level_bytes: int, running: DiskEngine | None = None
+) -> None:
+    """Restore the manifest in the locked data directory, and replace the engine if damage was found.
+
+    `running` is that engine, if it is still open and flushed; it is unusable afterwards. After DiskFull, call it again.
+    """
     rows, part, new, disk = path / "rows", path / "rows.part", path / SALVAGED_ROWS, Disk()
     try:
+        if running is None:
+            _restore_manifest(rows)
         if (rows / _MARK).exists() and not new.exists():
-            unneeded = _copy(rows, part, logs, level_bytes)
+            unneeded = _copy(rows, part, logs, level_bytes, running)
             disk.sync_directory(part)
             part.rename(new)
             disk.sync_directory(path)
@@ -94,9 +116,23 @@ def salvage(path: Path, logs: Mapping[ReplicaId, RecoveredReplica], level_bytes:
         raise storage_error(error, f"cannot replace the damaged rows in {path}", otherwise=StorageError) from error
 
 
-def _copy(rows: Path, target: Path, logs: Mapping[ReplicaId, RecoveredReplica], level_bytes: int) -> list[str]:
+def _restore_manifest(rows: Path) -> None:
+    if stored_kind(rows) == "rocksdb":
+        for name in rocks_manifest.restore(rows):
+            what = f"{rows / name} was damaged or incomplete, and is restored"
+            log.warning("%s", what)
+            _append_line(rows.parent / _FINDINGS, what)
+
+
+def _copy(
+    rows: Path, target: Path, logs: Mapping[ReplicaId, RecoveredReplica], level_bytes: int, running: DiskEngine | None
+) -> list[str]:
     """Write the new engine into `target`. Returns the files of the old one that are not worth keeping."""
-    finding = (rows / _MARK).read_text(errors="replace") if stored_kind(rows) == "rocksdb" else ""
+    lost: list[KeyRange] = []
+    if running is None:
+        with suppress(DamagedRows):  # the copy meets that damage too
+            lost = outdated_ranges(rows, logs)
+    finding = (rows / _MARK).read_text(errors="replace") if stored_kind(rows) == "rocksdb" and not lost else ""
     names: set[str] = set()
     for _ in range(_ATTEMPTS):
         if names == _named_files(finding):
@@ -104,7 +140,7 @@ def _copy(rows: Path, target: Path, logs: Mapping[ReplicaId, RecoveredReplica], 
         names = _named_files(finding)
         _begin(rows, target, finding)
         try:
-            return _replace_files(rows, target, names, logs, level_bytes)
+            return _replace_files(rows, target, names, logs, level_bytes, running)
         except DiskFull:
             raise
         except (StorageError, OSError) as error:
@@ -112,15 +148,14 @@ def _copy(rows: Path, target: Path, logs: Mapping[ReplicaId, RecoveredReplica], 
             log.warning("the damaged files could not be replaced alone: %s", what)
             finding += f"\n{what}"
     _begin(rows, target, "")
-    lost: list[KeyRange] = []
     with closing(open_engine(target, stored_kind(rows), level_bytes)) as engine:
-        _fill(engine, readable_rows(rows, lost))
+        _fill(engine, readable_rows(rows, lost, running))
         lose_ranges(engine, _merged(lost), logs)
     return []
 
 
 def _named_files(finding: str) -> set[str]:
-    return set(re.findall(r"\b\d{6,}\.sst\b", finding))
+    return set(re.findall(r"\b(?:\d{6,}\.sst|MANIFEST-\d+|CURRENT)\b", finding))
 
 
 def _begin(rows: Path, target: Path, finding: str) -> None:
@@ -135,18 +170,26 @@ def _begin(rows: Path, target: Path, finding: str) -> None:
 
 
 def _replace_files(
-    rows: Path, target: Path, names: set[str], logs: Mapping[ReplicaId, RecoveredReplica], level_bytes: int
+    rows: Path,
+    target: Path,
+    names: set[str],
+    logs: Mapping[ReplicaId, RecoveredReplica],
+    level_bytes: int,
+    running: DiskEngine | None,
 ) -> list[str]:
     """Like `_copy`, but write only the changes of these files of RocksDB. A further damaged file raises DamagedRows."""
     from zkv.storage import rocks_links, rocks_salvage  # rocksdict is optional
 
-    files = rocks_links.link_without(rows, target, names)
     lost: list[KeyRange] = []
-    with closing(open_engine(target, "rocksdb", level_bytes)) as engine:
-        engine.space.adapt(0, Pressure.NONE)  # turns compactions off: they would not free the shared files
-        for start, end in _merged([(file.start, file.end) for file in files if file.name in names]):
-            _fill(engine, _differences(engine, rocks_salvage.readable_rows(rows, lost, start, end), start, end))
-        lose_ranges(engine, lost, logs)
+    with rocks_salvage.damaged_database(rows, running) as db:
+        rocks_manifest.restore(rows)  # a running engine has written to it until now
+        files = rocks_links.link_without(db, target, names)
+        with closing(open_engine(target, "rocksdb", level_bytes)) as engine:
+            engine.space.adapt(0, Pressure.NONE)  # turns compactions off: they would not free the shared files
+            for start, end in _merged([(file.start, file.end) for file in files if file.name in names]):
+                wanted = rocks_salvage.readable_range(db, lost, start, end, engine)
+                _fill(engine, _differences(engine, wanted, start, end))
+            _mark_replicas(engine, _merged(lost), logs)
     if _overlaps(lost, *_RECORDS):  # the new engine cannot say any more whose rows it has
         return []
     return [file.name for file in files if not _overlaps(lost, file.start, file.end)]
@@ -191,6 +234,10 @@ def lose_ranges(engine: Engine, lost: list[tuple[bytes, bytes]], logs: Mapping[R
     """Empty these ranges of an engine that no node uses yet, mark the replicas that this damages, and flush."""
     for start, end in lost:
         engine.delete_range(start, end)
+    _mark_replicas(engine, lost, logs)
+
+
+def _mark_replicas(engine: Engine, lost: list[KeyRange], logs: Mapping[ReplicaId, RecoveredReplica]) -> None:
     effects = mark_damage(engine, lost, logs)
     engine.apply(effects.changes)
     for start, end in effects.delete_now:

@@ -4,12 +4,11 @@ It is no thread, because rocksdict keeps the GIL while it opens an engine or wai
 has no file open between them. So it delays neither the deletion of files nor the checkpoints of SQLite.
 """
 
-import os
 import select
 import sys
 import time
 from collections.abc import Callable, Generator
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -39,6 +38,7 @@ class Progress(msgspec.Struct):
     position: bytes | None = None
     passed_s: int | None = None
     read_bytes: int = 0
+    finding: str = ""  # damage whose repair has not begun
 
     @classmethod
     def load(cls, file: Path) -> "Progress":
@@ -110,20 +110,11 @@ def _rows(directory: Path, start: bytes) -> Generator[tuple[bytes, bytes], None,
         raise StorageError("the files of the state engine are missing")
 
 
-def _drop_cached_pages(directory: Path) -> None:
-    """Make the node read from the disk too. It would not find damage of which the system caches a sound copy."""
-    if sys.platform == "linux":
-        for path in directory.glob("*.sst"):
-            with suppress(OSError), path.open("rb") as file:
-                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-
-
 def main() -> None:
     """Scrub the working directory, until stdin is closed. The arguments are the file of the Progress, and the rate."""
     try:
         scrub(Path(), Path(sys.argv[1]), int(sys.argv[2]), lambda s: not select.select([sys.stdin], [], [], s)[0])
     except DamagedRows as error:
-        _drop_cached_pages(Path())
         sys.stderr.write(error.what[:_MESSAGE_CHARACTERS_MAX])
         sys.exit(FOUND_DAMAGE)
     except (StorageError, OSError) as error:

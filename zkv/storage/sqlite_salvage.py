@@ -14,6 +14,7 @@ from zkv.storage.engine import AFTER_ALL_KEYS
 from zkv.storage.errors import DamagedRows
 from zkv.storage.sqlite import FILE_NAME, agreed_row, has_checksums, storage_error, unseal
 
+_RANGE = "SELECT key, value FROM rows WHERE key >= ? AND key < ?"
 _JOINED = "SELECT one.key, value, crc FROM {} AS one LEFT JOIN {} AS other ON other.key = one.key ORDER BY one.key"
 
 
@@ -23,7 +24,7 @@ def readable_rows(directory: Path, lost: list[tuple[bytes, bytes]]) -> Iterator[
     These ranges can overlap, and include rows that were yielded before.
     """
     try:
-        with closing(sqlite3.connect(directory / FILE_NAME)) as connection:
+        with closing(_open_read_only(directory)) as connection:
             connection.text_factory = bytes
             (result,) = connection.execute("PRAGMA quick_check(1)").fetchone()  # checks the tree before the rows
             if result == b"ok" or result.startswith(b"row not in PRIMARY KEY order"):
@@ -33,6 +34,23 @@ def readable_rows(directory: Path, lost: list[tuple[bytes, bytes]]) -> Iterator[
         if not isinstance(failure := storage_error(error), DamagedRows):
             raise failure from error
     lost.append((b"", AFTER_ALL_KEYS))
+
+
+def read_ranges(directory: Path, ranges: list[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
+    """Return the rows of these ranges, and leave SQLite's own log as it is. Raises StorageError."""
+    try:
+        with closing(_open_read_only(directory)) as connection:
+            if not connection.execute("SELECT 1 FROM sqlite_master").fetchall():  # its creation was interrupted
+                return {}
+            rows = [row for one in ranges for row in connection.execute(_RANGE, one)]
+    except (sqlite3.Error, UnicodeDecodeError) as error:
+        raise storage_error(error) from error
+    return {key: unseal(key, stored) for key, stored in rows}
+
+
+def _open_read_only(directory: Path) -> sqlite3.Connection:
+    has_log = (directory / f"{FILE_NAME}-wal").exists()  # otherwise a journal may need a rollback, which writes
+    return sqlite3.connect(f"{(directory / FILE_NAME).absolute().as_uri()}?mode={'ro' if has_log else 'rw'}", uri=True)
 
 
 def _compared_rows(connection: sqlite3.Connection, lost: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:

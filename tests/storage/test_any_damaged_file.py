@@ -129,6 +129,13 @@ def test_zeros_within_a_manifest_are_damage(tmp_path: Path) -> None:
         examine(manifest.parent, {})
 
 
+def test_properties_are_corrected_although_the_error_names_no_file(tmp_path: Path) -> None:
+    model = fill(tmp_path)
+    file = max(tmp_path.glob("rows/*.sst"))
+    change(file, file.read_bytes().rindex(b"merge.operands"), 0x40)
+    assert count_lost(tmp_path, model) == 0
+
+
 def test_block_with_records_is_corrected(tmp_path: Path) -> None:
     model = fill(tmp_path)
     change(max(tmp_path.glob("rows/*.sst")), 100, 1)

@@ -20,7 +20,7 @@ from zkv.storage.disk_reserve import LEVEL_BYTES_MAX
 from zkv.storage.engine import AFTER_ALL_KEYS, Engine
 from zkv.storage.errors import DamagedRows
 from zkv.storage.rocks import RocksEngine, engine_options, storage_error
-from zkv.storage.rocks_blocks import correct_block, correct_footers
+from zkv.storage.rocks_blocks import correct_block
 
 _LAST_SUFFIX: Final = b"\xff" * 65_536  # longer than each key
 _ROWS_START: Final = b"e"  # the records of the replicas lie before it
@@ -65,7 +65,6 @@ def read_ranges(directory: Path, ranges: list[tuple[bytes, bytes]]) -> dict[byte
 @contextmanager
 def damaged_database(directory: Path, running: Engine | None) -> Iterator[rocksdict.Rdict]:
     """Yield the database to salvage. An engine that is still `running` can read more than a newly opened one."""
-    correct_footers(directory)
     if isinstance(running, RocksEngine):
         yield running.freeze()
     else:

@@ -128,14 +128,14 @@ def _copy(
     rows: Path, target: Path, logs: Mapping[ReplicaId, RecoveredReplica], level_bytes: int, running: DiskEngine | None
 ) -> list[str]:
     """Write the new engine into `target`. Returns the files of the old one that are not worth keeping."""
+    finding = _completed_finding(rows) if stored_kind(rows) == "rocksdb" else ""
     lost: list[KeyRange] = []
     if running is None:
         with suppress(DamagedRows):  # the copy meets that damage too
             lost = outdated_ranges(rows, logs)
-    finding = (rows / _MARK).read_text(errors="replace") if stored_kind(rows) == "rocksdb" and not lost else ""
     names: set[str] = set()
     for _ in range(_ATTEMPTS):
-        if names == _named_files(finding):
+        if lost or names == _named_files(finding):
             break
         names = _named_files(finding)
         _begin(rows, target, finding)
@@ -152,6 +152,14 @@ def _copy(
         _fill(engine, readable_rows(rows, lost, running))
         lose_ranges(engine, _merged(lost), logs)
     return []
+
+
+def _completed_finding(rows: Path) -> str:
+    """Add the damaged files that RocksDB's error may not name to the stored finding, and return that."""
+    from zkv.storage.rocks_blocks import correct_tails  # xxhash is optional
+
+    _append_line(rows / _MARK, " ".join(correct_tails(rows)))
+    return (rows / _MARK).read_text(errors="replace")
 
 
 def _named_files(finding: str) -> set[str]:

@@ -52,7 +52,8 @@ class Repairs:
 
     def figures(self) -> dict[str, object]:
         """Return the fields for the node's status."""
-        return {"damaged_shards": sorted([one.shard for one in self._damaged]), "replicas_repaired": self.repaired}
+        shards = sorted([one.shard for one in self._damaged if one.damaged is not None])
+        return {"damaged_shards": shards, "replicas_repaired": self.repaired + len(self._damaged) - len(shards)}
 
     def have_sound_copies(self) -> bool:
         """Whether each damaged replica knows a leader, and so a sound copy of its rows."""

@@ -76,7 +76,7 @@ def _is_assigned(value: object, name: str, cached: object) -> bool:
         return False
     try:
         return bool(getattr(type(value), name).func(value) != cached)
-    except Exception:  # so it cannot be computed again
+    except (ArithmeticError, AttributeError, LookupError, RuntimeError, TypeError, ValueError):  # it cannot be computed
         return True
 
 

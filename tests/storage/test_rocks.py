@@ -193,3 +193,19 @@ def test_blocks_of_replaced_files_leave_the_cache(tmp_path: Path) -> None:
         engine.apply(dict(rows))
         engine.flush()
         wait_until(lambda: engine.cached_bytes() < 3_000_000, "the cache has dropped the old blocks")
+
+
+def test_the_filter_of_the_write_buffer_neither_flushes_nor_hides_changes(tmp_path: Path) -> None:
+    with closing(RocksEngine(tmp_path)) as engine:
+        engine.apply({b"deleted": b"old", b"in a range": b"old"})
+        for flushes in range(2):
+            for number in range(20):
+                engine.apply({b"%d" % number: bytes(1 << 20)})
+            assert engine._db.property_int_value("rocksdb.num-entries-active-mem-table") >= 20
+            assert len([*tmp_path.glob("*.sst")]) == flushes
+            engine.flush()
+        engine.apply({b"deleted": None, b"new": b"value"})
+        engine.delete_range(b"i", b"j")
+        keys = [b"deleted", b"in a range", b"new"]
+        assert engine.get_all(keys) == [*map(engine.get, keys)] == [None, None, b"value"]
+        assert [engine.peek(key)[1] for key in keys] == [None, None, b"value"]

@@ -34,6 +34,7 @@ from zkv.core.raft.messages import Entry, EntryKind, Member, Membership
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Replica, Role
 from zkv.core.shard.descriptor import ShardState
+from zkv.core.shard.recovery import RECOVERY_STEP
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ReplicaId, ShardId
 from zkv.lab.sim.checkers.coordinator_indexes import IndexChecker
@@ -104,7 +105,7 @@ class RaftInvariants:
         self._world = world
         self._state = state
         self._nodes: dict[str, Server] = {}
-        self._groups: dict[ShardId, _Group] = {}
+        self._groups: dict[tuple[ShardId, int], _Group] = {}
         self._process_runs: dict[str, _ProcessRun] = {}  # the current start of each process
         self._once = AppliedOnce()
         self._removals = RemovalChecker(state, self._nodes)
@@ -125,7 +126,7 @@ class RaftInvariants:
 
     def map_lost(self) -> None:
         """Forget the coordinator group, because all coordinators have lost their disks and will found a new one."""
-        self._groups.pop(GROUP, None)
+        self._groups.pop((GROUP, 0), None)
         self.maps.map_lost()
 
     def _published(self, coordinator: SimCoordinator, term: int) -> None:
@@ -173,9 +174,9 @@ class RaftInvariants:
     def _check_replica(self, process: Server, hosted: LocalReplica[M], seen: _Seen) -> None:
         replica = hosted.replica
         voters = len(replica.membership.voters)
-        group = self._groups.get(hosted.shard)
+        group = self._groups.get(_group_of(hosted))
         if group is None:
-            group = self._groups[hosted.shard] = _Group(voters)
+            group = self._groups[_group_of(hosted)] = _Group(voters)
         if replica.membership.version and voters < group.voters:
             raise InvariantViolation(f"shard {hosted.shard}: {process.name} has only {voters} of {group.voters} voters")
         term, role, committed, applied, last = seen.facts
@@ -207,7 +208,7 @@ class RaftInvariants:
 
         It also raises if a later term had committed an entry before the leader's turn read the clock.
         """
-        replica, group = hosted.replica, self._groups[hosted.shard]
+        replica, group = hosted.replica, self._groups[_group_of(hosted)]
         if (len(group.leading) == 1 and group.latest_commit <= replica.term) or not replica.holds_lease():
             return
         for name, (starts, other) in group.leading.items():
@@ -372,6 +373,11 @@ class RaftInvariants:
             agreed = group.ranges.setdefault(machine.descriptor.range_version, key_range)
             if agreed != key_range:
                 raise InvariantViolation(f"shard {hosted.shard}: {process.name} has range {key_range}, others {agreed}")
+
+
+def _group_of(hosted: LocalReplica[M]) -> tuple[ShardId, int]:
+    """Each recovery by an operator begins a new Raft group."""
+    return hosted.shard, hosted.replica.membership.version // RECOVERY_STEP
 
 
 def _applied(process: Server, hosted: LocalReplica[M], entry: Entry) -> str:

@@ -73,7 +73,7 @@ def change_leader(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
             occurrence.took_effect = True
     elif any(node.alive for node in leaders):
         scene.coverage.strike(matrix.LEADER_CHANGE, [shard])
-        yield from _outage(scene, leaders, rng, rng.choice(_DOWN_S))
+        yield from outage(scene, leaders, rng, rng.choice(_DOWN_S))
 
 
 def change_election_time(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
@@ -96,7 +96,7 @@ def change_election_time(scene: Scene, shard: Shard, rng: Random) -> Steps[None]
             cluster.network.cut(links, "drop")
             yield from persist(partial(admin.set_election_time, limits.ELECTION_MS_MIN / 1_000))
             if rng.random() < 0.5:
-                yield from _outage(scene, followers, rng, _DOWN_S[0])
+                yield from outage(scene, followers, rng, _DOWN_S[0])
             yield Pause(rng.choice([2.0, 4.0]))
         finally:
             cluster.network.repair(links)
@@ -110,7 +110,7 @@ def lose_majority(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
     victims = [*leaders, *rng.sample(followers, len(followers))][: (len(voters) + 1) // 2]
     if any(node.alive for node in victims):
         scene.coverage.strike(matrix.MAJORITY_OUTAGE, [shard])
-        yield from _outage(scene, victims, rng, _draw_down_s(rng))
+        yield from outage(scene, victims, rng, _draw_down_s(rng))
 
 
 def lose_all(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
@@ -120,7 +120,7 @@ def lose_all(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
     coordinators = [process for process in scene.cluster.coordinators if process.alive and rng.random() < 0.5]
     for coordinator in coordinators:
         coordinator.kill(power=True)
-    yield from _outage(scene, scene.cluster.nodes, rng, _draw_down_s(rng))
+    yield from outage(scene, scene.cluster.nodes, rng, _draw_down_s(rng))
     for coordinator in coordinators:
         scene.cluster.restart(coordinator)
 
@@ -151,7 +151,7 @@ def damage_rows(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
     hosted = node.host.hosted.get(shard.info.shard)
     if hosted is None or any(_lacks_rows(other) for other in scene.cluster.nodes if other is not node):
         return
-    keys = [b"", *[key for key, _ in node.store.engine.scan(b"", b"z")], b"z"]
+    keys = [b"", *[key for key, _ in node.store.engine.scan(b"", b"~")], b"~"]
     first, kind = rng.randrange(len(keys) - 1), rng.choice(b"adeikmnpst")
     block = (keys[first], keys[min(first + rng.choice([1, 10, 100]), len(keys) - 1)])
     own = hosted.machine.owned_ranges() if hosted.machine is not None else []
@@ -159,10 +159,10 @@ def damage_rows(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
     node.machine.data_dir.unreadable = [lost]
     scene.world.log(f"{node.name}: its rows from {lost[0]!r} to {lost[1]!r} are damaged")
     scene.coverage.strike(matrix.DAMAGED_ROWS, [shard])
-    yield from _outage(scene, [node], rng, rng.choice(_DOWN_S))
+    yield from outage(scene, [node], rng, rng.choice(_DOWN_S))
     if rng.random() < 0.5:
         yield Pause(rng.random())
-        yield from _outage(scene, [node], rng, _DOWN_S[0])
+        yield from outage(scene, [node], rng, _DOWN_S[0])
 
 
 def _lacks_rows(node: SimNode) -> bool:
@@ -226,7 +226,8 @@ def _has_quota(node: SimNode, name: str) -> bool:
     return any(table.quota.name == name for table in node.node.quotas.tables.values())
 
 
-def _outage(scene: Scene, nodes: Sequence[SimNode], rng: Random, down_s: float) -> Steps[None]:
+def outage(scene: Scene, nodes: Sequence[SimNode], rng: Random, down_s: float) -> Steps[None]:
+    """Kill the nodes, and start them again after `down_s`."""
     victims, power = [node for node in nodes if node.alive], rng.random() < 0.5
     for node in victims:
         node.kill(power=power)

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.apps import AppLoad, app_limits
 from zkv.lab.sim.crossed.gateways.load import GatewayLoad, gateway_limits
+from zkv.lab.sim.crossed.native import last_copy
 from zkv.lab.sim.crossed.native.load import NativeLoad, native_limits
 from zkv.lab.sim.crossed.scene import Load, Scene
 from zkv.lab.sim.plan import Plan
@@ -31,12 +32,15 @@ KINDS: Final = (
     LoadKind((matrix.APPS,), 1, 0.05, app_limits, AppLoad),
     LoadKind(matrix.GATEWAY_USES, 1, 0.15, gateway_limits, GatewayLoad),
 )
+_LAST_COPY: Final = LoadKind(last_copy.USES, 4, 1, native_limits, last_copy.LastCopyLoad)  # only if a plan asks
 
 
 def draw_load(rng: Random, plan: Plan) -> tuple[LoadKind, list[str]]:
     """Draw a kind of load and its uses. If the plan includes uses, they select the kind and replace the drawn ones."""
     kinds = [kind for kind in KINDS if set(kind.uses) & set(plan.include)]
     kinds = kinds or [kind for kind in KINDS if set(kind.uses) - set(plan.without)] or list(KINDS)
+    if last_copy.LAST_COPY in plan.include:
+        kinds = [_LAST_COPY]
     (kind,) = rng.choices(kinds, [kind.share for kind in kinds])
     drawn = [use for use in kind.uses if use in plan.include] or rng.sample(
         kind.uses, 1 if plan.lone else kind.uses_at_once

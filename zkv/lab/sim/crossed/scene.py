@@ -47,6 +47,7 @@ class Cause(Enum):
     """Why a table may lose rows."""
 
     DROP = "drop"  # all rows are gone at its end
+    DAMAGE = "damage"
     EVICTION = "eviction"
     EVICTION_OF_TTLS = "eviction of rows with a TTL"
 

@@ -54,10 +54,10 @@ class NativeLoad:
     client of its own, and so has the holder of reservations that is paused and killed. All work on the same rows.
     """
 
-    def __init__(self, scene: Scene, uses: Sequence[str]) -> None:
+    def __init__(self, scene: Scene, uses: Sequence[str], model: Model | None = None) -> None:
         self._scene = scene
         self._rng = rng = scene.world.rng("native load")
-        self._model = model = Model(scene.losses)
+        self._model = model = model or Model(scene.losses)
         self._points = Points(scene, self._add_state)
         self._locks = transactions.Locks(scene)
         self._queues = Queues(scene)

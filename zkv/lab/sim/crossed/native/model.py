@@ -56,7 +56,7 @@ class Operation:
         return f"{self.name} ({self.began_ns / 1e9:.4f} s to {end})"
 
 
-class _Change(NamedTuple):
+class Change(NamedTuple):
     """A write or loss that may have changed a row. `value` is None if it removes the row.
 
     `is_certain` is true if it is known to have taken effect.
@@ -149,14 +149,14 @@ class Model:
             if found is not None and (writer := self.writer_of(found.value)) is not None:
                 yield writer
 
-    def _changes(self, row: Key, writers: Sequence[Operation], settled: dict[Operation, int]) -> list[_Change]:
-        changes = [_Change(None, None, -1, -1, is_certain=True)]
+    def _changes(self, row: Key, writers: Sequence[Operation], settled: dict[Operation, int]) -> list[Change]:
+        changes = [Change(None, None, -1, -1, is_certain=True)]
         changes += [
-            _Change(writer, writer.writes[row], writer.began_ns, settled.get(writer, ENDLESS_NS), writer in settled)
+            Change(writer, writer.writes[row], writer.began_ns, settled.get(writer, ENDLESS_NS), writer in settled)
             for writer in writers
         ]
         expiries = [
-            _Change(
+            Change(
                 writer,
                 None,
                 _earliest_expiry_ns(row, writer),
@@ -171,13 +171,13 @@ class Model:
             changes
             + expiries
             + [
-                _Change(loss, None, loss.began_ns, loss.ended_ns, loss.cause is Cause.DROP)
+                Change(loss, None, loss.began_ns, loss.ended_ns, loss.cause is Cause.DROP)
                 for loss in self._losses
                 if loss.table == row[0] and (expiries or loss.cause is not Cause.EVICTION_OF_TTLS)
             ]
         )
 
-    def _read_failure(self, row: Key, reader: Operation, current: Sequence[_Change]) -> str:
+    def _read_failure(self, row: Key, reader: Operation, current: Sequence[Change]) -> str:
         """Return why none of the `current` changes of the row explains what `reader` has read, or "" if one does."""
         # A reader that sees one row of an operation comes after all its writes.
         seen_ns = max([writer.began_ns for writer in self._writers_seen(reader) if row in writer.writes], default=-1)
@@ -202,7 +202,7 @@ class Model:
         return ""
 
 
-def _replaced_ns(row: Key, change: _Change, changes: Sequence[_Change], readers: Sequence[Operation]) -> int:
+def _replaced_ns(row: Key, change: Change, changes: Sequence[Change], readers: Sequence[Operation]) -> int:
     """Return the time by which `change` was certainly replaced, or ENDLESS_NS if it never was.
 
     That is when a later change was settled, or a later read had shown another value.
@@ -221,7 +221,7 @@ def _earliest_expiry_ns(row: Key, writer: Operation) -> int:
     return writer.began_ns + (writer.ttls_ms[row] - _ROUNDING_MS) * 1_000_000
 
 
-def _history(changes: Sequence[_Change]) -> str:
+def _history(changes: Sequence[Change]) -> str:
     """Describe the last four changes of a row, without its initial state and its expiries."""
     causes = [
         change.cause for change in sorted(changes[1:], key=lambda change: change.began_ns) if not change.expiring

@@ -118,6 +118,7 @@ nav:
           - internals/rules/transactions.md
           - internals/rules/tables.md
           - internals/rules/election-times.md
+          - internals/rules/recovery.md
           - internals/rules/caches-and-queues.md
           - internals/rules/tasks.md
           - internals/rules/gateways.md

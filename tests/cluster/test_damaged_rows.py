@@ -24,12 +24,13 @@ def fill(client: zkv.Client, table: str) -> dict[bytes, bytes]:
     return rows
 
 
-def flip_bit(cluster: Cluster, node: str, value: bytes) -> None:
-    """Damage a row while the node is down, and wait until the node has found that by a scrub or a read."""
+def flip_bit(cluster: Cluster, node: str, *values: bytes) -> None:
+    """Damage rows while the node is down, and wait until the node has found that by a scrub or a read."""
     cluster.terminate(node)
     folder = cluster.folder_of(node)
     for file in filter(Path.is_file, (folder / "rows").iterdir()):
-        file.write_bytes(file.read_bytes().replace(value[99:120], bytes([value[99] ^ 1]) + value[100:120]))
+        for value in values:
+            file.write_bytes(file.read_bytes().replace(value[99:120], bytes([value[99] ^ 1]) + value[100:120]))
     Progress().save(folder / "scrub")
     cluster.start(node)
     wait_until(lambda: "waits for a copy" in cluster.log(node), "the node finds the damage")
@@ -83,3 +84,18 @@ def test_only_replica_continues_without_its_lost_rows(tmp_path: Path) -> None:
         assert left.items() < rows.items()
         assert len(left) > 900
         assert list(cluster.folder_of("node1").glob("rows.damaged/*.kept/*.sst"))
+
+
+@pytest.mark.release
+def test_one_command_recovers_all_damaged_shards_of_a_single_node(tmp_path: Path) -> None:
+    with Cluster(1, tmp_path) as cluster, cluster.client(timeout_s=20) as client:
+        tables = {name: fill(client, name) for name in ("orders", "users")}
+        flip_bit(cluster, "node1", *[rows[KEY] for rows in tables.values()])
+        wait_until(lambda: len((client.status()["node1"] or {}).get("damaged_shards", ())) == 2, "both are damaged")
+        command = [sys.executable, "-m", "zkv", "recover", "cluster", "--address", cluster.address]
+        subprocess.run([*command, "--yes"], check=True)
+        subprocess.run(command, check=True)  # nothing is left to confirm
+        for name, rows in tables.items():
+            left = {key: value for key, value in client.mget(list(rows), table=name).items() if value is not None}
+            assert left.items() < rows.items()
+            assert len(left) > 900

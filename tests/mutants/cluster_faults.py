@@ -15,8 +15,18 @@ _DROP = "zkv/core/coordinator/operators/drop.py"
 _INDEXED_MAP = "zkv/core/coordinator/state/indexed_map.py"
 _MULTIRAFT = "zkv/core/multiraft/multiraft.py"
 _STATE_MACHINE = "zkv/core/shard/state_machine.py"
+_TEST_RETURN = "tests/sim/test_cluster_recovery.py::test_two_machines_that_return_together_are_kept_out"
 
 FAULTS = (
+    Mutant(
+        "recovered replica answers the members that were given up",
+        "84",
+        "two returning nodes depose the recovered shard's leader",
+        (Edit("zkv/core/raft/replica.py", "if is_given_up or message.shard", "if message.shard"),),
+        seeds=0,
+        tests=(_TEST_RETURN,),
+        why="no seed brings lost machines back",
+    ),
     Mutant(
         "delta applied over a gap",
         "25",

@@ -15,11 +15,11 @@ import msgspec
 import zkv
 from zkv import limits
 from zkv.backup.format import ArchivedTable, Content, LargePart
-from zkv.core.coordinator.operators.recovery import is_lost
 from zkv.core.protocol.quotas import Quota
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES
+from zkv.core.shardmap.lost_disks import is_lost
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.core.shardmap.shard_map import ShardMap, is_live
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS

@@ -4,10 +4,12 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from zkv.core.coordinator.nodes.reachability import describe_unreachable
-from zkv.core.coordinator.operators.recovery import needs_recovery, recovery_advice
+from zkv.core.coordinator.operators.recovery import recovery_advice
 from zkv.core.multiraft.readiness import hung_disk
+from zkv.core.protocol.cluster_recovery import RECOVERY_ADVICE
 from zkv.core.protocol.election_time import ELECTION_MS_MAX, election_ms_for
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shardmap.lost_disks import needs_recovery
 from zkv.core.slow_nodes import Slowness
 from zkv.errors import DISK_FULL_ADVICE
 from zkv.ids import NodeId, ShardId
@@ -117,6 +119,10 @@ def problems(state: ClusterState) -> Iterator[str]:
         for _, shard in sorted(state.map.shards.items())
         if needs_recovery(state.map, shard)
     )
+    if not state.has_coordinator or any(_absent_nodes(state, state.map.shards[shard]) for shard in leaderless):
+        yield f"start the processes that are down; {RECOVERY_ADVICE}"
+    if stopped := {shard for status in state.statuses.values() for shard in status.damaged_shards} & {*leaderless}:
+        yield f"if no sound copy of {_shards(sorted(map(ShardId, stopped)))} is left, run `zkv recover cluster`"
     for table, reason in sorted(state.coordinator.waiting_drops.items()):
         yield f"the drop of table {table} waits: {reason}; after a loss for good, see `zkv recover drop {table}`"
     yield from _missing_coordinators(state)

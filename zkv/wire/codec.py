@@ -12,6 +12,7 @@ import msgspec
 
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import AdminFrame, Login, LoginReply, PolicyAnswer, UserRequest
+from zkv.core.protocol.cluster_recovery import SettingsCopy, Survey, SurveyRequest
 from zkv.core.protocol.coordinator_group import (
     BootstrapGroup,
     CoordinatorHello,
@@ -43,22 +44,22 @@ from zkv.wire.version_handshake import decode_incompatible_hello
 ClientFrame = (
     RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | m.LossRequest | Login | UserRequest
 )
-ToNode: TypeAlias = ClientFrame | PeerFrame
+ToNode: TypeAlias = ClientFrame | SurveyRequest | PeerFrame
 ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion | ClosedShards
 StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport | SpeedReport
 _QuotaReply = UseReply | UpgradedUseReply | WeightedUseReply
 _QuotaReport = UseReport | CountingUseReport | KnownQuotas
-NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | PolicyAnswer | _QuotaReport
+NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | PolicyAnswer | _QuotaReport | SettingsCopy
 GroupFrame = PeerFrame | CoordinatorHello | BootstrapGroup | RemovedFromGroup
 SessionFrame = m.Hello | m.ClockRequest | m.LossRequest | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame
 RegisterReply = m.Registered | m.RegisteredAgain | m.RegisterRefused
-NodeReply = RegisterReply | m.HeartbeatAck | m.MapAnswer | PolicyAnswer | NotLeader
+NodeReply = RegisterReply | m.HeartbeatAck | m.MapAnswer | PolicyAnswer | NotLeader | SettingsCopy
 FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | _QuotaReply | ScrubSettings | ElectionSetting
 AdminReply = (
     m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | SpreadAnswer | PolicyAnswer | NotLeader
 )
-ToClient = ReplyFrame | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer | NodeAddresses
+ToClient = ReplyFrame | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer | NodeAddresses | Survey
 Broadcast = MapDelta | MapVersion | CoordinatorAddresses
 
 ToProcess = SetKeyStep  # to a coordinator or a node, but not to its core

@@ -47,7 +47,7 @@ def test_lost_majority_is_named_with_command_and_can_be_recovered(cluster: FakeC
     cluster.run(1_000)
     info = cluster.state.map.shards[cluster.map.shards[0].shard]
     assert needs_recovery(cluster.state.map, info)
-    command = f"zkv recover shard {info.shard} --from n1 --accept-data-loss"
+    command = "zkv recover cluster"
     rows = [row for row in status_of(cluster)["operators"] if row["shard"] == info.shard]
     assert rows
     assert all(row["step"] == "blocked" and command in str(row["why"]) for row in rows)

@@ -6,6 +6,7 @@ from msgspec import structs
 from tests.core.node.three_nodes import SHARD, Trio
 from zkv.core.node.leader_cache import SILENT_MS
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.cluster_recovery import RECOVERY_ADVICE
 from zkv.core.shard.commands import EFFECT_NONE, Put, ReadGroup, Reason, Rejected, WriteGroup
 from zkv.core.shard.request_groups import Group
 from zkv.core.shardmap.messages import MapSnapshot, NodeState
@@ -46,7 +47,9 @@ def test_request_without_majority_is_rejected_with_missing_nodes(group: Group, *
         (answer,) = trio.answer(left, group)
         assert isinstance(answer, Rejected)
         assert (answer.reason, answer.effect) == (Reason.UNAVAILABLE, EFFECT_NONE)
-        assert answer.detail == f"the shard has no leader: no answer from {' and '.join(sorted(dead))}"
+        assert (
+            answer.detail == f"the shard has no leader: no answer from {' and '.join(sorted(dead))} ({RECOVERY_ADVICE})"
+        )
 
 
 def test_request_after_restart_without_majority_has_no_effect() -> None:

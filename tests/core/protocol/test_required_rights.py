@@ -15,6 +15,7 @@ from zkv.core.protocol import access_messages as a
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.client_access import ClientAccess
+from zkv.core.protocol.cluster_recovery import RecoverCluster, SurveyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
 from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.election_time import SetElectionTime
@@ -93,6 +94,8 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (m.MapRequest(1), USERS),
     (m.StatsRequest(1), USERS),
     (m.ClockRequest(1), USERS),
+    (SurveyRequest(1), ADMINS),
+    (RecoverCluster(1, 1, 1, (), ()), ADMINS),
     (m.LossRequest(1), ADMINS),
     (m.CreateTable(1, 1, "orders", Partitioner.HASH, 3, 0), TABLE_ADMINS),
     (m.DropTable(1, "orders"), TABLE_ADMINS),

@@ -11,6 +11,7 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.render import note, print_json, show_rows
 from zkv.core.client.admin import add_coordinator, remove_coordinator
+from zkv.core.protocol.cluster_recovery import RECOVERY_ADVICE
 from zkv.core.protocol.messages import StatsRequest, StatusAnswer
 from zkv.errors import NotPossible, StartError, Timeout, Unavailable
 from zkv.net.direct_request import ask_directly, status_timeout_s
@@ -56,7 +57,7 @@ def coordinators(
     if leader is None:
         missing = [str(row["name"]) for row in rows if row["state"] != "up"]
         what = f"; missing: {', '.join(missing)}" if missing else ""
-        raise Unavailable(f"no coordinator leads{what}", effect="none", advice="start the missing coordinators")
+        raise Unavailable(f"no coordinator leads{what}", effect="none", advice=f"start them; {RECOVERY_ADVICE}")
 
 
 @app.command()

@@ -11,12 +11,12 @@ import zkv
 from zkv.cli.cluster import recover_parts as parts
 from zkv.cli.cluster.status import load_cluster_state
 from zkv.core.client import admin
-from zkv.core.coordinator.operators.recovery import needs_recovery
 from zkv.core.protocol.messages import LossRequest
 from zkv.core.shard.recovery import RECOVERY_STEP
 from zkv.core.shard.salvage.records import Loss
 from zkv.core.shard.transactions.records import Participant
 from zkv.core.shardmap.key_texts import keys_text
+from zkv.core.shardmap.lost_disks import needs_recovery
 from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import NotPossible, Timeout
@@ -50,6 +50,14 @@ def continue_from(client: zkv.Client, shard: ShardId, node: NodeId, *, is_damage
     raise Timeout(
         f"{node} does not lead shard {shard} after {_WAIT_S:g} s", effect="unknown", advice="see its log, and try again"
     )
+
+
+def time_of_last_leader(leader_seen_ms_ago: int) -> str:
+    """Return the words that say since when a replica may lack writes."""
+    if leader_seen_ms_ago < 0:
+        return "since some time before the last start of this node"
+    at_s = time.time() - leader_seen_ms_ago / 1_000
+    return f"since {time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime(at_s))}"
 
 
 def losses(client: zkv.Client) -> list[tuple[NodeId, Loss]]:

@@ -1,21 +1,23 @@
-"""Commands that repair by hand what the cluster cannot repair alone: recover shard, recover map, recover drop."""
+"""Commands that repair by hand what the cluster cannot repair alone: recover cluster, shard, map and drop."""
 
-import time
 from typing import Annotated
 
 import typer
 
 from zkv.cli import options as o
-from zkv.cli.cluster.last_resort import continue_from, finish, losses
+from zkv.cli.cluster.last_resort import continue_from, finish, losses, time_of_last_leader
+from zkv.cli.cluster.recover_cluster import recover_cluster
 from zkv.cli.cluster.recover_drop import recover_drop
 from zkv.cli.cluster.recover_map import recover_map
 from zkv.cli.cluster.recover_parts import Loss
 from zkv.cli.cluster.status import load_cluster_state
-from zkv.core.coordinator.operators.recovery import damage_reject_reason, lost_voters, recovery_reject_reason
+from zkv.core.coordinator.operators.recovery import damage_reject_reason, recovery_reject_reason
+from zkv.core.shardmap.lost_disks import lost_voters
 from zkv.errors import NotPossible
 from zkv.ids import NodeId, ShardId
 
 app = typer.Typer(help="Recover data after the loss of a majority of disks.", no_args_is_help=True)
+app.command("cluster")(recover_cluster)
 app.command("map")(recover_map)
 app.command("drop")(recover_drop)
 
@@ -61,7 +63,7 @@ def recover_shard(
             print(f"Shard {shard} continues with the copy on {node}. {names} lost their disks.")
         if len(info.membership.voters) > 1:
             replica = status.shards.get(str(shard)) if status is not None else None
-            since = _since(replica.leader_seen_ms_ago if replica is not None else -1)
+            since = time_of_last_leader(replica.leader_seen_ms_ago if replica is not None else -1)
             print(f"Writes that were acknowledged {since} may be missing.")
         if not accept:
             print("Nothing was changed. Add --accept-data-loss to do it.")
@@ -70,10 +72,3 @@ def recover_shard(
         print(f"{node} has recovered shard {shard}. The other replicas are rebuilt from it.")
         could_lag = len(info.membership.voters) > 1
         finish(client, [Loss(info.table, info.start, info.end, is_outdated=True)] if could_lag else [])
-
-
-def _since(leader_seen_ms_ago: int) -> str:
-    if leader_seen_ms_ago < 0:
-        return "since some time before the last start of this node"
-    at_s = time.time() - leader_seen_ms_ago / 1_000
-    return f"since {time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime(at_s))}"

@@ -354,7 +354,7 @@ class Endpoints:
             if one.role == "coordinator" and one.connected and one.reject_reason:
                 return f"coordinator {one.address} {one.reject_reason}"
             if one.role == "coordinator" and one.usable and one.protocol and not one.cluster:
-                return f"coordinator {one.address} has no shard map and waits for nodes (see `zkv recover map`)"
+                return f"coordinator {one.address} has no shard map and waits for nodes (see `zkv recover cluster`)"
         return "no coordinator can be reached"
 
     def unreachable_reason(self) -> str:

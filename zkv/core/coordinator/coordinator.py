@@ -13,10 +13,11 @@ from zkv.core.coordinator.group.bootstrap import GroupBootstrap, bootstrap_reply
 from zkv.core.coordinator.group.distances import Distances
 from zkv.core.coordinator.group.leadership import LeadershipChange, LeadershipTracker, known_leader
 from zkv.core.coordinator.group.map_state_machine import MapStateMachine, migrate_rows
-from zkv.core.coordinator.group.membership import next_membership_change
+from zkv.core.coordinator.group.membership import generation_of, next_membership_change
 from zkv.core.coordinator.group.peers import CoordinatorPeers
 from zkv.core.coordinator.incoming_messages import IncomingMessage
 from zkv.core.coordinator.placement_driver import PlacementDriver
+from zkv.core.coordinator.recovery.new_group import NewGroup
 from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, decode_command
 from zkv.core.coordinator.status import Figure
 from zkv.core.message import Message
@@ -27,6 +28,7 @@ from zkv.core.multiraft.link_monitor import LinkMonitor
 from zkv.core.multiraft.multiraft import Effects, LocalReplica, MultiRaft
 from zkv.core.multiraft.orphan_learners import OrphanLearners
 from zkv.core.multiraft.snapshots import SnapshotStreams
+from zkv.core.protocol.cluster_recovery import RecoverCluster, SurveyRequest
 from zkv.core.protocol.coordinator_group import (
     GROUP,
     BootstrapGroup,
@@ -70,6 +72,7 @@ _RAFT = (AppendRequest, AppendReply, VoteRequest, VoteReply, TimeoutNow)
 _SNAPSHOT = (SnapshotOffer, SnapshotChunk, SnapshotCredit, SnapshotInstalled, ResumeCredit, SnapshotDigest)
 _GROUP_CHECK_MS = 200  # interval between two steps of a membership change of the coordinator group
 _SNAPSHOT_POLL_MS = 20
+_FORMER_MS = 10_000  # how long the links to dismissed coordinators stay open
 
 
 @dataclass(slots=True)
@@ -139,6 +142,10 @@ class Coordinator:
         self.driver.search.is_over = new_cluster
         protocol = self.driver.requests.cluster_protocol
         protocol.stated = lambda: stated_protocols(self.state, self.driver.liveness.connections, self.peers.known, me)
+        self._new_group = NewGroup(self.host, self.state, self.peers, self.driver.search)
+        self.driver.answer_recovery = self._answer_recovery
+        self._former: dict[NodeId, tuple[str, int]] = {}  # members of earlier groups, under names of their own
+        self._former_until_ms = 0
         self._gauges = gauges
         self._me = me
         self._incarnation = incarnation
@@ -160,6 +167,7 @@ class Coordinator:
         hosted = self.host.hosted.get(GROUP)
         if hosted is not None and hosted.machine is not None:
             migrate_rows(self._rows, hosted.machine.space, self.host.effects.changes)
+        self._new_group.load()
         self._has_begun = bool(recovered) or next(iter(self._rows.scan(b"d", b"e")), None) is not None
         self._try_bootstrap()
 
@@ -182,6 +190,8 @@ class Coordinator:
         self.driver.tick(now_ms)
         self._events += self.orphan_learners.delete_expired(now_ms, self.snapshot_streams.receiving())
         self._send_hellos(now_ms)
+        if self._former and now_ms >= self._former_until_ms:
+            self._former.clear()
         has_leader = self.leadership.leading or bool(known_leader(hosted))
         self.peers.log_missing_leader(now_ms, has_leader=has_leader, wanted=self.state.coordinators)
         if self.leadership.leading and now_ms >= self._group_check_at_ms:
@@ -255,7 +265,7 @@ class Coordinator:
 
     def addresses(self) -> dict[NodeId, tuple[str, int]]:
         """Return address and incarnation of each known other coordinator."""
-        return self.peers.addresses(self.state.coordinators)
+        return self.peers.addresses(self.state.coordinators) | self._former
 
     def events(self) -> list[str]:
         """Return the log lines since the last call."""
@@ -298,7 +308,27 @@ class Coordinator:
             elif isinstance(message, BulkPiece | BulkReceipt):
                 self._peer_frame_received(self.transfers.receive(message, frame, self.host.effects, self.host.now_ms))
 
+    def _answer_recovery(self, request: SurveyRequest | RecoverCluster) -> Message:
+        reply = self._new_group.answer(request)
+        if self.host.lifecycle.creating:
+            self._has_begun = True
+            self._leadership_changed(self.leadership.update(self.hosted))
+        return reply
+
+    def _dismiss(self, hello: CoordinatorHello, membership: Membership) -> None:
+        """Tell a member of an earlier coordinator group to delete its replica, so that this group never leads again.
+
+        A present member may have the same name at another address.
+        """
+        name = NodeId(f"{hello.name}#former")
+        self._former[name] = (hello.info.address, hello.incarnation)
+        self._former_until_ms = self.host.now_ms + _FORMER_MS
+        member = Member(hello.replica, hello.name, hello.incarnation)
+        self._group_messages.append((name, RemovedFromGroup(member, membership.version)))
+
     def _send_hellos(self, now_ms: int) -> None:
+        if self.host.lifecycle.creating and self.driver.search.ordered is not None:
+            return  # a hello without a replica would let empty coordinators found a group
         hosted = self.hosted
         replica = hosted.replica.id if hosted is not None else ReplicaId(0)
         self._group_messages += self.peers.hellos(now_ms, replica, self.state.coordinators)
@@ -313,6 +343,8 @@ class Coordinator:
             return
         hosted = self.hosted
         membership = hosted.replica.membership if hosted is not None else Membership(0, ())
+        if hello.replica and generation_of(hello.replica) < generation_of(membership.version):
+            self._dismiss(hello, membership)
         if not self.peers.hello_received(hello, membership, self.host.now_ms):
             return
         self.driver.known_addresses[hello.name] = hello.info
@@ -366,6 +398,7 @@ class Coordinator:
         if hosted.replica.id != removal.member.replica or members.version > removal.version:
             return
         self.host.lifecycle.destroy(hosted)
+        self._new_group.finish()
         self._events.append(f"coordinator {self._me} was removed from the group")
 
     def _change_group(self, now_ms: int) -> None:
@@ -433,6 +466,8 @@ class Coordinator:
         machine.apply(entry, changes, self._applied)
 
     def _applied(self, command: MapCommand, took_effect: bool) -> None:
+        if command.cluster:
+            self._new_group.finish()
         self.driver.applied(command, took_effect)
 
     def _make_machine(self, replica: ReplicaId, descriptor: records.ReplicaRecord) -> MapStateMachine:

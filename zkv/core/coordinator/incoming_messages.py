@@ -3,6 +3,7 @@
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyChange, PolicyRequest, UserRequest
 from zkv.core.protocol.backups import RecordBackup
+from zkv.core.protocol.cluster_recovery import RecoverCluster, SettingsCopy
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ClosedShards, ForceDrop
 from zkv.core.protocol.election_time import SetElectionTime
@@ -31,9 +32,10 @@ ChangeMessage = (
 PendingMessage = TableMessage | ForceDrop | ChangeMessage | PolicyChange | MoveReplica | MoveLeadership | SetQuota
 AdminMessage = PendingMessage | m.PlanRequest | m.RecoverShard | AllowSpreading
 NodeStatistics = m.ShardStatsReport | m.UnreachablePeers | UseReport | CpuReport | SpeedReport
-NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | ClosedShards | NodeStatistics
+NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | ClosedShards | SettingsCopy | NodeStatistics
 RecoveryMessage = m.MapAnswer | m.RecoverMap | PolicyAnswer | KnownQuotas
-ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | m.RecoverMap | QuotaRequest | SpreadRequest | AdminMessage
+_Recover = m.RecoverMap | RecoverCluster
+ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | _Recover | QuotaRequest | SpreadRequest | AdminMessage
 AccessMessage = Login | UserRequest | PolicyRequest
 AdmittedMessage = ClientMessage | NodeMessage | RecoveryMessage  # `CoordinatorAccess` handles the others
 IncomingMessage = AdmittedMessage | AccessMessage  # without the traffic between coordinators

@@ -36,6 +36,7 @@ from zkv.core.coordinator.operators.recovery import recovery_messages
 from zkv.core.coordinator.operators.replace import update_creating_shards
 from zkv.core.coordinator.operators.split import update_descriptors, update_split_plans
 from zkv.core.coordinator.recovery.cluster_search import ClusterSearch
+from zkv.core.coordinator.recovery.kept_settings import SettingsPublisher
 from zkv.core.coordinator.recovery.unplanned_changes import complete_unplanned_changes
 from zkv.core.coordinator.schedulers.leader_gathering import Gathering
 from zkv.core.coordinator.schedulers.leader_preferences import LeaderPreferences, nodes_outside_zones
@@ -53,6 +54,7 @@ from zkv.core.placement.sliced_work import Steps
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import PolicyAnswer
+from zkv.core.protocol.cluster_recovery import RecoverCluster, SettingsCopy, SurveyRequest
 from zkv.core.protocol.coordinator_group import CoordinatorInfo, NotLeader
 from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.gathering import CpuReport
@@ -134,6 +136,8 @@ class PlacementDriver:
         self.access = CoordinatorAccess(state, self.liveness, self.requests.users, rng)
         self.received: dict[str, int] = {}  # number of received messages by type
         self.search = ClusterSearch(name, given, rng)
+        self.answer_recovery: Callable[[SurveyRequest | RecoverCluster], Message] | None = None  # see `NewGroup`
+        self._settings = SettingsPublisher(state, self.liveness)
         self._gauges = gauges
         self.read_clock: Callable[[], dict[str, object]] = dict  # returns the metric `clock`
         self._statuses = SlowReplies()
@@ -152,6 +156,7 @@ class PlacementDriver:
     def state_replaced(self) -> None:
         """Reset the event log's copy of the nodes and plans, because the state was loaded or replaced."""
         self._event_log.reset(self.state)
+        self._settings.clear()
 
     @property
     def is_single_coordinator(self) -> bool:
@@ -225,8 +230,12 @@ class PlacementDriver:
             if request is None:
                 return
             message = request
-        if self._answers_clients:
+        if self._answers_clients or isinstance(message, RecoverCluster):
             self.access.handled(source, message, user)
+        if isinstance(message, SurveyRequest | RecoverCluster) and self.answer_recovery is not None:
+            reply = self.answer_recovery(message)  # this can end the leadership, and empty the outbox
+            self._outbox.append((source, reply))
+            return
         is_waiting = self.state.map.version == 0 and (self._leading or self.is_single_coordinator)
         if is_waiting and (self.search.is_over or not isinstance(message, m.Hello | m.StatsRequest)):
             self._outbox += self.search.receive(source, message, self.liveness.now_ms)
@@ -247,7 +256,7 @@ class PlacementDriver:
         if not self._leading:
             return
         self._outbox += self.access.publisher.due(self.state.access)
-        self._outbox += self.table_sizes.due()
+        self._outbox += self.table_sizes.due() + self._settings.due()
         self.reachability.update(self.state.map.shards_on)
         is_changed = self._has_changes or self.liveness.differs(self.state.map.nodes.values())
         self._has_changes = is_changed or self._has_pending_work()
@@ -314,6 +323,7 @@ class PlacementDriver:
             self.node_registry.forget(node)
             self.speeds.forget(node)
         self.table_sizes.map_changed(command.delta)
+        self._settings.applied(command)
         self._last_deltas = [command.delta]
         self._broadcasts += self._last_deltas
         self._beacon_at_ms = self.liveness.now_ms + BEACON_MS
@@ -400,6 +410,10 @@ class PlacementDriver:
                     self.speeds.record(message, self.liveness.now_ms)
             case ClosedShards():
                 self._has_changes |= self._leading and self.dispatcher.closings.record(message)
+            case SettingsCopy():
+                self._settings.nodes.confirmed(source, message.version)
+            case RecoverCluster():
+                pass  # `receive` answers it
             case m.UnreachablePeers():
                 self.reachability.record(message)
             case m.Register() | m.NodeHeartbeat() | m.ReplicaDeleted():

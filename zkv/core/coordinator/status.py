@@ -7,7 +7,7 @@ from msgspec import structs
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.reachability import Reachability
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
-from zkv.core.coordinator.operators.recovery import needs_recovery, recovery_advice
+from zkv.core.coordinator.operators.recovery import recovery_advice
 from zkv.core.coordinator.operators.step_limits import runnable_plans
 from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.replace_plan import OperatorRow, merge_row, operator_row, shard_state_row, split_row
@@ -17,6 +17,7 @@ from zkv.core.protocol.released_names import with_released_names
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
+from zkv.core.shardmap.lost_disks import needs_recovery
 from zkv.core.shardmap.messages import NodeInfo, NodeState
 from zkv.core.shardmap.shard_map import ShardMap, live_voters
 from zkv.ids import NodeId, ShardId

@@ -73,11 +73,17 @@ class StoredMap:
         self._version = (0, 0)
         self._layout: tuple[ShardMap | None, int] = (None, 0)
         self._saved_ms = 0
+        self._names: set[str] = set()
+        self._has_new_names = False
 
     def load(self) -> MapSnapshot | None:
         """The stored map, if there is one."""
         stored = self._rows.get(_MAP_ROW)
-        return None if stored is None else _decoder.decode(stored)
+        if stored is None:
+            return None
+        snapshot = _decoder.decode(stored)
+        self._names = {table.name for table in snapshot.tables}
+        return snapshot
 
     def save(self, shard_map: ShardMap | None, changes: WriteBatch, now_ms: int) -> None:
         """Add the map to `changes`, unless it is None or that version is stored already.
@@ -91,3 +97,10 @@ class StoredMap:
         if layout != self._layout or now_ms - self._saved_ms >= len(shard_map.shards):
             self._version, self._layout, self._saved_ms = (shard_map.incarnation, shard_map.version), layout, now_ms
             changes[_MAP_ROW] = msgspec.msgpack.encode(shard_map.snapshot())
+            before, self._names = self._names, set(shard_map.tables_by_name)
+            self._has_new_names = self._names != before
+
+    def take_new_names(self) -> bool:
+        """Return, once, whether `save` has stored other names of tables. A recovery of the map needs them on disk."""
+        has_new_names, self._has_new_names = self._has_new_names, False
+        return has_new_names

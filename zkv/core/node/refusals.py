@@ -6,6 +6,7 @@ from typing import NamedTuple
 import msgspec
 
 from zkv.core.multiraft.multiraft import LocalReplica
+from zkv.core.protocol.cluster_recovery import RECOVERY_ADVICE
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -61,7 +62,11 @@ def not_leader(
     if descriptor is None:
         return Rejected(group.id, Reason.NO_SHARD, EFFECT_NONE, "this node does not know the shard")
     if not leader or leader == me:
-        detail = "the shard has no leader" + (f": no answer from {' and '.join(sorted(missing))}" if missing else "")
+        detail = "the shard has no leader"
+        if missing:
+            detail += f": no answer from {' and '.join(sorted(missing))}"
+        if 2 * len(missing) >= len(descriptor.membership.voters):
+            detail += f" ({RECOVERY_ADVICE})"
         return Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, detail, descriptor=descriptor)
     return Rejected(group.id, Reason.NOT_LEADER, EFFECT_NONE, f"the shard's leader is {leader}", descriptor=descriptor)
 
@@ -76,7 +81,7 @@ def damage_text(record: ReplicaRecord, shard_map: ShardMap | None) -> str:
 
 def damaged(group: Group, record: ReplicaRecord, me: NodeId, shard_map: ShardMap | None) -> Rejected:
     """Return the rejection of a request by a damaged replica that knows no leader."""
-    detail = f"on {me}, {damage_text(record, shard_map)}, and no sound replica leads (see docs/operate/damage.md)"
+    detail = f"on {me}, {damage_text(record, shard_map)}, and no sound replica leads (see `zkv recover cluster`)"
     shown = shard_map.shards.get(group.shard) if shard_map is not None else None
     return Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, detail, descriptor=shown)
 

@@ -95,7 +95,7 @@ class CoordinatorSession:
             if now_ms < self._send_at_ms:
                 return []
             self._send_at_ms = now_ms - now_ms % limits.REGISTER_MS + limits.REGISTER_MS
-            return [self._register(cluster, [report for replica in hosted if (report := report_of(replica))])]
+            return [self.register(cluster, hosted)]
         if not self._has_changes and now_ms < self._send_at_ms:
             return []
         self._has_changes = False
@@ -177,7 +177,9 @@ class CoordinatorSession:
             reported.pop(replica, None)
         self._send_at_ms = 0
 
-    def _register(self, cluster: int, reports: list[ShardReport]) -> Register:
+    def register(self, cluster: int, hosted: Iterable[LocalReplica[ShardStateMachine]]) -> Register:
+        """Return the node's registration, with a report on each replica that has a state."""
+        reports = [report for replica in hosted if (report := report_of(replica))]
         me = self.identity
         protocol = versions.PROTOCOL_VERSION
         return Register(me.node, me.incarnation, cluster, me.address, me.zone, me.weight, protocol, tuple(reports))

@@ -13,6 +13,7 @@ from zkv.core.access.scram import MESSAGE_BYTES_MAX, Verifier
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.backups import RecordBackup
+from zkv.core.protocol.cluster_recovery import RecoverCluster, SurveyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.election_time import SetElectionTime
@@ -137,6 +138,8 @@ SettingFrame = (
     | AllowSpreading
     | SpreadRequest
     | CutGroup
+    | SurveyRequest
+    | RecoverCluster
 )
 StagingFrame = StageTable | RenewStaging | SwitchTables
 AdminFrame = TableFrame | StagingFrame | SettingFrame | m.PlanRequest | MoveReplica | MoveLeadership | PolicyFrame

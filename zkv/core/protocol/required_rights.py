@@ -11,6 +11,7 @@ from zkv.core.message import Message
 from zkv.core.protocol import access_messages as a
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.backups import RecordBackup
+from zkv.core.protocol.cluster_recovery import RecoverCluster, SettingsCopy, SurveyRequest
 from zkv.core.protocol.coordinator_group import (
     BootstrapGroup,
     ChangeCoordinators,
@@ -98,6 +99,8 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     SetScrub: Right.ADMIN,
     RecordBackup: Right.ADMIN,  # a reader could otherwise silence the alert
     ChangeCoordinators: Right.ADMIN,
+    SurveyRequest: Right.ADMIN,
+    RecoverCluster: Right.ADMIN,
     m.RecoverMap: Right.ADMIN,
     m.LossRequest: Right.ADMIN,
     m.RecoverShard: Right.ADMIN,
@@ -127,6 +130,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     CpuReport: Sender.SERVER,
     SpeedReport: Sender.SERVER,
     ClosedShards: Sender.SERVER,
+    SettingsCopy: Sender.SERVER,
     KnownQuotas: Sender.SERVER,
     PeerFrame: Sender.SERVER,
     SetKeyStep: Sender.SERVER,

@@ -21,6 +21,7 @@ from zkv.core.raft.election import (
     up_to_date,
 )
 from zkv.core.raft.election_gate import ElectionGate
+from zkv.core.raft.eras import era_of, first_term_of_next_era
 from zkv.core.raft.leader import LeaderState
 from zkv.core.raft.log import Log, is_valid_append
 from zkv.core.raft.membership import changed, decode_membership, encode_membership, find, voter_ids
@@ -233,7 +234,8 @@ class Replica:
 
     def step(self, message: RaftMessage) -> None:
         """Act on an append, vote request, reply or TimeoutNow. Outdated or invalid messages count in `dropped`."""
-        if message.shard != self.shard or message.target != self.id or message.sender == self.id:
+        is_given_up = message.term < self._term_state.term and era_of(message.term) < era_of(self.term)  # rule 84
+        if is_given_up or message.shard != self.shard or message.target != self.id or message.sender == self.id:
             self.dropped += 1
             return
         if not isinstance(message, AppendReply) and not (isinstance(message, AppendRequest) and message.hibernate):
@@ -430,14 +432,13 @@ class Replica:
         crash undoes everything. All entries of this log become committed, also those that no majority had.
         """
         own = find(self.membership, self.id)
-        if own is None or self.id not in self._voters or self.membership.version >= version:
+        self.wake()  # a hibernating leader would never notice that its followers are gone
+        if own is None or self.membership.version >= version or self.role in (Role.CANDIDATE, Role.LEADER):
             return False
-        if self.role is Role.CANDIDATE or self.leader_state is not None:
-            return False
-        self.wake()
         self.membership = Membership(self.membership.version, (own,), ())
         self._voters = voter_ids(self.membership)
         self._recovered = Membership(version, (own,), ())
+        self._term_state.advance(first_term_of_next_era(self.term))
         self._campaign(ordered=True)
         return True
 
@@ -504,6 +505,8 @@ class Replica:
 
     def wants_snapshot(self, snapshot: EntryId) -> bool:
         """Whether this replica is not removed, lacks this entry, and has committed less than it (rule 21)."""
+        if era_of(snapshot.term) < era_of(self.log.last.term):  # rule 84
+            return False
         if self.is_damaged:  # it needs any snapshot that does not set it back
             return self.log.applied <= snapshot.index
         return not self.removed and self.log.committed < snapshot.index and not self.log.holds(snapshot)

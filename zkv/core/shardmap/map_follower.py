@@ -10,6 +10,7 @@ from typing import Final
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.database_drops import DatabaseDrops
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapSnapshot, MapVersion
+from zkv.core.shardmap.recoveries import is_from_before_recovery
 from zkv.core.shardmap.shard_map import ShardMap
 
 BUFFERED_DELTAS_MAX: Final = 1_024
@@ -46,6 +47,10 @@ class MapFollower:
         voters, table = len(info.membership.voters), self.map.tables.get(info.table) if self.map is not None else None
         return voters if table is None else min(voters, table.replicas)
 
+    def is_superseded(self, other: MapDelta | MapVersion | MapSnapshot) -> bool:
+        """Whether `other` is from coordinators that a recovery has replaced, and that have returned (rule 84)."""
+        return self.map is not None and is_from_before_recovery(other.version, self.map.version)
+
     def on_broadcast(self, message: MapDelta | MapVersion | CoordinatorAddresses) -> None:
         """Apply a broadcast to the map, or buffer a delta while a snapshot is awaited. Old ones are ignored.
 
@@ -55,6 +60,8 @@ class MapFollower:
             self._set_addresses(message)
             return
         if message.incarnation != self._incarnation:
+            if self.is_superseded(message):
+                return
             self._start_over(message.incarnation, min_version=0)
         if isinstance(message, MapVersion):
             self._on_map_version(message)
@@ -68,6 +75,9 @@ class MapFollower:
 
         A snapshot that is too old, or of another coordinator group than the broadcasts, is refused.
         """
+        if self.is_superseded(snapshot):
+            self.snapshots_refused += 1
+            return
         if self._incarnation is None:
             self._incarnation = snapshot.incarnation
         if snapshot.incarnation != self._incarnation:

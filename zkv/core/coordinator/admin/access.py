@@ -93,7 +93,7 @@ class CoordinatorAccess:
 
         `user` is "" if the sender has an administrator's key.
         """
-        only_reads = isinstance(message, m.PlanRequest | RenewStaging) or (
+        only_reads = isinstance(message, m.PlanRequest | m.StatsRequest | RenewStaging) or (
             isinstance(message, m.DropTableById) and not message.table_id
         )
         if MESSAGES[type(message)] is Right.ADMIN and not only_reads:

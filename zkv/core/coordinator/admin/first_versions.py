@@ -11,12 +11,13 @@ from typing import Final
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.indexed_map import IndexedMap
-from zkv.core.coordinator.state.state import DROPPED_SETTINGS_MAX, IDS_PER_RECOVERY, CoordinatorState
+from zkv.core.coordinator.state.state import DROPPED_SETTINGS_MAX, CoordinatorState
 from zkv.core.protocol.messages import CreateTable, NodeHeartbeat, ReplicaDeleted, VersionedDeletion, VersionedHeartbeat
 from zkv.core.protocol.staging import StageTable
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.recovery import UNKNOWN_VERSIONS
 from zkv.core.shardmap.messages import NodeInfo
+from zkv.core.shardmap.recoveries import IDS_PER_RECOVERY
 from zkv.core.staged_names import final_name
 from zkv.ids import NodeId, TableId
 

@@ -13,10 +13,11 @@ from zkv.core.coordinator.admin.first_versions import STAGING_GAP, first_version
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.admin.tables import is_being_dropped, is_serving
 from zkv.core.coordinator.state.changeset import Changeset
-from zkv.core.coordinator.state.state import CoordinatorState, is_from_before_recovery
+from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.protocol.staging import STAGING_LEASE_MS, RenewStaging, SwitchTables
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
+from zkv.core.shardmap.recoveries import is_from_before_recovery
 from zkv.core.staged_names import Staged, final_name, staged
 from zkv.ids import TableId
 

@@ -15,6 +15,7 @@ from zkv.core.raft.messages import Member, Membership
 from zkv.ids import NodeId, ReplicaId
 
 _ADDED_FROM: Final = 100  # smaller replica ids are assigned when the coordinator group is created
+_IDS_PER_GENERATION: Final = 1 << 16
 Wanted = Mapping[NodeId, CoordinatorInfo]
 
 
@@ -51,6 +52,16 @@ def next_membership_change(
 def new_id(membership: Membership) -> ReplicaId:
     """Return a new replica id. Each membership version adds one member at most, so the id is unique (rule 1)."""
     return ReplicaId(_ADDED_FROM + membership.version)
+
+
+def generation_of(replica: int) -> int:
+    """Return the generation of the coordinator group that has this replica. `zkv recover cluster` begins a new one."""
+    return replica // _IDS_PER_GENERATION
+
+
+def first_id_of(generation: int) -> ReplicaId:
+    """Return the first replica id of a generation, which is also its first membership version."""
+    return ReplicaId(generation * _IDS_PER_GENERATION)
 
 
 def is_complete(membership: Membership, wanted: Wanted) -> bool:

@@ -10,6 +10,7 @@ from typing import Final
 from zkv import limits
 from zkv.core.log_lines import warning
 from zkv.core.protocol import versions
+from zkv.core.protocol.cluster_recovery import RECOVERY_ADVICE
 from zkv.core.protocol.coordinator_group import CoordinatorHello, CoordinatorInfo, GroupMessage
 from zkv.core.raft.messages import Member, Membership
 from zkv.ids import NodeId, ReplicaId
@@ -27,7 +28,7 @@ class CoordinatorPeers:
     def __init__(self, me: NodeId, incarnation: int, given: tuple[CoordinatorInfo, ...]) -> None:
         self.info = next(info for info in given if info.name == me)
         self.known: dict[NodeId, CoordinatorHello] = {}
-        self._incarnation = incarnation
+        self.incarnation = incarnation
         self._given = given
         self._heard_ms: dict[NodeId, int] = {}
         self._hello_at_ms = 0
@@ -93,7 +94,7 @@ class CoordinatorPeers:
         self._hello_at_ms = now_ms - now_ms % HELLO_MS + HELLO_MS
         heard = tuple((name, hello.incarnation) for name, hello in sorted(self.known.items()))
         name, protocol = self.info.name, versions.PROTOCOL_VERSION
-        hello = CoordinatorHello(name, self._incarnation, protocol, self.info, replica, self._given, heard)
+        hello = CoordinatorHello(name, self.incarnation, protocol, self.info, replica, self._given, heard)
         return [(other, hello) for other in self.addresses(wanted)]
 
     def next_ms(self) -> int:
@@ -130,17 +131,17 @@ class CoordinatorPeers:
         elif now_ms - self._leader_seen_ms >= NO_LEADER_MS:
             active = self.active_incarnations(now_ms)
             silent = [name for name in self.addresses(wanted) if name not in active]
-            missing = f"no answer from {', '.join(silent)}" if silent else "all answer, but their --group may differ"
-            self._log(self.info.name, f"no coordinator leads the group: {missing}")
+            missing = f"no answer from {', '.join(silent)}" if silent else "too few have data, or --group differs"
+            self._log(self.info.name, f"no coordinator leads the group: {missing}; {RECOVERY_ADVICE}")
+
+    def active(self, now_ms: int) -> list[CoordinatorHello]:
+        """Return the last hello of each other coordinator that is up."""
+        return [hello for name, hello in self.known.items() if now_ms - self._heard_ms[name] <= limits.NODE_DOWN_MS]
 
     def active_incarnations(self, now_ms: int) -> dict[NodeId, int]:
         """Return the incarnations of the coordinators that are up, including this one."""
-        recent = {
-            name: hello.incarnation
-            for name, hello in self.known.items()
-            if now_ms - self._heard_ms[name] <= limits.NODE_DOWN_MS
-        }
-        return recent | {self.info.name: self._incarnation}
+        recent = {hello.name: hello.incarnation for hello in self.active(now_ms)}
+        return recent | {self.info.name: self.incarnation}
 
     def rows(
         self,

@@ -1,4 +1,4 @@
-"""Sends the access policy to each node until the node confirms its version."""
+"""Sends the access policy or the settings to each node until the node confirms its version."""
 
 from typing import Final
 
@@ -10,30 +10,31 @@ from zkv.core.protocol.access_messages import PolicyAnswer
 RESEND_MS: Final = 500
 
 
-class PolicyPublisher:
-    """Tracks which version of the access policy each connected node has confirmed, and resends to the rest."""
+class Publisher:
+    """Tracks which version of a value each connected node has confirmed. Nodes before `protocol` are left out."""
 
-    def __init__(self, liveness: Liveness) -> None:
+    def __init__(self, liveness: Liveness, protocol: int = 0) -> None:
+        self._protocol = protocol
         self._liveness = liveness
         self._confirmed: dict[bytes, int] = {}
         self._sent_version = 0
         self._send_at_ms = 0
 
     def confirmed(self, source: bytes, version: int) -> None:
-        """Record that the node at the connection `source` has adopted this version of the policy."""
+        """Record that the node at the connection `source` has adopted this version."""
         self._confirmed[source] = version
 
-    def due(self, policy: AccessPolicy) -> list[tuple[bytes, Message]]:
-        """Return the policy for each node that has not confirmed it: a new version at once, then every RESEND_MS."""
+    def receivers(self, version: int) -> list[bytes]:
+        """Return each node that has not confirmed the version: for a new version at once, then every RESEND_MS."""
         now_ms = self._liveness.now_ms
-        if policy.version == self._sent_version and now_ms < self._send_at_ms:
+        if version == self._sent_version and now_ms < self._send_at_ms:
             return []
-        self._sent_version, self._send_at_ms = policy.version, now_ms + RESEND_MS
-        if not policy.version:
+        self._sent_version, self._send_at_ms = version, now_ms + RESEND_MS
+        if not version:
             return []
         nodes = self._nodes()
-        self._confirmed = {source: version for source, version in self._confirmed.items() if source in nodes}
-        return [(source, PolicyAnswer(0, policy)) for source in nodes if self._confirmed.get(source) != policy.version]
+        self._confirmed = {source: known for source, known in self._confirmed.items() if source in nodes}
+        return [source for source in nodes if self._confirmed.get(source) != version]
 
     def is_confirmed(self, version: int) -> bool:
         """Whether all connected nodes have adopted this version."""
@@ -41,4 +42,12 @@ class PolicyPublisher:
 
     def _nodes(self) -> list[bytes]:
         """Return the routing id of each connected node."""
-        return [connection.source for connection in self._liveness.connections.values()]
+        return [one.source for one in self._liveness.connections.values() if one.protocol >= self._protocol]
+
+
+class PolicyPublisher(Publisher):
+    """The publisher of the access policy."""
+
+    def due(self, policy: AccessPolicy) -> list[tuple[bytes, Message]]:
+        """Return the policy for each node that must get it now."""
+        return [(source, PolicyAnswer(0, policy)) for source in self.receivers(policy.version)]

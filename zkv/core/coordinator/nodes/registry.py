@@ -24,8 +24,10 @@ from zkv.core.protocol.messages import (
     RegisteredAgain,
     RegisterRefused,
 )
+from zkv.core.raft.eras import era_of
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import MapVersion, NodeAdminState, NodeInfo, NodeState
+from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, ReplicaId
 
 NODES_MAX: Final = 1_000
@@ -81,6 +83,15 @@ def reject_reason(register: Register, cluster: int) -> str | None:
         return f"the weight of a node is above 0 and at most {WEIGHT_MAX:g}, not {register.weight}"
     reason = invalid_advertise_address(register.address)
     return None if reason is None else f"the address of node {register.node}, {register.address!r}, {reason}"
+
+
+def was_given_up(register: Register, shard_map: ShardMap) -> bool:
+    """Whether the map no longer has this data directory, and one of its shards was recovered without it (rule 84)."""
+    current = shard_map.nodes.get(register.node)
+    if current is not None and current.incarnation == register.incarnation:
+        return False
+    shards = [(report.info, shard_map.shards.get(report.info.shard)) for report in register.reports]
+    return any(now is not None and era_of(own.term) < era_of(now.term) for own, now in shards)
 
 
 def registered(register: Register, current: NodeInfo | None) -> NodeInfo:
@@ -156,6 +167,8 @@ class NodeRegistry:
                 f"node {register.node} was removed from the cluster; to join again it needs a new --data directory"
                 + ("" if current is None else ", and another id until all its replicas are rebuilt")
             )
+        if reason is None and was_given_up(register, self._state.map):
+            reason = f"the cluster was recovered without this data directory of node {register.node}: use an empty one"
         if reason is not None:
             return self._refuse(source, reason)
         if self._liveness.is_id_in_use(register, current):

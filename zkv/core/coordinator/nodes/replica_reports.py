@@ -6,13 +6,14 @@ from msgspec import structs
 
 from zkv.core.coordinator.state.indexed_map import IndexedMap, MapCursor
 from zkv.core.coordinator.state.split_plan import shards_being_created
-from zkv.core.coordinator.state.state import CoordinatorState, is_from_before_recovery
+from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import ShardReport
 from zkv.core.raft.messages import Member
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, have_common_keys, members_of
 from zkv.core.shardmap.copies import Copies, copies_of
 from zkv.core.shardmap.messages import NodeState
+from zkv.core.shardmap.recoveries import is_from_before_recovery
 from zkv.core.shardmap.shard_map import ShardMap, descriptor_epoch, is_live
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 

@@ -17,13 +17,13 @@ from typing import Final
 from msgspec import structs
 
 from zkv.core.coordinator.nodes.liveness import Liveness
-from zkv.core.coordinator.operators.recovery import is_lost, needs_recovery
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.drops import AWAITED_MAX, ClosedShard, ClosedShards
 from zkv.core.protocol.messages import CloseShard
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
 from zkv.core.shard.transactions.records import Participant
+from zkv.core.shardmap.lost_disks import is_lost, needs_recovery
 from zkv.core.shardmap.shard_map import is_live
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 

@@ -9,7 +9,6 @@ from itertools import islice
 from typing import Final
 
 from zkv.core.coordinator.nodes.liveness import Liveness
-from zkv.core.coordinator.operators.recovery import is_lost
 from zkv.core.coordinator.state.split_plan import shards_being_created
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import ReplicaDeleted, VersionedDeletion
@@ -17,6 +16,7 @@ from zkv.core.raft.messages import Member
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
 from zkv.core.shard.split import right_of
+from zkv.core.shardmap.lost_disks import is_lost
 from zkv.core.shardmap.messages import NodeState
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 

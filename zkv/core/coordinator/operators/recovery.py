@@ -5,32 +5,13 @@ from collections.abc import Collection, Mapping
 from zkv.core.coordinator.nodes.liveness import NodeConnection
 from zkv.core.message import Message
 from zkv.core.protocol.messages import AdminError, AdminOk, PromoteReplica, RecoverShard
-from zkv.core.raft.messages import Member
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.commands import EFFECT_NONE
-from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
+from zkv.core.shard.descriptor import ShardDescriptor, members_of
 from zkv.core.shard.recovery import RECOVERY_STEP
-from zkv.core.shardmap.messages import NodeAdminState
+from zkv.core.shardmap.lost_disks import is_lost, lost_voters, needs_recovery
 from zkv.core.shardmap.shard_map import ShardMap, is_live
 from zkv.ids import NodeId
-
-
-def is_lost(shard_map: ShardMap, member: Member) -> bool:
-    """Whether the replica can never return: its node was removed or has a new data directory (rule 1)."""
-    node = shard_map.nodes.get(member.node)
-    return node is None or node.incarnation != member.incarnation or node.admin_state == NodeAdminState.REMOVED
-
-
-def lost_voters(shard_map: ShardMap, info: ShardDescriptor) -> list[Member]:
-    """Return the voters that can never return."""
-    return [voter for voter in info.membership.voters if is_lost(shard_map, voter)]
-
-
-def needs_recovery(shard_map: ShardMap, info: ShardDescriptor) -> bool:
-    """Whether the shard is ACTIVE, and the remaining disks of its voters can never form a majority again."""
-    voters = info.membership.voters
-    remaining = len(voters) - len(lost_voters(shard_map, info))
-    return info.state == ShardState.ACTIVE and remaining < majority(len(voters))
 
 
 def recovery_advice(shard_map: ShardMap, info: ShardDescriptor) -> str:
@@ -40,8 +21,7 @@ def recovery_advice(shard_map: ShardMap, info: ShardDescriptor) -> str:
     remaining = sorted(voter.node for voter in info.membership.voters if voter not in lost)
     if not remaining:
         return f"shard {info.shard} has lost all its disks ({names}): its data is gone"
-    command = f"zkv recover shard {info.shard} --from {remaining[0]} --accept-data-loss"
-    return f"shard {info.shard} has no majority, because {names} lost their disks: run `{command}`"
+    return f"shard {info.shard} has no majority, because {names} lost their disks: run `zkv recover cluster`"
 
 
 def recovery_reject_reason(shard_map: ShardMap, info: ShardDescriptor | None, node: NodeId) -> str:

@@ -2,12 +2,12 @@
 
 The coordinators may have lost their data directories (rule 1). So their leader waits for registrations. If they name
 one cluster and nothing is missing, the leader recovers the map. If only new nodes register, it founds a new cluster. In
-all other cases an operator decides: `zkv recover map`.
+all other cases an operator decides: `zkv recover map`, or `zkv recover cluster` if nodes are lost too.
 """
 
 from collections import Counter
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from msgspec import structs
 
@@ -15,13 +15,16 @@ from zkv import limits
 from zkv.core.access.rules import AccessPolicy
 from zkv.core.coordinator.incoming_messages import AdmittedMessage, RecoveryMessage
 from zkv.core.coordinator.nodes.registry import reject_reason
+from zkv.core.coordinator.recovery.kept_settings import with_settings
+from zkv.core.coordinator.recovery.lost_nodes import without_nodes
 from zkv.core.coordinator.recovery.rebuilt_map import RebuiltMap, rebuild
-from zkv.core.coordinator.state.state import Counters, MapCommand, TableSettings
+from zkv.core.coordinator.state.state import Counters, MapCommand, TableSettings, first_id_after
 from zkv.core.log_lines import warning
 from zkv.core.message import Message
 from zkv.core.placement.shard_counts import DEFAULT_SHARDS
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyAnswer
+from zkv.core.protocol.cluster_recovery import RecoverCluster, SettingsCopy
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.gathering import CpuReport
@@ -45,24 +48,43 @@ Versioned = TypeVar("Versioned", AccessPolicy, Quotas)
 
 
 @dataclass(slots=True)
+class StoredState:
+    """What one process has stored of the coordinators' state."""
+
+    map: MapSnapshot | None = None
+    policy: AccessPolicy | None = None
+    quotas: Quotas | None = None
+    settings: SettingsCopy | None = None
+
+
+class OrderedRecovery(NamedTuple):
+    """An order of `zkv recover cluster`, the coordinators that ran at that time, and this one's former state."""
+
+    request: RecoverCluster
+    group: tuple[CoordinatorInfo, ...]
+    own: StoredState
+
+
+@dataclass(slots=True)
 class _Survivor:
-    """A node that has registered, with the map, the access policy and the quotas that it stores."""
+    """A node that has registered, with what it stores."""
 
     source: bytes
     register: m.Register
     heard_ms: int
-    map: MapSnapshot | None = None
-    policy: AccessPolicy | None = None
-    quotas: Quotas | None = None
+    stored: StoredState = field(default_factory=StoredState)
 
-    def add(self, stored: m.MapAnswer | PolicyAnswer | KnownQuotas) -> None:
-        """Keep the map, access policy or quotas that the node has sent. A map of another cluster is ignored."""
-        if isinstance(stored, PolicyAnswer):
-            self.policy = stored.policy
-        elif isinstance(stored, KnownQuotas):
-            self.quotas = stored.quotas
-        elif stored.map.cluster == self.register.cluster:
-            self.map = stored.map
+    def add(self, part: m.MapAnswer | PolicyAnswer | KnownQuotas | SettingsCopy) -> None:
+        """Keep a part that the node has sent. A map of another cluster is ignored, and so is a mere confirmation."""
+        match part:
+            case PolicyAnswer():
+                self.stored.policy = part.policy
+            case KnownQuotas():
+                self.stored.quotas = part.quotas
+            case SettingsCopy() if part.settings:
+                self.stored.settings = part
+            case m.MapAnswer() if part.map.cluster == self.register.cluster:
+                self.stored.map = part.map
 
 
 @dataclass(slots=True)
@@ -78,6 +100,7 @@ class ClusterSearch:
     is_over: bool = True
     expected_nodes: int = 1  # with fewer new nodes, the missing ones may have a cluster
     settings: ClusterSettings = field(default_factory=ClusterSettings)  # of a new cluster
+    ordered: OrderedRecovery | None = None
     _survivors: dict[tuple[NodeId, int], _Survivor] = field(default_factory=dict)
     _since_ms: int | None = None
     _look_at_ms: int = 0
@@ -89,6 +112,14 @@ class ClusterSearch:
     def start(self, now_ms: int) -> None:
         """Begin the wait for registrations, because this coordinator now leads. An operator's choice is forgotten."""
         self._since_ms, self._look_at_ms, self._chosen = now_ms, 0, 0
+
+    def follow(self, ordered: OrderedRecovery) -> None:
+        """Recover the map by this order, and never found a new cluster."""
+        self.ordered, self.group, self.is_over = ordered, ordered.group, False
+
+    def node_addresses(self) -> list[str]:
+        """Return the addresses of the nodes that have registered during the search."""
+        return [one.register.address for one in self._survivors.values()]
 
     def receive(self, source: bytes, message: AdmittedMessage, now_ms: int) -> Replies:
         """Handle a message to a coordinator without a map, and return the replies.
@@ -104,7 +135,7 @@ class ClusterSearch:
                 return self._registered(source, message, now_ms)
             case m.NodeHeartbeat():
                 return [(source, m.HeartbeatAck(message.number, known=False))]
-            case m.MapAnswer() | PolicyAnswer() | KnownQuotas():
+            case m.MapAnswer() | PolicyAnswer() | KnownQuotas() | SettingsCopy():
                 for survivor in self._survivors.values():
                     if survivor.source == source:
                         survivor.add(message)
@@ -119,7 +150,7 @@ class ClusterSearch:
             case m.ReplicaDeleted() | ClosedShards() | m.MapRequest():
                 pass  # nodes and clients repeat a request for the map
             case _:
-                what = f"coordinator {self.name} has no shard map and waits for nodes (see `zkv recover map`)"
+                what = f"coordinator {self.name} has no shard map and waits for nodes (see `zkv recover cluster`)"
                 return [(source, m.AdminError(message.id, "Unavailable", what, EFFECT_NONE))]
         return []
 
@@ -135,6 +166,8 @@ class ClusterSearch:
             return self._recover(self._chosen, self._rebuild(self._chosen, now_ms), now_ms)
         if now_ms - self._since_ms < SEARCH_MS:
             return None
+        if self.ordered is not None:
+            return self._recover_as_ordered(self.ordered.request, now_ms)
         present = len({one.register.node for one in self._present(now_ms)})
         if not clusters and not self._nodes_with_data() and present >= self.expected_nodes:
             return self._found()
@@ -196,7 +229,7 @@ class ClusterSearch:
         key = (register.node, register.incarnation)
         survivor = self._survivors.setdefault(key, _Survivor(source, register, now_ms))
         survivor.source, survivor.register, survivor.heard_ms = source, register, now_ms
-        is_needed = register.cluster and survivor.map is None
+        is_needed = register.cluster and survivor.stored.map is None
         return [(source, m.MapRequest(0))] if is_needed else []
 
     def _keep(self, source: bytes, message: AdmittedMessage) -> None:
@@ -225,9 +258,25 @@ class ClusterSearch:
     def _rebuild(self, cluster: int, now_ms: int) -> RebuiltMap:
         present = self._present(now_ms)
         members = [one for one in present if one.register.cluster == cluster]
-        maps = [one.map for one in members if one.map is not None]
+        maps = [one.map for one in self._stored(cluster, now_ms) if one.map is not None]
         replaced = [one.register.node for one in present if not one.register.cluster]
         return rebuild(cluster, [one.register for one in members], maps, replaced)
+
+    def _stored(self, cluster: int, now_ms: int) -> list[StoredState]:
+        of_nodes = [one.stored for one in self._present(now_ms) if one.register.cluster == cluster]
+        if self.ordered is None or self.ordered.request.cluster != cluster:
+            return of_nodes
+        return [*of_nodes, self.ordered.own]
+
+    def _recover_as_ordered(self, request: RecoverCluster, now_ms: int) -> MapCommand | None:
+        """Return the command that recovers the map without the lost nodes. None: a survivor has not sent its map."""
+        present = [one for one in self._present(now_ms) if one.register.cluster in (0, request.cluster)]
+        if not {one.register.node for one in present if one.stored.map is not None}.issuperset(request.survivors):
+            return None
+        rebuilt = self._rebuild(request.cluster, now_ms)
+        known = without_nodes(rebuilt.map, [one.register for one in present], request.lost)
+        first_id = max(rebuilt.first_id, first_id_after(request.map_version))
+        return self._recover(request.cluster, RebuiltMap(known, first_id, ()), now_ms)
 
     def _found(self) -> MapCommand:
         """Return the command that sets the cluster's id and the incarnation of the coordinator group."""
@@ -243,15 +292,17 @@ class ClusterSearch:
         what = f"{len(known.tables)} tables and {len(known.shards)} shards from {len(members)} nodes"
         self._lines.append(warning(f"the map of cluster {cluster:x} is recovered: {what}"))
         counts = Counter([shard.table for shard in known.shards])
-        return MapCommand(
+        stored = self._stored(cluster, now_ms)
+        command = MapCommand(
             delta,
             Counters(first, first, first, first),
             cluster=cluster,
             settings=tuple([_settings_of(table, counts[table.table]) for table in known.tables]),
             coordinators=self.group,
-            access=_newest([one.policy for one in members], first),
-            quotas=_newest([one.quotas for one in members], first),
+            access=_newest([one.policy for one in stored], first),
+            quotas=_newest([one.quotas for one in stored], first),
         )
+        return with_settings(command, [one.settings for one in stored if one.settings is not None])
 
     def _tell(self, problems: dict[int, list[str]], present: int) -> None:
         """Log once what the coordinator waits for."""
@@ -264,7 +315,7 @@ class ClusterSearch:
         if problems:
             line = "; ".join(f"cluster {cluster:x}: {', '.join(found)}" for cluster, found in problems.items())
             line = warning(
-                f"the map is lost and not recovered yet ({line}); start what is missing, or see `zkv recover map`"
+                f"the map is lost and not recovered yet ({line}); start what is missing, or run `zkv recover cluster`"
             )
         if line != self._told and len(self._lines) < TOLD_MAX:
             self._told = line

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from msgspec import structs
 
-from zkv.core.coordinator.nodes.registry import registered
+from zkv.core.coordinator.nodes.registry import registered, was_given_up
 from zkv.core.coordinator.state.state import first_id_after
 from zkv.core.protocol.messages import Register
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, have_common_keys
@@ -40,9 +40,11 @@ def rebuild(
     `replaced`: nodes that have registered with an empty data directory. There is nothing to wait for from them.
     """
     newest = max(maps, key=lambda known: known.version, default=MapSnapshot(0, 0, cluster, (), (), (), (), ()))
-    reported = _newest_descriptors(registers)
+    indexed = ShardMap(newest)
+    registers = [one for one in registers if not was_given_up(one, indexed)]
+    reported = newest_descriptors(registers)
     unnamed = _unnamed_tables(reported.values(), {info.table for known in maps for info in known.tables})
-    begun = _without_overlaps(info for info in reported.values() if info.table in unnamed)
+    begun = without_overlaps(info for info in reported.values() if info.table in unnamed)
     tables = (*newest.tables, *unnamed.values())
     rebuilt = ShardMap(structs.replace(newest, tables=tables, shards=(*newest.shards, *begun)))
     rebuilt.merge_reports(reported.values())
@@ -66,7 +68,8 @@ def is_complete(shards: Sequence[ShardDescriptor]) -> bool:
     return [info.start for info in shards] == [b"", *ends[:-1]] and ends[-1:] == [b""]
 
 
-def _newest_descriptors(registers: Iterable[Register]) -> dict[ShardId, ShardDescriptor]:
+def newest_descriptors(registers: Iterable[Register]) -> dict[ShardId, ShardDescriptor]:
+    """Return the newest reported descriptor of each shard."""
     newest: dict[ShardId, ShardDescriptor] = {}
     for info in [report.info for register in registers for report in register.reports]:
         held = newest.get(info.shard)
@@ -90,7 +93,7 @@ def _unnamed_tables(reported: Iterable[ShardDescriptor], known: set[TableId]) ->
     return tables
 
 
-def _without_overlaps(shards: Iterable[ShardDescriptor]) -> list[ShardDescriptor]:
+def without_overlaps(shards: Iterable[ShardDescriptor]) -> list[ShardDescriptor]:
     """Return the shards without those that overlap one of a later range version, and so were split or merged."""
     kept: list[ShardDescriptor] = []
     for info in sorted(shards, key=lambda info: -info.range_version):

@@ -10,8 +10,9 @@ from msgspec import structs
 
 from zkv.core.coordinator.recovery.rebuilt_map import is_complete
 from zkv.core.coordinator.state.changeset import Changeset
-from zkv.core.coordinator.state.state import IDS_PER_RECOVERY, CoordinatorState, is_from_before_recovery
+from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
+from zkv.core.shardmap.recoveries import IDS_PER_RECOVERY, is_from_before_recovery
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import TableId
 

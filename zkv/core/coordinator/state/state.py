@@ -25,6 +25,7 @@ from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, NodeInfo, Partitioner, TableInfo
+from zkv.core.shardmap.recoveries import IDS_PER_RECOVERY, is_from_before_recovery
 from zkv.core.shardmap.shard_map import newer_descriptor
 from zkv.errors import BadFrame
 from zkv.ids import NodeId, TableId
@@ -48,7 +49,6 @@ _CLOSED_TABLES: Final = b"cd"
 _ADDED_FIELDS: Final = (3, 2, 5)  # how many of the last fields of MapCommand came with protocols 6, 5 and 4
 _START, _END = b"c", b"d"
 DROPPED_SETTINGS_MAX: Final = 256  # creation requests of dropped tables, kept to recognise a late retry
-IDS_PER_RECOVERY: Final = 2**32  # more than a cluster assigns between two recoveries of its map
 
 
 class SplitMergeThresholds(NamedTuple):
@@ -90,11 +90,6 @@ def first_id_after(highest: int) -> int:
     The lost coordinator may have assigned ids that no node has reported.
     """
     return (-(-highest // IDS_PER_RECOVERY) + 1) * IDS_PER_RECOVERY
-
-
-def is_from_before_recovery(number: int, counter: int) -> bool:
-    """Whether an id was assigned before the map was last recovered. `counter`: the next id of that kind."""
-    return number // IDS_PER_RECOVERY < counter // IDS_PER_RECOVERY
 
 
 class TableSettings(Message, frozen=True, gc=False):

@@ -20,6 +20,7 @@ from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.map_follower import MapFollower
+from zkv.core.shardmap.recoveries import is_from_before_recovery
 from zkv.ids import TableId
 
 _POLICY_ROW: Final = b"u"
@@ -80,7 +81,7 @@ class UserAccess:
             return False
         if self._is_lost:
             self._is_lost, self._stored_version = False, -1
-        if policy.version == self.version:
+        if policy.version == self.version or is_from_before_recovery(policy.version, self.version):
             return False
         self.clients.adopt(policy)
         return True

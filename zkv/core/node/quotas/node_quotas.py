@@ -116,6 +116,7 @@ class NodeQuotas:
     def on_reply(self, reply: UseReply) -> None:
         """The coordinator has sent new quotas, or the sums after a report."""
         if reply.quotas is not None:
+            self._host.effects.flush_engine |= reply.quotas.version != self._quotas.version  # for a recovery of the map
             self._adopt(reply.quotas)
             return
         if not self._awaits_reply or reply.number != self._number:

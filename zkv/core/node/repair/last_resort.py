@@ -14,6 +14,7 @@ from zkv.core.node.periodic.backfill import Backfill
 from zkv.core.node.registration import NodeIdentity
 from zkv.core.node.repair.salvaged_replica import SalvagedReplica, awaits_split
 from zkv.core.protocol.messages import LossRequest, StatusAnswer
+from zkv.core.raft.eras import first_term_of_next_era
 from zkv.core.raft.membership import find
 from zkv.core.raft.messages import EntryKind, LogItem, Member, Membership
 from zkv.core.raft.ready import EntryId
@@ -79,7 +80,7 @@ class LastResort:
             self._apply_split(*parent)
             return ""
         shown = self._follower.map.shards.get(hosted.shard) if self._follower.map is not None else None
-        replica.leave_term(shown.term if shown is not None else 0)
+        replica.leave_term(first_term_of_next_era(max(replica.term, shown.term if shown is not None else 0)))
         hosted.installing = True
         host.pipeline.add(LogItem(replica.id, hard_state=replica.hard_state))
         host.pipeline.then(lambda: self._salvage(hosted, version, shown))

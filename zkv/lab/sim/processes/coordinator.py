@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from zkv.core.coordinator.coordinator import Coordinator
 from zkv.core.coordinator.group.map_state_machine import MapStateMachine
+from zkv.core.coordinator.group.membership import generation_of
 from zkv.core.coordinator.incoming_messages import IncomingMessage
 from zkv.core.coordinator.schedulers.range_balance import EVERY_MS, RangeBalanceScheduler
 from zkv.core.coordinator.turn import run_turn
@@ -153,7 +154,8 @@ class SimCoordinator(StatefulProcess):
     def _is_idle(self, message: IncomingMessage | PeerFrame | GroupMessage, now_ms: int) -> bool:
         core, hosted = self.core, self.core.hosted
         if isinstance(message, CoordinatorHello):
-            return hosted is not None and core.peers.known.get(message.name) == message
+            is_peer = hosted is not None and generation_of(message.replica) == generation_of(hosted.replica.id)
+            return is_peer and core.peers.known.get(message.name) == message
         if not isinstance(message, NodeHeartbeat) or message.reports or not core.driver.liveness.is_up(message.node):
             return False
         now_ms += core.host.clock.shift_ms
@@ -204,7 +206,7 @@ class SimCoordinator(StatefulProcess):
     def send_to_group(self, messages: Sequence[tuple[NodeId, GroupMessage]]) -> None:
         """Send messages about the coordinator group to other coordinators."""
         for name, message in messages:
-            self.network.send(self.name, name, ReceivedFrame(WORDS, b"", codec.encode(message)))
+            self.network.send(self.name, name.partition("#")[0], ReceivedFrame(WORDS, b"", codec.encode(message)))
 
     def broadcast(self, messages: Sequence[MapDelta | MapVersion | CoordinatorAddresses]) -> None:
         """Publish changes of the shard map to all nodes and clients."""

@@ -1,0 +1,207 @@
+"""`zkv recover cluster` in the simulator (rule 84)."""
+
+import pytest
+
+from tests.sim.lost_machines import Machines
+from zkv.core.client import admin
+from zkv.core.protocol.cluster_recovery import RecoverCluster
+from zkv.core.protocol.messages import AdminError
+from zkv.core.raft.replica import Role
+from zkv.lab.sim.environment.network import both_ways
+
+pytestmark = pytest.mark.slow
+
+
+def lose_two(site: Machines) -> None:
+    site.put("a")
+    site.run_for(300)
+    site.kill(site.machines(1, 2))
+
+
+def test_two_machines_are_replaced_under_their_names_twice() -> None:
+    site = Machines()
+    site.put("a")
+    for lost in (site.machines(1, 2), site.machines(2, 3)):
+        site.run_for(300)
+        site.kill(lost)
+        site.start_empty(lost)
+        site.recover()
+        site.until(site.is_whole)
+        assert site.has("a")
+
+
+def test_two_machines_are_replaced_under_new_names() -> None:
+    site = Machines()
+    lose_two(site)
+    for _ in range(2):
+        site.cluster.add_coordinator().start()
+        site.cluster.add_node().start()
+    site.recover()
+    site.until(site.is_whole)
+    assert sorted(site.leader.core.state.map.nodes) == ["node3", "node4", "node5"]
+    assert site.has("a")
+
+
+@pytest.mark.parametrize("after_ms", [0, 100, 3_500])
+def test_recovery_is_repeated_after_a_power_cut(after_ms: int) -> None:
+    site = Machines()
+    lose_two(site)
+    site.start_empty(site.machines(1, 2))
+    site.run_for(2_000)
+    site.step()
+    site.run_for(after_ms)
+    site.step()
+    site.kill(site.cluster.servers())
+    site.cluster.start()
+    site.recover()
+    site.until(site.is_whole)
+    assert site.has("a")
+
+
+def test_two_machines_that_return_together_are_kept_out() -> None:
+    site = Machines()
+    lose_two(site)
+    site.recover()
+    site.put("b")
+    old = site.machines(1, 2)
+    links = [link for one in old for link in both_ways(one.name, ["coordinator3"])]
+    site.cluster.network.cut(links, "drop")
+    for server in old:
+        server.start()
+    site.run_for(5_000)
+    assert any(one.leads[0] for one in site.coordinators[:2]), "they have a majority of the old group"
+    survivor = site.nodes[2].node
+    assert all(one.replica.role is Role.LEADER for one in survivor.host.hosted.values())
+    assert not survivor.follower.wants_snapshot
+    assert survivor.follower.map.version == site.leader.map_version
+    assert site.has("b")
+    site.cluster.network.repair_all()
+    site.until(lambda: not any(one.alive for one in site.nodes[:2]))
+    assert [one.core.hosted for one in site.coordinators[:2]] == [None, None]
+    assert site.has("a", "b")
+
+
+def test_old_directory_does_not_take_the_place_of_its_replacement() -> None:
+    site = Machines()
+    node, old = site.nodes[0], site.nodes[0].machine.data_dir
+    lose_two(site)
+    site.start_empty(site.machines(1, 2))
+    site.recover()
+    node.kill()
+    node.machine.data_dir = old
+    node.start()
+    site.until(lambda: not node.alive)
+    assert site.leader.core.state.map.nodes[node.name].incarnation != old.incarnation
+
+
+def test_nodes_add_what_an_outdated_coordinator_lacks() -> None:
+    site = Machines()
+    site.coordinators[2].kill()
+    site.call(admin.create_table("later", 2, replicas=3, shards=1))
+    site.call(admin.split_table("t", "m"))
+    site.call(admin.set_gathering(is_on=False))
+    site.put("z")
+    site.put("b", "later")
+    lose_two(site)
+    site.coordinators[2].start()
+    site.recover()
+    assert site.has("a", "z")
+    assert site.has("b", table="later")
+    assert not site.leader.core.state.gathers
+
+
+@pytest.mark.parametrize("change", [admin.split_table("t", "x"), admin.merge_shards("t", "m")], ids=["split", "merge"])
+@pytest.mark.parametrize("after_ms", [2, 6, 12, 60])
+def test_machines_are_lost_during_a_change_of_ranges(change: object, after_ms: int) -> None:
+    site = Machines(after_ms)
+    site.call(admin.split_table("t", "m"))
+    site.put("a")
+    site.put("z")
+    site.run_for(300)
+    site.client.send_admin(change, 500, lambda result: None)
+    site.run_for(after_ms)
+    site.kill(site.machines(1, 2))
+    site.recover()
+    assert site.has("a", "z")
+    site.put("y")
+
+
+def test_split_that_the_surviving_node_has_missed_is_taken_back() -> None:
+    site = Machines()
+    site.put("z")
+    site.run_for(300)
+    site.nodes[2].kill()
+    site.call(admin.split_table("t", "m"))
+    site.put("a")
+    site.kill(site.nodes[:2])
+    site.nodes[2].start()
+    site.recover()
+    site.until(lambda: len(site.leader.core.hosted.replica.membership.voters) == 3)
+    assert site.has("z")
+    assert not site.has("a")
+
+
+def test_longest_log_of_two_survivors_continues() -> None:
+    site = Machines(nodes=5, coordinators=5)
+    site.call(admin.create_table("five", 2, replicas=5, shards=1))
+    site.nodes[3].kill()
+    site.put("a", "five")
+    site.run_for(300)
+    site.kill(site.machines(1, 2, 3))
+    site.run_for(2_000)
+    site.nodes[3].start()
+    site.recover()
+    site.until(lambda: len(site.leader.core.hosted.replica.membership.voters) == 2)
+    assert site.has("a", table="five")
+
+
+def test_all_coordinators_and_two_nodes_are_lost() -> None:
+    site = Machines()
+    lose_two(site)
+    site.coordinators[2].kill()
+    site.start_empty([*site.machines(1, 2), site.coordinators[2]])
+    site.recover()
+    site.until(site.is_whole)
+    assert site.has("a")
+
+
+def test_one_missing_machine_needs_no_recovery_and_a_follower_refuses_one() -> None:
+    site = Machines()
+    site.kill(site.machines(1))
+    site.run_for(3_000)
+    plan = site.plan()
+    assert (plan.order, plan.shards, plan.without_copy) == (None, [], [])
+    follower = next(one for one in site.coordinators[1:] if not one.leads[0])
+    assert isinstance(site.ask(follower.address, RecoverCluster(1, plan.map.cluster, 1, (), ())), AdminError)
+
+
+def test_settings_survive_a_power_cut_with_the_loss_of_the_map() -> None:
+    site = Machines(coordinators=1)
+    site.call(admin.create_table("borders", 2, partitioner="range", replicas=3, splits=["m"]))
+    for request in (admin.set_scrub(5, 7), admin.set_split_size(2**24), admin.set_election_time(0.8)):
+        site.call(request)
+    site.call(admin.set_quota(["t"], 10**9, None))
+    before = site.leader.core.state
+    site.run_for(500)
+    site.kill(site.nodes)
+    site.cluster.lose_map()
+    site.cluster.start()
+    site.until(lambda: site.leader.map_version)
+    after = site.leader.core.state
+    assert (after.scrub, after.thresholds, after.election) == (before.scrub, before.thresholds, before.election)
+    assert after.settings[after.map.table("borders").table].splits == (b"m",)
+    assert after.quotas.tables == before.quotas.tables
+
+
+def test_name_of_a_new_table_survives_although_its_broadcast_is_lost() -> None:
+    site = Machines(coordinators=1)
+    site.leader.broadcast = lambda messages: None
+    site.client.send_admin(admin.create_table("new", 2, replicas=3, shards=1), 5_000, lambda result: None)
+    replicas = len(site.leader.core.state.map.shards)
+    site.until(lambda: all(len(one.node.host.hosted) > replicas for one in site.nodes))
+    site.client.crash()
+    site.kill(site.nodes)
+    site.cluster.lose_map()
+    site.cluster.start()
+    site.until(lambda: site.leader.map_version)
+    assert site.leader.core.state.map.table("new") is not None

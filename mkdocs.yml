@@ -85,9 +85,7 @@ nav:
       - operate/point-in-time.md
       - operate/import.md
       - operate/upgrade.md
-      - operate/verify.md
-      - operate/recover.md
-      - operate/damage.md
+      - operate/emergencies.md
       - operate/performance.md
       - operate/capacity.md
   - Reference:

@@ -228,7 +228,7 @@ class Forked(InvalidRequest):
 class StorageError(ZkvError):
     """A process cannot use its data directory: it is damaged, locked or of another owner, or a flush failed."""
 
-    advice = "see docs/operate/recover.md"
+    advice = "see docs/operate/emergencies.md"
 
     def __str__(self) -> str:
         return f"{self.what}; {self.advice}"  # not the reply to a request, so it has no effect to state

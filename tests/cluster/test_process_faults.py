@@ -71,7 +71,7 @@ def test_node_with_foreign_data_is_refused_and_stays_stopped(cluster: Cluster, t
         ]
         assert "the coordinator refuses this node: " in line
         assert "keep the directory, it may hold the last copy of its data" in line
-        assert "see docs/operate/recover.md" in line
+        assert "see docs/operate/emergencies.md" in line
         assert node.stop() == Exit.STORAGE
     with Cluster(nodes=1, data=tmp_path / "other") as other, other.client() as client:
         assert client.get("theirs") == b"kept", "its data is unchanged"

@@ -130,7 +130,7 @@ def _outcome(status: int) -> str:
     if status < 0:
         return f"killed by {signal.Signals(-status).name}"
     if status == exit_codes.Exit.STORAGE:
-        return f"ended with exit status {status}: its data directory needs an operator (docs/operate/recover.md)"
+        return f"ended with exit status {status}: its data directory needs an operator (docs/operate/emergencies.md)"
     return f"ended with exit status {status}"
 
 

@@ -255,7 +255,7 @@ def _unusable_error(path: Path, error: OSError) -> StorageError:
 def _lost_error(path: Path, error: OSError) -> StorageError:
     return StorageError(
         f"the data directory {path} was lost while this process used it: {error.strerror}",
-        advice="mount it or move it back, and restart; if it is gone for good, see docs/operate/recover.md",
+        advice="mount it or move it back, and restart; if it is gone for good, see docs/operate/emergencies.md",
     )
 
 

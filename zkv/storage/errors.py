@@ -5,7 +5,7 @@ from zkv.errors import StorageError
 REJOIN_ADVICE = (
     "only if `zkv status` shows a leader for every shard while this process is down, move the data directory away, "
     "keep it until `zkv health` succeeds, and restart: the node rejoins empty and copies its data from the other "
-    "nodes; otherwise keep the directory, and see docs/operate/recover.md"
+    "nodes; otherwise keep the directory, and see docs/operate/emergencies.md"
 )
 
 

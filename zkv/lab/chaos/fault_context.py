@@ -220,7 +220,7 @@ class FaultContext:
         return self.cluster.leader_of((keys.registers + keys.counters)[number], table)
 
     def reset_data_dir(self, name: str) -> None:
-        """Move the data directory of an ended process away, as docs/operate/recover.md describes.
+        """Move the data directory of an ended process away, as docs/operate/emergencies.md describes.
 
         The process has an empty directory when the caller starts it again.
         """

@@ -10,7 +10,33 @@ def _fault(name: str, breaks: str, file: str, old: str, new: str) -> Mutant:
     return Mutant(name, "77", breaks, edits, tests=("tests/core/node/test_repairs.py",), include=_KINDS)
 
 
+def _room_fault(name: str, breaks: str, file: str, old: str, new: str) -> Mutant:
+    edits, why = (Edit(f"zkv/core/{file}.py", old, new),), "it needs a last resort in the middle of a snapshot"
+    return Mutant(name, "77", breaks, edits, seeds=0, tests=("tests/core/node/test_repair_room.py",), why=why)
+
+
 FAULTS = (
+    _room_fault(
+        "rows deleted for a repair are not marked on disk",
+        "the last resort takes deleted rows for absent ones",
+        "node/repair/copied_rows",
+        "records.store_record(effects.changes, hosted.replica.id, hosted.damaged)",
+        "pass",
+    ),
+    _room_fault(
+        "partial snapshot of a damaged replica expires",
+        "the last resort loses rows that the disk had",
+        "multiraft/snapshots",
+        " and (hosted is None or hosted.damaged is None):",
+        ":",
+    ),
+    _room_fault(
+        "partial snapshot overrides deletions of the log",
+        "a deleted row returns",
+        "node/repair/copied_rows",
+        "if not lost.has(key)]",
+        "if False]",
+    ),
     Mutant(
         "damaged replica counts as a copy",
         "77",

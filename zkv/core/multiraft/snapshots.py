@@ -116,8 +116,13 @@ class SnapshotStreams(Generic[M]):
             self._tick_incoming(now_ms)
         if self._host.lifecycle.partial_snapshots:
             for replica in self._host.lifecycle.partial_snapshots.expired(now_ms):
-                if replica not in self._incoming:
-                    self._host.lifecycle.drop_partial_snapshot(replica)
+                self._drop_unused(replica)
+
+    def _drop_unused(self, replica: ReplicaId) -> None:
+        """Delete a partial snapshot without a stream. A damaged replica keeps it: it may have those rows only there."""
+        hosted = self._host.lifecycle.replica(replica)
+        if replica not in self._incoming and (hosted is None or hosted.damaged is None):
+            self._host.lifecycle.drop_partial_snapshot(replica)
 
     def _start_requested(self, now_ms: int) -> None:
         """Start requested streams, a few at a time for each node: parallel streams take longer, while the log grows.
@@ -266,8 +271,7 @@ class SnapshotStreams(Generic[M]):
             return
         if not self._host.activate(hosted).wants_snapshot(EntryId(offer.index, offer.index_term)):
             self._reply(offer, SnapshotInstalled(offer.target, offer.sender, offer.stream, False, offer.index))
-            if offer.target not in self._incoming:
-                self._host.lifecycle.drop_partial_snapshot(offer.target)  # the replica has caught up through the log
+            self._drop_unused(offer.target)  # the replica has caught up through the log
             return
         if (current := self._incoming.get(offer.target)) is not None:
             if current.offer.stream == offer.stream:
@@ -401,11 +405,10 @@ class SnapshotStreams(Generic[M]):
         self._drop(self._incoming.pop(replica))
 
     def _drop(self, incoming: SnapshotReceiver) -> None:
+        """Delete the stream's rows. If its partial snapshot has ended, they are deleted already, or in use."""
         replica = incoming.offer.target
         if self._host.lifecycle.partial_snapshots.has(replica, incoming.space):
             self._host.lifecycle.drop_partial_snapshot(replica)
-        else:
-            self._host.lifecycle.drop_space(incoming.space)
         if incoming.merge_space:
             self._host.lifecycle.drop_space(incoming.merge_space)
 

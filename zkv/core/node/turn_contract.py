@@ -17,6 +17,7 @@ class NodeConditions(NamedTuple):
     snapshots_paused: bool = False  # send no snapshot chunks in this turn: other work needs the processor
     refuses_snapshots: bool = False  # incoming snapshots would take the space that frees a full disk (rule 6)
     compactions_lag: bool = False  # bulk writes wait, here and at the leaders of this node's replicas
+    is_disk_low: bool = False  # or full: a repair keeps no second copy of rows (rule 77)
 
 
 @dataclass(slots=True)

@@ -8,6 +8,7 @@ from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.multiraft.snapshots import SnapshotStreams
 from zkv.core.node.catch_up.reports import LagReports
 from zkv.core.node.catch_up.streams import Hosted, LogStreams
+from zkv.core.node.repair.copied_rows import delete_copied_rows
 from zkv.core.node.repair.log_copies import LogCopies
 from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.raft.progress import Phase, Progress
@@ -15,6 +16,7 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ReplicaId, ShardId
 
 _MEASURE_MS: Final = 20  # between two measurements of the lag, while bulk writes arrive or wait
+_ROOM_MS: Final = 250  # between two deletions of rows that the snapshot of a repair replaces
 _STUCK_MS: Final = 3_000  # no write waits for a member that has acknowledged none of its missing entries for this long
 
 
@@ -35,13 +37,18 @@ class CatchUp:
         self._lag_bytes: dict[NodeId, int] = {}
         self._matches: dict[ReplicaId, tuple[int, int]] = {}  # by lagging member: its match index, and since when
         self._measure_at_ms = 0
+        self._room_at_ms = 0
 
     def run(self, conditions: NodeConditions) -> None:
-        """Continue the reports and the streams, in each turn with timers."""
+        """Continue the reports and the streams, in each turn with timers. On a low disk, make room for repairs."""
         self.reports.run(conditions)
         if self.streams.active or self._kept.loaded:
             self.copies.send_loaded()  # first, because the streams discard the loaded blocks
             self.streams.run()
+        if conditions.is_disk_low and self._host.now_ms >= self._room_at_ms:
+            self._room_at_ms = self._host.now_ms + _ROOM_MS
+            for hosted in self._host.lifecycle.damaged:
+                delete_copied_rows(self._host.lifecycle, hosted)
 
     def is_lagging(self, hosted: Hosted) -> bool:
         """Whether this node leads the shard, and it or the node of a live member has a backlog or lacks entries."""

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.multiraft.replica_lifecycle import FIRST, ReplicaLifecycle
 from zkv.core.node.deleted_versions import version_bound
+from zkv.core.node.repair.copied_rows import take_copied_rows
 from zkv.core.raft.messages import Entry, EntryKind, Membership
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard import records
@@ -42,6 +43,7 @@ class SalvagedReplica:
         self._lifecycle = lifecycle
         self._turn = lifecycle.turn.effects.changes
         self._wall_ms = wall_ms
+        self._copied_to = unknown.copied_to
         record = replace(record, space=record.space or lifecycle.new_space())
         self._machine = machine = lifecycle.make_machine(replica.id, record)
         machine.rows.follow = None
@@ -68,7 +70,8 @@ class SalvagedReplica:
 
     def store_damaged(self, applied: EntryId) -> records.ReplicaRecord:
         """Store the state as that of a replica which is still damaged, and return its record."""
-        return self._store(records.marked(self._machine.replica_record(), self._replay.unknown(b"", b"")), applied)
+        unknown = replace(self._replay.unknown(b"", b""), copied_to=self._copied_to)
+        return self._store(records.marked(self._machine.replica_record(), unknown), applied)
 
     def store_sound(self, applied: EntryId, members: Membership, shown: ShardDescriptor | None) -> Loss:
         """Give up all that is unknown, and store the state with these members. `shown`: the shard in the map."""
@@ -80,6 +83,7 @@ class SalvagedReplica:
         forget_lost_rows(machine, self._turn, rows.lost)
         if shown is not None and is_behind:
             self._adopt_range(shown)
+        doubtful = self._take_copied_rows()
         self._end_sessions()
         version = max(members.version, machine.descriptor.membership.version + RECOVERY_STEP)
         machine.descriptor = info = replace(machine.descriptor, membership=replace(members, version=version))
@@ -88,7 +92,7 @@ class SalvagedReplica:
             machine.history.set_retention(retention, info.range_version, machine.counter)
         self._store(machine.replica_record(), applied)
         unknown = self._replay.unknown(info.start, info.end)
-        doubtful = [one for _, participants in unknown.commits for one in participants]
+        doubtful += [one for _, participants in unknown.commits for one in participants]
         if unknown.lacks_state:
             doubtful += [Participant(info.table, info.start, info.end), *self._waiting_writes(info)]
         return Loss(info.shard, info.table, version, unknown.rows, tuple(united(doubtful)))
@@ -100,6 +104,17 @@ class SalvagedReplica:
                 if held.table == info.table and info.owns(held.key):
                     for part in other.transactions.parts_of(transaction):
                         yield from [Participant(other.descriptor.table, *only(key)) for key, _ in part.held.writes]
+
+    def _take_copied_rows(self) -> list[Participant]:
+        """Take the rows that a repair has deleted from its snapshot. Return their range, which may lack writes."""
+        machine = self._machine
+        end = take_copied_rows(self._lifecycle, machine, self._replay.rows.lost, self._copied_to)
+        if not end:
+            return []
+        rebuild_metadata(machine, self._turn, ())
+        machine.counter += COUNTER_STEP  # the snapshot may be later than the log
+        machine.rows.set_range(self._turn, machine.descriptor)
+        return [Participant(machine.descriptor.table, machine.descriptor.start, end)]
 
     def _abort_damaged_merge(self) -> None:
         """Abort an undecided merge whose copy may be incomplete. Its source still has the rows."""

@@ -24,6 +24,7 @@ class Unknown(Message, frozen=True, gc=False):
     - `exact_to`: the versions above it are new ones, which no client has seen. None: there are none.
     - `clients`: for some clients, the sequence number up to which the session may lack results.
     - `commits`: the participants of transactions that may have committed here.
+    - `copied_to`: the rows below this key were deleted to make room, because a partial snapshot had them.
     """
 
     rows: tuple[KeyRange, ...] = ()
@@ -33,6 +34,7 @@ class Unknown(Message, frozen=True, gc=False):
     locks: tuple[UnknownLocks, ...] = ()
     clients: tuple[tuple[bytes, int], ...] = ()
     commits: tuple[tuple[TransactionId, tuple[Participant, ...]], ...] = ()
+    copied_to: bytes = b""
 
 
 class Loss(Message, frozen=True, gc=False):

@@ -279,9 +279,11 @@ class SimNode(StatefulProcess):
         return True
 
     def conditions(self) -> NodeConditions:
-        """Return the conditions of the process that the core must know: a backlog, and a disk without any space."""
+        """Return the conditions of the process that the core must know. Half of all disks count as low."""
         return NodeConditions(
-            engine_backlogged=self.store.backlogged, refuses_snapshots=self.machine.data_dir.disk.full
+            engine_backlogged=self.store.backlogged,
+            refuses_snapshots=self.machine.data_dir.disk.full,
+            is_disk_low=self.machine.data_dir.incarnation % 2 == 0,
         )
 
     def reply(self, client: bytes, message: Message) -> None:

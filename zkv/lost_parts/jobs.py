@@ -6,6 +6,7 @@ task is deleted instead, because only the record had the name and the key of the
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 from zkv.core.client.concurrent_steps import concurrently
@@ -18,6 +19,7 @@ from zkv.core.formats import apps, queues, tasks
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Increment
 from zkv.core.shardmap.key_groups import group_end, group_start
+from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import InvalidRequest
 from zkv.lost_parts.losses import Loss, Report, attempts, has_key
 from zkv.lost_parts.reading import first_bytes, live_pages, take_snapshot
@@ -38,7 +40,7 @@ def repair_queues(table: str, losses: Sequence[Loss], wall_ms: Callable[[], int]
     prefixes: set[bytes] = set()
     for loss in losses:
         start, end = group_start(loss.start, queues.DELIMITER), loss.end and group_end(loss.end, queues.DELIMITER)
-        prefixes |= yield from live_pages(table, start, end).prefixes(_queue_prefix)
+        prefixes |= yield from live_pages(table, start, end).prefixes(partial(_queue_prefix, loss))
     for prefix in sorted(prefixes):
         if (rows := _queue_at(table, prefix)) is None:
             continue
@@ -47,9 +49,13 @@ def repair_queues(table: str, losses: Sequence[Loss], wall_ms: Callable[[], int]
         yield from _repair_queue(rows, prefix, wall_ms, report)
 
 
-def _queue_prefix(key: bytes, value: bytes) -> bytes:
-    is_of_queue = apps.kind_of(key) == apps.QUEUE or queues.OF_QUEUE.fullmatch(key) or _LAYOUT.is_record(key, value)
-    return queues.prefix_of(key) if is_of_queue else b""
+def _queue_prefix(loss: Loss, key: bytes, value: bytes) -> bytes:
+    """Rows of other programs can look like bodies. So a body shows a queue only if its records can be lost."""
+    prefix = queues.prefix_of(key)
+    if apps.kind_of(key) == apps.QUEUE or _LAYOUT.is_record(key, value):
+        return prefix
+    records = prefix + queues.DEAD, after_prefix(prefix + queues.TIMED)
+    return prefix if queues.OF_QUEUE.fullmatch(key) and loss.overlaps(*records) else b""
 
 
 def _queue_at(table: str, prefix: bytes) -> QueueRows | None:

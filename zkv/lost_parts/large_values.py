@@ -8,7 +8,7 @@ from zkv.core.client.large_values.reads import read_piece
 from zkv.core.client.steps import Steps
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.large_values.rows import PADDED_BYTES, piece_key, upload_key
-from zkv.core.shardmap.messages import Partitioner, TableInfo
+from zkv.core.shardmap.messages import TableInfo
 from zkv.core.shardmap.partitioner import after_prefix, partition_key
 from zkv.errors import ConditionFailed, ValueReplaced
 from zkv.lost_parts.losses import Loss, has_key
@@ -17,7 +17,7 @@ from zkv.lost_parts.reading import live_pages
 
 def delete_incomplete_values(table: TableInfo, loss: Loss, on_deletion: Callable[[bytes], None]) -> Steps[None]:
     """Delete the values that lack a piece in the range, and call `on_deletion` with the key of each."""
-    end = _after_appended(loss) if table.partitioner == Partitioner.RANGE else loss.end
+    end = _after_appended(loss) if table.delimiter else loss.end
     pages = live_pages(table.name, loss.with_headers().start, end)
     while rows := (yield from pages.next()):
         for key, version, value in rows:

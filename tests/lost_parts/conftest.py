@@ -1,0 +1,10 @@
+"""One simulated cluster for the tests that need real shards."""
+
+import pytest
+
+from tests.core.client.tasks.task_site import TaskSite
+
+
+@pytest.fixture(scope="module")
+def site() -> TaskSite:
+    return TaskSite()

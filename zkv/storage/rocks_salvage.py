@@ -112,8 +112,9 @@ def _current_rows(db: rocksdict.Rdict, candidates: Iterator[tuple[bytes, bytes]]
         try:
             value = db.get(key)
         except Exception as error:
-            _require_damage(error)
-            continue
+            if isinstance(failure := read_error(error), DamagedRows):
+                continue
+            raise failure from error
         if value is not None:
             yield key, value
 
@@ -150,17 +151,11 @@ def _seek(db: rocksdict.Rdict, key: bytes) -> rocksdict.RdictIter:
 
 
 def _damage(rows: rocksdict.RdictIter) -> str:
-    """Return the damage at which the iterator has stopped, or ""."""
+    """Return the damage at which the iterator has stopped, or "". Any other error may pass, and is raised."""
     try:
         rows.status()
     except Exception as error:
-        return _require_damage(error)
-    return ""
-
-
-def _require_damage(error: Exception) -> str:
-    """Return the text of an error that shows damage. Any other one may pass, and is raised."""
-    failure = read_error(error)
-    if not isinstance(failure, DamagedRows):
+        if isinstance(failure := read_error(error), DamagedRows):
+            return failure.what
         raise failure from error
-    return failure.what
+    return ""

@@ -228,6 +228,9 @@ def test_a_flipped_bit_costs_at_most_its_block(saved: Saved, trial: int, tmp_pat
     (directory / "scrub").write_bytes(b"{}")  # a scrub is due
     cluster.start(*cluster.names)
     with cluster.client(timeout_s=30) as client:
+        if trial % 2 and damaged_shards(cluster, client):
+            command(cluster, "recover", "cluster", "--yes")
+            assert not damaged_shards(cluster, client)
         while shards := damaged_shards(cluster, client):
             command(cluster, "recover", "shard", shards[0], "--from", "node1", "--accept-data-loss")
         cluster.wait_until_serving()

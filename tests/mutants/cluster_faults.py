@@ -19,10 +19,10 @@ _TEST_RETURN = "tests/sim/test_cluster_recovery.py::test_two_machines_that_retur
 
 FAULTS = (
     Mutant(
-        "recovered replica answers the members that were given up",
+        "recovered replica stays in its era of terms",
         "84",
         "two returning nodes depose the recovered shard's leader",
-        (Edit("zkv/core/raft/replica.py", "if is_given_up or message.shard", "if message.shard"),),
+        (Edit("zkv/core/raft/replica.py", "first_term_of_next_era(self.term)", "self.term + 1"),),
         seeds=0,
         tests=(_TEST_RETURN,),
         why="no seed brings lost machines back",

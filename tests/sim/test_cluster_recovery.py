@@ -66,9 +66,14 @@ def test_two_machines_that_return_together_are_kept_out() -> None:
     old = site.machines(1, 2)
     links = [link for one in old for link in both_ways(one.name, ["coordinator3"])]
     site.cluster.network.cut(links, "drop")
-    for server in old:
-        server.start()
-    site.run_for(5_000)
+    replicas = [one.replica for one in site.nodes[2].node.host.hosted.values()]
+    terms = [replica.term for replica in replicas]
+    for _ in range(3):  # their elections raise their terms
+        site.kill(old)
+        for server in old:
+            server.start()
+        site.run_for(4_000)
+    assert [replica.term for replica in replicas] == terms
     assert any(one.leads[0] for one in site.coordinators[:2]), "they have a majority of the old group"
     survivor = site.nodes[2].node
     assert all(one.replica.role is Role.LEADER for one in survivor.host.hosted.values())

@@ -48,7 +48,7 @@ _COLD: Final = re.compile(
     r"node/merge/|/(changefeeds|models|users|read_views)/|^zkv/client/async_(?!io)"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|probes|readiness|reloads)\.py"
     r"|/(replica_lifecycle|restart|settings|snapshot_requests)\.py"
-    r"|node/repair/|/(damage_restart|damaged_replicas|disk_watch|lost_rows|rocks_links|rocks_scrub|scrubber)\.py"
+    r"|node/repair/|shard/salvage/|/(damage_restart|damaged_replicas|disk_watch|rocks_links|rocks_scrub|scrubber)\.py"
 )
 _BASES: Final = re.compile(r"^ *class \w+\((.*?)\):", re.MULTILINE | re.DOTALL)
 _IMPORTS: Final = re.compile(r"^ *from (\S+) import (\([^)]*\)|[^#\n]*)", re.MULTILINE)

@@ -15,6 +15,11 @@ def _room_fault(name: str, breaks: str, file: str, old: str, new: str) -> Mutant
     return Mutant(name, "77", breaks, edits, seeds=0, tests=("tests/core/node/test_repair_room.py",), why=why)
 
 
+def _in_last_resort(name: str, breaks: str, file: str, old: str, new: str) -> Mutant:
+    edits, tests = (Edit(f"zkv/core/shard/salvage/{file}.py", old, new),), ("tests/core/node/test_accepted_loss.py",)
+    return Mutant(name, "77", breaks, edits, tests=tests, include=("crossed", "last copy"))
+
+
 FAULTS = (
     _room_fault(
         "rows deleted for a repair are not marked on disk",
@@ -36,6 +41,20 @@ FAULTS = (
         "node/repair/copied_rows",
         "if not lost.has(key)]",
         "if False]",
+    ),
+    _in_last_resort(
+        "keys of an undecided write not listed",
+        "a row outside the lost ranges lacks its acknowledged value",
+        "known_rows",
+        "        self.lost.add(keys)\n",
+        "",
+    ),
+    _in_last_resort(
+        "inexact replay gives old versions",
+        "two values of a row have the same version",
+        "known_rows",
+        "max(self._machine.counter, self._unused)",
+        "self._machine.counter",
     ),
     Mutant(
         "damaged replica counts as a copy",

@@ -57,6 +57,13 @@ def test_app_passes_while_it_is_split_and_its_leaders_are_killed() -> None:
     assert {"apps orders", "apps duplicates", "apps splits", "apps merges"} <= report.outcomes.keys()
 
 
+@pytest.mark.slow
+def test_rows_are_right_or_listed_after_all_copies_were_damaged() -> None:
+    report = simulate(1, Plan(crossed=True, include=("last copy",)))
+    assert (report.result, report.failures) == ("passed", [])
+    assert any(outcome.startswith("recovery") for outcome in report.outcomes)
+
+
 def test_each_use_belongs_to_one_kind_of_load() -> None:
     assert sorted(use for kind in KINDS for use in kind.uses) == sorted(USES)
 

@@ -8,12 +8,15 @@ from tests.core.node.requests import ME
 from tests.core.node.three_nodes import NAMES, RIGHT, SHARD
 from zkv.core.node.repair.last_resort import stored_losses
 from zkv.core.protocol.messages import LossRequest, PromoteReplica
+from zkv.core.raft.messages import EntryKind
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup
+from zkv.core.shard.changefeed.records import SetChangeRetention, encode
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf, Reason
-from zkv.core.shard.key_layout import SPACE_BYTES, Row, row_range, unpack_row
+from zkv.core.shard.key_layout import SPACE_BYTES, Row, numbered_range, row_range, unpack_row
 from zkv.core.shard.recovery import COUNTER_STEP, RECOVERY_STEP
 from zkv.core.shard.salvage.key_ranges import only
 from zkv.core.shard.salvage.records import Loss
+from zkv.core.shard.transactions.records import CommitShard
 from zkv.ids import ShardId
 from zkv.storage.salvage import lose_ranges
 
@@ -109,6 +112,30 @@ def test_lost_sessions_keep_the_rows_and_refuse_old_clients(trio: KeepingTrio) -
     assert (loss.lost, [(one.start, one.end) for one in loss.doubtful]) == ((), [(b"", b"")])
     assert rows_of(trio) == before
     assert trio.answer(trio.first, put)[0].reason == Reason.SESSION_EXPIRED
+
+
+def test_writes_that_wait_for_a_lost_commit_record_are_listed(trio: KeepingTrio) -> None:
+    trio.split(b"a3")
+    trio.run(lambda: any(trio.leads(name, RIGHT) for name in NAMES))
+    batch = AtomicBatch(9, (Put(b"a4", b"x"),), CommitShard(trio.info.table, b"a0", 10, 1))
+    leader = next(name for name in NAMES if trio.leads(name, RIGHT))
+    trio.answer(leader, AtomicGroup(9, RIGHT, 2, 5_000, ME, 1, -1, False, (batch,)))
+    trio.pass_ms(100)
+    for machine in trio.machines.values():
+        machine.rows.flush()
+    damage_all(trio, numbered_range(b"s", 1))
+    assert [(one.start, one.end) for one in accept(trio).doubtful] == [(b"", b"a3"), A4]
+
+
+def test_changefeeds_cannot_continue_past_a_loss(trio: KeepingTrio) -> None:
+    retention = SetChangeRetention(range_version=1, keep_ms=3_600_000, drop_to=0)
+    host = trio.machines[trio.leader()].node.host
+    host.activate(host.hosted[SHARD]).propose(EntryKind.CHANGE_RETENTION, encode(retention))
+    write(trio, Put(b"k", b"x"))
+    damage_all(trio, row_range(1, *A2))
+    accept(trio)
+    machine = trio.machines[trio.first].node.host.hosted[SHARD].machine
+    assert machine.history.dropped == machine.counter > COUNTER_STEP
 
 
 def test_replica_without_any_state_continues_with_the_puts_of_its_log(trio: KeepingTrio) -> None:

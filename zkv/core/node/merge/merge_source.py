@@ -34,6 +34,7 @@ from zkv.core.shard.merge.messages import (
     MergeOutcomeRequest,
     MergeRejected,
 )
+from zkv.core.shard.recovery import counter_step
 from zkv.core.shard.resumable_scan import ResumableScan
 from zkv.core.shard.space_map import read_slice, scan
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -177,6 +178,9 @@ class MergeSource:
             return False
         machine, replica = hosted.machine, self._host.activate(hosted)
         frozen = machine.merging.state.frozen
+        if counter_step(merge.members, machine.descriptor.membership):  # earlier chunks may not fit its state now
+            self._peers.send(sender, MergeRejected(merge.target, merge.number, "an operator has recovered the source"))
+            return False
         if frozen is not None and frozen.number == merge.number:
             if self._pace.can_send_priority:
                 self._send_chunk(machine, request, sender)

@@ -40,6 +40,11 @@ class KeyRanges:
         start, end = keys
         return self.has(start) or bisect_right(self._bounds, start) < bisect_left(self._bounds, end or _NO_END)
 
+    def covers(self, keys: KeyRange) -> bool:
+        """Whether all keys of the range are in the set."""
+        start, end = keys
+        return self.has(start) and (end or _NO_END) <= self._bounds[bisect_right(self._bounds, start)]
+
     def within(self, start: bytes = b"", end: bytes = b"") -> tuple[KeyRange, ...]:
         """Return the ranges of the set, cut to the keys [start, end)."""
         pairs = zip(self._bounds[::2], self._bounds[1::2], strict=True)

@@ -26,6 +26,7 @@ class KnownRows:
         self._machine = machine
         self._turn = turn
         self._unused = unused
+        self._emptied: set[KeyRange] = set()  # all appends to a prefix lose the same range, which is read only once
         has_lost_ttls = any(self.lost.has(key) for key in machine.expirations.old.by_key)  # no entry names these
         if self.lacks_state or self.exact_to is not None or has_lost_ttls:
             self.use_new_versions()
@@ -40,6 +41,9 @@ class KnownRows:
         """Delete the rows of a range, and count it as lost. Pieces are deleted later, with their uploads."""
         machine, (start, end) = self._machine, keys
         self.note_writes()
+        if keys in self._emptied and self.lost.covers(keys):
+            return
+        self._emptied.add(keys)
         named = [start] if keys == only(start) else [key for key, _ in stored_rows(machine, self._turn, start, end)]
         for key in named:
             if not is_piece(key):

@@ -230,7 +230,9 @@ class Replay:
     def _add_locks(self, transaction: TransactionId, ranges: Iterable[KeyRange], *, is_large: bool) -> None:
         before = self._locks.get(transaction, UnknownLocks(transaction, (), is_large))
         self._locks[transaction] = replace(before, ranges=(*before.ranges, *ranges))
-        self._locked = None
+        if self._locked is not None:
+            for keys in self._locks[transaction].ranges:
+                self._locked.add(keys)
 
     def _doubt_locks(self, transaction: TransactionId) -> None:
         """Note that a sound replica may keep the transaction's locks for longer than the machine does."""

@@ -22,6 +22,7 @@ from zkv.core.shard.transactions.records import CommitShard, ResolveTransactions
 from zkv.storage.memory import MemoryEngine
 
 KEYS = [b"k%d" % number for number in range(10)]
+RARE_SEEDS = (2513, 2946)  # a lost row has expired before its deletion; a group that met a lock has a high `lowest`
 UNUSED = 1 << 30
 
 
@@ -128,5 +129,5 @@ def known_share(seed: int) -> float:
 
 @pytest.mark.slow
 def test_each_row_is_right_or_listed_as_lost() -> None:
-    shares = [known_share(seed) for seed in range(400)]
+    shares = [known_share(seed) for seed in (*range(400), *RARE_SEEDS)]
     assert 0.7 < sum(shares) / len(shares) < 1

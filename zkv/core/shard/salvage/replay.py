@@ -117,7 +117,9 @@ class Replay:
             return
         if self._may_be_refused(group):
             self._skip_group(group, session)
-        elif isinstance(group, AtomicGroup):
+            return
+        session.drop_below(group.lowest)
+        if isinstance(group, AtomicGroup):
             for batch in group.batches:
                 if not session.results(batch.first, len(batch.operations)):
                     self._apply_batch(group, batch, session)
@@ -203,6 +205,8 @@ class Replay:
             if isinstance(operation, Delete) and isinstance(result, Deleted):
                 key = machine.partition(operation.key)
                 if self.rows.lost.has(key):
+                    if machine.expirations.has_times_in_rows:  # an expired row stays, and takes a version later
+                        self.rows.use_new_versions()
                     machine.rows.change(self._turn, key, result.version, None)
                     self.rows.note_writes()
 

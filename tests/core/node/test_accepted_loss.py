@@ -145,6 +145,18 @@ def test_replica_without_any_state_continues_with_the_puts_of_its_log(trio: Keep
     assert [(row.value, row.version > COUNTER_STEP) for row in rows_of(trio).values()] == [(b"x", True)]
 
 
+def test_sound_replica_is_promoted_only_without_a_leader(trio: KeepingTrio) -> None:
+    name = trio.others(trio.leader())[0]
+    machine, order = trio.machines[name], LossRequest(1, "promote", SHARD, 1 + RECOVERY_STEP)
+    trio.tell_map(machine)
+    trio.pass_ms(3_000, 100)
+    machine.node.from_client(b"operator", order)
+    assert len(trio.replica(name).membership.voters) == 3
+    trio.isolate(name)
+    trio.run(lambda: trio.leads(name) or bool(machine.node.from_client(b"operator", order)), step_ms=50)
+    assert len(trio.replica(name).membership.voters) == 1
+
+
 def test_loss_survives_further_damage_until_it_is_forgotten(trio: KeepingTrio) -> None:
     damage_all(trio, row_range(1, *A2))
     loss, machine = accept(trio), trio.machines[trio.first]

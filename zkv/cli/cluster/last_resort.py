@@ -26,10 +26,13 @@ _POLL_S: Final = 0.2
 _WAIT_S: Final = 30.0
 
 
-def continue_from(client: zkv.Client, shard: ShardId, node: NodeId, *, is_damaged: bool) -> None:
+def continue_from(
+    client: zkv.Client, shard: ShardId, node: NodeId, *, is_damaged: bool, lacks_peers: bool = False
+) -> None:
     """Make the copy on `node` the shard's only member, and wait until the map shows that. Raises Timeout.
 
-    For a damaged copy, the caller has checked `damage_reject_reason`.
+    With `lacks_peers`, the other voters run, but their copies are damaged or missing. Then, and for a damaged copy, the
+    caller has checked `damage_reject_reason`.
     """
     end, version = time.monotonic() + _WAIT_S, 0
     while time.monotonic() < end:
@@ -39,10 +42,10 @@ def continue_from(client: zkv.Client, shard: ShardId, node: NodeId, *, is_damage
         version = version or info.membership.version + RECOVERY_STEP
         if info.membership.version >= version:
             return
-        if is_damaged:
-            client.ask(
-                admin.losses(LossRequest(0, "accept", shard, info.membership.version + RECOVERY_STEP), node)
-            ).result()
+        if is_damaged or lacks_peers:
+            wanted = info.membership.version + RECOVERY_STEP
+            order = LossRequest(0, "accept" if is_damaged else "promote", shard, wanted)
+            client.ask(admin.losses(order, node)).result()
         else:
             with suppress(NotPossible):  # done meanwhile; otherwise the map shows that the shard still needs it
                 client.ask(admin.recover_shard(shard, node)).result()

@@ -49,8 +49,16 @@ def recover_shard(
         status = state.statuses.get(node)
         reason = recovery_reject_reason(state.map, info, NodeId(node))
         damaged = [NodeId(name) for name, one in state.statuses.items() if one and shard in one.damaged_shards]
-        if info is not None and node in damaged:
-            reason = damage_reject_reason(state.map, info, damaged)
+        copies = {NodeId(name): one.shards.get(str(shard)) for name, one in state.statuses.items() if one}
+        unusable = [name for name, copy in copies.items() if copy is None or not copy.applied or name in damaged]
+        is_led = any(copy is not None and copy.role == "leader" for copy in copies.values())
+        lacks_peers = False
+        if info is not None and reason and not is_led and node in copies.keys() - unusable:
+            lacks_peers = not damage_reject_reason(state.map, info, unusable)
+        if node in damaged and is_led:
+            reason = f"shard {shard} needs no recovery: its leader repairs the copy on {node}"
+        elif info is not None and (node in damaged or lacks_peers):
+            reason = damage_reject_reason(state.map, info, unusable)
         elif reason and accept and any(loss.shard == shard for _, loss in losses(client)):
             finish(client)  # an earlier run has recovered the shard
             return
@@ -58,6 +66,8 @@ def recover_shard(
             raise NotPossible(reason, advice="see `zkv shards` and `zkv nodes`")
         if node in damaged:
             print(f"Shard {shard} continues without its damaged rows, from the copy on {node}.")
+        elif lacks_peers:
+            print(f"Shard {shard} continues with the copy on {node}. The others are damaged or missing.")
         else:
             names = " and ".join(sorted(voter.node for voter in lost_voters(state.map, info)))
             print(f"Shard {shard} continues with the copy on {node}. {names} lost their disks.")
@@ -68,7 +78,7 @@ def recover_shard(
         if not accept:
             print("Nothing was changed. Add --accept-data-loss to do it.")
             return
-        continue_from(client, ShardId(shard), NodeId(node), is_damaged=node in damaged)
+        continue_from(client, ShardId(shard), NodeId(node), is_damaged=node in damaged, lacks_peers=lacks_peers)
         print(f"{node} has recovered shard {shard}. The other replicas are rebuilt from it.")
         could_lag = len(info.membership.voters) > 1
         finish(client, [Loss(info.table, info.start, info.end, is_outdated=True)] if could_lag else [])

@@ -136,10 +136,11 @@ class LossRequest(StatsRequest, tag=249, frozen=True, gc=False):
     """Client to a node: request only the metric `losses`, what its damaged replicas have given up. Protocol version 7.
 
     "accept" also makes its damaged replica of `shard` the only member. The client repeats that until the map has the
-    membership `version`. "forget" deletes the loss with this shard and version.
+    membership `version`. "promote" does the same for a sound replica that finds no leader.
+    "forget" deletes the loss with this shard and version.
     """
 
-    action: Literal["list", "accept", "forget"] = "list"
+    action: Literal["list", "accept", "promote", "forget"] = "list"
     shard: Annotated[ShardId, Meta(ge=0)] = ShardId(0)
     version: Annotated[int, Meta(ge=0)] = 0
 

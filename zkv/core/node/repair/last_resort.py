@@ -59,10 +59,11 @@ class LastResort:
         if request.action == "forget":
             records.store_twice(self._host.effects.changes, _loss_key(request.shard, request.version), None)
             self._host.effects.flush_engine = True
-        elif request.action == "accept" and hosted is not None and shown is not None:
+        elif request.action != "list" and hosted is not None and shown is not None:
             is_current = shown.membership.version + RECOVERY_STEP == request.version
             if is_current and find(shown.membership, hosted.replica.id) is not None:
-                line = self.accept(hosted, request.version)
+                act = self.accept if request.action == "accept" else self._promote
+                line = act(hosted, request.version)
         return StatusAnswer(request.id, records.encode({"losses": stored_losses(self._host.rows)})), line
 
     def accept(self, hosted: Hosted, version: int) -> str:
@@ -85,6 +86,15 @@ class LastResort:
         host.pipeline.add(LogItem(replica.id, hard_state=replica.hard_state))
         host.pipeline.then(lambda: self._salvage(hosted, version, shown))
         return f"shard {hosted.shard}: an administrator gives up its damaged rows"
+
+    def _promote(self, hosted: Hosted, version: int) -> str:
+        """Make a sound replica the only member, because its damaged or missing peers cannot elect it."""
+        if hosted.machine is None or hosted.installing or self._host.lifecycle.pending_split_children:
+            return ""
+        replica = self._host.activate(hosted)
+        if replica.leader or replica.has_leader_contact or not replica.recover_alone(version):
+            return ""
+        return f"shard {hosted.shard}: an administrator makes replica {replica.id} the only one"
 
     def _salvage(self, hosted: Hosted, version: int, shown: ShardDescriptor | None) -> None:
         """Apply the whole log and install the result, once the replica's new term is on disk."""

@@ -29,6 +29,7 @@ from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.multiraft.turn_state import M
 from zkv.core.protocol.coordinator_group import GROUP
+from zkv.core.raft.eras import first_term_of_next_era
 from zkv.core.raft.membership import decode_membership
 from zkv.core.raft.messages import Entry, EntryKind, Member, Membership
 from zkv.core.raft.ready import EntryId
@@ -154,6 +155,8 @@ class RaftInvariants:
         for hosted in host.hosted.values():
             if hosted.turn < since:
                 continue  # unchanged
+            if _is_promoted(hosted):
+                continue
             replica = hosted.replica
             facts = (replica.term, replica.role, replica.committed, replica.applied, replica.last)
             seen = run.seen.get(replica.id)
@@ -373,6 +376,13 @@ class RaftInvariants:
             agreed = group.ranges.setdefault(machine.descriptor.range_version, key_range)
             if agreed != key_range:
                 raise InvariantViolation(f"shard {hosted.shard}: {process.name} has range {key_range}, others {agreed}")
+
+
+def _is_promoted(hosted: LocalReplica[M]) -> bool:
+    """Whether an operator has made the replica the only voter, and it has not applied that yet."""
+    members, info = hosted.replica.membership, hosted.descriptor
+    is_alone = len(members.voters) == 1 and hosted.replica.term >= first_term_of_next_era(0)
+    return is_alone and info is not None and info.membership != members
 
 
 def _group_of(hosted: LocalReplica[M]) -> tuple[ShardId, int]:

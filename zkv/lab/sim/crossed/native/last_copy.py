@@ -69,7 +69,8 @@ class LastCopyLoad(NativeLoad):
             polls += 1
             for info in rng.sample(list(scene.map.shards.values()), len(scene.map.shards)):
                 if (node := self._source(info, is_patient=polls < _PATIENCE)) is not None:
-                    order = LossRequest(0, "accept", info.shard, info.membership.version + RECOVERY_STEP)
+                    is_damaged, version = node.host.hosted[info.shard].damaged, info.membership.version + RECOVERY_STEP
+                    order = LossRequest(0, "accept" if is_damaged else "promote", info.shard, version)
                     with suppress(ZkvError):
                         yield admin.losses(order, node.name)
                     if any(one.installing for one in node.host.hosted.values()) and rng.random() < 0.2:
@@ -77,7 +78,7 @@ class LastCopyLoad(NativeLoad):
                         yield from events.outage(scene, [node], rng, 0.05)
 
     def _source(self, info: ShardDescriptor, *, is_patient: bool) -> SimNode | None:
-        """Return the node with the most up-to-date log, if its copy is damaged and no repair is to be expected."""
+        """Return the node with the most up-to-date log, if no repair is to be expected."""
         ids = [voter.replica for voter in info.membership.voters]
         copies = {
             node: hosted
@@ -89,8 +90,7 @@ class LastCopyLoad(NativeLoad):
             return None
         if any(one.replica.leader_state is not None for one in sound):
             return None
-        best = max(copies, key=lambda node: (copies[node].replica.last.term, copies[node].replica.last.index))
-        return best if copies[best].damaged is not None else None
+        return max(copies, key=lambda node: (copies[node].replica.last.term, copies[node].replica.last.index))
 
     def _clean_up(self, began_ns: int) -> Steps[bool]:
         """Delete the large values that lack a piece, and move the nodes' losses to the model. False: try again."""

@@ -203,12 +203,15 @@ class Replay:
         self.rows.note_writes()
         for operation, result in zip(group.operations, results, strict=True):
             if isinstance(operation, Delete) and isinstance(result, Deleted):
-                key = machine.partition(operation.key)
-                if self.rows.lost.has(key):
-                    if machine.expirations.has_times_in_rows:  # an expired row stays, and takes a version later
-                        self.rows.use_new_versions()
-                    machine.rows.change(self._turn, key, result.version, None)
-                    self.rows.note_writes()
+                self._delete_if_lost(machine.partition(operation.key), result.version)
+
+    def _delete_if_lost(self, key: bytes, version: int) -> None:
+        if not self.rows.lost.has(key):
+            return
+        if self._machine.expirations.has_times_in_rows:  # an expired row stays, and takes a version later
+            self.rows.use_new_versions()
+        self._machine.rows.change(self._turn, key, version, None)
+        self.rows.note_writes()
 
     def _lose(self, operations: Iterable[AtomicOperation]) -> None:
         for operation in operations:

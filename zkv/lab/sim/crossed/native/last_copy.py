@@ -69,13 +69,16 @@ class LastCopyLoad(NativeLoad):
             polls += 1
             for info in rng.sample(list(scene.map.shards.values()), len(scene.map.shards)):
                 if (node := self._source(info, is_patient=polls < _PATIENCE)) is not None:
-                    is_damaged, version = node.host.hosted[info.shard].damaged, info.membership.version + RECOVERY_STEP
-                    order = LossRequest(0, "accept" if is_damaged else "promote", info.shard, version)
-                    with suppress(ZkvError):
-                        yield admin.losses(order, node.name)
-                    if any(one.installing for one in node.host.hosted.values()) and rng.random() < 0.2:
-                        yield Pause(rng.random() * 0.005)
-                        yield from events.outage(scene, [node], rng, 0.05)
+                    yield from self._order(node, info, rng)
+
+    def _order(self, node: SimNode, info: ShardDescriptor, rng: Random) -> Steps[None]:
+        """Tell the node to continue the shard, and sometimes kill it meanwhile."""
+        is_damaged, version = node.host.hosted[info.shard].damaged, info.membership.version + RECOVERY_STEP
+        with suppress(ZkvError):
+            yield admin.losses(LossRequest(0, "accept" if is_damaged else "promote", info.shard, version), node.name)
+        if any(one.installing for one in node.host.hosted.values()) and rng.random() < 0.2:
+            yield Pause(rng.random() * 0.005)
+            yield from events.outage(self._scene, [node], rng, 0.05)
 
     def _source(self, info: ShardDescriptor, *, is_patient: bool) -> SimNode | None:
         """Return the node with the most up-to-date log, if no repair is to be expected."""
@@ -98,15 +101,17 @@ class LastCopyLoad(NativeLoad):
             replies = yield from result_of(admin.losses(LossRequest(0)))
             for node, reply in replies.items():
                 for loss in msgspec.convert((reply or {}).get("losses", ()), list[Loss]):
-                    listing = self._listed.add_loss(loss, began_ns)
-                    table = self._scene.map.tables.get(loss.table)
-                    for keys in loss.lost:
-                        if table is not None:
-                            yield from delete_incomplete_values(table, parts.Loss(loss.table, *keys), lambda key: None)
-                    listing.ended_ns = self._scene.now_ns()
+                    yield from self._take(loss, began_ns)
                     yield admin.losses(LossRequest(0, "forget", loss.shard, loss.version), node)
             return None not in replies.values()
         return False
+
+    def _take(self, loss: Loss, began_ns: int) -> Steps[None]:
+        listing = self._listed.add_loss(loss, began_ns)
+        if (table := self._scene.map.tables.get(loss.table)) is not None:
+            for keys in loss.lost:
+                yield from delete_incomplete_values(table, parts.Loss(loss.table, *keys), lambda key: None)
+        listing.ended_ns = self._scene.now_ns()
 
 
 def _attempt(event: Event, scene: Scene, shard: Shard, rng: Random) -> Steps[None]:

@@ -194,7 +194,7 @@ def damaged_shards(cluster: Cluster, client: zkv.Client) -> list[int]:
             return status["damaged_shards"]
         assert not cluster.died(), cluster.log("node1")[-3_000:]
         assert time.monotonic() < end, cluster.log("node1")[-3_000:]
-        time.sleep(0.1)
+        time.sleep(0.05)
 
 
 def check_parts(client: zkv.Client, saved: Saved, rows: Rows) -> None:

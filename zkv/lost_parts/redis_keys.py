@@ -17,7 +17,7 @@ from zkv.gateway.redis.model.collections import Collection
 from zkv.gateway.redis.model.page_tree import Source
 from zkv.gateway.redis.model.pages import Branch
 from zkv.lost_parts.losses import Loss, Report, attempts, can_break
-from zkv.lost_parts.reading import Snapshot, first_bytes, take_snapshot
+from zkv.lost_parts.reading import Snapshot, StoredRow, first_bytes, take_snapshot
 
 _ALL_SLOTS: Final = (r.slot_prefix(0), r.slot_prefix(r.SLOTS))
 
@@ -33,11 +33,15 @@ def delete_incomplete_keys(table: str, losses: Sequence[Loss], report: Report) -
     for start, end in (yield from _metadata_spans(snapshot, losses)):
         pages = snapshot.between(start, end)
         while rows := (yield from pages.next()):
-            for key, _, value in rows:
-                prefix = _pages_prefix(key, value)
-                if prefix and can_break(losses, (key, key + b"\0"), (prefix, after_prefix(prefix))):
-                    yield from _Key(table, snapshot, key, first_bytes(value)).check(report)
+            for key, _, value in [row for row in rows if _can_be_broken(losses, row)]:
+                yield from _Key(table, snapshot, key, first_bytes(value)).check(report)
     yield from snapshot.close()
+
+
+def _can_be_broken(losses: Sequence[Loss], row: StoredRow) -> bool:
+    key, _, value = row
+    prefix = _pages_prefix(key, value)
+    return bool(prefix) and can_break(losses, (key, key + b"\0"), (prefix, after_prefix(prefix)))
 
 
 def _metadata_spans(snapshot: Snapshot, losses: Sequence[Loss]) -> Steps[list[tuple[bytes, bytes]]]:

@@ -60,7 +60,7 @@ def test_impossible_numbers_and_names_are_refused(shop: Shop, call: Callable[[An
 
 
 def test_limit_below_zero_counts_as_one_above(shop: Shop) -> None:
-    query = QueryBuilder(methods(shop), (None, None), {"sort": None}).limit(-1)
+    query = QueryBuilder(methods(shop).find, (None, None), {"sort": None}).limit(-1)
     cursor = shop.memory.run(query._query.begin())
     assert len(shop.memory.run(cursor.next_batch(10))) == 1
     assert cursor.is_exhausted

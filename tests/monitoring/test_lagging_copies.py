@@ -60,7 +60,6 @@ def test_snapshot_counts_only_for_a_voter() -> None:
     ("process", "fields", "start"),
     [
         ("n2", {"flush_wait_ms": 30_000}, "the disk of n2 hangs: no flush has finished for 30 s"),
-        ("n2", {"damaged_shards": [3, 1]}, "n2 has damaged rows in shards 1 3"),
         ("c2:7400", {"flush_wait_ms": 30_000}, "the disk of coordinator c2 hangs"),
         ("c2:7400", {"disk_full": True}, "coordinator c2 has a full disk"),
         ("c2:7400", {"map_version": 1}, "coordinator c2 has not caught up"),
@@ -70,6 +69,15 @@ def test_snapshot_counts_only_for_a_voter() -> None:
 def test_fault_of_a_running_process_is_named(process: str, fields: dict[str, object], start: str) -> None:
     (line,), _ = check(lambda answers, _: answers[process].update(fields))
     assert line.startswith(start)
+
+
+def test_damaged_replica_is_named_and_is_no_copy() -> None:
+    fake = serving_cluster(*NODES)
+    answers = answers_of(fake)
+    answers["n2"].update(damaged_shards=[3, 1])
+    state, named = state_with(fake, answers), "n2 has damaged rows in shards 1 3; its log shows the repair"
+    assert list(problems(state)) == ["too few copies: shards 1 3", named]
+    assert all_missing(state) == [named, *[f"shard {shard} of table default has 2 of 3 copies" for shard in (1, 3)]]
 
 
 def test_late_answer_raises_the_goal() -> None:

@@ -38,6 +38,7 @@ from zkv.core.coordinator.state.split_plan import describe_split
 from zkv.core.coordinator.state.state import MapCommand
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.cluster_recovery import SettingsCopy
 from zkv.core.raft.messages import Membership
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.map_follower import MapFollower
@@ -252,7 +253,7 @@ class Script:
         for command in cluster.commands[commands:]:
             self._lines += [f"{at} version {command.delta.version}: {line}" for line in _changes(command)]
         for name, message in cluster.sent[sent:]:
-            if not isinstance(message, m.HeartbeatAck | m.Registered):
+            if not isinstance(message, m.HeartbeatAck | m.Registered | SettingsCopy):
                 self._lines.append(f"{at} {_message(name, message)}")
         self._lines += [f"{at} reply: {_reply(reply)}" for reply in cluster.answers[replies:]]
         self._lines += [f"{at} log: {event}" for event in cluster.events[events:]]

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.multiraft.replica_lifecycle import FIRST, ReplicaLifecycle
 from zkv.core.node.deleted_versions import version_bound
+from zkv.core.node.repair.copied_rows import take_copied_rows
 from zkv.core.raft.messages import Entry, EntryKind, Membership
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard import records
@@ -103,6 +104,17 @@ class SalvagedReplica:
             for held in parts:
                 if held.table == info.table and info.owns(held.key):
                     yield from [Participant(other.descriptor.table, *only(key)) for key, _ in held.writes]
+
+    def _take_copied_rows(self) -> list[Participant]:
+        """Take the rows that a repair has deleted from its snapshot. Return their range, which may lack writes."""
+        machine = self._machine
+        end = take_copied_rows(self._lifecycle, machine, self._replay.rows.lost, self._copied_to)
+        if not end:
+            return []
+        rebuild_metadata(machine, self._turn, ())
+        machine.counter += COUNTER_STEP  # the snapshot may be later than the log
+        machine.rows.set_range(self._turn, machine.descriptor)
+        return [Participant(machine.descriptor.table, machine.descriptor.start, end)]
 
     def _abort_damaged_merge(self) -> None:
         """Abort an undecided merge whose copy may be incomplete. Its source still has the rows."""

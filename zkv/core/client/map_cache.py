@@ -63,7 +63,9 @@ class MapCache:
     def version_seen(self, version: int, address: str, now_ms: int) -> None:
         """Note that the process at `address` has this map version. If it is newer, request the map after GRACE_MS."""
         shard_map = self.map
-        if shard_map is not None and version > max(shard_map.version, self._version_seen):
+        if shard_map is None or version <= shard_map.version:
+            return
+        if version > self._version_seen or self.follower.is_superseded_by(version):
             self._version_seen = version
             self._schedule(now_ms + GRACE_MS, address)
 

@@ -11,7 +11,7 @@ from zkv.core.protocol.messages import AdminError, MapAnswer
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.messages import MapSnapshot
+from zkv.core.shardmap.messages import MapSnapshot, NodeAdminState
 from zkv.core.shardmap.shard_map import ShardMap
 
 _MAP_ROW = b"m"
@@ -38,9 +38,9 @@ def local_map(held: ShardMap, hosted: Iterable[LocalReplica[ShardStateMachine]])
 
 
 def contains_node(held: ShardMap | None, me: NodeIdentity) -> bool:
-    """Whether the map contains the node with its present data directory."""
+    """Whether the map contains the node with its present data directory, and does not mark it as removed."""
     info = held.nodes.get(me.node) if held is not None else None
-    return info is not None and info.incarnation == me.incarnation
+    return info is not None and info.incarnation == me.incarnation and info.admin_state != NodeAdminState.REMOVED
 
 
 def with_newer_ranges(held: ShardMap, own: Iterable[ShardDescriptor]) -> MapSnapshot:

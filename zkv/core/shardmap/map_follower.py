@@ -51,6 +51,10 @@ class MapFollower:
         """Whether `other` is from coordinators that a recovery has replaced, and that have returned (rule 84)."""
         return self.map is not None and is_from_before_recovery(other.version, self.map.version)
 
+    def is_superseded_by(self, version: int) -> bool:
+        """Whether a map of this version comes from a later recovery than this copy (rule 84)."""
+        return self.map is not None and is_from_before_recovery(self.map.version, version)
+
     def on_broadcast(self, message: MapDelta | MapVersion | CoordinatorAddresses) -> None:
         """Apply a broadcast to the map, or buffer a delta while a snapshot is awaited. Old ones are ignored.
 
@@ -78,6 +82,8 @@ class MapFollower:
         if self.is_superseded(snapshot):
             self.snapshots_refused += 1
             return
+        if snapshot.incarnation != self._incarnation and self.is_superseded_by(snapshot.version):
+            self._start_over(snapshot.incarnation, min_version=0)  # the replaced coordinators may still broadcast
         if self._incarnation is None:
             self._incarnation = snapshot.incarnation
         if snapshot.incarnation != self._incarnation:

@@ -28,6 +28,15 @@ FAULTS = (
         why="no seed brings lost machines back",
     ),
     Mutant(
+        "source of a merge is recovered before its target",
+        "23",
+        "the target replaces acknowledged writes by its earlier copy",
+        (Edit("zkv/core/coordinator/recovery/plan.py", " if one.info.shard not in self.merging]", "]"),),
+        seeds=0,
+        tests=("tests/sim/test_cluster_recovery.py::test_source_takes_no_write_that_its_target_would_replace",),
+        why="no seed loses a majority of machines",
+    ),
+    Mutant(
         "delta applied over a gap",
         "25",
         "the shard map lacks one change forever",

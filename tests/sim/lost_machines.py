@@ -1,16 +1,21 @@
 """A simulated cluster that loses machines, and an operator who follows the plan of `zkv recover cluster`."""
 
 from collections.abc import Callable
+from itertools import takewhile
+
+from msgspec.structs import replace
 
 from zkv.core.client import admin, operations
 from zkv.core.coordinator.recovery.plan import RecoveryPlan, plan_recovery
 from zkv.core.message import Message
 from zkv.core.protocol.cluster_recovery import Survey, SurveyRequest
 from zkv.core.protocol.messages import RecoverShard
+from zkv.core.raft.messages import AppendRequest, EntryKind
 from zkv.core.raft.ready import Timing
+from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.shard_map import live_voters
 from zkv.lab.checkers.history import Recorder
-from zkv.lab.sim.environment.network import ReceivedFrame
+from zkv.lab.sim.environment.network import ReceivedFrame, both_ways
 from zkv.lab.sim.environment.storage import DiskSpeed
 from zkv.lab.sim.environment.world import MS, SECOND, World
 from zkv.lab.sim.processes.client import SimClient
@@ -31,6 +36,7 @@ class Machines:
         disk = DiskSpeed(flush_us=500)
         self.cluster = Cluster(self.world, nodes=nodes, disk=disk, drift=0, timing=Timing(), coordinators=coordinators)
         self.nodes, self.coordinators = self.cluster.nodes, self.cluster.coordinators
+        self._cut_off: list[Server] = []
         self._replies: list[ReceivedFrame] = []
         self.cluster.network.connect("operator", self._replies.append)
         self.cluster.start()
@@ -79,6 +85,36 @@ class Machines:
             server.kill(power=True)
             server.may_be_refused = True
 
+    def cut_off(self, servers: list[Server]) -> None:
+        """Let these servers run, while only the client reaches them."""
+        self._cut_off = servers
+        others = [one.name for one in self.cluster.servers() if one not in servers]
+        for server in servers:
+            self.cluster.network.cut(both_ways(server.name, others), "drop")
+            server.may_be_refused = True
+
+    def lag_on_node3(self, info: ShardDescriptor, kind: EntryKind) -> None:
+        """Let node1 lead the shard. The replica on node3 gets heartbeats, but no entries from one of this kind on."""
+        leader = self.nodes[0]
+        if leader.host.hosted[info.shard].replica.leader_state is None:
+            self.call(admin.transfer_leadership(info.shard, leader.name))
+        send = leader.send_to_peers
+
+        def shortened(node: str, message: Message) -> list[Message]:
+            if node != "node3" or not isinstance(message, AppendRequest) or message.shard != info.shard:
+                return [message]
+            entries = tuple(takewhile(lambda entry: entry.kind != kind, message.entries))
+            return [replace(message, entries=entries)] if entries or not message.entries else []
+
+        leader.send_to_peers = lambda messages, link: send(
+            {peer: [rest for one in batch for rest in shortened(peer[0], one)] for peer, batch in messages.items()},
+            link,
+        )
+
+    def shards(self) -> list[ShardDescriptor]:
+        known = self.leader.core.state.map
+        return list(known.shards_of(known.table("t").table))
+
     def start_empty(self, servers: list[Server]) -> None:
         for server in servers:
             self.cluster.replace_data_dir(server)
@@ -91,16 +127,20 @@ class Machines:
         self.until(lambda: self._replies)
         return codec.decode_to_client(self._replies[0].body)
 
+    def surveys(self) -> dict[str, Survey]:
+        running = [one for one in self.cluster.servers() if one.alive and one not in self._cut_off]
+        replies = {one.address: self.ask(one.address, SurveyRequest(1)) for one in running}
+        return {address: one for address, one in replies.items() if isinstance(one, Survey)}
+
     def plan(self) -> RecoveryPlan:
-        replies = {one.address: self.ask(one.address, SurveyRequest(1)) for one in self.cluster.servers() if one.alive}
-        return plan_recovery({address: one for address, one in replies.items() if isinstance(one, Survey)})
+        return plan_recovery(self.surveys())
 
     def step(self) -> bool:
         """Send what a new run of the command would send first. False: nothing is left."""
         plan = self.plan()
         if plan.order is not None:
             self.ask(plan.address, plan.order)
-        for source in plan.shards if plan.is_published else ():
+        for source in plan.next_shards if plan.is_published else ():
             self.ask(plan.address, RecoverShard(1, source.info.shard, source.node))
         return plan.order is not None or bool(plan.shards)
 

@@ -1,13 +1,20 @@
 """`zkv recover cluster` in the simulator (rule 84)."""
 
 import pytest
+from msgspec import convert
+from msgspec.structs import replace
 
 from tests.sim.lost_machines import Machines
-from zkv.core.client import admin
+from zkv.cli.cluster.last_resort import require_no_merge
+from zkv.core.client import admin, operations
+from zkv.core.coordinator.recovery.plan import plan_recovery
 from zkv.core.protocol.cluster_recovery import RecoverCluster
-from zkv.core.protocol.messages import AdminError
+from zkv.core.protocol.messages import AdminError, RecoverShard
+from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
+from zkv.errors import NotPossible
 from zkv.lab.sim.environment.network import both_ways
+from zkv.monitoring.process_status import NodeStatus
 
 pytestmark = pytest.mark.slow
 
@@ -86,6 +93,39 @@ def test_two_machines_that_return_together_are_kept_out() -> None:
     assert site.has("a", "b")
 
 
+def test_nodes_that_were_cut_off_stop_although_the_map_still_names_them() -> None:
+    site = Machines()
+    site.call(admin.create_table("single", 2, replicas=1, shards=6))
+    site.cut_off(site.machines(1, 2))
+    site.recover()
+    site.cluster.network.repair_all()
+    site.until(lambda: not any(one.alive for one in site.nodes[:2]))
+    assert len(site.leader.core.state.map.nodes) == 3
+
+
+def test_client_that_reaches_both_sides_writes_to_the_recovered_one() -> None:
+    site = Machines()
+    site.cut_off(site.machines(1, 2))
+    site.call(admin.set_gathering(is_on=False))  # the client now knows the leader of that side
+    site.recover()
+    site.put("b")
+    site.kill(site.machines(1, 2))
+    assert site.has("b")
+
+
+def test_plan_says_since_when_a_lagging_survivor_lacks_writes() -> None:
+    site = Machines()
+    site.put("a")
+    (info,) = site.shards()
+    site.lag_on_node3(info, EntryKind.BATCH)
+    site.run_for(500)
+    site.put("b")
+    site.run_for(5_000)
+    site.kill(site.machines(1, 2))
+    (source,) = [one for one in site.plan().shards if one.info.shard == info.shard]
+    assert 5_000 <= source.copy.complete_ms_ago < 7_000
+
+
 def test_old_directory_does_not_take_the_place_of_its_replacement() -> None:
     site = Machines()
     node, old = site.nodes[0], site.nodes[0].machine.data_dir
@@ -129,6 +169,56 @@ def test_machines_are_lost_during_a_change_of_ranges(change: object, after_ms: i
     site.recover()
     assert site.has("a", "z")
     site.put("y")
+
+
+def merge_beside_a_lagging_node(target_lacks: EntryKind, *, is_source_frozen: bool) -> Machines:
+    """Merge two shards on the first two machines, and lose these."""
+    site = Machines()
+    site.call(admin.split_table("t", "m"))
+    site.put("a")
+    site.put("z")
+    site.run_for(500)
+    target, source = site.shards()
+    site.lag_on_node3(target, target_lacks)
+    if not is_source_frozen:
+        site.lag_on_node3(source, EntryKind.FREEZE)
+    site.coordinators[2].kill()
+    site.client.send_admin(admin.merge_shards("t", "m"), 5_000, lambda result: None)
+    site.until(lambda: site.nodes[0].host.hosted[target.shard].descriptor.end == b"")
+    site.client.crash()
+    site.kill(site.coordinators[:2])
+    site.run_for(1_000)
+    site.kill(site.nodes[:2])
+    site.coordinators[2].start()
+    site.client.start()
+    return site
+
+
+@pytest.mark.parametrize("target_lacks", [EntryKind.ABSORB, EntryKind.MERGE], ids=["beginning", "outcome"])
+def test_frozen_source_keeps_its_rows_if_the_target_lags(target_lacks: EntryKind) -> None:
+    site = merge_beside_a_lagging_node(target_lacks, is_source_frozen=True)
+    site.recover()
+    assert site.has("a", "z")
+    site.put("y")
+
+
+def test_source_takes_no_write_that_its_target_would_replace() -> None:
+    site = merge_beside_a_lagging_node(EntryKind.MERGE, is_source_frozen=False)
+    site.run_for(2_000)
+    site.step()
+    site.run_for(5_000)
+    plan = site.plan()
+    status = convert({"shards": site.nodes[2].node.figures()["shards"]}, NodeStatus)
+    with pytest.raises(NotPossible, match="is being merged"):  # the check of `zkv recover shard`
+        require_no_merge(plan.map, [status], site.shards()[1])
+    for source in [one for one in plan.next_shards if one.info.start == b"m"]:  # the command is interrupted after this
+        site.ask(plan.address, RecoverShard(1, source.info.shard, source.node))
+    results: list[object] = []
+    site.client.send_admin(operations.put("y", "v", table="t"), 30_000, results.append)
+    site.recover()
+    site.until(lambda: results)
+    assert len(site.shards()) == 1
+    assert site.has("a", "y", "z")
 
 
 def test_split_that_the_surviving_node_has_missed_is_taken_back() -> None:
@@ -178,6 +268,20 @@ def test_one_missing_machine_needs_no_recovery_and_a_follower_refuses_one() -> N
     assert (plan.order, plan.shards, plan.without_copy) == (None, [], [])
     follower = next(one for one in site.coordinators[1:] if not one.leads[0])
     assert isinstance(site.ask(follower.address, RecoverCluster(1, plan.map.cluster, 1, (), ())), AdminError)
+
+
+def test_plan_names_a_shard_whose_only_sound_copy_does_not_lead() -> None:
+    site = Machines()
+    site.run_for(500)
+    site.kill(site.nodes)
+    site.cluster.start()
+    surveys = site.surveys()  # before any election
+    assert not plan_recovery(surveys).unrepaired
+    for node in site.nodes[:2]:
+        copies = surveys[node.address].copies
+        copies.update({replica: replace(copy, is_sound=False) for replica, copy in copies.items()})
+    plan = plan_recovery(surveys)
+    assert (plan.shards, {one.node for one in plan.unrepaired}) == ([], {"node3"})
 
 
 def test_settings_survive_a_power_cut_with_the_loss_of_the_map() -> None:

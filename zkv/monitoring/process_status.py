@@ -21,6 +21,8 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
     last_version: int = 0  # the highest that the shard has given to a row; an upper bound or 0 if it is damaged
     leader_seen_ms_ago: int = -1  # -1: no leader since the start of the node
     committed: int = 0
+    complete_ms_ago: int = -1  # the replica has all older writes; -1: unknown
+    may_merge: bool = False  # it has no leader, and may still commit a merge of its right neighbour
 
 
 class SnapshotTransfer(msgspec.Struct, frozen=True):

@@ -1,7 +1,7 @@
 """Continues one shard from one replica, and reads and forgets what damaged replicas have lost."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -12,6 +12,7 @@ from zkv.cli.cluster import recover_parts as parts
 from zkv.cli.cluster.status import load_cluster_state
 from zkv.core.client import admin
 from zkv.core.protocol.messages import LossRequest
+from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.recovery import RECOVERY_STEP
 from zkv.core.shard.salvage.records import Loss
 from zkv.core.shard.transactions.records import Participant
@@ -21,6 +22,7 @@ from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import NotPossible, Timeout
 from zkv.ids import NodeId, ShardId, TableId
+from zkv.monitoring.process_status import NodeStatus
 
 _POLL_S: Final = 0.2
 _WAIT_S: Final = 30.0
@@ -55,11 +57,20 @@ def continue_from(
     )
 
 
-def time_of_last_leader(leader_seen_ms_ago: int) -> str:
+def require_no_merge(shard_map: ShardMap, statuses: Iterable[NodeStatus | None], info: ShardDescriptor) -> None:
+    """Raise NotPossible if the left neighbour may still replace the shard by an earlier copy of its rows."""
+    for left in [one.shard for one in shard_map.shards_of(info.table) if one.end == info.start != b""]:
+        copies = [status.shards.get(str(left)) for status in statuses if status is not None]
+        if any(copy is not None and copy.may_merge for copy in copies):
+            advice = f"recover shard {left} first, or run `zkv recover cluster`"
+            raise NotPossible(f"shard {info.shard} is being merged into shard {left}", advice=advice)
+
+
+def since_when(complete_ms_ago: int) -> str:
     """Return the words that say since when a replica may lack writes."""
-    if leader_seen_ms_ago < 0:
+    if complete_ms_ago < 0:
         return "since some time before the last start of this node"
-    at_s = time.time() - leader_seen_ms_ago / 1_000
+    at_s = time.time() - complete_ms_ago / 1_000
     return f"since {time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime(at_s))}"
 
 

@@ -5,7 +5,7 @@ from typing import Annotated
 import typer
 
 from zkv.cli import options as o
-from zkv.cli.cluster.last_resort import continue_from, finish, losses, time_of_last_leader
+from zkv.cli.cluster.last_resort import continue_from, finish, losses, require_no_merge, since_when
 from zkv.cli.cluster.recover_cluster import recover_cluster
 from zkv.cli.cluster.recover_drop import recover_drop
 from zkv.cli.cluster.recover_map import recover_map
@@ -64,6 +64,7 @@ def recover_shard(
             return
         if reason or info is None:
             raise NotPossible(reason, advice="see `zkv shards` and `zkv nodes`")
+        require_no_merge(state.map, state.statuses.values(), info)
         if node in damaged:
             print(f"Shard {shard} continues without its damaged rows, from the copy on {node}.")
         elif lacks_peers:
@@ -73,7 +74,7 @@ def recover_shard(
             print(f"Shard {shard} continues with the copy on {node}. {names} lost their disks.")
         if len(info.membership.voters) > 1:
             replica = status.shards.get(str(shard)) if status is not None else None
-            since = time_of_last_leader(replica.leader_seen_ms_ago if replica is not None else -1)
+            since = since_when(replica.complete_ms_ago if replica is not None else -1)
             print(f"Writes that were acknowledged {since} may be missing.")
         if not accept:
             print("Nothing was changed. Add --accept-data-loss to do it.")

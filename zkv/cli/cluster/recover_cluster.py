@@ -7,7 +7,7 @@ from typing import Final
 
 import zkv
 from zkv.cli import options as o
-from zkv.cli.cluster.last_resort import continue_from, finish, time_of_last_leader
+from zkv.cli.cluster.last_resort import continue_from, finish, since_when
 from zkv.core.coordinator.recovery.plan import RecoveryPlan, ShardSource, known_addresses, plan_recovery
 from zkv.core.protocol import versions
 from zkv.core.protocol.cluster_recovery import Survey, SurveyRequest
@@ -51,8 +51,8 @@ def recover_cluster(
     with o.connected(plan.address, timeout) as client:
         while plan.shards:  # a split in a recovered log adds a further shard
             with ThreadPoolExecutor(_THREADS) as threads:
-                list(threads.map(partial(_continue, client), plan.shards))
-            print(f"Recovered shards: {len(plan.shards)}.", flush=True)
+                list(threads.map(partial(_continue, client), plan.next_shards))
+            print(f"Recovered shards: {len(plan.next_shards)}.", flush=True)
             plan = _plan_with_leader(running, timeout)
         _finish(client, plan)
 
@@ -119,12 +119,14 @@ def _show(plan: RecoveryPlan) -> None:
         print(f"Shard {source.info.shard} of table {table} continues on {source.node}: {_loss_of(source)}.")
     for info in plan.without_copy:
         print(f"Shard {info.shard} of table {plan.map.tables[info.table].name} has no usable copy on a running node.")
+        if plan.order is not None and any(voter.node in plan.order.lost for voter in info.membership.voters):
+            print("  The recovery gives up its copies too. If their nodes can return, start them first.")
 
 
 def _loss_of(source: ShardSource) -> str:
     losses = [] if source.copy.is_sound else ["its damaged rows are lost"]
     if len(source.info.membership.voters) > 1:
-        losses.append(f"writes {time_of_last_leader(source.copy.leader_seen_ms_ago)} may be missing")
+        losses.append(f"writes {since_when(source.copy.complete_ms_ago)} may be missing")
     return ", and ".join(losses)
 
 
@@ -134,6 +136,10 @@ def _finish(client: zkv.Client, plan: RecoveryPlan) -> None:
     finish(client, [Loss(info.table, info.start, info.end, is_outdated=True) for info in recovered])
     if plan.without_copy:
         tables = ", ".join(sorted({plan.map.tables[info.table].name for info in plan.without_copy}))
-        advice = "start their nodes and repeat this command, or give them up by docs/operate/emergencies.md"
+        advice = "start those of their nodes that were not given up, or drop them by docs/operate/emergencies.md"
         raise NotPossible(f"these tables have shards without a usable copy: {tables}", advice=advice)
+    if plan.unrepaired:
+        commands = ", ".join(f"`zkv recover shard {one.info.shard} --from {one.node}`" for one in plan.unrepaired)
+        advice = f"a sound copy may still catch up; if `zkv health --wait 600` fails, run {commands}"
+        raise NotPossible("some shards have neither a leader nor a majority of sound copies", advice=advice)
     print("No shard waits for a recovery. `zkv health --wait 600` ends when all copies are rebuilt.")

@@ -6,6 +6,7 @@ import msgspec
 
 from zkv.core.multiraft.multiraft import Effects, MultiRaft
 from zkv.core.node.registration import CoordinatorSession
+from zkv.core.node.stats.shard_stats import complete_ms_ago, may_merge
 from zkv.core.protocol.cluster_recovery import CopyState, NodeSurvey, SettingsCopy
 from zkv.core.shard.key_layout import KvReader
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -47,8 +48,7 @@ def node_survey(
     """Return the reply to a SurveyRequest."""
     copies: dict[ReplicaId, CopyState] = {}
     for hosted in host.hosted.values():
-        replica = hosted.replica
-        seen_ms_ago = -1 if replica.leader_seen_ms is None else host.now_ms - replica.leader_seen_ms
-        copies[replica.id] = CopyState(hosted.damaged is None, replica.last.term, replica.last.index, seen_ms_ago)
+        last, age_ms = hosted.replica.last, complete_ms_ago(hosted, host.now_ms)
+        copies[hosted.replica.id] = CopyState(hosted.damaged is None, last.term, last.index, age_ms, may_merge(hosted))
     register = session.register(cluster, host.hosted.values())
     return NodeSurvey(request, register, held.snapshot() if held is not None else None, copies)

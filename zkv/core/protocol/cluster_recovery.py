@@ -17,12 +17,17 @@ class SurveyRequest(StatsRequest, tag=240, frozen=True, gc=False):
 
 
 class CopyState(Message, frozen=True, gc=False):
-    """How good one replica is. `leader_seen_ms_ago` is -1 if it has had no leader since the start of its node."""
+    """How good one replica is.
+
+    It has all writes that are older than `complete_ms_ago`; -1: no such time is known since the start of its node.
+    With `may_merge`, it may commit a merge of its right neighbour as soon as it leads.
+    """
 
     is_sound: bool
     last_term: int
     last_index: int
-    leader_seen_ms_ago: int
+    complete_ms_ago: int
+    may_merge: bool
 
 
 class NodeSurvey(Message, tag=241, frozen=True, gc=False):

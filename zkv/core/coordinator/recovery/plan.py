@@ -16,7 +16,7 @@ from zkv.core.shardmap.lost_disks import is_lost
 from zkv.core.shardmap.recoveries import is_from_before_recovery
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import NotPossible
-from zkv.ids import NodeId, ReplicaId
+from zkv.ids import NodeId, ReplicaId, ShardId
 
 _Copies = Mapping[ReplicaId, CopyState]
 
@@ -33,7 +33,9 @@ class RecoveryPlan(NamedTuple):
     """The remaining steps of a recovery.
 
     If there is an `order`, it goes first, to the `coordinator` at `address`. The `shards` follow. The shards
-    `without_copy` cannot continue. `map` is the shard map as it is after the order.
+    `without_copy` cannot continue. `map` is the shard map as it is after the order. The shards in `merging`
+    wait, because their left neighbour may still replace them by an earlier copy of their rows. Those in `unrepaired`
+    have no leader and no sound majority. They are left alone, because a sound copy may still catch up without a loss.
     """
 
     address: str
@@ -42,11 +44,18 @@ class RecoveryPlan(NamedTuple):
     shards: list[ShardSource]
     without_copy: list[ShardDescriptor]
     map: ShardMap
+    merging: set[ShardId]
+    unrepaired: list[ShardSource]
+
+    @property
+    def next_shards(self) -> list[ShardSource]:
+        """The shards that wait for no other one."""
+        return [one for one in self.shards if one.info.shard not in self.merging]
 
     @property
     def is_published(self) -> bool:
         """Whether the shards can continue now: a coordinator leads, and its map has them with their ranges."""
-        if self.order is not None or self.coordinator.map is None:
+        if self.order is not None or self.coordinator.map is None or (self.shards and not self.next_shards):
             return False
         published = {(info.shard, info.range_version) for info in self.coordinator.map.shards}
         return published.issuperset((one.info.shard, one.info.range_version) for one in self.shards)
@@ -83,9 +92,9 @@ def plan_recovery(surveys: Mapping[str, Survey]) -> RecoveryPlan:
     if not best.leads or not has_map or after != before:
         with_map = surviving.nodes.intersection(one.register.node for one in nodes if one.map is not None)
         order = RecoverCluster(1, cluster, before.version, tuple(sorted(with_map)), tuple(sorted(lost)))
-    plan = RecoveryPlan(address, best, order, [], [], ShardMap(after))
+    plan = RecoveryPlan(address, best, order, [], [], ShardMap(after), set(), [])
     for info in after.shards:
-        if info.state == ShardState.ACTIVE and _is_stopped(plan.map, info, surviving, copies):
+        if info.state == ShardState.ACTIVE:
             _add_shard(plan, info, surviving, copies)
     return plan
 
@@ -128,9 +137,17 @@ def _nodes_to_give_up(shard_map: ShardMap, surviving: SurvivingReplicas, copies:
 
 
 def _add_shard(plan: RecoveryPlan, info: ShardDescriptor, surviving: SurvivingReplicas, copies: _Copies) -> None:
-    """Add a stopped shard with its best copy: a sound one if possible, and the latest log as Raft orders them."""
-    sources = [ShardSource(info, node, copies[report.replica]) for node, report in surviving.voters_of(info).items()]
-    if sources:
-        plan.shards.append(max(sources, key=lambda one: (one.copy.is_sound, one.copy.last_term, one.copy.last_index)))
+    """Add the shard if it is stopped, with its best copy: a sound one if possible, and then the latest log."""
+    reports = surviving.voters_of(info)
+    sources = [ShardSource(info, node, copies[report.replica]) for node, report in reports.items()]
+    best = max(sources, key=lambda one: (one.copy.is_sound, one.copy.last_term, one.copy.last_index), default=None)
+    if best is not None and best.copy.may_merge:
+        plan.merging.update(one.shard for one in plan.map.shards_of(info.table) if one.start == info.end != b"")
+    if not _is_stopped(plan.map, info, surviving, copies):
+        lacks_copies = sum(one.copy.is_sound for one in sources) < majority(len(info.membership.voters))
+        if best is not None and lacks_copies and not any(report.is_leader for report in reports.values()):
+            plan.unrepaired.append(best)
+    elif best is not None:
+        plan.shards.append(best)
     else:
         plan.without_copy.append(info)

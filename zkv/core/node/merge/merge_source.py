@@ -227,6 +227,9 @@ class MergeSource:
             return
         events = self._peers.events
         if message.committed:
+            target = self._host.hosted.get(frozen.target)
+            if target and target.machine and target.machine.descriptor.range_version <= frozen.target_version:
+                return  # until its replica of the target has the rows, this node would have no copy of them
             events.append(f"shard {message.source}: merged into shard {frozen.target}; local replica deleted")
             self._host.lifecycle.destroy(hosted)
             return

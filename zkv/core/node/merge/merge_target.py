@@ -125,11 +125,17 @@ class MergeTarget:
             progress.reject_reason = message.reason
 
     def outcome(self, request: MergeOutcomeRequest) -> bool | None:
-        """Whether a merge was committed; None if this node does not know."""
+        """Whether a merge was committed; None if this node does not know.
+
+        A recovered target can lack a merge for which its source is frozen. Its leader then aborts that merge.
+        """
         hosted = self._host.hosted.get(request.target)
         machine = hosted.machine if hosted is not None and not hosted.installing else None
-        if machine is None:
+        if hosted is None or machine is None:
             return None
+        version = machine.descriptor.range_version
+        if hosted.replica.is_current and version <= request.target_version and not machine.merging.state.is_busy:
+            self._host.activate(hosted).propose(EntryKind.MERGE, encode(FinishMerge(request.number, version, False)))
         return merge_outcome(machine.descriptor, machine.merging.state, request.number, request.target_version)
 
     def _abort_reason(self, progress: _Progress, copying: MergeProgress) -> str:

@@ -10,6 +10,7 @@ from zkv.core.node.stats.replica_counts import Size, counts_of
 from zkv.core.node.stats.request_rate import RequestRates
 from zkv.core.node.stats.request_sampler import RequestSampler
 from zkv.core.protocol.messages import ShardStats
+from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader
@@ -109,6 +110,21 @@ def _last_version(hosted: LocalReplica[ShardStateMachine], rows: KvReader) -> in
     return 0 if hosted.replica.leader else replica_bound(hosted, rows)
 
 
+def complete_ms_ago(hosted: LocalReplica[ShardStateMachine], now_ms: int) -> int:
+    """Return the age above which the replica certainly has all acknowledged writes, or -1 if that is unknown."""
+    as_of_ms = hosted.replica.complete_as_of_ms()
+    return -1 if as_of_ms is None else max(0, now_ms - as_of_ms)
+
+
+def may_merge(hosted: LocalReplica[ShardStateMachine]) -> bool:
+    """Whether the replica has copied all rows of a merge's source, or has unapplied entries of such a copy."""
+    record = hosted.machine.replica_record() if hosted.machine is not None else hosted.damaged
+    if record is not None and record.merging.copying is not None and record.merging.copying.complete:
+        return True
+    log = hosted.replica.log
+    return any(entry.kind == EntryKind.ABSORB for entry in log.slice(log.applied, log.last_index))
+
+
 def _figures(hosted: LocalReplica[ShardStateMachine], rows: KvReader, now_ms: int) -> dict[str, object]:
     replica, machine = hosted.replica, hosted.machine
     size = Size() if machine is None else counts_of(machine).size()
@@ -118,6 +134,8 @@ def _figures(hosted: LocalReplica[ShardStateMachine], rows: KvReader, now_ms: in
         "asleep": replica.is_hibernating,
         "term": replica.term,
         "leader_seen_ms_ago": -1 if replica.leader_seen_ms is None else max(0, now_ms - replica.leader_seen_ms),
+        "complete_ms_ago": complete_ms_ago(hosted, now_ms),
+        "may_merge": not replica.leader and may_merge(hosted),
         "applied": replica.applied,
         "committed": replica.committed,
         "last_version": _last_version(hosted, rows),

@@ -110,6 +110,7 @@ def _show(plan: RecoveryPlan) -> None:
     if plan.order is not None:
         names, nodes = ", ".join(plan.coordinator.group), ", ".join(plan.order.survivors)
         print(f"Coordinators: {names} continue. All others are given up.")
+        print("  If a new one is missing here, wait for its start, or use `zkv coordinators add` afterwards.")
         print(f"Shard map: {plan.coordinator.name} rebuilds it from version {plan.order.map_version}, with {nodes}.")
         print("  Later changes of tables, users and settings are lost.")
         if plan.order.lost:

@@ -19,6 +19,7 @@ import msgspec
 from zkv import limits
 from zkv.core.multiraft.kept_log import Contents, FileWork
 from zkv.core.multiraft.multiraft import Effects
+from zkv.core.node.repair.outdated_engine import RECORDS, compare_with_log
 from zkv.core.raft.messages import LogBatch
 from zkv.core.raft.ready import EntryId
 from zkv.ids import ReplicaId
@@ -173,6 +174,12 @@ class SimulatedDataDir:
             lose_ranges(self.engine, self.unreadable, logs)
             self.unreadable = []
 
+    def examine(self, logs: Mapping[ReplicaId, RecoveredReplica]) -> None:
+        """Compare the engine with the log, as each real start does. Neither a crash nor a salvage may fail that."""
+        records = {key: value for start, end in RECORDS for key, value in self.engine.scan(start, end)}
+        if not self.was_damaged and compare_with_log(records, logs):
+            raise InvariantViolation("an undamaged engine counts as older than the log allows")
+
     def lose_rows(self) -> str:
         """Empty the state engine but keep the log (rule 1). Mark the directory as damaged; return a description."""
         self.engine = MemoryEngine()
@@ -233,6 +240,7 @@ class SimulatedStore:
         self.engine = data_dir.engine
         self.log, self.recovered = data_dir.open()
         data_dir.salvage(self.recovered)
+        data_dir.examine(self.recovered)
         files = KeptFiles(data_dir.disk, _LOG, data_dir.incarnation)
         self.kept = SimulatedKeptLog(world, files, random.Random(data_dir.incarnation), wake, lambda: self._closed)
         self.full = False

@@ -129,6 +129,19 @@ def test_zeros_within_a_manifest_are_damage(tmp_path: Path) -> None:
         examine(manifest.parent, {})
 
 
+@pytest.mark.parametrize("is_end_missing", [True, False])
+def test_power_cut_within_a_record_of_the_manifest_is_no_damage(tmp_path: Path, is_end_missing: bool) -> None:
+    model = fill(tmp_path)
+    (manifest,) = tmp_path.glob("rows/MANIFEST-*")
+    sound = manifest.read_bytes()
+    if is_end_missing:
+        manifest.write_bytes(sound + rocks_manifest.record(b"\x01" + b"x" * 200)[:-99] + bytes(99))
+    else:
+        manifest.write_bytes(sound.ljust(32_768, b"\0") + rocks_manifest.record(b"\x04the last fragment"))
+    assert count_lost(tmp_path, model) == 0
+    assert salvage.count_findings(tmp_path) == 0
+
+
 def test_properties_are_corrected_although_the_error_names_no_file(tmp_path: Path) -> None:
     model = fill(tmp_path)
     file = max(tmp_path.glob("rows/*.sst"))

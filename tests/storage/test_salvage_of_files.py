@@ -115,7 +115,7 @@ def test_files_with_lost_keys_are_kept(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("obstacle", ["torn header", "torn record", "no links", "no name"])
-def test_all_rows_are_copied_otherwise(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, obstacle: str) -> None:
+def test_files_are_shared_if_possible(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, obstacle: str) -> None:
     model = fill(tmp_path, Random(1))
     damaged, manifest = min(tmp_path.glob("rows/*.sst")), max(tmp_path.glob("rows/MANIFEST-*"))
     flip(damaged, 20_000)
@@ -125,7 +125,7 @@ def test_all_rows_are_copied_otherwise(tmp_path: Path, monkeypatch: pytest.Monke
         monkeypatch.setattr(Path, "hardlink_to", Mock(side_effect=OSError(errno.EPERM, "not permitted")))
     salvage.record_finding(tmp_path, "" if obstacle == "no name" else str(damaged))
     salvage.salvage(tmp_path, {}, LEVEL_BYTES_MAX)
-    assert {file.stat().st_nlink for file in tmp_path.glob("rows/*.sst")} == {1}
+    assert any(file.stat().st_nlink > 1 for file in tmp_path.glob("rows/*.sst")) == obstacle.startswith("torn")
     with closing(open_engine(tmp_path / "rows")) as engine:
         rows = dict(engine.scan(b"r", b"s"))
     assert rows.items() < model.items()

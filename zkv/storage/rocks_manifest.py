@@ -20,6 +20,8 @@ BLOCK_BYTES: Final = 32 * 1024  # no record crosses the end of a block
 _HEADER_BYTES: Final = 7  # checksum, length, type
 _PAGE_BYTES: Final = 4096
 _COPY: Final = "copy-of-"
+_CUT_END: Final = "cut-end-of-manifest"
+_LATER_FRAGMENTS: Final = (3, 4)  # the types of records that continue one of the block before
 _CRC: Final = anycrc.Model("CRC32C")
 _CRC_MASK: Final = 0xA282EAD8
 
@@ -61,12 +63,35 @@ def restore(directory: Path) -> list[str]:
     return changed
 
 
+def cut_torn_end(directory: Path) -> None:
+    """Move the manifest's unsound end into another file. A power cut can leave one, and RocksDB then opens nothing.
+
+    If that end was needed, the comparison with the log shows it. If this fails, the opening of the engine reports why.
+    """
+    with suppress(OSError):
+        name = _current_name(directory)
+        if name is None:
+            return
+        stored = (directory / name).read_bytes()
+        end = len(_restored_records(stored, b""))
+        if 0 < end < len(stored) and not has_gap(directory):
+            with whole_file(str(directory / _CUT_END)) as file:
+                file.write(stored[end:])
+            os.truncate(directory / name, end)
+
+
 def has_gap(directory: Path) -> bool:
-    """Whether a sound block follows a lost record. If that has become zeros, RocksDB skips it without an error."""
+    """Whether a later block has a further record after a lost one. RocksDB skips zeros without an error."""
     name = _current_name(directory)
     stored = b"" if name is None else _read(directory / name)
     next_block = (len(_restored_records(stored, b"")) // BLOCK_BYTES + 1) * BLOCK_BYTES
-    return any(_record_at(stored, at) for at in range(next_block, len(stored), BLOCK_BYTES))
+    for at in range(next_block, len(stored), BLOCK_BYTES):
+        first = _record_at(stored, at)
+        if first and first[6] in _LATER_FRAGMENTS:
+            first = _record_at(stored, at + len(first))
+        if first and first[6] not in _LATER_FRAGMENTS:
+            return True
+    return False
 
 
 def _current_name(directory: Path) -> str | None:

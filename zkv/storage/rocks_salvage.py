@@ -25,6 +25,8 @@ from zkv.storage.rocks_blocks import correct_block
 _LAST_SUFFIX: Final = b"\xff" * 65_536  # longer than each key
 _ROWS_START: Final = b"e"  # the records of the replicas lie before it
 _ROWS_END: Final = b"s"  # their sessions and tombstones begin here
+_UNUSED_KINDS: Final = (b"q", b"y")  # no key has them; all rows and sessions lie between them
+_PROBES: Final = 8  # a sound bloom filter passes 1 % of absent keys
 
 
 def open_read_only(directory: Path) -> rocksdict.Rdict:
@@ -107,16 +109,27 @@ def readable_range(
         start = after
 
 
+def hides_all_rows(db: rocksdict.Rdict, start: bytes, end: bytes) -> bool:
+    """Whether a damaged file with the keys [start, end) spans all rows, and cannot even say which keys it lacks."""
+    absent = [kind + bytes([number]) for kind in _UNUSED_KINDS for number in range(_PROBES)]
+    return all(start <= key < end and _get(db, key)[0] for key in absent)
+
+
 def _current_rows(db: rocksdict.Rdict, candidates: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
     for key, _ in candidates:
-        try:
-            value = db.get(key)
-        except Exception as error:
-            if isinstance(failure := read_error(error), DamagedRows):
-                continue
-            raise failure from error
+        _, value = _get(db, key)
         if value is not None:
             yield key, value
+
+
+def _get(db: rocksdict.Rdict, key: bytes) -> tuple[bool, bytes | None]:
+    """Return whether a get meets damage, and otherwise its result."""
+    try:
+        return False, db.get(key)
+    except Exception as error:
+        if isinstance(failure := read_error(error), DamagedRows):
+            return True, None
+        raise failure from error
 
 
 def _end_of_damage(db: rocksdict.Rdict, damage: str, start: bytes, end: bytes) -> bytes:

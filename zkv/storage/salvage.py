@@ -13,7 +13,7 @@ A crash may interrupt each step:
 import logging
 import re
 import shutil
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from itertools import chain
 from pathlib import Path
@@ -21,6 +21,7 @@ from secrets import token_hex
 from typing import Final
 
 from zkv.core.node.repair.marks import KeyRange, mark_damage
+from zkv.core.node.repair.outdated_engine import unusable_ranges
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.errors import StorageError
 from zkv.ids import ReplicaId
@@ -28,7 +29,7 @@ from zkv.storage import rocks_manifest
 from zkv.storage.data_dir import SALVAGED_ROWS
 from zkv.storage.disk import Disk, storage_error
 from zkv.storage.disk_reserve import Pressure
-from zkv.storage.engine import DiskEngine, Engine
+from zkv.storage.engine import AFTER_ALL_KEYS, DiskEngine, Engine
 from zkv.storage.errors import REJOIN_ADVICE, DamagedRows, DiskFull
 from zkv.storage.examination import outdated_ranges
 from zkv.storage.open_engine import open_engine, readable_rows, stored_kind
@@ -122,6 +123,7 @@ def _restore_manifest(rows: Path) -> None:
             what = f"{rows / name} was damaged or incomplete, and is restored"
             log.warning("%s", what)
             _append_line(rows.parent / _FINDINGS, what)
+        rocks_manifest.cut_torn_end(rows)
 
 
 def _copy(
@@ -130,12 +132,13 @@ def _copy(
     """Write the new engine into `target`. Returns the files of the old one that are not worth keeping."""
     finding = _completed_finding(rows) if stored_kind(rows) == "rocksdb" else ""
     lost: list[KeyRange] = []
+    outdated: list[KeyRange] = []
     if running is None:
         with suppress(DamagedRows):  # the copy meets that damage too
-            lost = outdated_ranges(rows, logs)
+            outdated = outdated_ranges(rows, logs)
     names: set[str] = set()
     for _ in range(_ATTEMPTS):
-        if lost or names == _named_files(finding):
+        if outdated or names == _named_files(finding):
             break
         names = _named_files(finding)
         _begin(rows, target, finding)
@@ -150,7 +153,7 @@ def _copy(
     _begin(rows, target, "")
     with closing(open_engine(target, stored_kind(rows), level_bytes)) as engine:
         _fill(engine, readable_rows(rows, lost, running))
-        lose_ranges(engine, _merged(lost), logs)
+        lose_ranges(engine, _merged(lost), logs, outdated)
     return []
 
 
@@ -195,6 +198,9 @@ def _replace_files(
         with closing(open_engine(target, "rocksdb", level_bytes)) as engine:
             engine.space.adapt(0, Pressure.NONE)  # turns compactions off: they would not free the shared files
             for start, end in _merged([(file.start, file.end) for file in files if file.name in names]):
+                if rocks_salvage.hides_all_rows(db, start, end):  # so keep those of the other files, as outdated ones
+                    lose_ranges(engine, [], logs, outdated=[(b"", AFTER_ALL_KEYS)])
+                    return []
                 wanted = rocks_salvage.readable_range(db, lost, start, end, engine)
                 _fill(engine, _differences(engine, wanted, start, end))
             _mark_replicas(engine, _merged(lost), logs)
@@ -238,11 +244,18 @@ def _overlaps(ranges: list[KeyRange], start: bytes, end: bytes) -> bool:
     return any(start < after and first < end for first, after in ranges)
 
 
-def lose_ranges(engine: Engine, lost: list[tuple[bytes, bytes]], logs: Mapping[ReplicaId, RecoveredReplica]) -> None:
-    """Empty these ranges of an engine that no node uses yet, mark the replicas that this damages, and flush."""
+def lose_ranges(
+    engine: Engine, lost: list[KeyRange], logs: Mapping[ReplicaId, RecoveredReplica], outdated: Sequence[KeyRange] = ()
+) -> None:
+    """Empty these ranges of an engine that no node uses yet, mark the replicas that this damages, and flush.
+
+    `outdated` ranges count as lost too, but keep their users' rows for the last resort.
+    """
     for start, end in lost:
         engine.delete_range(start, end)
-    _mark_replicas(engine, lost, logs)
+    for start, end in unusable_ranges(engine, outdated, logs):
+        engine.delete_range(start, end)
+    _mark_replicas(engine, [*lost, *outdated], logs)
 
 
 def _mark_replicas(engine: Engine, lost: list[KeyRange], logs: Mapping[ReplicaId, RecoveredReplica]) -> None:

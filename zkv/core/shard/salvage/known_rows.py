@@ -59,7 +59,7 @@ class KnownRows:
         self._machine.rows.report_changes(self._turn)
 
     def may_lack(self, keys: KeyRange) -> bool:
-        """Whether a row of this range may be missing. A row that a lost range still has is current."""
+        """Whether a row of this range may be missing. One that a lost range has is current, unless `lacks_state`."""
         if not self.lost.overlaps(keys):
             return False
         return keys != only(keys[0]) or self._machine.rows.stored(self._turn, keys[0]) is None

@@ -131,3 +131,26 @@ def known_share(seed: int) -> float:
 def test_each_row_is_right_or_listed_as_lost() -> None:
     shares = [known_share(seed) for seed in (*range(400), *RARE_SEEDS)]
     assert 0.7 < sum(shares) / len(shares) < 1
+
+
+@pytest.mark.parametrize(("first", "kept"), [(0, {b"free", b"later"}), (1, {b"later"})], ids=["prepare", "resolve"])
+def test_put_that_a_lost_lock_has_refused_is_not_applied(first: int, kept: set[bytes]) -> None:
+    def put(key: bytes, sequence: int) -> tuple[EntryKind, object]:
+        return EntryKind.BATCH, [WriteGroup(1, 1, 1, 1, b"d" * 16, sequence, 1, -1, False, (Put(key, b"v"),))]
+
+    prepare = a.AtomicBatch(1, (Put(b"locked", b"v"),), CommitShard(2, b"", 1, 1))
+    steps = [
+        (EntryKind.BATCH, [a.AtomicGroup(1, 1, 1, 1, b"c" * 16, 1, -1, False, (prepare,))]),
+        put(b"locked", 1),
+        put(b"free", 2),
+        (EntryKind.RESOLVE, ResolveTransactions(((prepare.transaction(b"c" * 16), False),))),
+        put(b"later", 3),
+    ]
+    log = [Entry(1, index, kind, encode(payload)) for index, (kind, payload) in enumerate(steps, 1)]
+    damaged, turn = machine_on(MemoryEngine()), {}
+    replay = Replay(damaged, turn, Unknown(lacks_state=True), UNUSED)
+    replay.find_lost_locks(log[first:], applied=1)
+    for entry in log[1:]:
+        replay.apply(entry)
+    assert set(rows_of(damaged, turn)) == kept
+    assert all(map(replay.rows.lost.has, {b"locked", b"free"} - kept))

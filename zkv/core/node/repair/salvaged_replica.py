@@ -55,6 +55,8 @@ class SalvagedReplica:
             machine.counter = max(machine.counter, wall_ms * _VERSIONS_PER_MS) + recoveries * UNKNOWN_VERSIONS
         bound = version_bound(machine.counter, record.merging, replica.membership, replica.suffix(replica.applied))
         self._replay = Replay(machine, self._turn, unknown, bound + COUNTER_STEP)
+        if unknown.lacks_state:
+            self._replay.find_lost_locks(replica.suffix(0), replica.applied)
 
     def apply(self, entry: Entry) -> None:
         """Apply the next entry. The new shard of a split gets a damaged replica."""

@@ -220,6 +220,34 @@ class Replay:
 
     # Locks that only a sound replica may have ------------------------------------------------------------------------
 
+    def find_lost_locks(self, log: Iterable[Entry], applied: int) -> None:
+        """Assume the locks that the whole log shows at `applied`, because they may have refused later writes.
+
+        A transaction that is resolved later, and was prepared before the log begins, may have locked any key.
+        """
+        seen = set(self._machine.transactions.prepared)
+        for entry in log:
+            is_applied = entry.index <= applied
+            for group in records.decode_batch(entry.payload) if entry.kind == EntryKind.BATCH else ():
+                if isinstance(group, AtomicGroup):
+                    seen.update([batch.transaction(group.client) for batch in group.batches if batch.is_part])
+                    if is_applied:
+                        self._follow_locks(group)
+            for transaction, _ in decode_resolve(entry.payload).outcomes if entry.kind == EntryKind.RESOLVE else ():
+                if is_applied:
+                    self._end_locks(transaction)
+                elif transaction not in seen:
+                    self._add_locks(transaction, [(b"", b"")], is_large=False)
+
+    def _follow_locks(self, group: AtomicGroup) -> None:
+        for batch in group.batches:
+            first = batch.operations[0]
+            if isinstance(first, ReleaseLocks):
+                self._end_locks(TransactionId(group.client, first.sequence))
+            elif batch.commit_shard is not None:
+                keys = map(self.rows.keys_of, batch.operations)
+                self._add_locks(batch.transaction(group.client), keys, is_large=isinstance(group, PartGroup))
+
     def _meets_unknown_locks(self, operations: Iterable[AtomicOperation]) -> bool:
         for operation in operations if self._locks else ():
             keys = self.rows.keys_of(operation)

@@ -197,10 +197,11 @@ def _replace_files(
         files = rocks_links.link_without(db, target, names)
         with closing(open_engine(target, "rocksdb", level_bytes)) as engine:
             engine.space.adapt(0, Pressure.NONE)  # turns compactions off: they would not free the shared files
-            for start, end in _merged([(file.start, file.end) for file in files if file.name in names]):
-                if rocks_salvage.hides_all_rows(db, start, end):  # so keep those of the other files, as outdated ones
-                    lose_ranges(engine, [], logs, outdated=[(b"", AFTER_ALL_KEYS)])
-                    return []
+            ranges = _merged([(file.start, file.end) for file in files if file.name in names])
+            if any(rocks_salvage.hides_all_rows(db, start, end) for start, end in ranges):
+                lose_ranges(engine, [], logs, outdated=[(b"", AFTER_ALL_KEYS)])  # keeps the rows of the other files
+                return []
+            for start, end in ranges:
                 wanted = rocks_salvage.readable_range(db, lost, start, end, engine)
                 _fill(engine, _differences(engine, wanted, start, end))
             _mark_replicas(engine, _merged(lost), logs)

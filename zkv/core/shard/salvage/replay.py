@@ -228,11 +228,11 @@ class Replay:
         seen = set(self._machine.transactions.prepared)
         for entry in log:
             is_applied = entry.index <= applied
-            for group in records.decode_batch(entry.payload) if entry.kind == EntryKind.BATCH else ():
-                if isinstance(group, AtomicGroup):
-                    seen.update([batch.transaction(group.client) for batch in group.batches if batch.is_part])
-                    if is_applied:
-                        self._follow_locks(group)
+            groups = records.decode_batch(entry.payload) if entry.kind == EntryKind.BATCH else ()
+            for group in [one for one in groups if isinstance(one, AtomicGroup)]:
+                seen.update([batch.transaction(group.client) for batch in group.batches if batch.is_part])
+                if is_applied:
+                    self._follow_locks(group)
             for transaction, _ in decode_resolve(entry.payload).outcomes if entry.kind == EntryKind.RESOLVE else ():
                 if is_applied:
                     self._end_locks(transaction)

@@ -221,6 +221,21 @@ def test_source_takes_no_write_that_its_target_would_replace() -> None:
     assert site.has("a", "y", "z")
 
 
+def test_damaged_copy_that_has_lost_a_split_is_used() -> None:
+    site = Machines(nodes=1, coordinators=1)
+    site.put("a")
+    site.call(admin.split_table("t", "m"))
+    site.until(lambda: len(site.shards()) == 2)
+    left = site.shards()[0]
+    replica, address, surveys = left.membership.voters[0].replica, site.nodes[0].address, site.surveys()
+    survey, earlier = surveys[address], replace(left, end=b"", range_version=left.range_version - 1)
+    reports = [replace(one, info=earlier) if one.replica == replica else one for one in survey.register.reports]
+    copies = survey.copies | {replica: replace(survey.copies[replica], is_sound=False)}
+    surveys[address] = replace(survey, register=replace(survey.register, reports=tuple(reports)), copies=copies)
+    plan = plan_recovery(surveys)
+    assert ([one.info.shard for one in plan.shards], plan.without_copy) == ([left.shard], [])
+
+
 def test_split_that_the_surviving_node_has_missed_is_taken_back() -> None:
     site = Machines()
     site.put("z")

@@ -28,8 +28,12 @@ class SurvivingReplicas:
 
     def voters_of(self, info: ShardDescriptor) -> dict[NodeId, ShardReport]:
         """Return the shard's surviving voters that have reached its range version."""
-        found = {voter.node: self._reports.get(voter.replica) for voter in info.membership.voters}
-        return {node: one for node, one in found.items() if one and one.info.range_version >= info.range_version}
+        found = self.all_voters_of(info)
+        return {node: one for node, one in found.items() if one.info.range_version >= info.range_version}
+
+    def all_voters_of(self, info: ShardDescriptor) -> dict[NodeId, ShardReport]:
+        """Return the shard's surviving voters, also those that lack a split or a merge."""
+        return {one.node: self._reports[one.replica] for one in info.membership.voters if one.replica in self._reports}
 
     def with_keys_of(self, info: ShardDescriptor) -> list[ShardDescriptor]:
         """Return the shards, as their surviving replicas know them, that have keys of this one."""

@@ -138,7 +138,8 @@ def _nodes_to_give_up(shard_map: ShardMap, surviving: SurvivingReplicas, copies:
 
 def _add_shard(plan: RecoveryPlan, info: ShardDescriptor, surviving: SurvivingReplicas, copies: _Copies) -> None:
     """Add the shard if it is stopped, with its best copy: a sound one if possible, and then the latest log."""
-    reports = surviving.voters_of(info)
+    damaged = {node: one for node, one in surviving.all_voters_of(info).items() if not copies[one.replica].is_sound}
+    reports = surviving.voters_of(info) or damaged  # the last resort gives a damaged copy the range of the map
     sources = [ShardSource(info, node, copies[report.replica]) for node, report in reports.items()]
     best = max(sources, key=lambda one: (one.copy.is_sound, one.copy.last_term, one.copy.last_index), default=None)
     if best is not None and best.copy.may_merge:

@@ -131,6 +131,6 @@ def _print_loss(shard_map: ShardMap, loss: Loss) -> None:
             print(f"Table {table.name}, {keys_text(table.partitioner, keys.start, keys.end)}: {what}.")
     if loss.doubtful:
         print(f"A transaction that was in progress in shard {loss.shard} may be applied in only some of its shards.")
-        print("A write that its locks had refused may be applied.")
+        print("A write that waited for its locks may be applied.")
     if not lines:
         print(f"The copy of shard {loss.shard} has lost no rows.")

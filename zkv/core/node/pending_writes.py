@@ -122,13 +122,12 @@ class PendingWrites:
         """Reject the proposed and the locked writes of a shard that this node no longer leads.
 
         A proposed entry may still commit under another leader, so its outcome is unknown. The client retries there with
-        the same sequence numbers. A locked write has had no effect.
+        the same sequence numbers. A locked write has had no effect, but it is in the log: a last resort that has lost
+        the lock can apply it (rule 77).
         """
-        for _, writes in queue.proposed.values():
+        for writes in [*[proposed for _, proposed in queue.proposed.values()], queue.locked]:
             for write in writes:
                 self.leadership_lost(write, EFFECT_UNKNOWN)
-        for write in queue.locked:
-            self.leadership_lost(write, EFFECT_NONE)
         queue.proposed.clear()
         queue.locked.clear()
 

@@ -7,7 +7,8 @@ from importlib import import_module
 
 import zkv
 
-OPTIONAL = {"rocksdict", "matplotlib", "redis", "grpc", "obstore", "django", "django_tasks"}  # not installed everywhere
+# These are not installed everywhere.
+OPTIONAL = {"rocksdict", "xxhash", "matplotlib", "redis", "grpc", "obstore", "django", "django_tasks"}
 
 
 def missing_package(module: str) -> str | None:

@@ -1,6 +1,8 @@
 """A cluster whose processes run an earlier release, and a load that runs during its upgrade."""
 
+import fcntl
 import io
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -31,7 +33,20 @@ def extract_release(commit: str, directory: Path) -> Path:
     assert archive.returncode == 0, archive.stderr
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
         files.extractall(directory, filter="data")
+    shutil.copytree(_released_typer(), directory / "typer", dirs_exist_ok=True)
     return directory
+
+
+def _released_typer() -> Path:
+    """Return the package of the typer that all releases up to 0.5.0 require. The first call installs it."""
+    target = ROOT / "build" / "released-typer"
+    target.parent.mkdir(exist_ok=True)
+    with target.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (target / "typer").exists():
+            install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", str(target)]
+            subprocess.run([*install, "typer>=0.28,<0.29"], check=True)
+    return target / "typer"
 
 
 class ReleasedCluster(Cluster):

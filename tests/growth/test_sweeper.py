@@ -93,7 +93,8 @@ def test_the_nodes_read_no_more_in_a_pass_with_ten_times_the_keys_without_pages(
         cluster.run(send(cluster, *[("SETEX", f"cached{number}", 900, "v") for number in range(count)]))
         cluster.run(send(cluster, *[("HSET", f"small{number}", "field", "v") for number in range(count)]))
         cluster.run(pass_time(2))
-        costs.append(cluster.run(Sweeper(cluster.client).sweep()))
+        passes = [cluster.run(Sweeper(cluster.client).sweep()) for _ in range(3)]  # other work can fall into one
+        costs.append(sorted(passes, key=lambda cost: cost[ROWS])[1])
     for name, slack in ((ROWS, 10), (BYTES_READ, 500)):  # the simulator ends pages at random
         assert 0 < costs[1][name] <= costs[0][name] + slack
 

@@ -86,6 +86,20 @@ def test_one_flipped_bit(tmp_path: Path, pattern: str, last_bytes: int, lost_max
 
 
 @pytest.mark.slow
+def test_one_bit_in_the_tail_of_a_file_that_spans_all_rows_loses_nothing(tmp_path: Path) -> None:
+    model = {b"r%03d" % number: b"row" for number in range(100)}
+    with closing(rocks.RocksEngine(tmp_path / "sound" / "rows")) as engine:
+        engine.apply({b"a1": b"record", **model, b"z1": b"second copy"})
+        engine.flush()
+    (sound,) = tmp_path.glob("sound/rows/*.sst")
+    for at in range(400, sound.stat().st_size - 900, 12):  # the filter and the index
+        path = shutil.copytree(tmp_path / "sound", tmp_path / "damaged")
+        change(path / "rows" / sound.name, at, 1)
+        assert count_lost(path, model | {b"a1": b"record"}) == 0
+        shutil.rmtree(path)
+
+
+@pytest.mark.slow
 def test_manifest_without_a_copy_is_corrected_by_its_checksums(tmp_path: Path) -> None:
     fill(tmp_path)
     next(tmp_path.glob("rows/copy-*")).unlink()

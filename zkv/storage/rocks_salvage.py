@@ -112,7 +112,15 @@ def readable_range(
 def hides_all_rows(db: rocksdict.Rdict, start: bytes, end: bytes) -> bool:
     """Whether a damaged file with the keys [start, end) spans all rows, and cannot even say which keys it lacks."""
     absent = [kind + bytes([number]) for kind in _UNUSED_KINDS for number in range(_PROBES)]
-    return all(start <= key < end and _get(db, key)[0] for key in absent)
+    return all(start <= key < end and _stays_unreadable(db, key) for key in absent)
+
+
+def _stays_unreadable(db: rocksdict.Rdict, key: bytes) -> bool:
+    """Whether a get meets damage that is more than a flipped bit in an index or a filter. Such a bit is corrected."""
+    while damage := _get(db, key)[0]:
+        if not correct_block(Path(db.path()), damage, has_records=False):
+            return True
+    return False
 
 
 def _current_rows(db: rocksdict.Rdict, candidates: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
@@ -122,13 +130,13 @@ def _current_rows(db: rocksdict.Rdict, candidates: Iterator[tuple[bytes, bytes]]
             yield key, value
 
 
-def _get(db: rocksdict.Rdict, key: bytes) -> tuple[bool, bytes | None]:
-    """Return whether a get meets damage, and otherwise its result."""
+def _get(db: rocksdict.Rdict, key: bytes) -> tuple[str, bytes | None]:
+    """Return the damage that a get meets, or "" and its result."""
     try:
-        return False, db.get(key)
+        return "", db.get(key)
     except Exception as error:
         if isinstance(failure := read_error(error), DamagedRows):
-            return True, None
+            return failure.what, None
         raise failure from error
 
 

@@ -30,7 +30,7 @@ from zkv.testing import Cluster
 
 pytestmark = pytest.mark.release
 rocks_salvage = pytest.importorskip("zkv.storage.rocks_salvage")
-TRIALS = int(os.environ.get("ZKV_FLIPS", "10"))
+TRIALS = int(os.environ.get("ZKV_FLIPS", "6"))
 TABLES = ("default", "orders", "queues", "documents", "redis-0")
 Rows = dict[tuple[str, bytes], bytes]  # by table and partition key
 

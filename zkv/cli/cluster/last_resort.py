@@ -111,10 +111,23 @@ def finish(client: zkv.Client, more: Sequence[parts.Loss] = ()) -> None:
             waiting.add(info.table)
             name = state.map.tables[info.table].name
             print(f"Recover shard {info.shard} too. Until then, table {name} can have incomplete data.")
+    _await_leaders(client, tables - waiting)
     parts.clean_up(client, [one for one in ranges if one.table not in waiting])
     for node, loss in found:
         if waiting.isdisjoint(one.table for one in _ranges_of(loss)):
             forget(client, node, loss)
+
+
+def _await_leaders(client: zkv.Client, tables: set[TableId]) -> None:
+    """Wait for the first elections. A node that has lost its election timeout assumes the longest one."""
+    end = time.monotonic() + _WAIT_S
+    while tables and time.monotonic() < end:  # afterwards, the cleanup reports the shard without a leader
+        state = load_cluster_state(client)
+        copies = [copy for status in state.statuses.values() if status for copy in status.shards.items()]
+        led = {shard for shard, copy in copies if copy.role == "leader"}
+        if all(str(info.shard) in led for info in state.map.shards.values() if info.table in tables):
+            return
+        time.sleep(_POLL_S)
 
 
 def _ranges_of(loss: Loss) -> list[parts.Loss]:

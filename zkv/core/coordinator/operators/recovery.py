@@ -51,7 +51,7 @@ def damage_reject_reason(shard_map: ShardMap, info: ShardDescriptor, damaged: Co
     voters = [voter for voter in info.membership.voters if not is_lost(shard_map, voter)]
     if needs_recovery(shard_map, info):
         return ""
-    if not all(is_live(shard_map, voter) for voter in voters):
+    if not all(voter.node in damaged or is_live(shard_map, voter) for voter in voters):  # the map lags behind a restart
         return recovery_reject_reason(shard_map, info, voters[0].node)
     sound = sorted(voter.node for voter in voters if voter.node not in damaged)
     if len(sound) >= majority(len(info.membership.voters)):

@@ -50,6 +50,7 @@ class GatewayReport(msgspec.Struct, frozen=True):
     lost_audit_events: _Count = 0
     clock_ahead_s: float = 0.0  # the error of its machine's clock; 0 while the gateway uses that clock
     other_clocks_ahead_s: dict[str, float] = {}  # of the nodes and coordinators that differ from the gateway's time
+    refused_certificate: str = ""  # why the gateway does not use the present files of its certificate
 
     def ports(self) -> dict[str, set[tuple[str, bool]]]:
         """Return the gateway's ports by protocol, each with whether it is on loopback.

@@ -140,6 +140,7 @@ class CoordinatorStatus(msgspec.Struct, frozen=True):
     disk_free_bytes: int | None = None
     disk_full: bool = False
     flush_wait_ms: int = 0
+    used_up_limits: dict[str, str] = {}  # for each limit that refuses requests: who holds it, and what helps
 
 
 class LatencySummary(msgspec.Struct, frozen=True):
@@ -180,3 +181,4 @@ class NodeStatus(msgspec.Struct, frozen=True):
     round_trips: dict[str, LatencySummary] = {}
     transfers: tuple[SnapshotTransfer, ...] = ()
     version: str | None = None
+    used_up_limits: dict[str, str] = {}  # for each limit that refuses requests: who holds it, and what helps

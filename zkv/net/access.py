@@ -50,6 +50,14 @@ def answer_request(
     return [_VERSION, frames[1], b"200", b"OK", proved.encode(), b""]
 
 
+def host_of_frame(frame: zmq.Frame) -> str:
+    """Return the address of the host that has sent a frame, or "" if its connection was reset at once."""
+    try:
+        return str(frame.get(_ADDRESS))
+    except zmq.ZMQError:
+        return ""
+
+
 def access_control(context: zmq.Context[zmq.Socket[bytes]], poller: Poller) -> "AccessControl | None":
     """Create the access control of a context, or return None if it has no keys. The caller must call `answer`."""
     keys = sockets.keys_of(context)
@@ -116,7 +124,7 @@ class AccessControl:
         if peer not in self._hosts:
             if len(self._hosts) >= _HOSTS_MAX:
                 self._hosts.clear()
-            self._hosts[peer] = str(frame.get(_ADDRESS))
+            self._hosts[peer] = host_of_frame(frame)
         return body
 
     def _accepts_plain(self) -> bool:

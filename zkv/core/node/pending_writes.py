@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 
 from zkv.core.multiraft.multiraft import LocalReplica
+from zkv.core.node.clients.connection_owners import ConnectionOwners
 from zkv.core.node.pending_requests import (
     NO_REPLY,
     PendingRead,
@@ -50,6 +51,7 @@ class PendingWrites:
         self.has_waiting = False  # a queue may have `reads`, `copies` or `locked`
         self.writes_applied = 0
         self.latencies = RequestLatencies()
+        self.owners = ConnectionOwners()
 
     def queue(self, shard: ShardId) -> ShardRequestQueue:
         """The queue of a shard; created if there is none."""

@@ -10,6 +10,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Any, Final, cast
 
+from zkv.core.load.owner import Owner, printable
 from zkv.gateway import client_log, limits
 from zkv.gateway.client_log import UnexpectedError
 from zkv.gateway.connections.connection_limits import SMALL_BYTES, ConnectionSet
@@ -75,6 +76,11 @@ class Connection(asyncio.Protocol, ABC):
         self._is_closed = False  # no further replies are accepted
         self._is_lost = False  # the transport has ended
 
+    def owner(self) -> Owner:
+        """Return who uses this connection now. Each connection counts as a client of its own."""
+        user, program = self._user_and_program() if self._is_member else ("", "")
+        return Owner(user, self.host, printable(program), f"{self.host}:{self.port}".encode())
+
     def log_slow(self, seconds: float, command: str, outcome: str, **about: str | int) -> None:
         """Log a request that has taken `SLOW_LOG.after_s` or longer. No text may have a key, value or password."""
         protocol, client = self._connections.protocol, f"{self.host}:{self.port}"
@@ -91,6 +97,10 @@ class Connection(asyncio.Protocol, ABC):
     @abstractmethod
     def is_busy(self) -> bool:
         """Whether a command is in progress or waits to begin."""
+
+    @abstractmethod
+    def _user_and_program(self) -> tuple[str, str]:
+        """The user that has logged in, and the name that the client gives itself. Each can be empty."""
 
     @abstractmethod
     def _wants_input(self) -> bool:

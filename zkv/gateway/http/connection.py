@@ -8,6 +8,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from zkv.core.load.owner import NAME_CHARACTERS_MAX
 from zkv.errors import Effect, Unavailable, ZkvError
 from zkv.gateway import limits as gateway_limits
 from zkv.gateway.client_log import UnexpectedError
@@ -87,17 +88,21 @@ class HttpConnection(Connection):
         self._head_s: float | None = None  # since when the head of a request is awaited
         self._is_gone = False  # the client has closed its side
         self._has_credentials = False  # a request had a password or token, right or wrong
-        self._has_login = False  # a request had a valid password or token
+        self._user = ""  # of the last answered request with a valid password or token
+        self._agent = b""  # the User-Agent of the last answered request
 
     @property
     def is_admitted(self) -> bool:
         """Whether a request on this connection had a valid login, or the gateway admits clients without one."""
-        return self._has_login or self._server.access.is_admitted(None)
+        return bool(self._user) or self._server.access.is_admitted(None)
 
     @property
     def is_busy(self) -> bool:
         """Whether a received request is still waiting, running, or sending its response."""
         return bool(self._replies or self._reader.requests)
+
+    def _user_and_program(self) -> tuple[str, str]:
+        return self._user, self._agent.decode("latin-1")
 
     def _bytes_max(self) -> int:
         """Return the connection's limit of memory. Any client that has sent credentials gets the limit for a login.
@@ -338,7 +343,8 @@ class HttpConnection(Connection):
             self._parallel = _FIRST_PARALLEL
         elif self._parallel < limits.UNANSWERED_MAX:
             self._parallel += 1
-        self._has_login = self._has_login or request.has_login
+        self._user = request.user or self._user
+        self._agent = request.headers.get(b"user-agent", b"")[:NAME_CHARACTERS_MAX]
         seconds = machine.monotonic_s() - reply.started_s
         self._metrics.add(request.method, str(response.status), seconds)
         if seconds >= SLOW_LOG.after_s and not _waits(request):

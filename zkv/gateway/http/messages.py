@@ -23,7 +23,7 @@ _WITHOUT_BODY: Final = (204, 304)
 class Request:
     """A parsed HTTP request. The names of its headers are in lower case."""
 
-    __slots__ = ("body", "has_login", "headers", "host", "incoming", "is_http_10", "keep_alive", "method", "target")
+    __slots__ = ("body", "headers", "host", "incoming", "is_http_10", "keep_alive", "method", "target", "user")
 
     def __init__(self, method: str, target: bytes, headers: dict[bytes, bytes], body: bytes = b"") -> None:
         self.method = method
@@ -34,7 +34,7 @@ class Request:
         self.keep_alive = True
         self.is_http_10 = False
         self.host = ""  # the address of the client, if it sends a password
-        self.has_login = False  # its password or token was right
+        self.user = ""  # if its password or token was right
 
     @property
     def path(self) -> bytes:

@@ -91,7 +91,7 @@ class Guard:
         return response if isinstance(response, Response) else await response
 
     def _call(self, route: Route, request: Request, variables: Sequence[bytes], login: Login | None) -> Answer:
-        request.has_login = login is not None
+        request.user = login.user if login is not None else ""
         call = Call(
             self._shared, route, request, login, _query(request, route) if b"?" in request.target else _NO_QUERY
         )

@@ -82,6 +82,10 @@ class Connection(AnyConnection):
             return False
         return self._is_serving
 
+    def _user_and_program(self) -> tuple[str, str]:
+        login = self._peer.login
+        return login.user if login is not None else "", self._peer.application
+
     def _begin(self) -> None:
         counters = self._gateway.counters
         counters.connections += 1

@@ -3,6 +3,7 @@
 from collections.abc import Container, Iterable
 
 from zkv.core.message import Message
+from zkv.core.node.clients.connection_owners import ConnectionOwners
 from zkv.core.node.clients.user_access import LOGGED_OUT, NOT_LOGGED_IN, UserAccess
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.refusals import Refusal, frame_refusal
@@ -26,12 +27,18 @@ class ClientFrames:
     """
 
     def __init__(
-        self, service: RequestService, follower: MapFollower, access: UserAccess, backlogged: Container[bytes]
+        self,
+        service: RequestService,
+        follower: MapFollower,
+        access: UserAccess,
+        owners: ConnectionOwners,
+        backlogged: Container[bytes],
     ) -> None:
         self.users: dict[bytes, str] = {}  # of each connection with requests in this turn; `run_turn` clears it
         self._service = service
         self._follower = follower
         self._access = access
+        self._owners = owners
         self._backlogged = service.queued.backlogged = backlogged
 
     def submit(self, frame: RequestFrame, origin: bytes, cluster: int) -> None:
@@ -84,6 +91,7 @@ class ClientFrames:
             self._submit(group, route, forward=False)
 
     def _submit_permitted(self, groups: Iterable[Group], route: ReplyRoute, user: str, *, forward: bool) -> None:
+        self._owners.set_user(route, user)
         for group in groups:
             pinned = self._service.read_views.table_of(group) if isinstance(group, PinnedRequest) else None
             admitted = self._access.admitted(user, group, route.origin, pinned)

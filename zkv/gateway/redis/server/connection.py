@@ -66,6 +66,10 @@ class RedisConnection(Connection):
         """Whether a command is in progress."""
         return self._queue.in_shortcut > 0 or self._task is not None
 
+    def _user_and_program(self) -> tuple[str, str]:
+        session = self._session
+        return session.rights.owner, (session.name or session.library.get("LIB-NAME", b"")).decode("latin-1")
+
     def _begin(self) -> None:
         wire = Wire(
             self._push,

@@ -1,0 +1,1 @@
+"""Who causes the load of a node or gateway. Begin with `owner`."""

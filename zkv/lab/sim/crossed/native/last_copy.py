@@ -9,14 +9,18 @@ import msgspec
 
 from zkv.core.client import admin
 from zkv.core.client.steps import Pause, Steps, result_of
+from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.protocol.messages import LossRequest
+from zkv.core.shard.atomic_batch import CheckVersion
+from zkv.core.shard.commands import Put
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
 from zkv.core.shard.recovery import RECOVERY_STEP
+from zkv.core.shard.salvage.key_ranges import only
 from zkv.core.shard.salvage.records import Loss
 from zkv.core.shard.space_map import scan
 from zkv.errors import ZkvError
 from zkv.lab.sim.crossed import events, matrix
-from zkv.lab.sim.crossed.coverage import Shard
+from zkv.lab.sim.crossed.coverage import Place, Shard
 from zkv.lab.sim.crossed.native.listed_losses import ListedLosses
 from zkv.lab.sim.crossed.native.load import NativeLoad
 from zkv.lab.sim.crossed.scene import Event, Scene
@@ -28,6 +32,7 @@ LAST_COPY: Final = "last copy"
 USES: Final = (*matrix.NATIVE_USES[:5], matrix.CACHED_READS)  # those that only the model of rows checks
 _POLL_S: Final = 0.2
 _PATIENCE: Final = 20  # so many polls, the operator waits for a repair from a sound copy
+_DRAWN_ROWS: Final = 50  # of all tables, so that most shards get two
 _KINDS_LOST: Final = ([b"s"], [b"a", b"d", b"e", b"k", b"n"], [b"a", b"za"], [b"d", b"zd"], [b"p", b"t"])
 
 
@@ -48,12 +53,13 @@ class LastCopyLoad(NativeLoad):
         if change := rng.choice([None, None, events.split, events.split, events.merge, events.move]):
             scene.start(_attempt(change, scene, shard, rng))
             yield Pause(rng.choice([0.05, 0.3, 1.0]) * rng.random())
+        condition = (yield from self._write_with_condition(shard)) if rng.random() < 0.5 else None
         began_ns = scene.now_ns()
         names = [member.node for member in members_of(scene.map.shards.get(shard.info.shard, shard.info))]
         nodes = [node for node in scene.cluster.alive() if node.name in names]
         self._listed.note_versions()
         for node in nodes:
-            node.machine.data_dir.unreadable = lost = _draw_damage(node, shard, rng)
+            node.machine.data_dir.unreadable = lost = _draw_damage(node, shard, rng, condition)
             scene.world.log(f"{node.name}: its rows {lost} are damaged")
         yield from events.outage(scene, nodes, rng, 0.05)
         yield from self._recover(rng)
@@ -61,6 +67,23 @@ class LastCopyLoad(NativeLoad):
             yield Pause(_POLL_S)
         self._listed.note_versions()
         self._is_recovering = False
+
+    def _write_with_condition(self, shard: Shard) -> Steps[bytes | None]:
+        """Write a row of the shard if another key is absent, and return that key.
+
+        If the damage covers that key, a replay cannot decide the write, and must list a row outside the damage.
+        """
+        worker = self._workers[0][0]
+        operation = worker.begin("conditional")
+        drawn = [worker.own_row(operation, number=number) for number in range(_DRAWN_ROWS)]
+        rows = sorted([row for row in drawn if shard.has(Place(*row))])
+        if len(rows) < 2:
+            return None
+        (table, condition), (_, key) = rows[-1], rows[0]
+        value = operation.writes[table, key] = operation.value()
+        with suppress(ZkvError), worker.sending(operation):
+            yield commit_request([(table, CheckVersion(condition, 0))], [(table, Put(key, value))])
+        return condition
 
     def _recover(self, rng: Random) -> Steps[None]:
         scene, polls = self._scene, 0
@@ -119,8 +142,8 @@ def _attempt(event: Event, scene: Scene, shard: Shard, rng: Random) -> Steps[Non
         yield from event(scene, shard, rng)
 
 
-def _draw_damage(node: SimNode, shard: Shard, rng: Random) -> list[tuple[bytes, bytes]]:
-    """Draw one or two ranges of the shard's rows, and sometimes whole kinds of other keys."""
+def _draw_damage(node: SimNode, shard: Shard, rng: Random, condition: bytes | None) -> list[tuple[bytes, bytes]]:
+    """Draw one or two ranges of the shard's rows, the key `condition`, and sometimes whole kinds of other keys."""
     hosted = node.host.hosted.get(shard.info.shard)
     lost = []
     if hosted is not None and hosted.machine is not None:
@@ -128,6 +151,8 @@ def _draw_damage(node: SimNode, shard: Shard, rng: Random) -> list[tuple[bytes, 
         keys = [key for key, _ in scan(node.store.engine, ranges)]
         for key in rng.sample(keys, min(len(keys), 2)):
             lost.append((key, rng.choice([key + b"\0", key + b"\1", key[:10] + b"\xff"])))
+        if condition is not None:
+            lost += hosted.machine.spaces.ranges(*only(hosted.machine.partition(condition)))
         lost = lost or ranges
     for kind in rng.choice(_KINDS_LOST) if rng.random() < 0.25 else ():
         lost.append((kind, kind + b"\xff"))

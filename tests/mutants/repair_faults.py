@@ -57,6 +57,15 @@ FAULTS = (
         "self._machine.counter",
     ),
     Mutant(
+        "switch ignores damaged shards",
+        "76",
+        "a damaged table replaces a sound one",
+        (Edit("zkv/core/coordinator/admin/switches.py", "self._damage((name, one.target))", '""'),),
+        seeds=0,
+        tests=("tests/sim/test_damaged_switches.py",),
+        why="no seed damages all copies during a restore",
+    ),
+    Mutant(
         "damaged replica counts as a copy",
         "77",
         "a restore stops sound tables, or the node with the last sound copy is removed",

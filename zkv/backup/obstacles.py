@@ -19,6 +19,7 @@ from zkv.core.protocol.quotas import Quota
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES
+from zkv.core.shardmap.copies import DAMAGE_ADVICE
 from zkv.core.shardmap.lost_disks import is_lost
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.core.shardmap.shard_map import ShardMap, is_live
@@ -90,10 +91,7 @@ def require_majorities(shard_map: MapSnapshot, statuses: Mapping[str, NodeStatus
         is_dropping = info.state == ShardState.DROPPING  # then only a majority that may still serve delays the drop
         if copies.damaged and not is_dropping:
             what = f"the table {name} cannot be replaced: its shard {info.shard} is {copies.damage_text}"
-            advice = (
-                "start all nodes and wait for the repair; if no sound copy is left, run `zkv recover cluster` first"
-            )
-            raise Unavailable(what, advice=advice, effect="none")
+            raise Unavailable(what, advice=DAMAGE_ADVICE, effect="none")
         awaited = sorted([one.node for one in voters if not is_live(live.map, one) and not is_lost(live.map, one)])
         if len(awaited) >= (majority(len(voters)) if is_dropping else 1):
             what = (

@@ -160,3 +160,15 @@ def test_only_a_restore_gets_the_name_of_a_staged_table(cluster: FakeCluster) ->
     complete = Staged(1, "orders", is_complete=True).name
     for request in (create(0, Staged(1, "orders").name), create(0, complete), StageTable(0, 1, complete, RANGE, 3, 0)):
         assert reply(cluster, request).error == "InvalidRequest"
+
+
+def test_damage_after_the_check_of_the_client_changes_nothing(cluster: FakeCluster) -> None:
+    switch, before = stage(cluster), tables(cluster)
+    cluster.damaged = {"n1", "n2"}
+    cluster.run(1_000)
+    refused = reply(cluster, switch)
+    assert (refused.effect, "damaged on n1 and n2" in refused.what) == (EFFECT_NONE, True)
+    assert tables(cluster) == before
+    cluster.damaged = {"n1"}
+    cluster.run(600)
+    succeed(cluster, switch)

@@ -1,12 +1,16 @@
 """The rule by which checks count the copies of a shard: a damaged replica has a vote, but is no copy (rule 77)."""
 
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from zkv.core.raft.messages import Member
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.ids import NodeId
+
+DAMAGE_ADVICE: Final = (
+    "start all nodes and wait for the repair; if no sound copy is left, run `zkv recover cluster` first"
+)
 
 
 class Copies(NamedTuple):

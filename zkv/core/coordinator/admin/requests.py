@@ -61,7 +61,7 @@ class AdminRequests:
         self.cluster_protocol = ClusterProtocol(state, liveness)
         self.tables = TableRequests(state, first_versions)
         self.drops = DropRequests(state, dispatcher.closings, dispatcher.drops, first_versions, self.cluster_protocol)
-        self.switches = SwitchRequests(state, self.drops)
+        self.switches = SwitchRequests(state, self.drops, dispatcher.reports)
         self.splits = SplitRequests(state)
         self.merges = MergeRequests(state)
         self.nodes = NodeRequests(state, replica_scheduler, liveness, dispatcher.reports)

@@ -4,6 +4,7 @@ One map command marks all tables of a restore as complete. That is the decision,
 replaced tables are dropped as usual, and one command removes them from the map and renames the staged tables.
 """
 
+from collections.abc import Collection
 from typing import Final
 
 from msgspec import structs
@@ -12,11 +13,14 @@ from zkv.core.coordinator.admin.drops import REPORTED_WAIT_MS, DropRequests
 from zkv.core.coordinator.admin.first_versions import STAGING_GAP, first_version_of, highest_first_version
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.admin.tables import is_being_dropped, is_serving
+from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.protocol.staging import STAGING_LEASE_MS, RenewStaging, SwitchTables
+from zkv.core.raft.eras import era_of
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
+from zkv.core.shardmap.copies import DAMAGE_ADVICE
 from zkv.core.shardmap.recoveries import is_from_before_recovery
 from zkv.core.staged_names import Staged, final_name, staged
 from zkv.ids import TableId
@@ -30,9 +34,10 @@ class SwitchRequests(PendingRequests[RenewStaging | SwitchTables]):
     limit = 100
     kind = "requests of restores"
 
-    def __init__(self, state: CoordinatorState, drops: DropRequests) -> None:
+    def __init__(self, state: CoordinatorState, drops: DropRequests, reports: ReplicaReports) -> None:
         super().__init__(state)
         self._drops = drops
+        self._reports = reports
         self._renewed_ms: dict[int, int] = {}  # by restore
 
     def clear(self) -> None:
@@ -106,6 +111,10 @@ class SwitchRequests(PendingRequests[RenewStaging | SwitchTables]):
                 why = "its versions have risen too far during the restore"
             elif one.target in switching:
                 error, why = "Unavailable", "an earlier restore is still replacing it"
+            elif any(era_of(info.term) for info in state.map.shards_of(table)):
+                why = "a shard of its loaded rows was recovered from one copy, and may lack some of them"
+            elif damage := self._damage((name, one.target)):
+                why = damage
             elif not is_serving(state.map, table):
                 error, why = "Unavailable", "a shard of its loaded rows has no leader"
             else:
@@ -113,6 +122,15 @@ class SwitchRequests(PendingRequests[RenewStaging | SwitchTables]):
             effect = EFFECT_NONE if table in state.settings else EFFECT_UNKNOWN
             return AdminError(request.id, error, f"table {final_name(name)} cannot be replaced: {why}", effect)
         return None
+
+    def _damage(self, names: Collection[str]) -> str:
+        """Describe a shard of these tables that is damaged and lacks a sound majority. "": there is none."""
+        shard_map = self._state.map
+        for info in self._reports.damaged_shards(shard_map):
+            name, copies = shard_map.tables[info.table].name, self._reports.copies(shard_map, info)
+            if name in names and copies.damaged and not copies.has_majority:
+                return f"shard {info.shard} of table {name} is {copies.damage_text} ({DAMAGE_ADVICE})"
+        return ""
 
     def _result(self, pending: PendingRequest[RenewStaging | SwitchTables], now_ms: int) -> AdminReply | None:
         request, state = pending.request, self._state
@@ -128,6 +146,8 @@ class SwitchRequests(PendingRequests[RenewStaging | SwitchTables]):
             return None
         reasons = [f"{name} ({why})" for name, why in self._drops.waiting().items() if name in targets]
         what = f"the switch waits for the drop of {', '.join(reasons) or 'the old tables'}"
+        if damage := self._damage(targets):
+            what += f": {damage}"
         return AdminError(request.id, "Unavailable", what, EFFECT_UNKNOWN)
 
     def _renew(self, request: RenewStaging, now_ms: int) -> AdminReply:

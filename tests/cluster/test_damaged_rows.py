@@ -99,3 +99,16 @@ def test_one_command_recovers_all_damaged_shards_of_a_single_node(tmp_path: Path
             left = {key: value for key, value in client.mget(list(rows), table=name).items() if value is not None}
             assert left.items() < rows.items()
             assert len(left) > 900
+
+
+@pytest.mark.release
+def test_backup_names_the_damaged_shard_for_which_it_waits(tmp_path: Path) -> None:
+    with Cluster(1, tmp_path / "data") as cluster, cluster.client(timeout_s=20) as client:
+        flip_bit(cluster, "node1", fill(client, "orders")[KEY])
+        command = [sys.executable, "-m", "zkv", "backup", str(tmp_path / "all.zkv"), "--address", cluster.address]
+        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as backup:
+            line = backup.stderr.readline()
+            backup.kill()
+        assert "of table orders is damaged on node1" in line
+        assert "zkv recover cluster" in line
+        subprocess.run([*command, "--table", "default"], check=True)

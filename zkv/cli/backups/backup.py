@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Annotated, BinaryIO
 
 import typer
@@ -21,6 +21,7 @@ from zkv.backup.tables import archived_table
 from zkv.backup.users import archived_access
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
+from zkv.cli.backups.damage_notes import noting_damage
 from zkv.cli.file_progress import progress
 from zkv.cli.render import data_output, note, print_json
 from zkv.client.snapshots import Snapshot, with_spares
@@ -62,7 +63,9 @@ def backup(
         path = location.address(name)
     with o.connected(address, timeout) as client:
         access = saved_access(client) if (not chosen if users is None else users) else ArchivedAccess()
-        with with_spares(client.snapshot(*chosen)) as snapshot:
+        with ExitStack() as stack:
+            with noting_damage(client, chosen):
+                snapshot = stack.enter_context(with_spares(client.snapshot(*chosen)))
             _note_missing_spares(snapshot)
             header = header_of(client, snapshot, created_s, access, only=chosen)
             rows = save(_stdout(keys) if location is None else location.writing(name), client, snapshot, header)

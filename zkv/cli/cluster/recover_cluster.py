@@ -8,7 +8,13 @@ from typing import Final
 import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.last_resort import continue_from, finish, since_when
-from zkv.core.coordinator.recovery.plan import RecoveryPlan, ShardSource, known_addresses, plan_recovery
+from zkv.core.coordinator.recovery.plan import (
+    RecoveryPlan,
+    ShardSource,
+    known_addresses,
+    omitted_processes,
+    plan_recovery,
+)
 from zkv.core.protocol import versions
 from zkv.core.protocol.cluster_recovery import Survey, SurveyRequest
 from zkv.core.protocol.features import CLUSTER_RECOVERY
@@ -36,12 +42,7 @@ def recover_cluster(
 
     Example: zkv recover cluster --address 10.0.0.1:7400
     """
-    surveys = _find_processes({one.strip() for one in address.split(",")}, timeout)
-    plan = plan_recovery(surveys)
-    _show(plan)
-    if plan.order is not None or plan.shards:
-        o.confirm("Recover the cluster?", yes=yes, effect="recovers the cluster, and accepts these losses")
-    running = list(surveys)
+    plan, running = _confirmed_plan({one.strip() for one in address.split(",")}, timeout, yes=yes)
     if plan.order is not None:
         reply = ask_directly(plan.address, plan.order, timeout)
         if isinstance(reply, AdminError):
@@ -55,6 +56,29 @@ def recover_cluster(
             print(f"Recovered shards: {len(plan.next_shards)}.", flush=True)
             plan = _plan_with_leader(running, timeout)
         _finish(client, plan)
+
+
+def _confirmed_plan(given: set[str], timeout_s: float, *, yes: bool) -> tuple[RecoveryPlan, list[str]]:
+    """Show the plan and ask. Return it with the addresses of the running processes.
+
+    If the plan omits processes, they are asked again after the confirmation. If one has started, the plan is made anew.
+    """
+    confirmed: tuple[RecoveryPlan, list[str]] | None = None
+    named: list[str] = []
+    while True:
+        surveys = _find_processes(given, timeout_s)
+        plan = plan_recovery(surveys)
+        omitted = omitted_processes(plan, surveys, given) if plan.order is not None else []
+        if confirmed is not None:
+            if omitted == named:
+                return confirmed
+            print("The running processes have changed, and so has the plan.")
+        _show(plan, omitted)
+        if plan.order is not None or plan.shards:
+            o.confirm("Recover the cluster?", yes=yes, effect="recovers the cluster, and accepts these losses")
+        confirmed, named = (plan, list(surveys)), omitted
+        if not omitted:
+            return confirmed
 
 
 def _continue(client: zkv.Client, source: ShardSource) -> None:
@@ -106,11 +130,13 @@ def _plan_with_leader(addresses: list[str], timeout_s: float) -> RecoveryPlan:
     raise Timeout(what, effect="unknown", advice=f"check the --join of the nodes; {_REPEAT}")
 
 
-def _show(plan: RecoveryPlan) -> None:
+def _show(plan: RecoveryPlan, omitted: list[str]) -> None:
     if plan.order is not None:
         names, nodes = ", ".join(plan.coordinator.group), ", ".join(plan.order.survivors)
         print(f"Coordinators: {names} continue. All others are given up.")
-        print("  If a new one is missing here, wait for its start, or use `zkv coordinators add` afterwards.")
+        for line in omitted:
+            print(f"  Left out: {line}.")
+        print("  If one is still starting, wait for it before you confirm, or use `zkv coordinators add` afterwards.")
         print(f"Shard map: {plan.coordinator.name} rebuilds it from version {plan.order.map_version}, with {nodes}.")
         print("  Later changes of tables, users and settings are lost.")
         if plan.order.lost:

@@ -72,6 +72,17 @@ def known_addresses(surveys: Iterable[Survey]) -> set[str]:
     return found
 
 
+def omitted_processes(plan: RecoveryPlan, surveys: Mapping[str, Survey], given: Iterable[str]) -> list[str]:
+    """Describe each known process that the plan leaves out. It may be lost, or only be starting."""
+    nodes = {node.address: f"node {node.node}" for node in plan.map.nodes.values()}
+    silent = sorted(known_addresses(surveys.values()).union(given) - surveys.keys())
+    lines = [f"{nodes.get(address, 'the coordinator or new node')} at {address} does not answer" for address in silent]
+    running = {one.name for one in surveys.values() if isinstance(one, CoordinatorSurvey)}
+    for name in sorted(running.difference(plan.coordinator.group)):
+        lines.append(f"coordinator {name} runs, but has not reached {plan.coordinator.name}")
+    return lines
+
+
 def plan_recovery(surveys: Mapping[str, Survey]) -> RecoveryPlan:
     """Return the plan for these replies, which are given by address. Raises NotPossible."""
     coordinators = {address: one for address, one in sorted(surveys.items()) if isinstance(one, CoordinatorSurvey)}

@@ -24,6 +24,7 @@ LogFormat = Literal["text", "json"]
 LEVEL_VARIABLE: Final = "ZKV_LOG_LEVEL"
 FORMAT_VARIABLE: Final = "ZKV_LOG_FORMAT"
 _LEVEL_OF_LINE: Final = re.compile(rb'(?:[-\d]+T[:.\d]+Z |\{"time": "[^"]*", "level": ")([A-Z]+)[ "]')
+_PRIORITIES: Final = {"DEBUG": 7, "INFO": 6, "WARNING": 4, "ERROR": 3, "CRITICAL": 2}  # of syslog
 
 log = logging.getLogger("zkv")
 _stderr: LineWriter | None = None
@@ -35,12 +36,23 @@ def begin_logging(process: str, level: LogLevel | None = None, form: LogFormat |
     Without `level` or `form`, ZKV_LOG_LEVEL or ZKV_LOG_FORMAT decides. Libraries log no debug lines.
     """
     is_json = (form or os.environ.get(FORMAT_VARIABLE)) == "json"
-    formatter = _JsonLines(process) if is_json else _TextLines(process)
+    formatter: logging.Formatter = _JsonLines(process) if is_json else _TextLines(process)
+    if _is_stderr_the_journal():
+        formatter = _WithPriorities(formatter)
     queue_stderr(formatter)
     handler = _UnlockedHandler(sys.stderr)
     handler.setFormatter(formatter)
     logging.basicConfig(handlers=[handler], force=True)
     set_level(level or os.environ.get(LEVEL_VARIABLE, ""))
+
+
+def _is_stderr_the_journal() -> bool:
+    """Whether systemd's journal reads stderr. Its variable is no proof, since a child with a pipe inherits it too."""
+    try:
+        status = os.fstat(2)
+    except OSError:
+        return False
+    return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
 
 
 def set_level(name: str) -> None:
@@ -131,6 +143,18 @@ class _UnlockedHandler(logging.StreamHandler[TextIO]):
 
     def flush(self) -> None:
         self.stream.flush()
+
+
+class _WithPriorities(logging.Formatter):
+    """Begins each line with its priority, such as `<4>`. The journal stores the priority, and removes the prefix."""
+
+    def __init__(self, lines: logging.Formatter) -> None:
+        super().__init__()
+        self._lines = lines
+
+    def format(self, record: logging.LogRecord) -> str:
+        prefix = f"<{_PRIORITIES.get(record.levelname, _PRIORITIES['INFO'])}>"
+        return prefix + self._lines.format(record).replace("\n", f"\n{prefix}")
 
 
 class _Lines(logging.Formatter):

@@ -27,7 +27,7 @@ PASSWORD_VARIABLE: Final = "ZKV_PASSWORD"
 _FORMAT: Final = 1
 _SERVERS_MAX: Final = 2  # the present key of the cluster and the next one
 _OTHERS_MASK: Final = 0o077  # the permissions of group and others
-_WORLD_MASK: Final = 0o007  # for a file of another owner, such as a secret of Kubernetes: the group gives access
+_WORLD_MASK: Final = 0o007  # for a file that root or another owner shares with a service through its group
 
 KeyFile = str | os.PathLike[str] | None  # None and "": no keys
 
@@ -166,8 +166,10 @@ def read_keys(path: KeyFile) -> Keys | None:
     if not is_valid:
         advice = f"copy {NODE_FILE} or {ADMIN_FILE} again from the directory of `zkv keys init`"
         raise StartError(f"{os.fspath(path)} is not a key file of this version, or is damaged", advice=advice)
-    if status.st_mode & (_OTHERS_MASK if status.st_uid == os.geteuid() else _WORLD_MASK):
-        log.warning("other users can read the key file %s; run `chmod 600 %s`", os.fspath(path), os.fspath(path))
+    is_for_group = status.st_uid != os.geteuid() or (status.st_uid == 0 and status.st_gid != 0)
+    mask, mode = (_WORLD_MASK, "640") if is_for_group else (_OTHERS_MASK, "600")
+    if status.st_mode & mask:
+        log.warning("other users can read the key file %s; run `chmod %s %s`", os.fspath(path), mode, os.fspath(path))
     return keys
 
 

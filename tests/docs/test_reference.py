@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tools.reference.limits import ROOT, SECTIONS, Limit, limits_of, shown
+from tools.reference.limits import KINDS, ROOT, SECTIONS, Limit, limits_of, shown
 from tools.reference.pages import DIRECTORY, GENERATORS, page
 
 
@@ -27,6 +27,11 @@ def test_page_has_each_module_of_limits():
 
 def test_each_limit_says_what_it_limits():
     assert [one.name for path in SECTIONS for one in limits_of(path) if len(one.meaning.split()) < 3] == []
+
+
+def test_each_limit_says_how_clients_share_it():
+    lacking = [one.name for path in SECTIONS for one in limits_of(path) if one.kind not in KINDS and not one.is_time]
+    assert lacking == [], "declare each with a type of zkv/limit_kinds.py"
 
 
 def test_values_have_units():

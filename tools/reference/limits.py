@@ -5,9 +5,10 @@ import importlib
 from collections.abc import Iterator
 from itertools import takewhile
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, get_args
 
 from tools.reference.markdown import sentence, table
+from zkv import limit_kinds
 
 ROOT = Path(__file__).parents[2]
 SECTIONS = {
@@ -26,6 +27,8 @@ OTHERS = (
     ("Redis", "zkv/gateway/redis/model/rows.py", ("KEY_BYTES_MAX",)),
     ("Stored documents", "zkv/documents/values/keys.py", ("EXACT_BYTES_MAX",)),
 )
+# By the name of each way to share a limit: its label and its explanation.
+KINDS = {name: get_args(kind)[1:] for name, kind in vars(limit_kinds).items() if get_args(kind)}
 _FIRST_INTERNAL = "FRAME_BYTES_MAX"  # of the cluster; it and the later ones end the page
 _BYTES = (("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10))
 _MILLISECONDS = (("years", 365 * 86_400_000), ("days", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1_000))
@@ -39,6 +42,12 @@ class Limit(NamedTuple):
     value: float
     meaning: str
     path: str = ""  # if it is not that of its section
+    kind: str = ""  # its declared type
+
+    @property
+    def is_time(self) -> bool:
+        """Whether it is a duration, which clients cannot take from each other."""
+        return not {"MS", "S"}.isdisjoint(self.name.split("_"))
 
 
 def limits_of(path: str) -> Iterator[Limit]:
@@ -52,7 +61,9 @@ def limits_of(path: str) -> Iterator[Limit]:
             at_end = lines[(node.end_lineno or node.lineno) - 1].partition("  # ")[2]
             above = [*takewhile(lambda line: line.startswith("# "), reversed(lines[: node.lineno - 1]))]
             if "_MAX" in name:
-                yield Limit(name, getattr(module, name), at_end or " ".join(line[2:] for line in reversed(above)))
+                meaning = at_end or " ".join(line[2:] for line in reversed(above))
+                kind = ast.unparse(node.annotation) if isinstance(node, ast.AnnAssign) else ""
+                yield Limit(name, getattr(module, name), meaning, kind=kind.removeprefix("Final[").removesuffix("]"))
 
 
 def shown(limit: Limit) -> str:
@@ -60,7 +71,7 @@ def shown(limit: Limit) -> str:
     words = limit.name.split("_")
     if "BYTES" in words:
         return _in_units(limit.value, _BYTES if limit.value % 1_000 else (), "bytes")
-    if "MS" in words or "S" in words:
+    if limit.is_time:
         return _in_units(limit.value * (1_000 if "S" in words else 1), _MILLISECONDS, "ms")
     return f"{limit.value:,}"
 
@@ -81,10 +92,16 @@ def paragraphs() -> Iterator[str]:
     sections |= {"Cluster": (path, cluster[:internal]), "Inside the cluster": (path, cluster[internal:])}
     yield "Limits"
     yield "The limits of the cluster hold for all interfaces. Those of a gateway hold for each gateway process."
+    yield table(("shared", "how clients [share](../operate/load.md#shared-limits) the limit"), [*KINDS.values()])
     for title, (path, limits) in sections.items():
         yield f"## {title}"
         rows = [
-            (f"`{one.name}`" + (f" in `{one.path}`" if one.path else ""), shown(one), sentence(one.meaning))
+            (
+                f"`{one.name}`" + (f" in `{one.path}`" if one.path else ""),
+                shown(one),
+                KINDS.get(one.kind, KINDS["Single"])[0],
+                sentence(one.meaning),
+            )
             for one in limits
         ]
-        yield table((f"name in `{path}`", "value", "meaning"), rows)
+        yield table((f"name in `{path}`", "value", "shared", "meaning"), rows)

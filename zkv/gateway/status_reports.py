@@ -82,6 +82,7 @@ class Reporter:
             cpu_s=round(time.process_time(), 3),
             failed_logins=self._access.logins.refused,
             certificate_expiry_s=certificate.expiry_s() if certificate is not None else None,
+            used_up_limits=self._access.connections.used_up(),
             dropped_log_lines=dropped_log_lines(),
             lost_audit_events=audit.lost if audit is not None else 0,
             clock_ahead_s=round(self.clock.ahead_s, 3) if self.clock is not None else 0.0,

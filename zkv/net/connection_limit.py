@@ -70,7 +70,8 @@ class Connections:
         if not refused or time.monotonic() < self._log_at_s:
             return []
         self._log_at_s = time.monotonic() + _LOG_PAUSE_S
-        return [warning(f"refused a connection from {refused}: there are too many ({len(self.counts)} in total)")]
+        what = f"refused a connection from {refused}: there are too many ({len(self.counts)} in total)"
+        return [warning(": ".join([what, *self.counts.used_up().values()]))]
 
     def plain_hosts(self) -> list[str]:
         """Return the hosts that are connected to a port which needs no keys, and have had time for their handshake."""

@@ -249,6 +249,7 @@ class CoordinatorProcess:
 
     def _metrics(self) -> dict[str, int | float | str]:
         return process_gauges(self.store, self._began_s, self._restarts) | {
+            "used_up_limits": self._connections.counts.used_up(),
             "bad_frames": self.bad_frames,
             "unread_bytes": self.receivers.bytes,
             "unread_dropped": self.receivers.dropped,

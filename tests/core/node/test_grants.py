@@ -457,7 +457,7 @@ def test_a_change_of_rights_ends_leases(holder: Holder) -> None:
 
 def test_grants_and_holders_are_bounded(holder: Holder, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "GRANTS_PER_HOLDER_MAX", 2)
-    monkeypatch.setattr(limits, "GRANT_BYTES_PER_NODE_MAX", 600)
+    monkeypatch.setattr(limits, "GRANT_BYTES_PER_NODE_MAX", 800)
     monkeypatch.setattr(limits, "HOLDERS_PER_SHARD_MAX", 2)
     assert holder.get(b"a", b"b", b"k") == [b"a", b"k"]
     second = Holder(holder.trio, name=b"i")

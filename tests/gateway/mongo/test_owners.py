@@ -199,7 +199,12 @@ def test_a_user_gets_a_part_of_the_slots(
     secured: Secured, limit: str, command: Document, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, limit, 16)
-    assert [until_refused(secured, user, command) for user in ("writer", "owner")] == [12, 3]
+    assert [until_refused(secured, user, command) for user in ("writer", "owner")] == [8, 4]
+    connections = secured.gateways[0].access.connections
+    (report,) = connections.used_up().values()
+    assert report.startswith("the user writer holds 8 of the 12 open ")
+    secured.ok("admin", {"killAllSessions": []})
+    assert connections.used_up() == {}
 
 
 def test_the_cursors_of_a_transaction_end_with_it(secured: Secured) -> None:

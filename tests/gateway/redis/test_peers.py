@@ -316,6 +316,15 @@ def test_the_subscriptions_of_all_gateways_share_a_budget(gateway, monkeypatch):
     assert other("SUBSCRIBE", "c" * 4_000)[2] == 2
 
 
+def test_the_subscriptions_of_one_connection_leave_room_for_another(gateway, monkeypatch):
+    monkeypatch.setattr(limits, "SUBSCRIPTIONS_BYTES_MAX", 10_000)
+    connect = gateway()
+    one, other = connect(), connect()
+    one("SUBSCRIBE", "a" * 4_000), one("SUBSCRIBE", "b" * 4_000)
+    assert "larger than 10000 bytes" in one("SUBSCRIBE", "c" * 4_000)
+    assert other("SUBSCRIBE", "c" * 4_000)[2] == 1
+
+
 def test_the_subscriptions_of_another_gateway_count_for_the_process_until_it_has_ended():
     gc.collect()  # the garbage of other tests also counts for the process
     others, before = OtherSubscribers(), PROCESS.size

@@ -1,9 +1,10 @@
 """Reads that wait until their rows are in memory, or until a turn has time for their scan."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from functools import partial
 from typing import Final
 
+from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.shard.commands import EFFECT_NONE, ReadGroup, Reason, Rejected, ScanGroup
@@ -11,8 +12,8 @@ from zkv.core.shard.large_values.read_groups import ReadPiece
 from zkv.core.shard.large_values.rows import piece_key
 from zkv.core.shard.request_groups import GroupReply, ReadingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shares import Overflow
 
-PARKED_KEYS_MAX: Final = 32_768  # of one node; large reads may take half, so that small ones still pass
 _SMALL_KEYS: Final = 16
 _RETRY_MS: Final = 50
 
@@ -35,6 +36,7 @@ class ParkedReads:
         self._reply = reply
         self._serve = serve
         self._keys = 0
+        self._overflow = Overflow(self._holdings)
         self._parked: dict[int, tuple[ReadGroup | ScanGroup, ReplyRoute]] = {}  # by ticket, until they are answered
 
     def takes(self, hosted: Hosted, group: ReadingGroup, route: ReplyRoute) -> bool:
@@ -43,7 +45,8 @@ class ParkedReads:
         loader = loads.loader
         if loader is None or machine is None or not isinstance(group, ReadGroup | ScanGroup):
             return False
-        if self._keys >= (PARKED_KEYS_MAX if group.count <= _SMALL_KEYS else PARKED_KEYS_MAX // 2):
+        most = limits.PARKED_KEYS_MAX if group.count <= _SMALL_KEYS else limits.PARKED_KEYS_MAX // 2
+        if self._keys >= most and not self._overflow.admits(route, group.count, self._keys, most, self._host.now_ms):
             detail = "too many reads wait for the disk"
             self._reply(route, Rejected(group.id, Reason.OVERLOADED, EFFECT_NONE, detail, retry_ms=_RETRY_MS))
             return True
@@ -59,6 +62,9 @@ class ParkedReads:
         for group, route in self._parked.values():
             self._reply(route, Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, why))
         self._parked.clear()
+
+    def _holdings(self) -> list[tuple[Hashable, int]]:
+        return [(route, group.count) for group, route in self._parked.values()]
 
     def _resume(self, ticket: int, keys: int, deadline_ms: int) -> None:
         self._keys -= keys

@@ -13,6 +13,7 @@ from zkv.core.shard.commands import EFFECT_NONE, REPLY_LIMIT, ReadGroup, Reason,
 from zkv.core.shard.read_views.messages import ReadPinned
 from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shares import overflow_left
 
 PAGE_BYTES: Final = 64 * 1024  # what a page counts while it waits, because its size is not known
 _RETRY_MS: Final = 5
@@ -31,11 +32,12 @@ class _Read(NamedTuple):
 
 
 class _Line:
-    """The waiting reads of one client, and the sum of their expected replies."""
+    """The waiting reads of one client, and the sums of their sizes and their expected replies."""
 
     def __init__(self) -> None:
         self.reads: deque[_Read] = deque()
         self.reply_bytes = 0
+        self.request_bytes = 0
 
 
 class QueuedReads:
@@ -85,13 +87,14 @@ class QueuedReads:
         request_bytes = _memory_of(group)
         read = _Read(group.id, serve, self._host.now_ms + group.budget_ms, reply_bytes, request_bytes)
         line.reply_bytes += reply_bytes
+        line.request_bytes += request_bytes
         self._request_bytes += request_bytes
         self._use_up_room(route)
         if self._is_serving:  # the first of the line is too large for the rest of this turn
             line.reads.appendleft(read)
             return
         line.reads.append(read)
-        while line.reads and (line.reply_bytes > _LINE_BYTES or self._request_bytes > limits.QUEUED_READ_BYTES_MAX):
+        while line.reads and (line.reply_bytes > _LINE_BYTES or self._exceeds_share(line)):
             last = max(reversed(line.reads), key=_deadline_ms)
             self._remove(line, last)
             self._reply(route, Rejected(last.id, Reason.OVERLOADED, EFFECT_NONE, REPLY_LIMIT, retry_ms=_RETRY_MS))
@@ -135,9 +138,13 @@ class QueuedReads:
             else:
                 read.serve(max(left_ms, 0))
 
+    def _exceeds_share(self, line: _Line) -> bool:
+        return overflow_left(line.request_bytes, self._request_bytes, limits.QUEUED_READ_BYTES_MAX) < 0
+
     def _remove(self, line: _Line, read: _Read) -> None:
         line.reads.remove(read)
         line.reply_bytes -= read.reply_bytes
+        line.request_bytes -= read.request_bytes
         self._request_bytes -= read.request_bytes
 
     def _is_backlogged(self, route: ReplyRoute) -> bool:

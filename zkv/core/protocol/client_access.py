@@ -84,8 +84,8 @@ class ClientAccess:
         """
         if not self.rules.has_users:
             return LoginReply(message.id, b"", error=NO_USERS)
-        step = self._logins.receive(source, message.id, message.data, self.rules)
         host = self.host_of(source)
+        step = self._logins.receive(source, message.id, message.data, self.rules, host)
         wait_s = self._failures.wait_s(host, step.user)
         if wait_s or not step.data:
             self.failed_logins += 1

@@ -4,6 +4,7 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from zkv.budget import Charge
+from zkv.core.shares import Shares, share_left
 from zkv.gateway import client_log, limits
 from zkv.gateway.request_metrics import request_metrics
 from zkv.net import machine
@@ -12,19 +13,30 @@ if TYPE_CHECKING:
     from zkv.gateway.connections.connection import Connection
 
 _TICK_S: Final = 1.0
+_ADVICE: Final = "use smaller connection pools, or more gateways"
 SMALL_BYTES: Final = 16 * 1024  # a connection that holds no more is not closed to free memory
 _EVICTED_SHARE: Final = 0.1  # an eviction frees this part of the budget, so that the connections are seldom sorted
+
+
+def host_connections_max() -> int:
+    """Return how many connections of one protocol a single host can open, which is the limit that clients are told."""
+    return share_left(0, 0, limits.CONNECTIONS_MAX)
+
+
+def _account_of(connection: "Connection") -> str:
+    return f"the host {connection.host}"
 
 
 class Connections:
     """The connections of all protocols, with the memory budget that they share.
 
     `held_bytes` is the sum of the `held_bytes` of all connections. The part above CONNECTIONS_SHARE_BYTES also counts
-    in the memory budget of the process (see `zkv.budget`).
+    in the memory budget of the process (see `zkv.budget`). `shares` has the limits on which the gateway reports.
     """
 
     def __init__(self) -> None:
         self.held_bytes = 0
+        self.shares: list[Shares] = []
         self._sets: dict[str, ConnectionSet] = {}
         self.is_draining = False  # the gateway stops soon, but still serves
         self._is_evicting = False
@@ -35,6 +47,10 @@ class Connections:
         if protocol not in self._sets:
             self._sets[protocol] = ConnectionSet(protocol, self)
         return self._sets[protocol]
+
+    def used_up(self) -> dict[str, str]:
+        """Return who holds each limit of the gateway that is used up."""
+        return {what: holders for shares in self.shares for what, holders in shares.used_up().items()}
 
     def add(self, size: int) -> None:
         """Count a change in the memory of one connection. `size` is negative if memory was released."""
@@ -78,6 +94,8 @@ class ConnectionSet:
         self.metrics = request_metrics(protocol)
         self.members: dict[Connection, None] = {}
         self.handshakes = 0
+        self._hosts = Shares(lambda: limits.CONNECTIONS_MAX, f"{protocol} connections", _ADVICE)
+        process.shares.append(self._hosts)
         self._timer: asyncio.TimerHandle | None = None
 
     def __len__(self) -> int:
@@ -89,12 +107,13 @@ class ConnectionSet:
         return len(self.members) + self.handshakes < limits.CONNECTIONS_MAX
 
     def add(self, connection: "Connection") -> bool:
-        """Add a new connection. Returns False, and does not add it, if there are too many."""
-        if len(self.members) >= limits.CONNECTIONS_MAX:
-            what = f"{self.protocol}: refused a connection: there are {limits.CONNECTIONS_MAX}"
+        """Add a new connection. Returns False, and does not add it, if its host has too many."""
+        if refusal := self._hosts.refusal(_account_of(connection)):
+            what = f"{self.protocol}: refused a connection: {refusal}"
             client_log.warn(f"{self.protocol} connections", what)
             return False
         self.members[connection] = None
+        self._hosts.add(_account_of(connection), 1)
         client_log.log.debug("%s: connection from %s:%d", self.protocol, connection.host, connection.port)
         self.metrics.connections = len(self.members)
         if self._timer is None:
@@ -103,7 +122,9 @@ class ConnectionSet:
 
     def remove(self, connection: "Connection") -> None:
         """Forget a connection after it and all its commands have ended, and update the metrics."""
-        self.members.pop(connection, None)
+        if connection in self.members:
+            del self.members[connection]
+            self._hosts.add(_account_of(connection), -1)
         self.metrics.connections = len(self.members)
 
     def check_times(self) -> None:

@@ -139,7 +139,7 @@ class Call:
 
     def budget(self) -> Budget:
         """Return a new `Budget` for response bytes. `finish` releases it."""
-        self._budgets += (Budget(self._shared.budget),)
+        self._budgets += (Budget(self._shared.budget, self.user or self.request.host),)
         return self._budgets[-1]
 
     def confirm(self) -> None:

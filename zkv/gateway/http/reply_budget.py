@@ -1,6 +1,7 @@
 """Limits the memory of HTTP responses, by counting the rows that requests collect before they are encoded."""
 
 from zkv.budget import PROCESS, Charge, no_memory
+from zkv.core.shares import overflow_left
 from zkv.errors import TooLarge, ZkvError
 from zkv.gateway.http import limits
 from zkv.gateway.large_replies import LARGE_BYTES, LargeReplies
@@ -11,13 +12,15 @@ class SharedBudget:
 
     def __init__(self) -> None:
         self.charge = Charge()
+        self.by_holder: dict[str, int] = {}  # by user, or without a login by host
         self.large_replies = LargeReplies()
 
 
 class Budget:
     """Counts the response bytes of one request. They also count in the shared budget until `release`."""
 
-    def __init__(self, shared: SharedBudget) -> None:
+    def __init__(self, shared: SharedBudget, holder: str = "") -> None:
+        self._holder = holder
         self._shared = shared
         self._size = 0
         self._unpaused_bytes = 0  # the bytes encoded since other clients were last served
@@ -25,6 +28,8 @@ class Budget:
     def add(self, size: int) -> None:
         """Count `size` more bytes for this request and in the shared budget. Only `excess` checks the limits."""
         self._size += size
+        if own := self._shared.by_holder.pop(self._holder, 0) + size:
+            self._shared.by_holder[self._holder] = own
         self._shared.charge.set(self._shared.charge.size + size)
 
     async def before_work(self, size: int) -> None:
@@ -41,7 +46,7 @@ class Budget:
     def excess(self) -> ZkvError | None:
         """Return TooLarge if this request exceeds its limit, Overloaded if shared memory is short, and else None.
 
-        Shared memory is short if all requests together, or the process, exceed their limit. A request with at most
+        Shared memory is short if the holder exceeds its share, or the process its limit. A request with at most
         SMALL_REPLY_BYTES is not refused for that.
         """
         if self._size > limits.REPLY_BYTES_MAX:
@@ -49,5 +54,6 @@ class Budget:
             return TooLarge(what, advice="read fewer rows in one request")
         if self._size <= limits.SMALL_REPLY_BYTES:
             return None
-        is_full = self._shared.charge.size > limits.REPLIES_IN_PROGRESS_BYTES_MAX or PROCESS.left() < 0
+        own, total = self._shared.by_holder[self._holder], self._shared.charge.size
+        is_full = overflow_left(own, total, limits.REPLIES_IN_PROGRESS_BYTES_MAX) < 0 or PROCESS.left() < 0
         return no_memory() if is_full else None

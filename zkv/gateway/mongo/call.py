@@ -137,6 +137,8 @@ class Gateway:
         self.cursors = Cursors(memory)
         self.transactions = Transactions(memory, self.cursors.delete, start=self._start)
         self.snapshots = Snapshots(self.cursors)
+        slots = [self.cursors.slots, self.transactions.slots, self.snapshots.slots]
+        self.access.connections.shares += [memory, self.temporary_files.shares, *slots]
         self.access.on_change.append(self._forget_removed_users)
 
     def end_sessions(self, is_chosen: Selection) -> None:

@@ -8,11 +8,12 @@ from typing import Final, Generic, TypeVar
 from bson import Timestamp
 
 from zkv.budget import Charge
+from zkv.core.shares import Shares
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.cursor_memory import footprint
-from zkv.gateway.mongo.owners_and_user_shares import Owner, Selection, Shares, keep
+from zkv.gateway.mongo.owners_and_user_shares import Owner, Selection, keep, take
 from zkv.gateway.mongo.rights import Rights
 from zkv.net import machine
 
@@ -64,7 +65,7 @@ class Cursors(Generic[C]):
 
     def __init__(self, memory: Shares, clock: Callable[[], float] = lambda: machine.monotonic_s()) -> None:
         self._memory = memory
-        self._slots = Shares(lambda: limits.CURSORS_MAX, "open cursors")
+        self.slots = Shares(lambda: limits.CURSORS_MAX, "open cursors", "close cursors")
         self._clock = clock
         self._open: dict[int, OpenCursor[C]] = {}  # the least recently used first
 
@@ -81,7 +82,7 @@ class Cursors(Generic[C]):
         It is in use until `put_back`. Raises DocumentError if the owner has used up its share of cursors.
         """
         self.delete_idle()
-        self._slots.add(cursor.owner.account, 1)
+        take(self.slots, cursor.owner.account, 1)
         cursor_id = machine.random_id() + 1
         cursor.used, cursor.is_in_use = self._clock(), True
         self._open[cursor_id] = cursor
@@ -122,7 +123,7 @@ class Cursors(Generic[C]):
             cursor.growth = 0
             keep(cursor.charge, max(size - held, 0))
         if cursor_id in self._open:
-            self._memory.add(account, size - cursor.size)
+            take(self._memory, account, size - cursor.size)
             cursor.size, cursor.used, cursor.is_in_use = size, self._clock(), False
             self._open[cursor_id] = self._open.pop(cursor_id)
 
@@ -130,7 +131,7 @@ class Cursors(Generic[C]):
         """Forget the cursor if it is still open, and give its slot and memory back to its owner's share."""
         cursor = self._open.pop(cursor_id, None)
         if cursor is not None:
-            self._slots.add(cursor.owner.account, -1)
+            self.slots.add(cursor.owner.account, -1)
             self._memory.add(cursor.owner.account, -cursor.size)
             cursor.charge.set(0)
 

@@ -2,40 +2,44 @@
 
 from typing import Final
 
-MESSAGE_BYTES_MAX = 48_000_000  # This limits the size of one message of a driver. Above it, the connection is closed.
+from zkv.limit_kinds import Administered, Evicting, Halved, Single, ThreeQuarters
+
+# This limits the size of one message of a driver. Above it, the connection is closed.
+MESSAGE_BYTES_MAX: Single = 48_000_000
 # This limits the number of statements of one insert, update or delete. Above it, the error is InvalidLength. Drivers
 # split larger writes.
-WRITE_BATCH_MAX: Final = 1_000
+WRITE_BATCH_MAX: Final[Single] = 1_000
 
 # This limits the size of one command without the documents that are sent beside it. Above it, the error is
 # BSONObjectTooLarge.
-COMMAND_BYTES_MAX = 16 * 1024 * 1024 + 16 * 1024
+COMMAND_BYTES_MAX: Single = 16 * 1024 * 1024 + 16 * 1024
 # This limits the number of sequences of documents that are sent beside one command. Above it, the error is
 # FailedToParse.
-SEQUENCES_MAX = 2
+SEQUENCES_MAX: Single = 2
 # A sequence of documents that is sent beside a command has at most this many. Above it, the error is InvalidLength.
-SEQUENCE_DOCUMENTS_MAX = 10_000
-APPLICATION_BYTES_MAX = 128  # This limits the size of the name of the application in `hello`. Above it, `hello` fails.
+SEQUENCE_DOCUMENTS_MAX: Single = 10_000
+# This limits the size of the name of the application in `hello`. Above it, `hello` fails.
+APPLICATION_BYTES_MAX: Single = 128
 
 # This limits the number of open cursors of one gateway. Above it, a query that would leave one fails with
 # ExceededMemoryLimit.
-CURSORS_MAX = 20_000
+CURSORS_MAX: Halved = 30_000
 # This limits the memory of all open cursors and transactions of one gateway. Above it, the command fails with
 # ExceededMemoryLimit, and its cursor or transaction ends.
-OPEN_BYTES_MAX = 384 * 1024 * 1024
-# One user, or one address without a login, gets at most this percentage of the cursors, transactions, snapshots and
-# memory that the other users have left. Above it, its command fails with ExceededMemoryLimit.
-SHARE_PERCENT_MAX = 75
+OPEN_BYTES_MAX: ThreeQuarters = 384 * 1024 * 1024
+# One user, or one address without a login, gets at most this percentage of the memory and the temporary space
+# that the other users have left. Above it, its command fails with ExceededMemoryLimit.
+SHARE_PERCENT_MAX: Single = 75
 # This limits the size of the temporary files of all queries of one gateway, unless `--temporary-space`
 # sets another size. A user gets its part of them (SHARE_PERCENT_MAX). Above it, the command fails with OutOfDiskSpace,
 # and its cursor ends.
-TEMPORARY_BYTES_MAX: Final = 16 * 1024**3
+TEMPORARY_BYTES_MAX: Final[ThreeQuarters] = 16 * 1024**3
 # A user without the right to read any documents has at most this much of temporary files. Above it, the command fails
 # with OutOfDiskSpace.
-TEMPORARY_BYTES_WITHOUT_RIGHTS_MAX = 128 * 1024 * 1024
+TEMPORARY_BYTES_WITHOUT_RIGHTS_MAX: Single = 128 * 1024 * 1024
 CURSOR_IDLE_S = 600.0
 # This limits the size of the documents in one reply of a cursor. The others follow in its next batch.
-BATCH_BYTES_MAX = 16 * 1024 * 1024
+BATCH_BYTES_MAX: Single = 16 * 1024 * 1024
 FIRST_BATCH = 101  # documents, if the client does not say
 NEXT_BATCH = 100_000
 AWAIT_MS: Final = 1_000  # how long a request waits for the next event of a change stream, if the client does not say
@@ -47,13 +51,13 @@ AWAIT_MS_MAX: Final = 60_000
 SLOW_MS: Final = 100  # from this time on, a command is slow, until `profile` sets another
 # This limits the number of slow commands, and the profiled ones, that a gateway keeps. Above it, the oldest are
 # dropped.
-RECORDED_COMMANDS_MAX = 1_024
+RECORDED_COMMANDS_MAX: Evicting = 1_024
 # This limits the size of one command in `currentOp`, `system.profile` and `getLog`. Above it, the rest is left out.
-DESCRIBED_BYTES_MAX = 1_024
+DESCRIBED_BYTES_MAX: Single = 1_024
 # This limits the number of databases that one gateway profiles. Above it, `profile` fails.
-PROFILED_DATABASES_MAX = 1_000
+PROFILED_DATABASES_MAX: Administered = 1_000
 # This limits the number of pairs of a collection and a command that `top` counts. Above it, the oldest are dropped.
-TOP_ROWS_MAX = 10_000
+TOP_ROWS_MAX: Evicting = 10_000
 
 REQUEST_S = 20.0  # the timeout of one request to the cluster; a failover of a shard takes 2 s
 ORPHANED_WRITE_S = 600.0  # how long a write continues after its connection has closed
@@ -70,13 +74,13 @@ HELLO_WAIT_S_MAX = 60.0
 HELLO_STREAM_S = 0.5  # the least time between two replies of a streamed `hello` without a change
 
 # This limits the number of open transactions of one gateway. Above it, a new one fails with ExceededMemoryLimit.
-TRANSACTIONS_MAX = 2_000
+TRANSACTIONS_MAX: Halved = 3_000
 TRANSACTION_IDLE_S: Final = 60.0
 REPETITION_S: Final = 10.0  # so long after a conflict, the next transaction of the session counts as its repetition
 
 # This limits the number of snapshots of `readConcern: snapshot` that one gateway keeps. Above it, the user's least
 # recently used one without a cursor ends. If there is none, the read fails with ExceededMemoryLimit.
-SNAPSHOTS_MAX = 32
+SNAPSHOTS_MAX: Halved = 48
 SNAPSHOT_IDLE_S: Final = 60.0  # with an open cursor, a snapshot stays for CURSOR_IDLE_S
 # This limits the age of a snapshot, for which the nodes keep old rows. Above it, the next command fails with
 # SnapshotTooOld.

@@ -5,6 +5,7 @@ from hashlib import sha256
 from typing import Final, NamedTuple
 
 from zkv.budget import Charge, no_memory
+from zkv.core.shares import Shares
 from zkv.documents.errors import Code, DocumentError
 from zkv.errors import ZkvError
 from zkv.gateway.access.logins import Login
@@ -48,42 +49,11 @@ class Killed(ZkvError):
     advice = "begin it again if it is still wanted"
 
 
-class Shares:
-    """Divides a limited resource, such as memory or open cursors, among accounts.
-
-    An account may use at most SHARE_PERCENT_MAX percent of what the other accounts leave. So something always remains
-    for a further account. `total` is the sum over all accounts. `limit` returns the maximum, and `what` names the unit
-    in errors.
-    """
-
-    def __init__(self, limit: Callable[[], int], what: str) -> None:
-        self.total = 0
-        self._limit = limit
-        self._what = what
-        self._used: dict[str, int] = {}
-
-    def used(self, account: str) -> int:
-        """How much the account uses."""
-        return self._used.get(account, 0)
-
-    def left(self, account: str) -> int:
-        """How much more the account may use."""
-        own = self._used.get(account, 0)
-        return (self._limit() - self.total + own) * limits.SHARE_PERCENT_MAX // 100 - own
-
-    def add(self, account: str, amount: int) -> None:
-        """Charge an amount to the account, or give back a negative one.
-
-        Raises DocumentError, and charges nothing, if the amount exceeds what is `left` for the account.
-        """
-        own = self._used.get(account, 0)
-        if amount > 0 and amount > self.left(account):
-            what = f"{account} would have more than its part of the gateway's {self._limit()} {self._what}"
-            raise DocumentError(f"{what}; close cursors, or end transactions", Code.ExceededMemoryLimit)
-        self.total += amount
-        self._used[account] = own + amount
-        if not own + amount:
-            del self._used[account]
+def take(shares: Shares, account: str, amount: int) -> None:
+    """Charge an amount to the account. Above its share, this raises DocumentError and charges nothing."""
+    if refusal := shares.refusal(account, amount):
+        raise DocumentError(refusal, Code.ExceededMemoryLimit)
+    shares.add(account, amount)
 
 
 def keep(charge: Charge, size: int) -> None:
@@ -95,4 +65,9 @@ def keep(charge: Charge, size: int) -> None:
 
 def memory_shares() -> Shares:
     """Return the Shares that divide the memory for open cursors and transactions among users."""
-    return Shares(lambda: limits.OPEN_BYTES_MAX, "bytes for open cursors and transactions")
+    return Shares(
+        lambda: limits.OPEN_BYTES_MAX,
+        "bytes for open cursors and transactions",
+        "close cursors, or end transactions",
+        limits.SHARE_PERCENT_MAX,
+    )

@@ -11,12 +11,13 @@ from typing import Any
 
 from bson import Timestamp
 
+from zkv.core.shares import Shares
 from zkv.documents.store.changes.cluster_time import timestamp_of
 from zkv.documents.store.document_snapshot import DocumentSnapshot, too_old
 from zkv.documents.store.document_store import DocumentStore
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.cursors import Cursors
-from zkv.gateway.mongo.owners_and_user_shares import Owner, Shares
+from zkv.gateway.mongo.owners_and_user_shares import Owner, take
 from zkv.net import machine
 
 
@@ -52,7 +53,7 @@ class Snapshots:
     def __init__(self, cursors: Cursors[Any], clock: Callable[[], float] = lambda: machine.monotonic_s()) -> None:
         self._cursors = cursors
         self._clock = clock
-        self._slots = Shares(lambda: limits.SNAPSHOTS_MAX, "open snapshots")
+        self.slots = Shares(lambda: limits.SNAPSHOTS_MAX, "open snapshots", "close the cursors of snapshots")
         self._open: dict[Timestamp, KeptSnapshot] = {}
 
     def make_room(self, owner: Owner) -> KeptSnapshot | None:
@@ -61,7 +62,7 @@ class Snapshots:
         This returns the least recently used snapshot without a command or a cursor, which the caller must close. It
         returns None if there is enough room, or no such snapshot.
         """
-        if self._slots.left(owner.account) > 0:
+        if self.slots.left(owner.account) > 0:
             return None
         own = [kept for kept in self._open.values() if kept.owner.account == owner.account]
         unused = [kept for kept in own if not kept.commands and not self._has_cursor(kept)]
@@ -72,7 +73,7 @@ class Snapshots:
 
     def begin(self, owner: Owner, store: DocumentStore) -> KeptSnapshot:
         """Register a new snapshot. The cluster takes it only at its first read. Raises DocumentError."""
-        self._slots.add(owner.account, 1)
+        take(self.slots, owner.account, 1)
         time = timestamp_of(store.clock.time_of_snapshot(int(machine.wall_s() * 1_000)))
         now = self._clock()
         documents = store.begin_snapshot()
@@ -117,4 +118,4 @@ class Snapshots:
 
     def _remove(self, kept: KeptSnapshot) -> None:
         del self._open[kept.time]
-        self._slots.add(kept.owner.account, -1)
+        self.slots.add(kept.owner.account, -1)

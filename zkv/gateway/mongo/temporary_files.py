@@ -1,11 +1,13 @@
 """The temporary files of all queries of a gateway, and the part of their space for each user."""
 
+from zkv.core.shares import Shares
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.spilling.temporary_files import File
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.owners_and_user_shares import Shares
 from zkv.gateway.threaded_files import ThreadedFile
 from zkv.net import machine
+
+_ADVICE = "close cursors, or select fewer documents or fields"
 
 
 class TemporaryFiles:
@@ -15,13 +17,14 @@ class TemporaryFiles:
     """
 
     def __init__(self, bytes_max: int = limits.TEMPORARY_BYTES_MAX) -> None:
-        self._bytes_max = bytes_max
-        self._shares = Shares(lambda: bytes_max, "bytes for temporary files")
+        self.shares = Shares(
+            lambda: bytes_max, "bytes (--temporary-space) for temporary files", _ADVICE, limits.SHARE_PERCENT_MAX
+        )
 
     @property
     def size(self) -> int:
         """The bytes of all open files."""
-        return self._shares.total
+        return self.shares.total
 
     def new_file(self, account: str, *, has_rights: bool = True) -> File:
         """Create a temporary file that is charged to the account. Its `write` raises DocumentError above the limit.
@@ -32,22 +35,21 @@ class TemporaryFiles:
 
     def take(self, account: str, size: int, *, has_rights: bool) -> None:
         """Charge further bytes to the account. Raises DocumentError above its limit."""
-        if not has_rights and self._shares.used(account) + size > limits.TEMPORARY_BYTES_WITHOUT_RIGHTS_MAX:
+        if not has_rights and self.shares.used(account) + size > limits.TEMPORARY_BYTES_WITHOUT_RIGHTS_MAX:
             most = f"{limits.TEMPORARY_BYTES_WITHOUT_RIGHTS_MAX} bytes (TEMPORARY_BYTES_WITHOUT_RIGHTS_MAX)"
             raise _refusal(f"{account} has no right on documents, so its temporary files can have only {most}")
-        if size > self._shares.left(account):
-            most = f"its part of the gateway's {self._bytes_max} bytes (--temporary-space)"
-            raise _refusal(f"the temporary files of {account} would have more than {most}")
-        self._shares.add(account, size)
+        if refusal := self.shares.refusal(account, size):
+            raise DocumentError(refusal, Code.OutOfDiskSpace)
+        self.shares.add(account, size)
 
     def give_back(self, account: str, size: int) -> None:
         """Stop counting the bytes of a closed file."""
         if size:
-            self._shares.add(account, -size)
+            self.shares.add(account, -size)
 
 
 def _refusal(what: str) -> DocumentError:
-    return DocumentError(f"{what}; close cursors, or select fewer documents or fields", Code.OutOfDiskSpace)
+    return DocumentError(f"{what}; {_ADVICE}", Code.OutOfDiskSpace)
 
 
 class _CountedFile:

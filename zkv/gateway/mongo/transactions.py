@@ -6,13 +6,14 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from zkv.budget import Charge
+from zkv.core.shares import Shares
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.owners_and_user_shares import Owner, Selection, Shares, keep
+from zkv.gateway.mongo.owners_and_user_shares import Owner, Selection, keep, take
 from zkv.gateway.mongo.repeated_transactions import Failure, Repetitions
 from zkv.gateway.mongo.rights import Opened
 from zkv.net import machine
@@ -68,7 +69,7 @@ class Transactions:
         self._repetitions = Repetitions(clock)
         self._memory = memory
         self._close_cursor = close_cursor
-        self._slots = Shares(lambda: limits.TRANSACTIONS_MAX, "open transactions")
+        self.slots = Shares(lambda: limits.TRANSACTIONS_MAX, "open transactions", "end transactions")
         self._clock = clock
         self._open: dict[bytes, OpenTransaction] = {}  # by owner and session, the least recently used first
         self._aborted: dict[RetryId, None] = {}  # the latest that an error has ended, the oldest first
@@ -88,7 +89,7 @@ class Transactions:
         if earlier is not None:
             self._remove(earlier)
         self._aborted.pop(retry, None)
-        self._slots.add(owner.account, 1)
+        take(self.slots, owner.account, 1)
         transaction.documents.count_memory = partial(self._count_memory, retry)
         self._open[retry.owned_session] = transaction
 
@@ -163,13 +164,13 @@ class Transactions:
 
     def _count_memory(self, retry: RetryId, size: int) -> None:
         transaction = self._find(retry)
-        self._memory.add(transaction.owner.account, size - transaction.size)
+        take(self._memory, transaction.owner.account, size - transaction.size)
         transaction.size = size
         keep(transaction.charge, size)
 
     def _remove(self, transaction: OpenTransaction) -> None:
         del self._open[transaction.retry.owned_session]
-        self._slots.add(transaction.owner.account, -1)
+        self.slots.add(transaction.owner.account, -1)
         self._memory.add(transaction.owner.account, -transaction.size)
         transaction.charge.set(0)
         self._close_cursors(transaction)

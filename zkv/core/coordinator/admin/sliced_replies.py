@@ -2,14 +2,13 @@
 
 from collections import deque
 from collections.abc import Callable
-from typing import Final
 
+from zkv import limits
 from zkv.core.message import Message
 from zkv.core.placement.sliced_work import SlicedWork, Steps
 from zkv.core.protocol.messages import AdminError
 from zkv.core.shard.commands import EFFECT_NONE
-
-WAITING_MAX: Final = 64
+from zkv.core.shares import overflow_left
 
 Replies = list[tuple[bytes, Message]]
 
@@ -37,8 +36,10 @@ class SlowReplies:
         Return the reply if it is complete already, an Overloaded error for request `number` if the queue is full, and
         otherwise nothing: `advance` returns the reply later.
         """
-        if len(self._waiting) >= WAITING_MAX:
-            return [(source, AdminError(number, "Overloaded", "too many status or plan requests wait", EFFECT_NONE))]
+        own = [sender for sender, _ in self._waiting].count(source)
+        if overflow_left(own, len(self._waiting), limits.SLOW_REPLIES_MAX) <= 0:
+            what = f"too many status or plan requests wait, and {own} are of this client; ask less often"
+            return [(source, AdminError(number, "Overloaded", what, EFFECT_NONE))]
         self._waiting.append((source, compute))
         return self.advance() if len(self._waiting) == 1 else []
 

@@ -3,7 +3,7 @@
 A node without holders has no work here.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from typing import Final
 
 from zkv import limits
@@ -38,6 +38,7 @@ from zkv.core.shard.grants.reservations import (
 )
 from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, LARGE_HEADER, WriteBatch, expiry_of
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shares import Overflow
 from zkv.ids import ReplicaId, ShardId
 
 _TTL_MS_MIN: Final = 100  # of a granted row
@@ -72,7 +73,7 @@ class GrantService:
         self._clocks = clocks
         self._resume = resume
         self._counts = GrantCounts()
-        self._reservation_counts = ReservationCounts()
+        self._reservation_counts = ReservationCounts(Overflow(self._reserved_bytes))
         self._age_offset_ms = 0
         host.on_pause = self._paused
 
@@ -244,6 +245,9 @@ class GrantService:
             "reservation_waited_writes": reserved.waited_writes,
             "reservation_waited_s": reserved.waited_ms / 1_000,
         }
+
+    def _reserved_bytes(self) -> list[tuple[Hashable, int]]:
+        return [(one.route, one.size) for grants in self.shards.values() for one in grants.reservations.records()]
 
     def _may_renew(self, hosted: Hosted, holder: bytes) -> bool:
         grants = self.shards.get(hosted.shard)

@@ -6,6 +6,7 @@ from typing import Final
 from zkv import limits
 from zkv.core.node.grants.changed_keys import ChangedKeys, prefix_of
 from zkv.core.node.pending_requests import ReplyRoute
+from zkv.core.shares import share_left
 
 _GRANT_BYTES: Final = 128  # the memory of a grant, beside its key
 
@@ -15,6 +16,7 @@ class GrantCounts:
 
     def __init__(self) -> None:
         self.by_holder: dict[bytes, int] = {}
+        self._bytes_by_holder: dict[bytes, int] = {}
         self.size = 0
         self.granted = 0
         self.invalidations = 0
@@ -22,18 +24,22 @@ class GrantCounts:
 
     def add(self, holder: bytes, key: bytes) -> bool:
         """Count a new grant. Returns False if it would exceed a limit."""
-        count, size = self.by_holder.get(holder, 0) + 1, self.size + len(key) + _GRANT_BYTES
-        if count > limits.GRANTS_PER_HOLDER_MAX or size > limits.GRANT_BYTES_PER_NODE_MAX:
+        count, size = self.by_holder.get(holder, 0) + 1, len(key) + _GRANT_BYTES
+        own = self._bytes_by_holder.get(holder, 0)
+        if count > limits.GRANTS_PER_HOLDER_MAX or size > share_left(own, self.size, limits.GRANT_BYTES_PER_NODE_MAX):
             return False
-        self.by_holder[holder], self.size = count, size
+        self.by_holder[holder], self._bytes_by_holder[holder] = count, own + size
+        self.size += size
         return True
 
     def remove(self, holder: bytes, keys: list[bytes]) -> None:
         """Stop counting these grants of the holder."""
-        self.size -= sum(map(len, keys)) + _GRANT_BYTES * len(keys)
+        size = sum(map(len, keys)) + _GRANT_BYTES * len(keys)
+        self.size -= size
+        own = self._bytes_by_holder.pop(holder, 0) - size
         count = self.by_holder.pop(holder, 0) - len(keys)
         if count:
-            self.by_holder[holder] = count
+            self.by_holder[holder], self._bytes_by_holder[holder] = count, own
 
 
 class Lease:

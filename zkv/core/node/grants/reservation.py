@@ -8,12 +8,14 @@ from zkv.core.node.grants.claims import Claims, claims_of, memory_of
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.raft.election import FOREVER_MS
 from zkv.core.shard.grants.reservations import Reserve
+from zkv.core.shares import Overflow
 
 
 class ReservationCounts:
-    """The memory of the reservations of one node, and its counters."""
+    """The memory of the reservations of one node, and its counters. `overflow` shares that memory."""
 
-    def __init__(self) -> None:
+    def __init__(self, overflow: Overflow) -> None:
+        self.overflow = overflow
         self.size = 0
         self.given = 0
         self.denied = 0
@@ -49,6 +51,7 @@ class Reservation:
 
     def __init__(self, first: ReserveRequest, now_ms: int) -> None:
         self.holder = first.group.holder
+        self.route = first.route
         self.age = first.age
         self.claims = Claims()
         self.size = 0
@@ -70,6 +73,7 @@ class Rest(NamedTuple):
     end_ms: int
     only_for_readers: bool
     size: int
+    route: ReplyRoute
 
     def holds_off(self, wanted: Claims) -> bool:
         """Whether a request for these keys must wait."""

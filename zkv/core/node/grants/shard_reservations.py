@@ -29,6 +29,7 @@ from zkv.core.shard.grants.reservations import RESERVED, EndReservation, Reserve
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.core.shard.request_groups import GroupReply, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shares import overflow_left
 
 _LOCKS_MS: Final = 100  # the least wait of a reply for locks; their transaction may itself wait for this holder
 _REFUSED_MAX: Final = 1_024
@@ -73,6 +74,10 @@ class ShardReservations:
         """Whether nothing is reserved, asked for, or resting."""
         return not (self.held or self.waiting or self._rests) and self._host.now_ms >= self._renewable_ms
 
+    def records(self) -> list[Reservation | ReserveRequest | Rest]:
+        """Return all that counts against the limits."""
+        return [*self.held.values(), *self.waiting, *self._rests]
+
     def next_ms(self) -> int:
         """When the next reservation or rest ends."""
         return min([one.end_ms for one in self.held.values()] + [one.end_ms for one in self._rests], default=FOREVER_MS)
@@ -88,7 +93,7 @@ class ShardReservations:
         self.write_wait_ms = stretched_ms(limits.RESERVATION_MS, distance_ms // 3)  # about 16 round trips
         request = ReserveRequest(group, route, self._host.now_ms, distance_ms)
         self._counts.size += request.size
-        if self._counts.size <= limits.RESERVATION_BYTES_PER_NODE_MAX and self._has_room(request):
+        if self._has_room(request):
             self.waiting.append(request)
         else:
             self._deny(request)
@@ -242,14 +247,21 @@ class ShardReservations:
     # Internal -------------------------------------------------------------------------------------------------------
 
     def _has_room(self, request: ReserveRequest) -> bool:
-        """Whether the shard is within its limits of reservations and ranges. They bound the work for each write."""
-        if len(self.held) + len(self.waiting) + len(self._rests) >= limits.RESERVATIONS_PER_SHARD_MAX:
+        """Whether the client has room in the node's bytes, and in the shard's reservations and ranges.
+
+        The limits of the shard bound the work for each write.
+        """
+        counts, route, most = self._counts, request.route, limits.RESERVATIONS_PER_SHARD_MAX
+        bytes_max = limits.RESERVATION_BYTES_PER_NODE_MAX
+        if not counts.overflow.admits(route, request.size, counts.size - request.size, bytes_max, self._host.now_ms):
             return False
-        if not request.claims.ranges:
+        if len(self.held) + len(self.waiting) + len(self._rests) < most and not request.claims.ranges:
             return True
-        claims = [one.claims for one in self.held.values()] + [one.claims for one in self._rests]
-        claims += [one.claims for one in (request, *self.waiting)]
-        return sum([len(one.ranges) for one in claims]) <= limits.RESERVATIONS_PER_SHARD_MAX
+        ranges = [len(one.claims.ranges) for one in self.records()]
+        own = [len(one.claims.ranges) for one in self.records() if one.route == route]
+        if overflow_left(len(own), len(ranges), most) <= 0:
+            return False
+        return len(request.claims.ranges) <= max(overflow_left(sum(own), sum(ranges), most), 0)
 
     def _take(self, request: ReserveRequest) -> bool:
         """Try to add the keys to the reservation of the request's holder. Return whether they were added.
@@ -313,7 +325,7 @@ class ShardReservations:
         now_ms = self._host.now_ms
         if since_ms < now_ms:
             end_ms = now_ms + min(now_ms - since_ms, self.write_wait_ms)
-            self._rests.append(Rest(reservation.claims, end_ms, only_for_readers, reservation.size))
+            self._rests.append(Rest(reservation.claims, end_ms, only_for_readers, reservation.size, reservation.route))
             self._counts.size += reservation.size
 
     def _end_rests(self, now_ms: int) -> None:

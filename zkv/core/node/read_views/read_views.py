@@ -15,7 +15,7 @@ from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.queued_reads import PAGE_BYTES, QueuedReads
-from zkv.core.node.read_views.pin import PINNED_MAX, TOO_MANY, Pin, PinKey
+from zkv.core.node.read_views.pin import Charged, Pin, PinKey
 from zkv.core.node.read_views.pinned_changes import PinnedChanges, knows_changes
 from zkv.core.node.read_views.pinned_shard import PinnedShard
 from zkv.core.node.read_views.spare_pins import SparePins
@@ -91,6 +91,7 @@ class ReadViews:
     are paused.
 
     `masked_table` is set during the `pause` of a user. Its reply masks the transactions that use that table.
+    The node sets `account_of`, which names the account that is charged for a client's pins.
     """
 
     def __init__(
@@ -111,8 +112,10 @@ class ReadViews:
         self._rests_until_ms: dict[ShardId, int] = {}
         self._waiting: list[_Waiting] = []
         self._confirmations: list[_Confirmation] = []
-        self._pins: dict[PinKey, Pin] = {}
-        self._spares = SparePins(host, self._pins, KEPT_MS, reply, is_disk_full)
+        self.account_of: Callable[[ReplyRoute], str] = str
+        self.charged: Charged[PinKey, Pin] = Charged(lambda route: self.account_of(route))
+        self._pins = self.charged.items
+        self._spares = SparePins(host, self.charged, KEPT_MS, reply, is_disk_full)
         self._sweep_at_ms = 0
         self.masked_table: TableId | None = None
         self.is_busy = False  # whether `run` is needed in each turn
@@ -162,8 +165,7 @@ class ReadViews:
                     self._end_pause(shard, snapshot)
         if now_ms >= self._sweep_at_ms:
             self._sweep_at_ms = now_ms + _SWEEP_MS
-            for key in [key for key, pin in self._pins.items() if pin.until_ms <= now_ms]:
-                del self._pins[key]
+            self.charged.remove_if(lambda _, pin: pin.until_ms <= now_ms)
             self._spares.sweep()
             self._refused_until_ms = {shard: end for shard, end in self._refused_until_ms.items() if end > now_ms}
             self._rests_until_ms = {shard: end for shard, end in self._rests_until_ms.items() if end > now_ms}
@@ -189,11 +191,11 @@ class ReadViews:
     def pause(self, hosted: LocalReplica[ShardStateMachine], group: PauseWrites, route: ReplyRoute) -> None:
         """Pause the writes of a shard that this node leads, and reply when its log is applied and its rows are pinned.
 
-        If the node has too many pins, or the writes have been paused for too long, refuse the request.
+        If the client has too many pins, or the writes have been paused for too long, refuse the request.
         """
         if (group.snapshot, group.shard) not in self._pins:
-            if len(self._pins) >= PINNED_MAX:
-                self._refuse(group, route, Reason.OVERLOADED, TOO_MANY)
+            if refusal := self.charged.refusal((group.snapshot, group.shard), route):
+                self._refuse(group, route, Reason.OVERLOADED, refusal)
                 return
             if group.snapshot not in self._pauses.get(group.shard, ()) and not self._admit_pause(group):
                 self._refuse(group, route, Reason.OVERLOADED, "other snapshots have paused the writes for too long")
@@ -221,7 +223,7 @@ class ReadViews:
         elif isinstance(group, ReleasePin) and pin is not None:
             pin.shard.release()  # the pin stays, because the client may not have read its large values yet
         elif isinstance(group, KeepPieces) and pin is None:
-            self._spares.keep_pieces(group)
+            self._spares.keep_pieces(group, route)
         self._note_work()
 
     def _admit_pause(self, group: PauseWrites) -> bool:
@@ -286,10 +288,13 @@ class ReadViews:
                 self._end_pause(group.shard, group.snapshot)
                 self._reply(route, rejection)
                 return
+            if refusal := self.charged.refusal(key, route):  # others have pinned while this request waited
+                self._end_pause(group.shard, group.snapshot)
+                self._refuse(group, route, Reason.OVERLOADED, refusal)
+                return
             pinned = self._pinned(machine, group, replica.last)
-            pin = self._pins[key] = Pin(
-                pinned, machine.descriptor.table, self._host.now_ms, self._host.now_ms + KEPT_MS
-            )
+            pin = Pin(pinned, machine.descriptor.table, self._host.now_ms, self._host.now_ms + KEPT_MS)
+            self.charged.put(key, pin, route)
         shard = pin.shard
         prepared = tuple([(transaction, parts[0].held.table) for transaction, parts in shard.prepared.items()])
         prepared = tuple(
@@ -348,13 +353,11 @@ class ReadViews:
         self._reply(route, WritesResumed(group.id, pin.is_valid))
 
     def _renew(self, group: RenewSnapshot) -> None:
-        own = [key for key in self._pins if key[0] == group.snapshot]
         if group.is_open:
-            for key in own:
+            for key in [key for key in self._pins if key[0] == group.snapshot]:
                 self._pins[key].until_ms = self._host.now_ms + KEPT_MS
             return
-        for key in own:
-            del self._pins[key]
+        self.charged.remove_if(lambda key, _: key[0] == group.snapshot)
         self._spares.close(group.snapshot)
         for shard in list(self._pauses):
             self._end_pause(shard, group.snapshot)

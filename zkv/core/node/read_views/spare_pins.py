@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.pending_requests import ReplyRoute
-from zkv.core.node.read_views.pin import PINNED_MAX, TOO_MANY, Pin, PinKey
+from zkv.core.node.read_views.pin import Charged, Pin, PinKey
 from zkv.core.node.read_views.pinned_digest import PinnedDigest
 from zkv.core.node.read_views.pinned_shard import PinnedShard
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
@@ -41,15 +41,18 @@ class SparePins:
     def __init__(
         self,
         host: MultiRaft[ShardStateMachine],
-        pins: dict[PinKey, Pin],
+        pins: Charged[PinKey, Pin],
         kept_ms: int,
         reply: Callable[[ReplyRoute, GroupReply], None],
         is_disk_full: Callable[[], bool],
     ) -> None:
-        self.waiting: dict[PinKey, _Waiting] = {}
-        self.kept_pieces: dict[tuple[int, TableId], int] = {}
+        self._requests: Charged[PinKey, _Waiting] = Charged(pins.account)
+        self._pieces: Charged[tuple[int, TableId], int] = Charged(pins.account)
+        self.waiting = self._requests.items
+        self.kept_pieces = self._pieces.items
         self._host = host
-        self._pins = pins
+        self._charged = pins
+        self._pins = pins.items
         self._kept_ms = kept_ms
         self._reply = reply
         self._is_disk_full = is_disk_full
@@ -71,12 +74,13 @@ class SparePins:
         if hosted is None or hosted.machine is None:  # the user's rights may be unchecked, and the shard may yet arrive
             self._refuse(group, route, "the node has no replica of the shard, or a damaged one")
             return
-        if len(self._pins) + len(self.waiting) >= PINNED_MAX:
-            self._refuse(group, route, TOO_MANY)
+        key = (group.snapshot, group.shard)
+        if refusal := self._requests.refusal(key, route):
+            self._refuse(group, route, refusal)
             return
         deadline_ms = self._host.now_ms + min(group.budget_ms, self._kept_ms)
         entry = hosted.replica.last.index if group.state is None else group.state.entry
-        self.waiting[group.snapshot, group.shard] = _Waiting(group, route, deadline_ms, entry)
+        self._requests.put(key, _Waiting(group, route, deadline_ms, entry), route)
 
     def read_digest(self, pin: Pin | None, group: ReadDigest, route: ReplyRoute) -> None:
         """Hash the next rows of the pin, and reply."""
@@ -87,19 +91,21 @@ class SparePins:
         pin.until_ms = self._host.now_ms + self._kept_ms
         self._reply(route, reply)
 
-    def keep_pieces(self, group: KeepPieces) -> None:
+    def keep_pieces(self, group: KeepPieces, route: ReplyRoute) -> None:
         """Record that a backup may still read replaced large values of the shard's table."""
         hosted = self._host.hosted.get(group.shard)
-        if hosted is not None and hosted.machine is not None and len(self.kept_pieces) < PINNED_MAX:
-            self.kept_pieces[group.snapshot, hosted.machine.descriptor.table] = self._host.now_ms + self._kept_ms
+        if hosted is not None and hosted.machine is not None:
+            key = (group.snapshot, hosted.machine.descriptor.table)
+            if not self._pieces.refusal(key, route):
+                self._pieces.put(key, self._host.now_ms + self._kept_ms, route)
 
     def run(self) -> None:
         """Pin the followers that have reached the requested state, at the start of a turn."""
-        self.waiting = {key: one for key, one in self.waiting.items() if not self._decide(key, one)}
+        self._requests.remove_if(self._decide)
 
     def sweep(self) -> None:
         """Forget silent backups. If the disk has filled, drop the rows of all backups, which may hold its space."""
-        self.kept_pieces = {key: end_ms for key, end_ms in self.kept_pieces.items() if end_ms > self._host.now_ms}
+        self._pieces.remove_if(lambda _, end_ms: end_ms <= self._host.now_ms)
         if self._is_disk_full():
             for pin in self._pins.values():
                 if pin.ends_on_full_disk:
@@ -107,12 +113,15 @@ class SparePins:
 
     def close(self, snapshot: int) -> None:
         """Forget the requests of a snapshot that its client has closed."""
-        self.waiting = {key: one for key, one in self.waiting.items() if key[0] != snapshot}
-        self.kept_pieces = {key: end_ms for key, end_ms in self.kept_pieces.items() if key[0] != snapshot}
+        self._requests.remove_if(lambda key, _: key[0] == snapshot)
+        self._pieces.remove_if(lambda key, _: key[0] == snapshot)
 
     def _decide(self, key: PinKey, waiting: _Waiting) -> bool:
         """Pin the rows or refuse, and reply. Return False if the request must wait further."""
         group, route, host = waiting.group, waiting.route, self._host
+        if refusal := self._charged.refusal(key, route):
+            self._refuse(group, route, refusal)
+            return True
         hosted = host.hosted.get(group.shard)
         machine = None if hosted is None or hosted.installing else hosted.machine
         if key not in self._pins and machine is not None and host.now_ms <= waiting.deadline_ms:
@@ -123,7 +132,8 @@ class SparePins:
                 kind = PinnedDigest if isinstance(group, PinDigest) else PinnedShard
                 shard = kind(machine, host.rows, applied)
                 shard.open(group.committed)
-                self._pins[key] = Pin(shard, machine.descriptor.table, host.now_ms, host.now_ms + self._kept_ms, True)
+                spare = Pin(shard, machine.descriptor.table, host.now_ms, host.now_ms + self._kept_ms, True)
+                self._charged.put(key, spare, route)
         pin = self._pins.get(key)
         if pin is not None and pin.is_valid:
             self._accept(pin, group, route)

@@ -6,39 +6,43 @@ No other limit changes a result.
 """
 
 from zkv import limits
+from zkv.limit_kinds import Single
 
-DOCUMENT_BYTES_MAX = 16 * 1024 * 1024  # A stored document has at most this much BSON. More fails with error 10334.
+# A stored document has at most this much BSON. More fails with error 10334.
+DOCUMENT_BYTES_MAX: Single = 16 * 1024 * 1024
 # An index orders long values only by their beginning, so a query sorts documents whose values begin alike in memory.
 # More BSON than this fails with error 292.
-SORT_BYTES_MAX = 100 * 1024 * 1024
+SORT_BYTES_MAX: Single = 100 * 1024 * 1024
 # An operation that other writes interfere with is tried this many times. Then it fails with WriteConflict.
-ATTEMPTS_MAX = 1_000
+ATTEMPTS_MAX: Single = 1_000
 # This limits the number of entries of one document in one index. Above it, the error is 67.
-INDEX_ENTRIES_MAX = 100_000
+INDEX_ENTRIES_MAX: Single = 100_000
 # This limits the number of entries that the write of one document adds and removes in all indexes together. Above it,
 # the error is 67.
-CHANGED_ENTRIES_MAX = limits.TRANSACTION_OPERATIONS_MAX - 1_000
-VIEW_LEVELS_MAX = 20  # Views that read other views nest at most this deep. More fails with error 165.
-INDEXES_MAX = 200  # A collection has at most this many indexes beside the index of `_id`. More fail with error 67.
-INDEX_FIELDS_MAX = 64  # An index has at most this many fields. More fail with error 13103.
+CHANGED_ENTRIES_MAX: Single = limits.TRANSACTION_OPERATIONS_MAX - 1_000
+VIEW_LEVELS_MAX: Single = 20  # Views that read other views nest at most this deep. More fails with error 165.
+# A collection has at most this many indexes beside the index of `_id`. More fail with error 67.
+INDEXES_MAX: Single = 200
+INDEX_FIELDS_MAX: Single = 64  # An index has at most this many fields. More fail with error 13103.
 # This limits the number of indexes of a sharded collection that one command creates. Above it, the error is 67.
-SHARDED_INDEXES_MAX = 60
+SHARDED_INDEXES_MAX: Single = 60
 # This limits the number of indexes in the life of a collection, with dropped ones. Above it, the error is 67.
-COLLECTION_INDEXES_MAX = 2**16 - 1
+COLLECTION_INDEXES_MAX: Single = 2**16 - 1
 INDEX_TTL_S_MAX = 2**31 - 1  # The `expireAfterSeconds` of an index is at most this. More fails with error 67.
 # This limits the size of the paths of the changed fields in the event of an update. Above it, a change stream gets the
 # event of a replacement.
-EVENT_FIELDS_BYTES_MAX = 256 * 1024
+EVENT_FIELDS_BYTES_MAX: Single = 256 * 1024
 # This limits the size of a document as it was before a change. Above it, the event has no `fullDocumentBeforeChange`.
-EVENT_BEFORE_BYTES_MAX = 512 * 1024
-DATABASE_BYTES_MAX = 63  # This limits the size of the name of a database. Above it, the error is InvalidNamespace.
+EVENT_BEFORE_BYTES_MAX: Single = 512 * 1024
+# This limits the size of the name of a database. Above it, the error is InvalidNamespace.
+DATABASE_BYTES_MAX: Single = 63
 # This limits the size of the names of a database and a collection together, with the dot. Above it, the error is
 # InvalidNamespace.
-NAMESPACE_BYTES_MAX = 255
+NAMESPACE_BYTES_MAX: Single = 255
 
 # A retried write finds its first answer even if its collection was dropped or renamed meanwhile, among this many former
 # collections of that name. Beyond them, the retry gets TransactionTooOld.
-FORMER_COLLECTIONS_MAX = 100
+FORMER_COLLECTIONS_MAX: Single = 100
 
 # Reading
 PAGE_ROWS = limits.SCAN_PAGE_ROWS_MAX  # One page of a scan or of a pipeline has this many rows.
@@ -49,22 +53,22 @@ READ_BYTES = 1024 * 1024  # what a read of several documents should return
 RANGES_AT_ONCE = 16  # One round trip reads this many ranges of an index.
 CELL_ROWS = 24  # entries of one scan for `$near`; a cell with more is divided
 # A query reads at most this many ranges of one index. With more, it reads wider ranges and filters the documents.
-RANGES_MAX = 2_000
+RANGES_MAX: Single = 2_000
 # A query merges at most this many index scans to get its sort order. With more, it sorts the documents.
-MERGED_SCANS_MAX = 200
+MERGED_SCANS_MAX: Single = 200
 MERGE_PAGE_ROWS = 20  # If many scans are merged, the first page of each has this many rows.
 # Each branch of an `$or` can use an index of its own, if the `$or` has at most this many branches.
-BRANCHES_MAX = 1_000
+BRANCHES_MAX: Single = 1_000
 # The query planner considers at most this many plans for one `$or`, for the conditions on one array, and for the paths
 # of a wildcard index.
-VARIANTS_MAX = 8
+VARIANTS_MAX: Single = 8
 TRIAL_ROWS = 100  # entries of each plan that a query of a new shape probes; a plan with fewer needs no rival
 TRIAL_RESULTS = 20  # A probe finds this many results, to estimate the cost of a higher limit.
 PROBE_FACTOR = 8  # entries of each plan that are probed for each document that the leading plan has read in vain
 REPLAN_FACTOR = 10  # a remembered plan that reads so many times more in vain than when it won is measured again
 # A running query compares its plan with other plans until it has about this many results, or has read this many rows in
 # vain. Then it keeps its plan.
-CONTEST_ROWS_MAX = 200_000
+CONTEST_ROWS_MAX: Single = 200_000
 UNION_FACTOR = 4  # a union with ranges of `_id` replaces the scan of so many times more documents than it has entries
 ENTRIES_PER_DOCUMENT = 8  # This many index entries cost as much as one document that is read by its entry.
 SCANNED_PER_DOCUMENT = 2  # This many documents of a scan cost as much as one document that is read by its entry.

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Final, Protocol
 
+from zkv.core.shares import overflow_left
 from zkv.gateway.redis.cluster.events.channel_names import databases_of
 from zkv.gateway.redis.cluster.other_subscribers import OtherSubscribers, Subscription, subscription_bytes
 from zkv.gateway.redis.commands.registry import Message
@@ -57,10 +58,14 @@ class Channels:
         """Whether this gateway has a subscriber, or one that `expecting` has announced."""
         return self.has_subscribers or bool(self._expected)
 
-    def require_room(self, kind: str, names: Sequence[bytes]) -> None:
-        """Raise RedisError if these subscriptions exceed the limit of the cluster: each gateway keeps all of them."""
+    def require_room(self, kind: str, names: Sequence[bytes], own: int) -> None:
+        """Raise RedisError if these subscriptions exceed the limit of the cluster: each gateway keeps all of them.
+
+        `own` is the size of the connection's present subscriptions.
+        """
         size = sum([subscription_bytes(kind, name) for name in names if name not in self._subscribers[kind]])
-        if size and size + self._bytes + self.others.size(machine.monotonic_s()) > limits.SUBSCRIPTIONS_BYTES_MAX:
+        total = self._bytes + self.others.size(machine.monotonic_s())
+        if size and size > overflow_left(own, total, limits.SUBSCRIPTIONS_BYTES_MAX):
             raise above_limit("the set of subscriptions of all gateways", limits.SUBSCRIPTIONS_BYTES_MAX)
 
     @contextmanager

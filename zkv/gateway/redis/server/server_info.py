@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 import zkv
 from zkv.client.aio import AsyncClient
 from zkv.core.shard.key_counts import KeyCounts
-from zkv.gateway import limits as gateway_limits
+from zkv.gateway.connections.connection_limits import host_connections_max
 from zkv.gateway.redis.cluster.events.subscriber_feeds import Events, NoEvents
 from zkv.gateway.redis.cluster.info_keyspace import Keyspace
 from zkv.gateway.redis.cluster.maxmemory import MaxMemory, Memory
@@ -66,7 +66,7 @@ class ServerInfo:
             "server": self._server(visible.mode),
             "clients": {
                 "connected_clients": len(self._connections),
-                "maxclients": gateway_limits.CONNECTIONS_MAX,
+                "maxclients": host_connections_max(),
                 **self._blocked.statistics(),
             },
             "memory": _memory(visible.memory, peak_bytes),

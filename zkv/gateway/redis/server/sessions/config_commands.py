@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from zkv.errors import NotPossible, ZkvError
-from zkv.gateway import limits as gateway_limits
+from zkv.gateway.connections.connection_limits import host_connections_max
 from zkv.gateway.redis.cluster.maxmemory import BYTES, POLICY, invalid_setting
 from zkv.gateway.redis.commands.flags import SECRET
 from zkv.gateway.redis.commands.registry import COMMANDS
@@ -33,7 +33,7 @@ def _fixed() -> dict[bytes, bytes]:
         b"appendfsync": b"always",
         b"appendonly": b"yes",
         b"databases": b"%d" % DATABASES,
-        b"maxclients": b"%d" % gateway_limits.CONNECTIONS_MAX,
+        b"maxclients": b"%d" % host_connections_max(),
         b"proto-max-bulk-len": b"%d" % limits.STRING_BYTES_MAX,
         b"save": b"",
         b"timeout": b"0",

@@ -40,7 +40,7 @@ def _subscribe(kind: str) -> Handler:
         if kind != "psubscribe":
             check_channel(max(words, key=len))
         confirmations: list[Reply] = []
-        session.subscriptions.channels.require_room(kind, new)
+        session.subscriptions.channels.require_room(kind, new, session.subscriptions.size)
         session.subscriptions.reserve(new)
         with session.subscriptions.channels.expecting(kind, new):
             try:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable
 
+from zkv.gateway.redis.cluster.other_subscribers import subscription_bytes
 from zkv.gateway.redis.cluster.pubsub import KINDS, Channels
 from zkv.gateway.redis.protocol.replies import Push
 from zkv.gateway.redis.server.sessions.state.held_bytes import ITEM_BYTES, HeldBytes
@@ -12,7 +13,7 @@ class Subscriptions:
 
     Invariants:
     - `channels` calls `receive` for exactly the subscriptions in `names`
-    - `total` is their number
+    - `total` is their number, and `size` the sum of their `subscription_bytes`
 
     `channels` are those of the gateway, or of its Sentinel. `names` has the subscribed names by kind, oldest first.
     Their memory counts in the connection's budget through `hold`; see Wire.
@@ -21,7 +22,7 @@ class Subscriptions:
     def __init__(self, channels: Channels, receive: Callable[[Push], None], hold: Callable[[int], bool]) -> None:
         self.channels = channels
         self.names: dict[str, dict[bytes, None]] = {kind: {} for kind in KINDS}
-        self.total = 0
+        self.total = self.size = 0
         self._receive = receive
         self._bytes = HeldBytes("subscriptions", hold)
 
@@ -35,7 +36,9 @@ class Subscriptions:
 
     def add(self, kind: str, name: bytes) -> None:
         """Subscribe to a channel or pattern; a repetition changes nothing. A new name needs `reserve` first."""
-        self.total += name not in self.names[kind]
+        if name not in self.names[kind]:
+            self.total += 1
+            self.size += subscription_bytes(kind, name)
         self.names[kind][name] = None
         self.channels.subscribe(kind, name, self._receive)
 
@@ -44,6 +47,7 @@ class Subscriptions:
         if name in self.names[kind]:
             del self.names[kind][name]
             self.total -= 1
+            self.size -= subscription_bytes(kind, name)
             self.cancel([name])
             self.channels.unsubscribe(kind, name, self._receive)
 
@@ -53,7 +57,7 @@ class Subscriptions:
             for name in names:
                 self.channels.unsubscribe(kind, name, self._receive)
             names.clear()
-        self.total = 0
+        self.total = self.size = 0
         self._bytes.release()
 
     def count(self, kind: str) -> int:

@@ -11,7 +11,9 @@ from zkv.core.access.logins import Logins
 from zkv.core.access.rules import AccessRules
 from zkv.core.access.scram import ClientLogin
 from zkv.core.coordinator.admin.sliced_replies import SlowReplies
+from zkv.core.node.downloads import Downloads
 from zkv.core.node.grants.lease import GrantCounts
+from zkv.core.shard.large_values.uploads import UploadRecord
 from zkv.core.shares import RESERVE, Overflow, Shares, share_left
 
 
@@ -94,3 +96,11 @@ def test_cache_gets_half_of_the_bytes_for_grants(monkeypatch: pytest.MonkeyPatch
         assert [sum([counts.add(holder, b"k") for _ in range(9)]) for holder in (b"a", b"b")] == [4, 2]
         counts.remove(b"a", [b"k"] * 4)
         counts.remove(b"b", [b"k"] * 2)
+
+
+def test_downloads_of_one_client_leave_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "DOWNLOADS_MAX", 2)
+    downloads = Downloads()
+    for key, client in {b"a": b"busy", b"b": b"busy", b"c": b"busy", b"d": b"quiet"}.items():
+        downloads.note(client, UploadRecord(key, 1, (1, 1, 1)), 0, 0)
+    assert {key for key, _ in downloads.uploads(0)} == {b"a", b"b", b"d"}

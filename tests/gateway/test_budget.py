@@ -125,3 +125,14 @@ def test_connections_get_their_share_and_what_other_work_has_left(monkeypatch, p
         return count
 
     assert asyncio.run(closed()) == 1
+
+
+def test_http_replies_of_one_user_leave_room_for_another():
+    shared = SharedBudget()
+    budgets, refused = [Budget(shared, user) for user in ["ann"] * 9 + ["bob"]], []
+    for one in budgets:
+        one.add(15 * 2**20)
+        refused.append(one.excess() is not None)
+    for one in budgets:
+        one.release()
+    assert (refused, shared.by_holder) == ([False] * 8 + [True, False], {})

@@ -6,6 +6,15 @@ _VIEWS = "zkv/core/node/read_views/"
 
 FAULTS = (
     Mutant(
+        "any user gets the reserve of pins",
+        "17",
+        "a reader that names itself like a backup stops all backups",
+        (Edit(_VIEWS + "pin.py", "if is_administrator and ", "if "),),
+        seeds=0,
+        tests=("tests/core/node/test_shared_limits.py",),
+        why="no seed uses up the pins",
+    ),
+    Mutant(
         "follower pins a later state",
         "35",
         "a backup relies on a spare pin that it cannot read",

@@ -69,7 +69,8 @@ def test_connections_above_the_limit_are_closed(server: Server) -> None:
 
     server.wait(lambda: count_closed() == 2)
     assert closed == set(clients[4:])
-    assert server.lines == ["refused a connection from 127.0.0.1: there are too many (4 in total)"]
+    (line,) = server.lines
+    assert line.startswith("refused a connection from 127.0.0.1: there are too many (4 in total): the host 127.0.0.1 ")
     server.wait(lambda: count_closed() == 6)  # libzmq ends the handshakes
     server.wait(lambda: len(server.connections.counts) == 0)
     for client in clients:

@@ -52,8 +52,8 @@ def upload(protocol, size, headers=b""):
 class Client(asyncio.Transport):
     """The transport of a connection. `reads` False: what the gateway writes stays in the buffer."""
 
-    def __init__(self, connection, *, reads=True):
-        super().__init__({"peername": ("127.0.0.1", 1)})
+    def __init__(self, connection, *, reads=True, host="127.0.0.1"):
+        super().__init__({"peername": (host, 1)})
         self.connection = connection
         self.written = bytearray()
         self.reads = reads
@@ -121,8 +121,8 @@ class MemoryGateway:
             "mongo": lambda: Connection(self.mongo, "a:1"),
         }
 
-    def connect(self, protocol, *, reads=True):
-        return Client(self.new[protocol](), reads=reads)
+    def connect(self, protocol, *, reads=True, host="127.0.0.1"):
+        return Client(self.new[protocol](), reads=reads, host=host)
 
 
 async def settle():

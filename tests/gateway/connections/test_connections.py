@@ -63,6 +63,21 @@ async def test_a_connection_above_the_limit_gets_the_error_of_its_protocol(monke
 
 @each_protocol
 @in_loop
+async def test_one_host_gets_half_of_the_connections(monkeypatch, protocol):
+    monkeypatch.setattr(limits, "CONNECTIONS_MAX", 4)
+    gateway = MemoryGateway()
+    clients = [gateway.connect(protocol, host=host) for host in ["127.0.0.1"] * 3 + ["127.0.0.2"]]
+    await settle()
+    assert [client.is_closed for client in clients] == [False, False, True, False]
+    assert gateway.connections.used_up()[f"{protocol} connections"].startswith("the host 127.0.0.1 holds 2 of the 3 ")
+    for client in clients:
+        client.close()
+    await settle()
+    assert gateway.connections.used_up() == {}
+
+
+@each_protocol
+@in_loop
 async def test_a_long_pipeline_lets_other_connections_run(monkeypatch, protocol):
     readings = itertools.count()
     monkeypatch.setattr(machine, "monotonic_s", lambda: next(readings) * limits.TIME_SLICE_S / 20)

@@ -3,24 +3,28 @@
 from collections.abc import Hashable
 
 from zkv import limits
+from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.pending_requests import PendingWrite
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.shard.request_groups import WritingGroup
+from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shares import Overflow
 
 
 class WriteOverflow:
     """The extra room of the write queues of one node. The holder of a write is the id of its session."""
 
-    def __init__(self, pending: PendingWrites, grants: GrantService) -> None:
+    def __init__(self, host: MultiRaft[ShardStateMachine], pending: PendingWrites, grants: GrantService) -> None:
+        self._host = host
         self._pending = pending
         self._grants = grants
         self._of_node = Overflow(self._by_client)
         self._of_shards = Overflow(self._by_shard_and_client)
 
-    def admits(self, group: WritingGroup, size: int, uncommitted: int, now_ms: int) -> bool:
+    def admits(self, group: WritingGroup, size: int, uncommitted: int) -> bool:
         """Whether both queues take this write. `uncommitted` has the bytes in the queue of its shard."""
+        now_ms = self._host.now_ms
         shard_max, node_max = limits.UNCOMMITTED_BYTES_PER_SHARD_MAX, limits.PENDING_WRITE_BYTES_PER_NODE_MAX
         if not self._of_shards.admits((group.shard, group.client), size, uncommitted, shard_max, now_ms):
             return False

@@ -256,8 +256,9 @@ class HttpConnection(Connection):
 
     def _begin_request(self, request: Request, size: int, began_s: float) -> None:
         reply = _Reply(request, size, began_s)
+        request.host = self.host
         if b"authorization" in request.headers:
-            request.host, self._has_credentials = self.host, True
+            self._has_credentials = True
         if request.incoming is not None:
             request.incoming.on_read = self._read_on
         elif not request.keep_alive:

@@ -33,7 +33,7 @@ class Request:
         self.incoming: Incoming | None = None  # a body above BODY_BYTES_MAX, in place of `body`
         self.keep_alive = True
         self.is_http_10 = False
-        self.host = ""  # the address of the client, if it sends a password
+        self.host = ""  # the address of the client
         self.user = ""  # if its password or token was right
 
     @property

@@ -78,3 +78,20 @@ def test_two_of_three_machines_are_lost_under_load() -> None:
         assert client.quotas()["default"].max_bytes == 10**9
         assert "ada" in run(cluster, "zkv user list").stdout
         assert client.status()["coordinator"]["tuning"]["scrub_bytes_per_s"] == 4_000_000
+
+
+def test_lost_nodes_that_reach_only_a_surviving_node_never_start_again() -> None:
+    with Cluster(secure=True) as cluster, ThreadPoolExecutor() as threads:
+        lost = ("node2", "node3")
+        for name in lost:
+            cluster.terminate(name)
+        assert run(cluster, "zkv recover cluster --yes").returncode == 0
+
+        def start(name: str) -> subprocess.CompletedProcess[str]:
+            return subprocess.run(cluster.command(name), capture_output=True, text=True, check=False, timeout=60)
+
+        for survivor in ("coordinator", "node1"):
+            cluster.kill(survivor)
+            for ended in threads.map(start, lost):
+                assert ended.returncode == 70
+                assert "recovered without this data directory" in ended.stderr

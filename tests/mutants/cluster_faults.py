@@ -28,6 +28,17 @@ FAULTS = (
         why="no seed brings lost machines back",
     ),
     Mutant(
+        "given-up node ignores the notice of a recovery",
+        "84",
+        "two returning nodes acknowledge writes although they reach a survivor",
+        (Edit("zkv/core/node/given_up_directories.py", "notice.incarnation == incarnation", "True"),),
+        seeds=0,
+        tests=(
+            "tests/sim/test_cluster_recovery.py::test_returning_nodes_stop_for_good_if_they_reach_any_recovered_process",
+        ),
+        why="no seed brings lost machines back",
+    ),
+    Mutant(
         "source of a merge is recovered before its target",
         "23",
         "the target replaces acknowledged writes by its earlier copy",

@@ -128,7 +128,7 @@ def test_close_raises_failed_last_flush(tmp_path: Path, monkeypatch: pytest.Monk
         with pytest.raises(FlushFailed, match="Input/output error"):
             store.close()
     store.engine.close()  # a node ends here, and leaves that to the system
-    with pytest.raises(CorruptionError, match=r"a flush failed in .*Input/output error"):
+    with pytest.raises(CorruptionError, match=r"a flush failed.*Input/output error"):
         Store(tmp_path / "n1", name="n1", role="node", engine="sqlite", threaded=True)
 
 

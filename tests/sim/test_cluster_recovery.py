@@ -8,7 +8,8 @@ from tests.sim.lost_machines import Machines
 from zkv.cli.cluster.last_resort import require_no_merge
 from zkv.core.client import admin, operations
 from zkv.core.coordinator.recovery.plan import plan_recovery
-from zkv.core.protocol.cluster_recovery import RecoverCluster
+from zkv.core.node.given_up_directories import GivenUpError
+from zkv.core.protocol.cluster_recovery import RecoverCluster, RecoveryNotice
 from zkv.core.protocol.messages import AdminError, RecoverShard
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
@@ -73,6 +74,7 @@ def test_two_machines_that_return_together_are_kept_out() -> None:
     old = site.machines(1, 2)
     links = [link for one in old for link in both_ways(one.name, ["coordinator3"])]
     site.cluster.network.cut(links, "drop")
+    site.nodes[2].node.notices.is_due = lambda *sender: False  # as for nodes of an earlier release
     replicas = [one.replica for one in site.nodes[2].node.host.hosted.values()]
     terms = [replica.term for replica in replicas]
     for _ in range(3):  # their elections raise their terms
@@ -91,6 +93,50 @@ def test_two_machines_that_return_together_are_kept_out() -> None:
     site.until(lambda: not any(one.alive for one in site.nodes[:2]))
     assert [one.core.hosted for one in site.coordinators[:2]] == [None, None]
     assert site.has("a", "b")
+
+
+@pytest.mark.parametrize("reached", ["node3", "coordinator3", "coordinator4"])
+def test_returning_nodes_stop_for_good_if_they_reach_any_recovered_process(reached: str) -> None:
+    site = Machines(coordinators=4)
+    lose_two(site)
+    site.recover()
+    site.until(lambda: len(site.leader.core.hosted.replica.membership.voters) == 2)
+    old = site.nodes[:2]
+    for node in old:
+        site.cluster.network.cut(
+            both_ways(node.name, sorted({"node3", "coordinator3", "coordinator4"} - {reached})), "drop"
+        )
+        node.start()
+    site.until(lambda: not any(node.alive for node in old))
+    assert all("recovered without" in node.machine.data_dir.start_error for node in old)
+    if reached == "node3":
+        assert not any(one.replica.role is Role.LEADER for node in old for one in node.host.hosted.values())
+    assert site.has("a")
+
+
+def test_old_directories_stop_although_only_shards_were_recovered() -> None:
+    site = Machines(coordinators=1)
+    site.run_for(3_000)
+    old = {node: node.machine.data_dir for node in site.nodes[:2]}
+    site.kill(list(old))
+    site.start_empty(list(old))
+    site.run_for(5_000)
+    assert site.plan().order is None
+    site.recover()
+    site.kill([*old, site.leader])
+    for node, directory in old.items():
+        node.machine.data_dir = directory
+        node.start()
+    site.until(lambda: all(node.broken for node in old))
+
+
+def test_notice_from_an_older_map_stops_no_new_node() -> None:
+    node = Machines(nodes=1, coordinators=1).nodes[0].node
+    notice = RecoveryNotice(node.cluster, node.follower.map.version, 0, dict.fromkeys(node.host.hosted, 1))
+    node.from_coordinator(replace(notice, version=notice.version - 1))
+    node.from_coordinator(replace(notice, cluster=node.cluster + 1))
+    with pytest.raises(GivenUpError):
+        node.from_coordinator(notice)
 
 
 def test_nodes_that_were_cut_off_stop_although_the_map_still_names_them() -> None:

@@ -263,7 +263,7 @@ def test_directory_with_failed_flush_is_refused(tmp_path: Path) -> None:
     data_dir.mark_failed("fdatasync: Input/output error")
     data_dir.close()
     for _ in range(2):
-        with pytest.raises(CorruptionError, match=r"a flush failed.*Input/output error.*rejoins empty"):
+        with pytest.raises(CorruptionError, match=r"may lack acknowledged data.*Input/output error.*rejoins empty"):
             open_dir(tmp_path)
 
 

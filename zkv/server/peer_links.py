@@ -1,12 +1,13 @@
 """The links to the peers: one DEALER socket for Raft messages, and one for large data, which so delays no heartbeat.
 
-The sockets only send; messages from peers arrive at this process's ROUTER socket. Sending never blocks. A message that
-cannot be queued is dropped, and Raft or the client sends it again. Each peer acknowledges what it has received
-(`LinkMonitor`).
+The sockets receive only a `RecoveryNotice`; other messages from peers arrive at this process's ROUTER socket. Sending
+never blocks. A message that cannot be queued is dropped, and Raft or the client sends it again. Each peer acknowledges
+what it has received (`LinkMonitor`).
 """
 
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 import zmq
@@ -17,9 +18,12 @@ from zkv.core.multiraft.link_monitor import LINK_KINDS, RAFT_LINK, LinkMonitor
 from zkv.core.multiraft.multiraft import PeerAddress
 from zkv.core.multiraft.round_trips import RoundTrips
 from zkv.core.protocol import versions
+from zkv.core.protocol.cluster_recovery import RecoveryNotice
 from zkv.core.protocol.frames import BulkPiece, PeerFrame, PeerMessage
+from zkv.errors import BadFrame
 from zkv.ids import NodeId
 from zkv.net import socket_io, sockets
+from zkv.net.poller import has_message
 from zkv.net.send_buffer import SendBuffer
 from zkv.server.connector import Connector
 from zkv.wire import codec
@@ -49,6 +53,7 @@ class PeerLinks:
         self._maintain_at_ms = 0
         self._connector = Connector(context)
         self._me = me
+        self._greeted: set[NodeId] = set()
         self._addresses: Mapping[NodeId, tuple[str, int]] = {}
         self._links: dict[tuple[NodeId, int], _Link] = {}
         self._blocked_ms: dict[tuple[NodeId, int], int] = {}  # since when the link has accepted no frame
@@ -119,6 +124,21 @@ class PeerLinks:
         """Send an empty frame, which echoes their timestamps, to the peers that wait to measure a round trip."""
         for node in self.round_trips.take_peers_to_answer():
             self.send(cluster, (node, 0), (), now_ms)
+
+    def recovery_notices(self, cluster: int, now_ms: int) -> list[RecoveryNotice]:
+        """Return the notices with which peers have replied (rule 84).
+
+        Each peer gets one empty frame when it is first connected, so that its notice need not wait for an election.
+        """
+        replies: list[codec.FromCoordinator] = []
+        for (node, kind), link in list(self._links.items()):
+            for body in socket_io.receive_all(link.socket) if has_message(link.socket) else ():
+                with suppress(BadFrame):
+                    replies.append(codec.decode_from_coordinator(body))
+            if kind == RAFT_LINK and node not in self._greeted and sockets.is_connected(link.socket):
+                self._greeted.add(node)
+                self.send(cluster, (node, 0), (), now_ms)
+        return [reply for reply in replies if isinstance(reply, RecoveryNotice)]
 
     def maintain(self, cluster: int, now_ms: int) -> list[str]:
         """Close silent links, which then reconnect, send outstanding acknowledgements, and return log lines.

@@ -313,7 +313,7 @@ def _check_owner(path: Path, owner: DirOwner) -> DataDirIdentity | None:
         )
     failed = path / _FAILED
     if failed.exists():
-        raise CorruptionError(f"a flush failed in {path}, so acknowledged data may be missing ({_first_line(failed)})")
+        raise CorruptionError(f"{path} may lack acknowledged data ({_first_line(failed)})")
     missing = _missing_part(path)
     if identity.cluster and missing:
         raise CorruptionError(

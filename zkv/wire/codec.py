@@ -12,7 +12,7 @@ import msgspec
 
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import AdminFrame, Login, LoginReply, PolicyAnswer, UserRequest
-from zkv.core.protocol.cluster_recovery import SettingsCopy, Survey, SurveyRequest
+from zkv.core.protocol.cluster_recovery import RecoveryNotice, SettingsCopy, Survey, SurveyRequest
 from zkv.core.protocol.coordinator_group import (
     BootstrapGroup,
     CoordinatorHello,
@@ -53,7 +53,7 @@ NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | Poli
 GroupFrame = PeerFrame | CoordinatorHello | BootstrapGroup | RemovedFromGroup
 SessionFrame = m.Hello | m.ClockRequest | m.LossRequest | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame
-RegisterReply = m.Registered | m.RegisteredAgain | m.RegisterRefused
+RegisterReply = m.Registered | m.RegisteredAgain | m.RegisterRefused | RecoveryNotice
 NodeReply = RegisterReply | m.HeartbeatAck | m.MapAnswer | PolicyAnswer | NotLeader | SettingsCopy
 FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | _QuotaReply | ScrubSettings | ElectionSetting
 AdminReply = (

@@ -38,6 +38,7 @@ from zkv.core.protocol.coordinator_group import (
     RemovedFromGroup,
 )
 from zkv.core.protocol.frames import BulkPiece, BulkReceipt, PeerFrame
+from zkv.core.protocol.messages import NodeHeartbeat, Register
 from zkv.core.raft.membership import find
 from zkv.core.raft.messages import (
     AppendReply,
@@ -56,6 +57,7 @@ from zkv.core.shard import records
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import PinningReader, WriteBatch
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
+from zkv.core.shardmap.recovery_notices import RecoveryNotices
 from zkv.core.snapshot.messages import (
     ResumeCredit,
     SnapshotChunk,
@@ -152,6 +154,8 @@ class Coordinator:
         self._rows = rows
         self._bootstrap = GroupBootstrap(self.peers.info, incarnation, given)
         self._group_messages: list[tuple[NodeId, GroupMessage]] = []
+        self._recoveries = RecoveryNotices()
+        self._notices: list[tuple[bytes, Message]] = []  # they precede a refusal, and need no lease
         self._has_begun = False  # this data directory has or had a replica, or one is being created
         self._group_check_at_ms = 0
         self._durable = (0, 0)  # index of the last flushed entry, and when that last changed
@@ -211,6 +215,9 @@ class Coordinator:
             case RemovedFromGroup():
                 self._removal_received(message)
             case _:
+                if isinstance(message, Register | NodeHeartbeat):
+                    notice = self._recoveries.reply_to(message, self.state.map)
+                    self._notices += [] if notice is None else [(source, notice)]
                 if not self.leadership.leading:
                     self.driver.leader = self._address_of(known_leader(self.hosted))
                 self.driver.receive(source, message)
@@ -230,9 +237,10 @@ class Coordinator:
         for replica, member in wanted:
             self.snapshot_streams.request(replica, member)
         group_messages, self._group_messages = self._group_messages, []
+        notices, self._notices = self._notices, []
         if self.leadership.leading and not self.leadership.has_lease:
-            return CoordinatorTurn(effects, [], [], group_messages)  # the driver keeps its output until the lease holds
-        return CoordinatorTurn(effects, self.driver.outbox(), self.driver.broadcasts(), group_messages)
+            return CoordinatorTurn(effects, notices, [], group_messages)  # the driver keeps its output
+        return CoordinatorTurn(effects, notices + self.driver.outbox(), self.driver.broadcasts(), group_messages)
 
     def drain_leaders(self) -> bool:
         """Start or continue the transfer of leadership before a clean stop.

@@ -7,7 +7,7 @@ from msgspec import Meta
 from zkv.core.message import Message
 from zkv.core.protocol.messages import Register, StatsRequest
 from zkv.core.shardmap.messages import MapSnapshot
-from zkv.ids import NodeId, ReplicaId
+from zkv.ids import NodeId, ReplicaId, ShardId
 
 RECOVERY_ADVICE: Final = "if a majority is lost for good, run `zkv recover cluster`"
 
@@ -81,3 +81,16 @@ class SettingsCopy(Message, tag=244, frozen=True, gc=False):
 
     version: int
     settings: bytes = b""
+
+
+class RecoveryNotice(Message, tag=248, frozen=True, gc=False):
+    """A process of a recovered cluster, in reply to a node: what its map of this `version` says (rule 84).
+
+    `incarnation` names the data directory that the map has under the receiver's name; 0: it has none. `eras` has the
+    era of terms of each recovered shard.
+    """
+
+    cluster: int
+    version: int
+    incarnation: int
+    eras: dict[ShardId, int]

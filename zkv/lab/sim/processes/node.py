@@ -7,6 +7,7 @@ from random import Random
 from zkv.core.message import Message
 from zkv.core.multiraft.interfaces import RecoveredReplica
 from zkv.core.multiraft.multiraft import LostStateError, MultiRaft, PeerAddress
+from zkv.core.node.given_up_directories import GivenUpError
 from zkv.core.node.node import CoordinatorMessage, Node
 from zkv.core.node.node_io import NodeIo, Received
 from zkv.core.node.registration import NodeIdentity
@@ -16,6 +17,7 @@ from zkv.core.node.stats.speed_reporter import SpeedReporter
 from zkv.core.node.turn import run_turn
 from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol import versions
+from zkv.core.protocol.cluster_recovery import RecoveryNotice
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.coordinator_selector import CoordinatorSelector
 from zkv.core.protocol.frames import BulkPiece, Forward, ForwardReply, PeerFrame, PeerMessage
@@ -187,7 +189,12 @@ class SimNode(StatefulProcess):
     def turn(self) -> None:
         """Run the same turn as `server/node.py`, and let a twin repeat it. End the process after a clean stop."""
         stopping = self._stopping_ms is not None
-        transferred = run_turn(self.node, self._io, self.shortcuts, stopping=stopping)
+        try:
+            transferred = run_turn(self.node, self._io, self.shortcuts, stopping=stopping)
+        except GivenUpError as error:
+            self.refused(str(error))
+            self.kill()
+            return
         if self._twin is not None:
             self._twin.repeat_turn(stopping=stopping, took_shortcut=self.shortcuts.count > 0)
         self.send_to_coordinator(self._speed_reporter.due())
@@ -213,6 +220,11 @@ class SimNode(StatefulProcess):
             message for arrival in arrivals if (message := idle_frame(arrival, self.node.follower.map)) is not None
         ]
         if len(messages) < len(arrivals):
+            return False
+        peers = [
+            (one.sender, frame) for one, frame in zip(arrivals, messages, strict=True) if isinstance(frame, PeerFrame)
+        ]
+        if any(self.node.notices.is_due(sender, frame.protocol, self.host.now_ms) for sender, frame in peers):
             return False
         for node in (self.node,) if self._twin is None else (self.node, self._twin.node):
             node.host.tick(now_ms)
@@ -263,7 +275,8 @@ class SimNode(StatefulProcess):
     def _decode_replies(self, arrivals: list[ReceivedFrame]) -> Iterator[CoordinatorMessage]:
         for arrival in arrivals:
             coordinator, message = arrival.sender.decode(), codec.decode_from_coordinator(arrival.body)
-            self.choice.reply_received(coordinator)
+            if not isinstance(message, RecoveryNotice):  # which a node may have sent
+                self.choice.reply_received(coordinator)
             if isinstance(message, NotLeader):
                 self.choice.redirected(coordinator, message.leader)
             else:
@@ -289,7 +302,7 @@ class SimNode(StatefulProcess):
     def reply(self, client: bytes, message: Message) -> None:
         """Send a message to a client."""
         answer = ReceivedFrame(REPLIES, self.address.encode(), codec.encode(message))
-        self.network.send(self.name, client.decode(), answer, doubled=False)
+        self.network.send(self.name, client.decode().partition("#")[0], answer, doubled=False)
 
     def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
         """Send each node its messages in one frame. Messages to nodes that are not in the map are dropped.
@@ -313,7 +326,9 @@ class SimNode(StatefulProcess):
                     versions.PROTOCOL_VERSION,
                 )
                 requests = any(isinstance(message, Forward | ForwardReply | BulkPiece) for message in batch)
-                arrival = ReceivedFrame(CHANNEL_OF_LINK[link], b"", codec.encode(frame))
+                arrival = ReceivedFrame(
+                    CHANNEL_OF_LINK[link], f"{self.name}#{self.starts}".encode(), codec.encode(frame)
+                )
                 self.network.send(self.name, node, arrival, doubled=not requests)
 
     def send_to_coordinator(self, messages: Sequence[Message]) -> None:

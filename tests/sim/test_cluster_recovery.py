@@ -198,7 +198,7 @@ def test_nodes_add_what_an_outdated_coordinator_lacks() -> None:
     site.recover()
     assert site.has("a", "z")
     assert site.has("b", table="later")
-    assert not site.leader.core.state.gathers
+    assert not site.leader.core.state.chosen["gathers"]
 
 
 @pytest.mark.parametrize("change", [admin.split_table("t", "x"), admin.merge_shards("t", "m")], ids=["split", "merge"])
@@ -358,7 +358,7 @@ def test_settings_survive_a_power_cut_with_the_loss_of_the_map() -> None:
     site.cluster.start()
     site.until(lambda: site.leader.map_version)
     after = site.leader.core.state
-    assert (after.scrub, after.thresholds, after.election) == (before.scrub, before.thresholds, before.election)
+    assert after.chosen == before.chosen != {}
     assert after.settings[after.map.table("borders").table].splits == (b"m",)
     assert after.quotas.tables == before.quotas.tables
 

@@ -133,7 +133,7 @@ def test_hot_shards_neither_split_nor_move_until_it_is_turned_off() -> None:
     assert (cluster.leaders(), cluster.transfers()) == ({home: 1}, before)
     cluster.ask(SetGathering(4, is_on=False))
     assert isinstance(cluster.answer_to(4), m.AdminOk)
-    assert not CoordinatorState.load(cluster.rows).gathers
+    assert not CoordinatorState.load(cluster.rows).chosen["gathers"]
     cluster.load(BUSY, 20_000)
     assert len(cluster.shards_of("ordered")) > 1
 

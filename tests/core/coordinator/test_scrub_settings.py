@@ -9,4 +9,4 @@ def test_settings_are_stored_and_sent_to_the_nodes() -> None:
     cluster = serving_cluster("n1", "n2", "n3")
     cluster.ask(SetScrub(1, 0, None))
     cluster.run_until(lambda: bool(cluster.orders_to("n1", ScrubSettings)))
-    assert CoordinatorState.load(cluster.rows).scrub == ScrubSettings(bytes_per_s=0)
+    assert CoordinatorState.load(cluster.rows).heartbeat_settings == [ScrubSettings(bytes_per_s=0)]

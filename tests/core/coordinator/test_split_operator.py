@@ -11,6 +11,7 @@ from zkv.core.coordinator.schedulers.replicas import EXCLUDE_MS
 from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.split_plan import SplitPlan
 from zkv.core.protocol import messages as m
+from zkv.core.protocol import settings
 from zkv.core.raft.messages import Membership
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -247,15 +248,15 @@ def report_size(cluster: FakeCluster, size: int, middle: bytes = b"m", ranges: i
 def test_large_shard_is_split_once_for_one_report() -> None:
     cluster = with_range_table()
     cluster.ask(m.SetSplitThresholds(90, 1_000_000))
-    report_size(cluster, cluster.state.thresholds.split_bytes)
+    report_size(cluster, cluster.state.setting(settings.SPLIT_BYTES))
     cluster.run(1_000)
     assert ranges(cluster) == WHOLE, "the size is not above the threshold"
-    report_size(cluster, cluster.state.thresholds.split_bytes + 1)
+    report_size(cluster, cluster.state.setting(settings.SPLIT_BYTES) + 1)
     cluster.run_until(lambda: ranges(cluster) == HALVES)
-    report_size(cluster, cluster.state.thresholds.split_bytes + 1, b"d")  # statistics from before the split
+    report_size(cluster, cluster.state.setting(settings.SPLIT_BYTES) + 1, b"d")  # statistics from before the split
     cluster.run(5_000)
     assert ranges(cluster) == HALVES
-    report_size(cluster, cluster.state.thresholds.split_bytes + 1, b"d", ranges=2)
+    report_size(cluster, cluster.state.setting(settings.SPLIT_BYTES) + 1, b"d", ranges=2)
     cluster.run_until(lambda: ranges(cluster) == [(b"", b"d"), (b"d", b"m"), (b"m", b"")])
 
 
@@ -297,7 +298,7 @@ def test_split_size_is_stored_and_can_be_disabled() -> None:
     report_size(cluster, 1 << 40)
     cluster.start_coordinator()
     cluster.run(3_000)
-    assert (cluster.state.thresholds.split_bytes, ranges(cluster)) == (0, WHOLE)
+    assert (cluster.state.setting(settings.SPLIT_BYTES), ranges(cluster)) == (0, WHOLE)
     cluster.ask(m.SetSplitThresholds(9, 1))
     assert isinstance(cluster.answer_to(9), m.AdminError)
     cluster.ask(m.SetSplitThresholds(10, 100_000))
@@ -364,15 +365,15 @@ def test_restarted_coordinator_continues_cancellation() -> None:
 def test_cancelled_split_excludes_shard_for_a_while() -> None:
     cluster = with_range_table()
     orders = drop_splits(cluster)
-    report_size(cluster, cluster.state.thresholds.split_bytes + 1)
+    report_size(cluster, cluster.state.setting(settings.SPLIT_BYTES) + 1)
     cluster.run_until(lambda: bool(orders))
     [plan] = cluster.state.splits.values()
     cluster.ask(m.CancelOperator(9, plan.id))
     cluster.run_until(lambda: cluster.state.splits == {})
     cluster.on_order = lambda node, order: True
-    report_size(cluster, cluster.state.thresholds.split_bytes + 1)
+    report_size(cluster, cluster.state.setting(settings.SPLIT_BYTES) + 1)
     cluster.run(EXCLUDE_MS // 2)
     assert ranges(cluster) == WHOLE
     cluster.run(EXCLUDE_MS)
-    report_size(cluster, cluster.state.thresholds.split_bytes + 1)
+    report_size(cluster, cluster.state.setting(settings.SPLIT_BYTES) + 1)
     cluster.run_until(lambda: ranges(cluster) == HALVES)

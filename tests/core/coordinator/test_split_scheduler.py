@@ -12,6 +12,7 @@ from zkv.core.coordinator.schedulers import splits
 from zkv.core.coordinator.schedulers.merges import COLD_REQUESTS, PARTS, requests_together_max
 from zkv.core.coordinator.schedulers.splits import HOT_SHARE
 from zkv.core.protocol import messages as m
+from zkv.core.protocol import settings
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.ids import NodeId
 from zkv.limits import HOT_MS
@@ -123,7 +124,7 @@ def test_split_rate_is_stored_and_can_be_disabled() -> None:
     cluster.start_coordinator()
     cluster.advance(3 * HOT_MS)
     assert len(ranges(cluster)) == 1
-    assert cluster.state.thresholds.split_bytes == limits.SPLIT_BYTES, "the other threshold is unchanged"
+    assert cluster.state.setting(settings.SPLIT_BYTES) == limits.SPLIT_BYTES, "the other threshold is unchanged"
     cluster.ask(m.SetSplitThresholds(9, -1, 100_000))
     cluster.advance(3 * HOT_MS)
     assert len(ranges(cluster)) == 1

@@ -11,6 +11,7 @@ from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m
+from zkv.core.protocol import settings
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId
 
@@ -89,7 +90,7 @@ def test_only_a_split_size_that_was_set_is_stored() -> None:
     cluster.ask(m.SetSplitThresholds(90, -1, 5_000))
     assert cluster.rows.get(b"cb") is None
     cluster.ask(m.SetSplitThresholds(91, 64 * MIB))
-    assert CoordinatorState.load(cluster.rows).thresholds.split_bytes == 64 * MIB
+    assert CoordinatorState.load(cluster.rows).setting(settings.SPLIT_BYTES) == 64 * MIB
 
 
 @pytest.mark.parametrize("shards", [6, 12, 13, 14, 16])

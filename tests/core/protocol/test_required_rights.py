@@ -26,6 +26,7 @@ from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_for
 from zkv.core.protocol.scrubbing import SetScrub
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutPiece
@@ -120,6 +121,7 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (m.ChangeSettings(1), ADMINS),
     (RecordBackup(1, "full", 5), ADMINS),
     (SetElectionTime(1, 600), ADMINS),
+    (SetSettings(1, {}), ADMINS),
     (SetScrub(1, 0, 0), ADMINS),
     (SetGathering(1, is_on=False), ADMINS),
     (ChangeCoordinators(1, "add", COORDINATOR), ADMINS),

@@ -3,6 +3,7 @@
 from typing import Annotated, Literal
 
 import typer
+from msgspec import structs
 
 import zkv
 from zkv.cli import options as o
@@ -10,8 +11,10 @@ from zkv.cli.cluster.status import load_cluster_state
 from zkv.cli.render import print_json, show_fields
 from zkv.core.client import admin
 from zkv.core.client.request import AdminRequest
+from zkv.core.protocol import settings as s
 from zkv.errors import InvalidRequest
 
+_SWITCH_TEXTS: dict[int | None, str | None] = {True: "on", False: "off", None: None}
 RateOption = Annotated[
     int | None,
     typer.Option(metavar="BYTES", min=0, help="Snapshot bytes per second and node: at least 1 MiB, or 0 for no limit."),
@@ -83,26 +86,22 @@ def tune(
     Example: zkv tune --balance off --grace 300
     Example: zkv tune --split off --hot 5000
     """
-    split_bytes, merge_bytes = _number_or_off("--split", split), _number_or_off("--merge", merge)
-    split_requests = _number_or_off("--hot", hot)
-    requests: list[AdminRequest[None]] = []
-    if (balance, grace, moves, rate) != (None, None, None, None):
-        is_on = None if balance is None else balance == "on"
-        requests.append(admin.change_settings(balance=is_on, grace_s=grace, moves_per_node=moves, bytes_per_s=rate))
-    if split_bytes is not None:
-        requests.append(admin.set_split_size(split_bytes))
-    if merge_bytes is not None:
-        requests.append(admin.set_merge_size(merge_bytes))
-    if (split_requests, hot_for) != (None, None):
-        requests.append(admin.set_load_split(split_requests, hot_for))
-    if cold is not None:
-        requests.append(admin.set_merge_delay(cold))
-    if gather is not None:
-        requests.append(admin.set_gathering(is_on=gather == "on"))
-    if (scrub, scrub_every) != (None, None):
-        requests.append(admin.set_scrub(_number_or_off("--scrub", scrub), scrub_every))
-    if election is not None:
-        requests.append(admin.set_election_time(election))
+    wanted = {
+        s.BALANCE: _is_on(balance),
+        s.GRACE_MS: grace,
+        s.MOVES_PER_NODE: moves,
+        s.SNAPSHOT_RATE: rate,
+        s.SPLIT_BYTES: _number_or_off("--split", split),
+        s.MERGE_BYTES: _number_or_off("--merge", merge),
+        s.SPLIT_REQUESTS: _number_or_off("--hot", hot),
+        s.HOT_MS: hot_for,
+        s.COLD_MS: cold,
+        s.GATHERS: _is_on(gather),
+        s.SCRUB_RATE: _number_or_off("--scrub", scrub),
+        s.SCRUB_EVERY_S: scrub_every,
+        s.ELECTION_MS: election,
+    }
+    requests = [admin.set_settings(wanted)] if any(value is not None for value in wanted.values()) else []
     if spread is not None:
         requests.append(admin.finish_upgrade())
     _apply(requests, address, timeout, as_json=as_json)
@@ -120,24 +119,22 @@ def _apply(requests: list[AdminRequest[None]], address: str, timeout: float, *, 
 
 
 def _tuning_of(client: zkv.Client) -> dict[str, object]:
-    """Return the settings as a row. Thresholds, `gather` and `spread` are None without a leading coordinator."""
-    tuning, state = client.shard_map().tuning, load_cluster_state(client)
-    return {
-        "balance": "on" if tuning.balance else "off",
-        "grace_s": tuning.grace_ms / 1_000,
-        "moves_per_node": tuning.moves_per_node,
-        "bytes_per_s": tuning.bytes_per_s,
-        "split_bytes": state.threshold("split_bytes"),
-        "split_requests": state.threshold("split_requests"),
-        "merge_bytes": state.threshold("merge_bytes"),
-        "hot_s": None if (hot_ms := state.threshold("hot_ms")) is None else hot_ms / 1_000,
-        "cold_s": None if (cold_ms := state.threshold("cold_ms")) is None else cold_ms / 1_000,
-        "gather": None if (gathers := state.threshold("gathers")) is None else "on" if gathers else "off",
-        "spread": None if (spreads := state.threshold("spreads")) is None else "on" if spreads else "off",
-        "scrub_bytes_per_s": state.threshold("scrub_bytes_per_s"),
-        "scrub_every_s": state.threshold("scrub_every_s"),
-        "election_s": None if (election_ms := state.threshold("election_ms")) is None else election_ms / 1_000,
-    }
+    """Return the settings as a row. Those outside the shard map are None without a leading coordinator."""
+    in_map, state = structs.asdict(client.shard_map().tuning), load_cluster_state(client)
+    row: dict[str, object] = {}
+    for name, setting in s.SETTINGS.items():
+        value = in_map.get(name, state.threshold(name))
+        if setting.is_switch:
+            row["gather" if setting == s.GATHERS else name] = _SWITCH_TEXTS[value]
+        elif setting.is_in_ms:
+            row[name.removesuffix("_ms") + "_s"] = None if value is None else value / 1_000
+        else:
+            row[name] = value
+    return row | {"spread": _SWITCH_TEXTS[state.threshold("spreads")]}
+
+
+def _is_on(text: str | None) -> bool | None:
+    return None if text is None else text == "on"
 
 
 def _number_or_off(option: str, text: str | None) -> int | None:

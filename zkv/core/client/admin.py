@@ -1,6 +1,6 @@
 """Constructors of admin requests: tables, nodes, coordinators, plans, statistics, the shard map."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -10,15 +10,13 @@ from zkv.core.access.rules import AccessRules
 from zkv.core.client.operations import Bytes, all_of, key_bytes, plain_bytes
 from zkv.core.client.request import AdminRequest, ClocksRequest, LossesRequest
 from zkv.core.protocol import messages as m
+from zkv.core.protocol import settings as s
 from zkv.core.protocol.access_messages import PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
 from zkv.core.protocol.drops import ForceDrop
-from zkv.core.protocol.election_time import ELECTION_MS_MAX, SetElectionTime
-from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota, WhenFull
-from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadAnswer, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shardmap.creation_options import with_options
@@ -31,8 +29,6 @@ Statistics = dict[str, object]
 
 _name_decoder: msgspec.msgpack.Decoder[str] = msgspec.msgpack.Decoder(Name)
 _NUMBER_MAX: Final = 2**63 - 1  # the maximum in messages and rows
-_COLD_S_MAX: Final = 30 * 24 * 3_600
-_HOT_S_MAX: Final = 3_600
 _ACTIONS: Final = ("drain", "undrain", "remove", "replace", "set")
 _PARTITIONERS: Final = {"hash": Partitioner.HASH, "range": Partitioner.RANGE}
 _NO_ADDRESS: Final = "nowhere:0"  # a coordinator is removed by its id
@@ -150,24 +146,32 @@ def set_leader_zone(name: str, zone: str | None) -> AdminRequest[None]:
     return AdminRequest(SetLeaderZone(0, _table_name(name), zone or ""))
 
 
+def set_settings(wanted: Mapping[s.Setting, float | None]) -> AdminRequest[None]:
+    """Change settings of the cluster. All times are in seconds, and None keeps the current value."""
+    values = {}
+    for setting, given in wanted.items():
+        if given is None:
+            continue
+        value = given * 1_000 if setting.is_in_ms else given
+        if reason := setting.reject_reason(value):
+            raise InvalidRequest(reason)
+        values[setting.name] = round(value)
+    return AdminRequest(s.SetSettings(0, values))
+
+
 def set_gathering(*, is_on: bool) -> AdminRequest[None]:
     """Set whether the leaders of nodes that compete for the cores of a machine move to one of them."""
-    return AdminRequest(SetGathering(0, is_on))
+    return set_settings({s.GATHERS: is_on})
 
 
 def set_election_time(seconds: float) -> AdminRequest[None]:
     """Set the least election timeout of shards and coordinators. Leases last five sixths of it."""
-    least_s, most_s = limits.ELECTION_MS_MIN / 1_000, ELECTION_MS_MAX / 1_000
-    if not least_s <= seconds <= most_s:
-        raise InvalidRequest(f"the election timeout must be from {least_s:g} to {most_s:g} seconds, not {seconds:g}")
-    return AdminRequest(SetElectionTime(0, round(seconds * 1_000)))
+    return set_settings({s.ELECTION_MS: seconds})
 
 
 def set_scrub(bytes_per_s: int | None, every_s: int | None) -> AdminRequest[None]:
     """Set how fast each node reads its rows to find damage (0: not at all), and how often. None: unchanged."""
-    _number(bytes_per_s or 0, "the rate of the scrub")
-    _number(every_s or 0, "the time between two scrubs")
-    return AdminRequest(SetScrub(0, bytes_per_s, every_s))
+    return set_settings({s.SCRUB_RATE: bytes_per_s, s.SCRUB_EVERY_S: every_s})
 
 
 def finish_upgrade() -> AdminRequest[None]:
@@ -187,14 +191,12 @@ def cut_group(name: str, at: Bytes) -> AdminRequest[None]:
 
 def set_merge_size(size: int) -> AdminRequest[None]:
     """Set the maximum size in bytes of a merged shard. 0: no automatic merges; manual merges have the usual maximum."""
-    return AdminRequest(m.SetMergeThresholds(0, _number(size, "the maximum size of a merged shard")))
+    return set_settings({s.MERGE_BYTES: size})
 
 
 def set_merge_delay(after_s: float) -> AdminRequest[None]:
     """Set for how long neighbouring shards must be small and rarely used before they are merged."""
-    if not 0 <= after_s <= _COLD_S_MAX:
-        raise InvalidRequest(f"the time before a merge must be 0 to {_COLD_S_MAX} seconds, not {after_s!r}")
-    return AdminRequest(m.SetMergeThresholds(0, -1, round(after_s * 1_000)))
+    return set_settings({s.COLD_MS: after_s})
 
 
 def set_load_split(requests: int | None = None, after_s: float | None = None) -> AdminRequest[None]:
@@ -202,21 +204,12 @@ def set_load_split(requests: int | None = None, after_s: float | None = None) ->
 
     `requests` 0: never. None: keep the current value.
     """
-    if after_s is not None and not 0 <= after_s <= _HOT_S_MAX:
-        raise InvalidRequest(f"the time before a split must be 0 to {_HOT_S_MAX} seconds, not {after_s!r}")
-    hot_ms = -1 if after_s is None else round(after_s * 1_000)
-    above = -1 if requests is None else _number(requests, "the requests per second above which a shard is split")
-    return AdminRequest(m.SetSplitThresholds(0, -1, above, hot_ms))
+    return set_settings({s.SPLIT_REQUESTS: requests, s.HOT_MS: after_s})
 
 
 def set_split_size(size: int) -> AdminRequest[None]:
     """Set the size in bytes above which a shard of a range table is split automatically; 0: never."""
-    least = limits.SPLIT_BYTES_MIN
-    if 0 < _number(size, "the size above which a shard is split") < least:
-        raise InvalidRequest(
-            f"the size above which a shard is split must be 0 (never) or at least {least} bytes, not {size!r}"
-        )
-    return AdminRequest(m.SetSplitThresholds(0, size))
+    return set_settings({s.SPLIT_BYTES: size})
 
 
 def change_node(
@@ -285,15 +278,9 @@ def change_settings(
     bytes_per_s: int | None = None,
 ) -> AdminRequest[None]:
     """Change the settings of the balancer; None: keep the current value."""
-    if grace_s is not None and not 0 <= grace_s <= limits.GRACE_MS_MAX / 1_000:
-        raise InvalidRequest(f"the grace period must be 0 to {limits.GRACE_MS_MAX // 1_000} s, not {grace_s}")
-    if moves_per_node is not None and not 1 <= moves_per_node <= limits.MOVES_PER_NODE_MAX:
-        raise InvalidRequest(f"moves per node must be 1 to {limits.MOVES_PER_NODE_MAX}, not {moves_per_node}")
-    least = limits.SNAPSHOT_RATE_BYTES_MIN
-    if bytes_per_s is not None and 0 < _number(bytes_per_s, "the snapshot rate") < least:
-        raise InvalidRequest(f"the snapshot rate must be 0 (no limit) or at least {least} bytes/s, not {bytes_per_s}")
-    grace_ms = None if grace_s is None else round(grace_s * 1_000)
-    return AdminRequest(m.ChangeSettings(0, balance, grace_ms, moves_per_node, bytes_per_s))
+    return set_settings(
+        {s.BALANCE: balance, s.GRACE_MS: grace_s, s.MOVES_PER_NODE: moves_per_node, s.SNAPSHOT_RATE: bytes_per_s}
+    )
 
 
 def _node_change(node: str, action: str, heir: str, weight: float | None, zone: str | None, plan: int) -> m.ChangeNode:

@@ -23,7 +23,9 @@ from zkv.core.protocol.access_messages import (
     WholePolicyRequest,
 )
 from zkv.core.protocol.coordinator_group import NotLeader
+from zkv.core.protocol.earlier_settings import next_earlier_change
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
+from zkv.core.protocol.settings import SETTINGS, SetSettings
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
@@ -70,6 +72,8 @@ class _Call:
         "redirects",
         "request",
         "sent_ms",
+        "settings_after",
+        "settings_left",
         "stats",
         "submitted_ms",
         "table",
@@ -92,6 +96,9 @@ class _Call:
         self.version: int | None = None  # the command is done; the map must reach this version
         self.finds_table = False  # the attempts of a drop so far have only asked for the id of the table
         self.table = TableId(0)  # the id that a drop has found
+        # A coordinator of protocol 6 gets the settings in several messages, one after the other.
+        self.settings_left: dict[str, int] = {}  # empty before the first of them is done
+        self.settings_after: dict[int, dict[str, int]] = {}  # what remains after each message, by its id
         self.stats: dict[str, Statistics | None] = {}
         self.unanswered: dict[int, str] = {}  # the receivers of requests for statistics that await a reply, by id
 
@@ -169,7 +176,10 @@ class AdminCalls:
         After the first step of a drop, which only looks up the table, the drop itself is sent then.
         """
         call = self._in_flight.pop(answer.id, None)
-        if call is not None:
+        if call is not None and call.settings_after.get(answer.id):
+            self._in_flight = {number: other for number, other in self._in_flight.items() if other is not call}
+            call.settings_left, call.maybe_applied, call.next_ms = call.settings_after[answer.id], True, now_ms
+        elif call is not None:
             call.version = answer.version
             call.next_ms = NEVER
             self._map_cache.version_seen(answer.version, address, now_ms)
@@ -319,11 +329,11 @@ class AdminCalls:
             call.maybe_applied = call.maybe_applied or not call.finds_table
             self._liveness.suspect(call.coordinator, now_ms)
             coordinator = self._endpoints.coordinator() or coordinator
-        if isinstance(command, (m.DropTable, PolicyRequest, *_NEEDS)) and not coordinator.protocol:
+        if isinstance(command, (m.DropTable, PolicyRequest, SetSettings, *_NEEDS)) and not coordinator.protocol:
             self._outbox.add_message(coordinator.address, self._endpoints.greeting(coordinator, now_ms))
             call.next_ms = now_ms + pause_ms(1, 0, self._rng)  # its Welcome is on the way, or was lost
             return
-        if (needs := _NEEDS.get(type(command))) is not None and coordinator.protocol < needs.since:
+        if (needs := _feature_of(command)) is not None and coordinator.protocol < needs.since:
             what = features.older_coordinator(needs)
             self._end(call, errors.NotPossible(what, effect="unknown" if call.maybe_applied else "none"))
             return
@@ -332,6 +342,8 @@ class AdminCalls:
         elif isinstance(command, m.DropTable):
             command = self._drop_command(call, command, now_ms)
         number = self._new_id()
+        if isinstance(command, SetSettings) and coordinator.protocol < features.SETTINGS_BY_NAME.since:
+            command, call.settings_after[number] = next_earlier_change(call.settings_left or command.settings)
         self._in_flight[number] = call
         self._outbox.add_message(coordinator.address, msgspec.structs.replace(command, id=number))
         call.coordinator = coordinator.address
@@ -454,6 +466,13 @@ class AdminCalls:
     def _new_id(self) -> int:
         self._next_id += 1
         return self._next_id
+
+
+def _feature_of(command: AdminCommand) -> features.Feature | None:
+    """Return the newest feature that the command needs of its coordinator, if any."""
+    if isinstance(command, SetSettings):
+        return max([SETTINGS[name].feature for name in command.settings], default=None)
+    return _NEEDS.get(type(command))
 
 
 def _changes(command: AdminCommand | None) -> bool:

@@ -6,25 +6,21 @@ from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.cluster_recovery import RecoverCluster, SettingsCopy
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ClosedShards, ForceDrop
-from zkv.core.protocol.election_time import SetElectionTime
-from zkv.core.protocol.gathering import CpuReport, SetGathering
+from zkv.core.protocol.earlier_settings import SettingsChange
+from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.leaders import SetLeaderZone, SpeedReport
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseReport
-from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, SwitchTables
 
-TableMessage = m.CreateTable | m.DropTable | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
+TableMessage = m.CreateTable | m.DropTable | m.SplitTable | m.MergeTable
 ChangeMessage = (
     m.ChangeNode
     | m.CancelOperator
-    | m.ChangeSettings
     | ChangeCoordinators
     | SetLeaderZone
-    | SetGathering
-    | SetScrub
-    | SetElectionTime
+    | SettingsChange
     | RecordBackup
     | RenewStaging
     | SwitchTables

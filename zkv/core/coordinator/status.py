@@ -2,8 +2,6 @@
 
 from collections.abc import Iterable, Mapping
 
-from msgspec import structs
-
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.reachability import Reachability
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
@@ -14,7 +12,7 @@ from zkv.core.coordinator.state.replace_plan import OperatorRow, merge_row, oper
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.placement.sliced_work import Steps, in_slices
 from zkv.core.protocol.released_names import with_released_names
-from zkv.core.protocol.scrubbing import ScrubSettings
+from zkv.core.protocol.settings import SETTINGS
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.lost_disks import needs_recovery
@@ -104,13 +102,8 @@ def coordinator_stats(
             below.add(damaged.shard)
         if not sound:
             leaderless.add(damaged.shard)
-    scrub = state.scrub or ScrubSettings()
-    tuning = (
-        structs.asdict(shard_map.tuning)
-        | state.thresholds._asdict()
-        | {"scrub_bytes_per_s": scrub.bytes_per_s, "scrub_every_s": scrub.every_s, "election_ms": state.election_ms}
-        | {"gathers": state.gathers, "spreads": True, "early_split_bytes": state.early_size}
-    )
+    tuning = {name: state.setting(setting) for name, setting in SETTINGS.items()}
+    tuning |= {"spreads": True, "early_split_bytes": state.early_size}
     return {
         "role": "coordinator",
         "leading": leading,

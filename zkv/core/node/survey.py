@@ -33,7 +33,7 @@ class StoredSettings:
         """Store the copy unless it is outdated, and return the confirmation for the coordinator."""
         if copy.version > self.copy.version:
             effects.changes[_SETTINGS_ROW] = msgspec.msgpack.encode(copy)
-            effects.flush_engine |= copy.settings != self.copy.settings
+            effects.flush_engine |= copy.settings != self.copy.settings or copy.chosen != self.copy.chosen
             self.copy = copy
         return SettingsCopy(copy.version)
 

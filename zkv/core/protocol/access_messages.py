@@ -16,13 +16,11 @@ from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.cluster_recovery import RecoverCluster, SurveyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ForceDrop
-from zkv.core.protocol.election_time import SetElectionTime
+from zkv.core.protocol.earlier_settings import SettingsChange
 from zkv.core.protocol.frames import RequestFrame
-from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
-from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 
@@ -124,16 +122,14 @@ class ChangeGrant(Message, tag=103, frozen=True, gc=False):
 PolicyChange = PutUser | AddPassword | RetirePassword | RemoveUser | ChangeGrant
 PolicyFrame = PolicyRequest | WholePolicyRequest | PolicyChange
 DropFrame = m.DropTable | m.DropTableById | ForceDrop
-TableFrame = m.CreateTable | DropFrame | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
-ChangeFrame = m.ChangeNode | m.CancelOperator | m.ChangeSettings | ChangeCoordinators | m.RecoverMap | m.RecoverShard
+TableFrame = m.CreateTable | DropFrame | m.SplitTable | m.MergeTable
+ChangeFrame = m.ChangeNode | m.CancelOperator | ChangeCoordinators | m.RecoverMap | m.RecoverShard
 SettingFrame = (
     ChangeFrame
     | SetQuota
     | QuotaRequest
     | SetLeaderZone
-    | SetGathering
-    | SetScrub
-    | SetElectionTime
+    | SettingsChange
     | RecordBackup
     | AllowSpreading
     | SpreadRequest

@@ -28,6 +28,7 @@ _EVENTS_MAX: Final = 1_000
 _SHOWN: Final = (  # fields of commands that the audit log contains
     "name",
     "names",
+    "settings",
     "max_bytes",
     "when_full",
     "action",

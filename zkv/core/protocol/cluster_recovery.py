@@ -81,6 +81,7 @@ class SettingsCopy(Message, tag=244, frozen=True, gc=False):
 
     version: int
     settings: bytes = b""
+    chosen: dict[str, int] = {}  # noqa: RUF012  # the settings of the cluster, for `Setting.of`
 
 
 class RecoveryNotice(Message, tag=248, frozen=True, gc=False):

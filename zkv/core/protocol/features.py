@@ -24,6 +24,7 @@ class Feature(NamedTuple):
 CLOCK_IN_BATCH: Final = Feature(7, "the shard clock in the log entry of the writes")
 FIRST_BYTE_CHECKS: Final = Feature(6, "a deletion of Redis strings that ignores their overwrites")
 OPTIONAL_OPERATIONS: Final = Feature(6, "the deletion of a range, and the condition that no changes are kept")
+SETTINGS_BY_NAME: Final = Feature(7, "one message for all settings")
 CLUSTER_RECOVERY: Final = Feature(7, "`zkv recover cluster`")
 APP_RIGHTS: Final = Feature(7, "a right on one database")
 LAST_RESORT: Final = Feature(7, "the recovery from a damaged replica")

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from enum import Enum
-from typing import Final
+from typing import Final, get_args
 
 from zkv import limits
 from zkv.core.access.rules import CLUSTER, Right
@@ -19,14 +19,13 @@ from zkv.core.protocol.coordinator_group import (
     RemovedFromGroup,
 )
 from zkv.core.protocol.drops import ClosedShards, ForceDrop
-from zkv.core.protocol.election_time import SetElectionTime
+from zkv.core.protocol.earlier_settings import SettingsChange
 from zkv.core.protocol.frames import PeerFrame, RequestFrame
-from zkv.core.protocol.gathering import CpuReport, SetGathering
+from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import SetKeyStep
 from zkv.core.protocol.leaders import SetLeaderZone, SpeedReport
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import CountingUseReport, KnownQuotas, QuotaRequest, SetQuota, UseReport
-from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
@@ -87,16 +86,11 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.MergeTable: Right.ADMIN,
     SetQuota: Right.ADMIN,
     SetLeaderZone: Right.ADMIN,
-    m.SetSplitThresholds: Right.ADMIN,
-    m.SetMergeThresholds: Right.ADMIN,
     m.ChangeNode: Right.ADMIN,
     m.CancelOperator: Right.ADMIN,
-    m.ChangeSettings: Right.ADMIN,
     AllowSpreading: Right.ADMIN,
     CutGroup: Right.ADMIN,
-    SetGathering: Right.ADMIN,
-    SetElectionTime: Right.ADMIN,
-    SetScrub: Right.ADMIN,
+    **dict.fromkeys(get_args(SettingsChange), Right.ADMIN),
     RecordBackup: Right.ADMIN,  # a reader could otherwise silence the alert
     ChangeCoordinators: Right.ADMIN,
     SurveyRequest: Right.ADMIN,

@@ -1,4 +1,4 @@
-"""Requests to merge two neighbouring shards, and to set the thresholds of automatic merges."""
+"""Requests to merge two neighbouring shards."""
 
 from typing import Final
 
@@ -8,8 +8,9 @@ from zkv.core.coordinator.admin.tables import is_being_dropped
 from zkv.core.coordinator.operators.merge import plan_merge
 from zkv.core.coordinator.schedulers.hash_borders import HashBorders, serving_nodes
 from zkv.core.coordinator.state.changeset import Changeset
-from zkv.core.coordinator.state.state import CoordinatorState, SplitMergeThresholds
-from zkv.core.protocol.messages import AdminError, AdminOk, MergeTable, SetMergeThresholds
+from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.protocol import settings
+from zkv.core.protocol.messages import AdminError, AdminOk, MergeTable
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner, TableInfo
@@ -21,19 +22,16 @@ MERGE_WAIT_MS: Final = 20_000  # then the reply is Timeout; a planned merge cont
 _Pair = tuple[ShardDescriptor, ShardDescriptor]
 
 
-class MergeRequests(PendingRequests[MergeTable | SetMergeThresholds]):
-    """Pending requests to merge two neighbouring shards, or to set the thresholds of automatic merges."""
+class MergeRequests(PendingRequests[MergeTable]):
+    """Pending requests to merge two neighbouring shards."""
 
     limit = 100
     kind = "merge requests"
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Plan each requested merge once, and set the thresholds."""
+        """Plan each requested merge once."""
         for pending in self._pending.values():
             request = pending.request
-            if isinstance(request, SetMergeThresholds):
-                changeset.put_bounds(_new_thresholds(changeset.bounds, request))
-                continue
             table = self._state.map.table(request.name)
             if table is None or pending.plan:
                 continue
@@ -44,11 +42,8 @@ class MergeRequests(PendingRequests[MergeTable | SetMergeThresholds]):
             plan = existing or plan_merge(changeset, *pair, "requested by an administrator", self._state.map.version)
             pending.plan = plan.id if plan is not None else 0
 
-    def _result(self, pending: PendingRequest[MergeTable | SetMergeThresholds], now_ms: int) -> AdminReply | None:
+    def _result(self, pending: PendingRequest[MergeTable], now_ms: int) -> AdminReply | None:
         request, shard_map = pending.request, self._state.map
-        if isinstance(request, SetMergeThresholds):
-            is_done = _new_thresholds(self._state.thresholds, request) == self._state.thresholds
-            return AdminOk(request.id, shard_map.version) if is_done else None
         table = shard_map.table(request.name)
         if table is None:
             return AdminError(request.id, "NoSuchTable", f"there is no table {request.name!r}", EFFECT_NONE)
@@ -73,16 +68,11 @@ class MergeRequests(PendingRequests[MergeTable | SetMergeThresholds]):
         """
         if not plan or plan in self._state.merges or plan >= self._state.counters.operator:
             return ""
-        bytes_max = self._state.thresholds.merge_bytes or limits.MERGE_BYTES
+        bytes_max = self._state.setting(settings.MERGE_BYTES) or limits.MERGE_BYTES
         return (
             f"the merge was aborted: the right shard has more than {bytes_max} bytes (see zkv tune --merge), or one of "
             "the shards changed meanwhile; the log of the left shard's leader has the reason"
         )
-
-
-def _new_thresholds(bounds: SplitMergeThresholds, request: SetMergeThresholds) -> SplitMergeThresholds:
-    merge_bytes = bounds.merge_bytes if request.bytes < 0 else request.bytes
-    return bounds._replace(merge_bytes=merge_bytes, cold_ms=bounds.cold_ms if request.cold_ms < 0 else request.cold_ms)
 
 
 def neighbours(shards: list[ShardDescriptor], table: TableId, at: bytes) -> _Pair | None:

@@ -1,4 +1,4 @@
-"""Requests of administrators: drain, remove, replace or configure nodes, cancel plans, change the cluster settings.
+"""Requests of administrators: drain, remove, replace or configure nodes, and cancel plans.
 
 A request for a plan (`PlanRequest`) gets its reply at once: the change is applied to a changeset that is then
 discarded.
@@ -18,7 +18,7 @@ from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.nodes.registry import NODE_NAME_CHARACTERS_MAX, WEIGHT_MAX
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
 from zkv.core.coordinator.schedulers.replica_targets import Move
-from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler, cancel_reject_reason, change_settings
+from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler, cancel_reject_reason
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.split_plan import SplitPlan
 from zkv.core.coordinator.state.state import CoordinatorState
@@ -28,7 +28,6 @@ from zkv.core.protocol.messages import (
     AdminOk,
     CancelOperator,
     ChangeNode,
-    ChangeSettings,
     PlanAnswer,
     PlannedMove,
     PlanRequest,
@@ -41,7 +40,7 @@ from zkv.ids import NodeId, ShardId
 CHANGE_WAIT_MS: Final = 10_000  # then the reply is Timeout
 _FINGERPRINT_BYTES: Final = 7
 
-Change = ChangeNode | CancelOperator | ChangeSettings
+Change = ChangeNode | CancelOperator
 
 
 def fingerprint(state: CoordinatorState) -> int:
@@ -58,7 +57,7 @@ def fingerprint(state: CoordinatorState) -> int:
 
 
 class NodeRequests(PendingRequests[Change]):
-    """Pending requests to change a node, cancel a plan or change the cluster settings.
+    """Pending requests to change a node or cancel a plan.
 
     The `plan` of a request is the map version that first contains the change.
     """
@@ -87,14 +86,6 @@ class NodeRequests(PendingRequests[Change]):
                     changeset.put_node(changed_in(changeset, pending.request))
                 case CancelOperator() as cancel:
                     self._cancel(changeset, cancel.operator)
-                case ChangeSettings() as tuning:
-                    change_settings(
-                        changeset,
-                        balance=tuning.balance,
-                        grace_ms=tuning.grace_ms,
-                        moves_per_node=tuning.moves_per_node,
-                        bytes_per_s=tuning.bytes_per_s,
-                    )
 
     def _must_wait(self, changeset: Changeset, change: Change) -> bool:
         """Whether the request must wait for the next map command.
@@ -205,10 +196,6 @@ class NodeRequests(PendingRequests[Change]):
                 merge, split = self._state.merges.get(cancel.operator), self._state.splits.get(cancel.operator)
                 is_off = (merge is None or merge.abandon) and (split is None or split.abandon)
                 return pending.plan > 0 and is_off and (plan is None or plan.rolling_back)
-            case ChangeSettings() as tuning:
-                given = structs.asdict(tuning).items()
-                current = structs.asdict(self._state.map.tuning)
-                return all(current[name] == value for name, value in given if name != "id" and value is not None)
 
     def _reject_reason(self, pending: PendingRequest[Change]) -> str | None:
         """Return why the request cannot be done. None: it can, or it is in progress."""
@@ -226,10 +213,6 @@ class NodeRequests(PendingRequests[Change]):
             case CancelOperator() as cancel:
                 plan = self._state.operators.get(cancel.operator)
                 return cancel_reject_reason(plan) if plan is not None else f"there is no operator {cancel.operator}"
-            case ChangeSettings() as tuning:
-                least = limits.SNAPSHOT_RATE_BYTES_MIN
-                is_slow = tuning.bytes_per_s is not None and 0 < tuning.bytes_per_s < least
-                return f"the snapshot rate is at least {least} bytes a second, or 0 for no limit" if is_slow else None
 
     def _overtaken_reason(self, change: Change) -> str | None:
         """Return why a change in progress can no longer succeed: its split is done, or its node was removed.

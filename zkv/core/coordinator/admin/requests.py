@@ -8,14 +8,13 @@ from zkv.core.coordinator.admin.cluster_protocol import ClusterProtocol
 from zkv.core.coordinator.admin.coordinators import CoordinatorRequests
 from zkv.core.coordinator.admin.drops import DropRequests
 from zkv.core.coordinator.admin.first_versions import FirstVersions
-from zkv.core.coordinator.admin.gathering import GatheringRequests
 from zkv.core.coordinator.admin.leader_zones import LeaderZoneRequests
 from zkv.core.coordinator.admin.merges import MergeRequests
 from zkv.core.coordinator.admin.moves import MoveRequests
-from zkv.core.coordinator.admin.node_settings import NodeSettingRequests
 from zkv.core.coordinator.admin.nodes import NodeRequests
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequests
 from zkv.core.coordinator.admin.quotas import QuotaRequests
+from zkv.core.coordinator.admin.settings import SettingRequests
 from zkv.core.coordinator.admin.splits import SplitRequests
 from zkv.core.coordinator.admin.switches import SwitchRequests
 from zkv.core.coordinator.admin.tables import TableRequests
@@ -33,12 +32,10 @@ from zkv.core.protocol.access_messages import AddPassword, ChangeGrant, PutUser,
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ForceDrop
-from zkv.core.protocol.election_time import SetElectionTime
-from zkv.core.protocol.gathering import SetGathering
+from zkv.core.protocol.earlier_settings import SettingsChange, in_present_form
 from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import SetQuota
-from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.staging import RenewStaging, SwitchTables
 from zkv.core.raft.ready import Rng
 
@@ -70,8 +67,7 @@ class AdminRequests:
         self.users = UserRequests(state, rng)
         self.quotas = QuotaRequests(state)
         self.leader_zones = LeaderZoneRequests(state)
-        self.gathering = GatheringRequests(state)
-        self.node_settings = NodeSettingRequests(state)
+        self.settings = SettingRequests(state, replica_scheduler)
         self.backups = BackupRequests(state)
         self._all: tuple[PendingRequests[Any], ...] = (
             self.tables,
@@ -85,8 +81,7 @@ class AdminRequests:
             self.users,
             self.quotas,
             self.leader_zones,
-            self.gathering,
-            self.node_settings,
+            self.settings,
             self.backups,
         )
 
@@ -95,6 +90,8 @@ class AdminRequests:
 
     def submit(self, source: bytes, message: PendingMessage, now_ms: int) -> m.AdminError | None:
         """Keep a request until its reply is due. Return an error if there are too many."""
+        if isinstance(message, SettingsChange):
+            return self.settings.submit(source, in_present_form(message), now_ms)
         match message:
             case m.CreateTable():
                 return self.tables.submit(source, message, now_ms)
@@ -102,9 +99,9 @@ class AdminRequests:
                 return self.drops.submit(source, message, now_ms)
             case RenewStaging() | SwitchTables():
                 return self.switches.submit(source, message, now_ms)
-            case m.SplitTable() | m.SetSplitThresholds():
+            case m.SplitTable():
                 return self.splits.submit(source, message, now_ms)
-            case m.MergeTable() | m.SetMergeThresholds():
+            case m.MergeTable():
                 return self.merges.submit(source, message, now_ms)
             case MoveReplica() | MoveLeadership():
                 return self.moves.submit(source, message, now_ms)
@@ -112,10 +109,6 @@ class AdminRequests:
                 return self.quotas.submit(source, message, now_ms)
             case SetLeaderZone():
                 return self.leader_zones.submit(source, message, now_ms)
-            case SetGathering():
-                return self.gathering.submit(source, message, now_ms)
-            case SetScrub() | SetElectionTime():
-                return self.node_settings.submit(source, message, now_ms)
             case RecordBackup():
                 return self.backups.submit(source, message, now_ms)
             case ChangeCoordinators():

@@ -1,4 +1,4 @@
-"""Requests to split a shard, and to set the thresholds of automatic splits."""
+"""Requests to split a shard."""
 
 from typing import Final
 
@@ -8,8 +8,8 @@ from zkv.core.coordinator.admin.tables import is_being_dropped
 from zkv.core.coordinator.operators.split import plan_split
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
-from zkv.core.coordinator.state.state import CoordinatorState, SplitMergeThresholds
-from zkv.core.protocol.messages import AdminError, AdminOk, SetSplitThresholds, SplitTable
+from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.protocol.messages import AdminError, AdminOk, SplitTable
 from zkv.core.protocol.spreading import CutGroup
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shardmap.key_groups import group_start, key_text, split_key_between_groups
@@ -20,19 +20,16 @@ from zkv.core.shardmap.slots import border_at
 SPLIT_WAIT_MS: Final = 10_000  # then the reply is Timeout; a planned split continues
 
 
-class SplitRequests(PendingRequests[SplitTable | SetSplitThresholds]):
-    """Pending requests to split a shard at a key, or to set the thresholds of automatic splits."""
+class SplitRequests(PendingRequests[SplitTable]):
+    """Pending requests to split a shard at a key."""
 
     limit = 100
     kind = "split requests"
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Plan the requested splits, one at a time for each shard, and set the thresholds."""
+        """Plan the requested splits, one at a time for each shard."""
         for pending in self._pending.values():
             request = pending.request
-            if isinstance(request, SetSplitThresholds):
-                _set_thresholds(changeset, request)
-                continue
             table = self._state.map.table(request.name)
             if table is None or pending.plan:
                 continue
@@ -46,18 +43,8 @@ class SplitRequests(PendingRequests[SplitTable | SetSplitThresholds]):
                 plan = plan_split(changeset, shards[0], at, "requested by an administrator")
                 pending.plan = plan.id if plan is not None else 0
 
-    def _threshold_result(self, request: SetSplitThresholds) -> AdminReply | None:
-        reason = _size_reject_reason(request.bytes)
-        if reason:
-            return AdminError(request.id, "NotPossible", reason, EFFECT_NONE)
-        is_done = _new_thresholds(self._state.thresholds, request) == self._state.thresholds
-        is_done = is_done and (request.bytes < 0 or self._state.is_split_size_set)
-        return AdminOk(request.id, self._state.map.version) if is_done else None
-
-    def _result(self, pending: PendingRequest[SplitTable | SetSplitThresholds], now_ms: int) -> AdminReply | None:
+    def _result(self, pending: PendingRequest[SplitTable], now_ms: int) -> AdminReply | None:
         request, shard_map = pending.request, self._state.map
-        if isinstance(request, SetSplitThresholds):
-            return self._threshold_result(request)
         table = shard_map.table(request.name)
         if table is None:
             return AdminError(request.id, "NoSuchTable", f"there is no table {request.name!r}", EFFECT_NONE)
@@ -84,25 +71,6 @@ class SplitRequests(PendingRequests[SplitTable | SetSplitThresholds]):
         The caller must first check whether the map shows the split.
         """
         return 0 < plan < self._state.counters.operator and plan not in self._state.splits
-
-
-def _set_thresholds(changeset: Changeset, request: SetSplitThresholds) -> None:
-    if not _size_reject_reason(request.bytes):
-        changeset.put_bounds(_new_thresholds(changeset.bounds, request))
-        if request.bytes >= 0:
-            changeset.store_split_size()
-
-
-def _new_thresholds(bounds: SplitMergeThresholds, request: SetSplitThresholds) -> SplitMergeThresholds:
-    split_bytes = bounds.split_bytes if request.bytes < 0 else request.bytes
-    split_requests = bounds.split_requests if request.requests < 0 else request.requests
-    hot_ms = bounds.hot_ms if request.hot_ms < 0 else request.hot_ms
-    return bounds._replace(split_bytes=split_bytes, split_requests=split_requests, hot_ms=hot_ms)
-
-
-def _size_reject_reason(size: int) -> str:
-    least = limits.SPLIT_BYTES_MIN
-    return f"the split size is at least {least} bytes, or 0 for no splits by size" if 0 < size < least else ""
 
 
 def _reject_reason(state: CoordinatorState, request: SplitTable, table: TableInfo, at: bytes) -> str:

@@ -197,10 +197,7 @@ class NodeRegistry:
         if self._reports.update(alive.node, alive.reports, self._state.map) or was_silent:
             self.has_changes = True
         replies: Replies = [(source, HeartbeatAck(alive.number, known=True))]
-        if self._state.scrub:
-            replies.append((source, self._state.scrub))
-        if self._state.election:
-            replies.append((source, self._state.election))
+        replies += [(source, message) for message in self._state.heartbeat_settings]
         conflict = self._liveness.take_rejected_conflict(alive.node)
         if conflict is not None:
             current = self._liveness.connections[alive.node].address

@@ -8,6 +8,7 @@ from zkv import limits
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.merge_plan import MergePlan, shards_in_merge
 from zkv.core.coordinator.state.replace_plan import has_begun
+from zkv.core.protocol import settings
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shard.merge.entries import Merge
 
@@ -33,7 +34,7 @@ def plan_merge(
         source_version=right.range_version,
         member_version=right.membership.version,
         members=right.membership,
-        bytes_max=changeset.bounds.merge_bytes or limits.MERGE_BYTES,
+        bytes_max=changeset.setting(settings.MERGE_BYTES) or limits.MERGE_BYTES,
         map_version=map_version,
     )
     plan = MergePlan(entry, why)

@@ -4,51 +4,37 @@ import msgspec
 
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.policy_publisher import Publisher
-from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, SplitMergeThresholds, TableSettings
+from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, TableSettings
+from zkv.core.coordinator.state.stored_settings import command_fields
 from zkv.core.message import Message
 from zkv.core.protocol.cluster_recovery import SettingsCopy
-from zkv.core.protocol.election_time import ElectionSetting
 from zkv.core.protocol.features import CLUSTER_RECOVERY
-from zkv.core.protocol.scrubbing import ScrubSettings
 
 
 class _Settings(msgspec.Struct, frozen=True):
-    """`thresholds` has those that an operator has set, and `tables` the tables that were created with borders."""
+    """The settings of tables. `tables` has those that were created with borders."""
 
-    thresholds: dict[str, int]
-    gathers: bool
-    scrub: ScrubSettings | None
-    election: ElectionSetting | None
     leader_zones: dict[str, str] | None
     tables: list[TableSettings]
 
 
 def copy_of_settings(state: CoordinatorState) -> SettingsCopy:
     """Return the present settings as nodes store them."""
-    defaults = SplitMergeThresholds()._asdict()
-    thresholds = {name: value for name, value in state.thresholds._asdict().items() if value != defaults[name]}
-    if state.is_split_size_set:
-        thresholds["split_bytes"] = state.thresholds.split_bytes
     tables = [one for _, one in sorted(state.settings.items()) if not one.dropped and (one.shards or one.splits)]
-    settings = _Settings(thresholds, state.gathers, state.scrub, state.election, state.leader_zones, tables)
-    return SettingsCopy(state.map.version, msgspec.msgpack.encode(settings, order="deterministic"))
+    settings = _Settings(state.leader_zones, tables)
+    return SettingsCopy(state.map.version, msgspec.msgpack.encode(settings, order="deterministic"), dict(state.chosen))
 
 
 def with_settings(command: MapCommand, copies: list[SettingsCopy]) -> MapCommand:
     """Return the first command of a recovered map with the newest of these settings, if there are any."""
     if not copies:
         return command
-    kept = msgspec.msgpack.decode(max(copies, key=lambda copy: copy.version).settings, type=_Settings)
+    newest = max(copies, key=lambda copy: copy.version)
+    kept = msgspec.msgpack.decode(newest.settings, type=_Settings)
     created = {one.table: one for one in kept.tables}
     tables = [msgspec.structs.replace(created.get(one.table, one), name=one.name) for one in command.settings]
     return msgspec.structs.replace(
-        command,
-        settings=tuple(tables),
-        gathers=kept.gathers,
-        scrub=kept.scrub,
-        election=kept.election,
-        leader_zones=kept.leader_zones,
-        **kept.thresholds,
+        command, settings=tuple(tables), leader_zones=kept.leader_zones, **command_fields(newest.chosen, newest.chosen)
     )
 
 
@@ -66,8 +52,7 @@ class SettingsPublisher:
 
     def applied(self, command: MapCommand) -> None:
         """Note a command that may have changed the settings."""
-        fields = (command.gathers, command.scrub, command.election, command.leader_zones)
-        if command.cluster or command.settings or command.bounds() or any(field is not None for field in fields):
+        if command.cluster or command.settings or command.chosen_settings() or command.leader_zones is not None:
             self._copy = None
 
     def due(self) -> list[tuple[bytes, Message]]:

@@ -16,6 +16,7 @@ from typing import Final, TypeAlias
 from zkv import limits
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.gathering import CpuReport
+from zkv.core.protocol.settings import GATHERS
 from zkv.ids import NodeId
 
 EVERY_MS: Final = 250
@@ -87,7 +88,7 @@ class Gathering:
     def is_on(self) -> bool:
         """Whether leaders may gather: gathering and balancing are on."""
         state = self._state
-        return state.gathers and state.map.tuning.balance
+        return bool(state.setting(GATHERS)) and state.map.tuning.balance
 
     def clear(self) -> None:
         """Forget all reports and decisions."""

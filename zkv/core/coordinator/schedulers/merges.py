@@ -16,6 +16,7 @@ from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.placement.shard_counts import spread_size
 from zkv.core.placement.sliced_work import SlicedWork, Steps, in_slices
+from zkv.core.protocol import settings
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner, TableInfo
@@ -66,7 +67,7 @@ class MergeScheduler:
         if cold is None:
             return False
         self._since_ms = {pair: self._since_ms.get(pair, now_ms) for pair in cold}
-        cold_ms = state.thresholds.cold_ms
+        cold_ms = state.setting(settings.COLD_MS)
         self._ready = [pair[:2] for pair, since_ms in self._since_ms.items() if now_ms - since_ms >= cold_ms]
         return bool(self._ready) and not state.merges
 
@@ -88,7 +89,7 @@ class MergeScheduler:
 
 def _cold_pairs(state: CoordinatorState, sizes: Mapping[ShardId, ShardStats]) -> Steps[list[_Pair]]:
     """Return the small and idle neighbours, except those at a border that their table keeps."""
-    requests_max = requests_together_max(state.thresholds.split_requests)
+    requests_max = requests_together_max(state.setting(settings.SPLIT_REQUESTS))
     nodes = serving_nodes(state.map.nodes.values())
 
     def search(
@@ -108,10 +109,10 @@ def _cold_pairs(state: CoordinatorState, sizes: Mapping[ShardId, ShardStats]) ->
 
 def _bytes_max(state: CoordinatorState, table: TableInfo, nodes: int) -> int:
     """Return the largest size of a merged shard of the table: far below the size at which it would split again."""
-    split_bytes = state.thresholds.split_bytes
+    split_bytes = state.setting(settings.SPLIT_BYTES)
     if table.partitioner == Partitioner.RANGE and state.map.tuning.balance:
         split_bytes = spread_size(state.early_size, split_bytes, state.map.shard_count(table.table) - 1, nodes)
-    return bytes_together_max(state.thresholds.merge_bytes, split_bytes)
+    return bytes_together_max(state.setting(settings.MERGE_BYTES), split_bytes)
 
 
 def _kept_borders(state: CoordinatorState, table: TableInfo, nodes: int) -> _KeepsBorder:

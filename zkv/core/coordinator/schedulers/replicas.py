@@ -7,8 +7,6 @@ the nodes have been stable, and which shards an administrator has excluded.
 from collections.abc import Callable
 from typing import Final
 
-from msgspec import structs
-
 from zkv import limits
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
@@ -291,9 +289,3 @@ def cancel_reject_reason(plan: ReplacePlan) -> str | None:
     if plan.cause.is_repair:
         return f"operator {plan.id} restores a missing replica ({plan.why})"
     return None
-
-
-def change_settings(changeset: Changeset, **changes: object) -> None:
-    """Change the cluster settings. None leaves a setting as it is."""
-    given = {name: value for name, value in changes.items() if value is not None}
-    changeset.put_tuning(structs.replace(changeset.tuning, **given))

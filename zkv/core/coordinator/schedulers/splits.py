@@ -34,6 +34,7 @@ from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.formats.app_borders import can_divide_app
 from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.placement.shard_counts import spread_size
+from zkv.core.protocol import settings
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.protocol.spreading import ShardSize
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -109,7 +110,7 @@ class SplitScheduler:
             if 0 < above < size.requests:
                 first_ms = first_ms if version == size.range_version else now_ms
                 self._hot[shard] = (size.range_version, first_ms, now_ms)
-                is_hot = is_hot or self._is_hot(size, state.thresholds.hot_ms)
+                is_hot = is_hot or self._is_hot(size, state.setting(settings.HOT_MS))
         return bool(large or fast or spreading) or is_hot
 
     def schedule(self, changeset: Changeset, is_excluded: Callable[[ShardId], bool]) -> None:
@@ -140,19 +141,27 @@ class SplitScheduler:
 
     def _wanted(self, changeset: Changeset) -> Iterator[tuple[ShardStats, bytes, str]]:
         """Yield the shards to split, the most urgent first, each with a key and the reason."""
-        bounds, committed = changeset.bounds, changeset.committed
+        committed = changeset.committed
         self._early_size = split_size(changeset.early_size, committed)
-        self._set_split_size(split_size(bounds.split_bytes, committed))
+        self._set_split_size(split_size(changeset.setting(settings.SPLIT_BYTES), committed))
         for size in sorted(map(self.latest.__getitem__, self._large), key=lambda size: (-size.bytes, size.shard)):
             yield size, size.size_split_key, f"its size is {size.bytes} bytes, above {self._split_size}"
-        for shard in sorted(self._too_fast) if bounds.split_bytes else ():
+        for shard in sorted(self._too_fast) if changeset.setting(settings.SPLIT_BYTES) else ():
             yield self.latest[shard], self.latest[shard].size_split_key, "it is written faster than it can be copied"
         for size in sorted(map(self.latest.__getitem__, self._spreading), key=lambda size: (-size.bytes, size.shard)):
             if self._spreads(size, committed, changeset):
                 yield size, size.size_split_key, "its table needs more shards, so that each node gets a part"
-        if not bounds.split_requests or not changeset.tuning.balance or self._leading_nodes(committed) < 2:
+        if (
+            not changeset.setting(settings.SPLIT_REQUESTS)
+            or not changeset.tuning.balance
+            or self._leading_nodes(committed) < 2
+        ):
             return
-        hot = [self.latest[shard] for shard in self._hot if self._is_hot(self.latest[shard], bounds.hot_ms)]
+        hot = [
+            self.latest[shard]
+            for shard in self._hot
+            if self._is_hot(self.latest[shard], changeset.setting(settings.HOT_MS))
+        ]
         for size in sorted(hot, key=lambda size: (-size.requests, size.shard)):
             info = committed.shards.get(size.shard)
             if info is not None and _planned_shard_count(changeset, info.table) < HOT_SHARDS_MAX:
@@ -214,7 +223,7 @@ class SplitScheduler:
                 self._spreading.discard(shard)
                 self._asked_sum -= self._asked.pop(shard, 0)
         self._early_size = split_size(state.early_size, state.map)
-        self._set_split_size(split_size(state.thresholds.split_bytes, state.map))
+        self._set_split_size(split_size(state.setting(settings.SPLIT_BYTES), state.map))
 
     def _set_split_size(self, size: int) -> None:
         if size != self._split_size:
@@ -254,7 +263,7 @@ class SplitScheduler:
     def _hot_threshold(self, state: CoordinatorState) -> float:
         """Return the threshold for hot shards in requests a second. 0: off."""
         nodes, asked = self._leading_nodes(state.map), self._asked_sum
-        return hot_above(state.thresholds.split_requests, asked, nodes) if state.map.tuning.balance else 0.0
+        return hot_above(state.setting(settings.SPLIT_REQUESTS), asked, nodes) if state.map.tuning.balance else 0.0
 
 
 def split_size(first_bytes: int, shard_map: ShardMap) -> int:

@@ -15,14 +15,13 @@ from zkv.core.coordinator.state.state import (
     CoordinatorState,
     Counters,
     MapCommand,
-    SplitMergeThresholds,
     TableSettings,
 )
+from zkv.core.coordinator.state.stored_settings import command_fields
 from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
-from zkv.core.protocol.election_time import ElectionSetting
 from zkv.core.protocol.quotas import Quota, Quotas
-from zkv.core.protocol.scrubbing import ScrubSettings
+from zkv.core.protocol.settings import ELECTION_MS, LONGEST_ELECTION_MS, MAP_ROW, SPLIT_BYTES, Setting
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, members_of
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, NodeInfo, TableInfo
@@ -59,13 +58,10 @@ class Changeset:
         self._finished_splits: dict[int, None] = {}
         self._merges: dict[int, MergePlan] = {}
         self._finished_merges: dict[int, None] = {}
-        self._bounds: dict[str, int] = {}
+        self._chosen: dict[str, int] = {}
         self._forgotten: dict[TableId, None] = {}
         self._coordinators: tuple[CoordinatorInfo, ...] = ()
         self._quotas: Quotas | None = None
-        self._election: ElectionSetting | None = None
-        self._scrub: ScrubSettings | None = None
-        self._gathers: bool | None = None
         self._leader_zones: dict[str, str] | None = None
         self._spreads: bool | None = None
         self._backups: BackupTimes | None = None
@@ -208,11 +204,6 @@ class Changeset:
         """Remove a node from the map."""
         self._dropped_nodes[node] = None
 
-    def put_tuning(self, tuning: ClusterSettings) -> None:
-        """Replace the cluster settings."""
-        if tuning != self.tuning:
-            self._tuning = tuning
-
     def put_coordinators(self, wanted: Iterable[CoordinatorInfo]) -> None:
         """Replace the list of wanted coordinators."""
         self._coordinators = tuple(sorted(wanted, key=lambda info: info.name))
@@ -252,25 +243,24 @@ class Changeset:
         """Remove a merge plan that was committed or aborted."""
         self._finished_merges[plan.id] = None
 
-    @property
-    def bounds(self) -> SplitMergeThresholds:
-        """The thresholds of automatic splits and merges, with pending changes."""
-        return self._state.thresholds._replace(**self._bounds)
+    def setting(self, setting: Setting) -> int:
+        """Return the value of a setting of the cluster, with pending changes."""
+        return setting.of(msgspec.structs.asdict(self.tuning) | self._state.chosen | self._chosen)
 
     @property
     def early_size(self) -> int:
         """`CoordinatorState.early_size`, with pending changes."""
-        return self._bounds.get("split_bytes", self._state.early_size)
+        return self._chosen.get(SPLIT_BYTES.name, self._state.early_size)
 
-    def put_bounds(self, wanted: SplitMergeThresholds) -> None:
-        """Replace the thresholds of automatic splits and merges."""
-        current, new = self._state.thresholds._asdict(), wanted._asdict()
-        self._bounds = {name: value for name, value in new.items() if value != current[name] or name in self._bounds}
-
-    def store_split_size(self) -> None:
-        """Record the split size as an operator's choice, even if it equals the default."""
-        if not self._state.is_split_size_set:
-            self._bounds["split_bytes"] = self.bounds.split_bytes
+    def choose(self, setting: Setting, value: int) -> None:
+        """Change a setting of the cluster."""
+        if setting.row == MAP_ROW:
+            tuning = msgspec.structs.replace(self.tuning, **{setting.name: setting.of({setting.name: value})})
+            self._tuning = tuning if tuning != self._state.map.tuning else None
+        elif (self._state.chosen | self._chosen).get(setting.name) != value:
+            self._chosen[setting.name] = value
+        if setting == ELECTION_MS:
+            self.choose(LONGEST_ELECTION_MS, max(value, self.setting(LONGEST_ELECTION_MS)))
 
     @property
     def access(self) -> AccessPolicy:
@@ -304,17 +294,6 @@ class Changeset:
         """Add the table to the closed tables, whose shards must be closed before the drop."""
         if table not in self._closed_tables:
             self._closed_tables += (table,)
-
-    def put_node_setting(self, settings: ScrubSettings | ElectionSetting) -> None:
-        """Replace the settings of the scrub, or the election timeout."""
-        if isinstance(settings, ElectionSetting):
-            self._election = settings if settings != self._state.election else None
-        else:
-            self._scrub = settings if settings != self._state.scrub else None
-
-    def put_gathers(self, *, is_on: bool) -> None:
-        """Set whether leaders gather."""
-        self._gathers = is_on if is_on != self._state.gathers else None
 
     def put_leader_zones(self, zones: dict[str, str]) -> None:
         """Replace the zones that tables prefer for their leaders."""
@@ -419,16 +398,13 @@ class Changeset:
             finished_merges=tuple(self._finished_merges),
             access=self._access,
             quotas=self._quotas,
-            scrub=self._scrub,
-            election=self._election,
-            gathers=self._gathers,
             leader_zones=self._leader_zones,
             spreads=self._spreads,
             backups=self._backups,
             version_floor=self._version_floor,
             protocol=self._protocol if self._protocol != self._state.protocol else None,
             closed_tables=self._closed_tables if self._closed_tables != self._state.closed_tables else None,
-            **self._bounds,
+            **command_fields(self._chosen, self._state.chosen | self._chosen),
         )
         empty = MapCommand(MapDelta(delta.incarnation, delta.version), counters)
         return None if command == empty else command

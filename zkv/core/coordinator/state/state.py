@@ -5,7 +5,7 @@ effect only if its delta follows the map's version, so commands of two leaders n
 engine as rows under b"c".
 """
 
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
@@ -15,6 +15,13 @@ from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.merge_plan import MergePlan
 from zkv.core.coordinator.state.replace_plan import ReplacePlan
 from zkv.core.coordinator.state.split_plan import SplitPlan
+from zkv.core.coordinator.state.stored_settings import (
+    chosen_in,
+    decode_row,
+    encode_rows,
+    heartbeat_messages,
+    settings_of_row,
+)
 from zkv.core.message import Message
 from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
@@ -22,6 +29,7 @@ from zkv.core.protocol.election_time import ELECTION_MS_MAX, ElectionSetting
 from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.quotas import Quotas
 from zkv.core.protocol.scrubbing import ScrubSettings
+from zkv.core.protocol.settings import ELECTION_MS, LONGEST_ELECTION_MS, MAP_ROW, SETTINGS, SPLIT_BYTES, Setting
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, NodeInfo, Partitioner, TableInfo
@@ -31,7 +39,6 @@ from zkv.errors import BadFrame
 from zkv.ids import NodeId, TableId
 
 _META: Final = b"cm"
-_TUNING: Final = b"cu"
 _GROUP: Final = b"cc"
 _TABLE, _NODE, _SHARD, _OPERATOR, _SETTINGS, _SPLIT = b"ct", b"cn", b"cs", b"co", b"cg", b"cp"
 _MERGE: Final = b"cj"
@@ -39,40 +46,13 @@ _ACCESS: Final = b"ca"
 _VERSION_FLOOR: Final = b"cv"
 _QUOTAS: Final = b"ck"
 _LEADER_ZONES: Final = b"ci"
-_GATHERS: Final = b"cl"
-_SCRUB: Final = b"cx"
 _SPREADS: Final = b"cr"
 _BACKUPS: Final = b"cz"
 _PROTOCOL: Final = b"cf"
-_ELECTION: Final = b"ch"
 _CLOSED_TABLES: Final = b"cd"
-_ADDED_FIELDS: Final = (3, 2, 5)  # how many of the last fields of MapCommand came with protocols 6, 5 and 4
+_ADDED_FIELDS: Final = (1, 3, 2, 5)  # how many of the last fields of MapCommand came with protocols 7, 6, 5 and 4
 _START, _END = b"c", b"d"
 DROPPED_SETTINGS_MAX: Final = 256  # creation requests of dropped tables, kept to recognise a late retry
-
-
-class SplitMergeThresholds(NamedTuple):
-    """Thresholds of automatic splits and merges.
-
-    `split_bytes`, `split_requests` (a second): a shard above either is split; 0: off. `merge_bytes`: a larger shard is
-    not merged into its neighbour; 0: no automatic merges. `cold_ms`: neighbours are merged after being small and idle
-    for this time. `hot_ms`: a shard is split after being above `split_requests` for this time.
-    """
-
-    split_bytes: int = limits.SPLIT_BYTES
-    split_requests: int = limits.SPLIT_REQUESTS
-    merge_bytes: int = limits.MERGE_BYTES
-    cold_ms: int = limits.COLD_MS
-    hot_ms: int = limits.HOT_MS
-
-
-_BOUNDS: Final = {
-    b"cb": "split_bytes",
-    b"cq": "split_requests",
-    b"ce": "merge_bytes",
-    b"cy": "cold_ms",
-    b"cw": "hot_ms",
-}
 
 
 class Counters(Message, frozen=True, gc=False):
@@ -108,7 +88,7 @@ class TableSettings(Message, frozen=True, gc=False):
 class MapCommand(Message, frozen=True, gc=False):
     """One entry of the coordinators' log. Only the first one sets `cluster`. `counters` are the values after it.
 
-    Each field of SplitMergeThresholds that is not None is changed.
+    `stored_settings` says which fields hold settings of the cluster.
     """
 
     delta: MapDelta
@@ -139,11 +119,11 @@ class MapCommand(Message, frozen=True, gc=False):
     scrub: ScrubSettings | None = None
     election: ElectionSetting | None = None
     leader_zones: dict[str, str] | None = None
+    chosen: dict[str, int] | None = None
 
-    def bounds(self) -> dict[str, int]:
-        """Return the thresholds of splits and merges that this command changes, by name."""
-        found = {name: getattr(self, name) for name in _BOUNDS.values()}
-        return {name: value for name, value in found.items() if value is not None}
+    def chosen_settings(self) -> dict[str, int]:
+        """Return the settings that this command stores outside the map, by name."""
+        return chosen_in(msgspec.structs.asdict(self))
 
 
 class _Meta(Message, frozen=True, gc=False):
@@ -207,14 +187,11 @@ class CoordinatorState:
         self.splits: dict[int, SplitPlan] = {}
         self.coordinators: dict[NodeId, CoordinatorInfo] = {}  # the wanted members of the coordinator group
         self.merges: dict[int, MergePlan] = {}
-        self.thresholds = SplitMergeThresholds()
-        self.is_split_size_set = False  # by an operator, even if it equals the default
+        self.chosen: dict[str, int] = {}  # the settings outside the map that an operator has set, even to the default
+        self.heartbeat_settings: list[Message] = []  # follows from `chosen`
         self.access = AccessPolicy()
         self.quotas = Quotas()
         self.leader_zones: dict[str, str] | None = None  # by table name; None: an operator has never set one
-        self.gathers = True  # see `schedulers.leader_gathering`
-        self.scrub: ScrubSettings | None = None  # None: an operator has never set them
-        self.election: ElectionSetting | None = None  # likewise
         self.spreads = False  # see `Changeset.allow_spreading`
         self.backups: BackupTimes = {}
         self.version_floor: int | None = None  # see `first_versions`
@@ -229,13 +206,10 @@ class CoordinatorState:
         nodes: list[NodeInfo] = []
         shards: list[ShardDescriptor] = []
         meta, tuning = _Meta(0, 0, 0, Counters()), ClusterSettings()
-        bounds: dict[str, int] = {}
         for key, value in rows.scan(_START, _END):
             match key[:2]:
                 case b"cm":
                     meta = _meta.decode(value)
-                case kind if kind in _BOUNDS:
-                    bounds[_BOUNDS[kind]] = int.from_bytes(value, "big")
                 case b"cj":
                     merge = _merge.decode(value)
                     state.merges[merge.id] = merge
@@ -249,12 +223,6 @@ class CoordinatorState:
                     state.quotas = _quotas.decode(value)
                 case b"ci":
                     state.leader_zones = msgspec.msgpack.decode(value, type=dict[str, str])
-                case b"cl":
-                    state.gathers = bool(value[0])
-                case b"cx":
-                    state.scrub = msgspec.msgpack.decode(value, type=ScrubSettings)
-                case b"ch":
-                    state.election = msgspec.msgpack.decode(value, type=ElectionSetting)
                 case b"cr":
                     state.spreads = True
                 case b"cz":
@@ -280,13 +248,13 @@ class CoordinatorState:
                 case b"cp":
                     split = _split.decode(value)
                     state.splits[split.id] = split
+                case _ if settings_of_row(key):
+                    state._choose(decode_row(key, value))
                 case kind:
                     raise ValueError(f"unknown kind of coordinator row: {kind!r}")
         everything = (tuple(tables), tuple(nodes), tuple(shards), tuning)
         state.map = IndexedMap(MapSnapshot(meta.incarnation, meta.version, meta.cluster, (), (), *everything))
         state.counters = meta.counters
-        state.thresholds = SplitMergeThresholds(**bounds)
-        state.is_split_size_set = "split_bytes" in bounds
         state._publish_addresses()
         return state
 
@@ -338,18 +306,13 @@ class CoordinatorState:
             self.merges[merge.id] = merge
         for done in command.finished_merges:
             self.merges.pop(done, None)
-        self.thresholds = self.thresholds._replace(**command.bounds())
-        self.is_split_size_set |= command.split_bytes is not None
+        self._choose(command.chosen_settings())
         self.access = command.access or self.access
         self.quotas = command.quotas or self.quotas
-        self.election = command.election or self.election
-        self.scrub = command.scrub or self.scrub
         self.backups = command.backups or self.backups
         self.spreads = self.spreads or bool(command.spreads)
         if command.leader_zones is not None:
             self.leader_zones = command.leader_zones
-        if command.gathers is not None:
-            self.gathers = command.gathers
         if command.version_floor is not None:
             self.version_floor = command.version_floor
         if command.protocol is not None:
@@ -358,15 +321,33 @@ class CoordinatorState:
             self.closed_tables = command.closed_tables
         return True
 
+    def _choose(self, values: dict[str, int]) -> None:
+        if values:
+            self.chosen |= values
+            self.heartbeat_settings = heartbeat_messages(self.chosen)
+
+    def stored_settings(self) -> dict[str, int]:
+        """Return the settings of the map and the chosen ones, by name."""
+        return msgspec.structs.asdict(self.map.tuning) | self.chosen
+
+    def setting(self, setting: Setting) -> int:
+        """Return the present value of a setting of the cluster."""
+        return setting.of(self.stored_settings() if setting.row == MAP_ROW else self.chosen)
+
+    @property
+    def is_split_size_set(self) -> bool:
+        """Whether an operator has set the split size, even to its default."""
+        return SPLIT_BYTES.name in self.chosen
+
     @property
     def protocol_needed(self) -> int:
         """The oldest protocol whose coordinators can read this state and its log."""
-        return OLDEST_PROTOCOL
+        return max([OLDEST_PROTOCOL, *[one.since for one in SETTINGS.values() if one.name in self.chosen]])
 
     @property
     def election_ms(self) -> int:
         """The cluster's setting of the election timeout."""
-        return self.election.election_ms if self.election else limits.ELECTION_MS_MIN
+        return self.setting(ELECTION_MS)
 
     @property
     def node_down_ms(self) -> int:
@@ -378,12 +359,12 @@ class CoordinatorState:
         """No lease of a shard lasts this long, whichever setting its nodes have. A lost map may have had any."""
         if is_from_before_recovery(0, self.counters.shard):
             return ELECTION_MS_MAX
-        return (self.election or ElectionSetting()).longest_ms
+        return self.setting(LONGEST_ELECTION_MS)
 
     @property
     def early_size(self) -> int:
         """The size from which a shard may split to spread its rows. The default split size is too large for that."""
-        size = self.thresholds.split_bytes
+        size = self.setting(SPLIT_BYTES)
         return size if self.is_split_size_set else min(size, limits.EARLY_SPLIT_BYTES)
 
     def dropped_tables(self) -> set[TableId]:
@@ -404,7 +385,7 @@ class CoordinatorState:
         cluster = command.cluster if self.map.version == 0 else self.map.cluster
         changes: WriteBatch = {_META: encode(_Meta(delta.incarnation, delta.version, cluster, command.counters))}
         if delta.tuning is not None:
-            changes[_TUNING] = encode(delta.tuning)
+            changes[MAP_ROW] = encode(delta.tuning)
         changes.update((prefixed_key(_TABLE, info.table), encode(info)) for info in delta.tables)
         changes.update((_NODE + info.node.encode(), encode(info)) for info in delta.nodes)
         current = self.map.shards
@@ -425,12 +406,6 @@ class CoordinatorState:
         changes.update((prefixed_key(_MERGE, number), None) for number in command.finished_merges)
         if command.quotas is not None:
             changes[_QUOTAS] = encode(command.quotas)
-        if command.election is not None:
-            changes[_ELECTION] = encode(command.election)
-        if command.scrub is not None:
-            changes[_SCRUB] = encode(command.scrub)
-        if command.gathers is not None:
-            changes[_GATHERS] = bytes([command.gathers])
         if command.leader_zones is not None:
             changes[_LEADER_ZONES] = encode(command.leader_zones)
         if command.backups is not None:
@@ -445,6 +420,5 @@ class CoordinatorState:
             changes[_PROTOCOL] = bytes([command.protocol])
         if command.closed_tables is not None:
             changes[_CLOSED_TABLES] = encode(command.closed_tables)
-        changed = command.bounds()
-        changes.update((key, changed[name].to_bytes(8, "big")) for key, name in _BOUNDS.items() if name in changed)
+        changes.update(encode_rows(command.chosen_settings()))
         return changes

@@ -83,6 +83,7 @@ class Reporter:
             failed_logins=self._access.logins.refused,
             certificate_expiry_s=certificate.expiry_s() if certificate is not None else None,
             used_up_limits=self._access.connections.used_up(),
+            refused_certificate=certificate.refusal if certificate is not None else "",
             dropped_log_lines=dropped_log_lines(),
             lost_audit_events=audit.lost if audit is not None else 0,
             clock_ahead_s=round(self.clock.ahead_s, 3) if self.clock is not None else 0.0,

@@ -91,6 +91,7 @@ class Gateway(NamedTuple):
             **(present if self.is_up else dict.fromkeys(present)),
             "failed_logins": report.failed_logins,
             "certificate_expiry_s": report.certificate_expiry_s,
+            "refused_certificate": report.refused_certificate or None,
         }
 
 

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from zkv.net.key_rotation import STEPS, rotate
+from zkv.monitoring.key_holders import KeyHolder
+from zkv.net.key_rotation import STEPS, next_ids, rotate
 from zkv.net.keys import ADMIN_FILE, CLIENT_FILE, NODE_FILE, KeyClass, Keys, make_key_files, read_keys
 
 CLASSES = {NODE_FILE: KeyClass.SERVER, ADMIN_FILE: KeyClass.ADMIN, CLIENT_FILE: KeyClass.CLIENT}
@@ -28,8 +29,10 @@ def steps(tmp_path: Path) -> list[dict[str, Keys]]:
     make_key_files(tmp_path)
     found = [files_of(tmp_path)]
     for number in range(1, STEPS + 1):
+        expected = next_ids(tmp_path)
         assert rotate(tmp_path) == number
         found.append(files_of(tmp_path))
+        assert expected == (found[-1][NODE_FILE].ids() if number > 1 else None)
     assert sorted(path.name for path in tmp_path.iterdir()) == sorted(CLASSES)
     return found
 
@@ -73,3 +76,9 @@ def test_a_step_that_has_failed_is_repeated(tmp_path: Path, monkeypatch: pytest.
         after = files_of(copy)
         assert {name: proves(keys, after[NODE_FILE]) for name, keys in before.items()} == CLASSES
         assert {name: proves(keys, before[NODE_FILE]) for name, keys in after.items()} == CLASSES
+
+
+def test_ids_show_exactly_which_files_do_not_fit_together(steps: list[dict[str, Keys]]) -> None:
+    for server in [files[NODE_FILE] for files in steps]:
+        for keys in [keys for files in steps for keys in files.values()]:
+            assert KeyHolder("node", "n1", tuple(keys.ids())).is_cut_off_by(server.ids()) == (not proves(keys, server))

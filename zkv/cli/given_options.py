@@ -13,6 +13,8 @@ import typer
 # Aliases do so for the connection. The scripts in bin/, the Helm chart and `zkv.testing` do so for the others.
 OVERRIDING_OPTIONS: Final = ("--address", "--timeout", "--keep")
 OVERRIDING_COMMANDS: Final = ("up", "node", "coordinator", "gateway", "backups follow", "chaos")
+# What a group runs without a subcommand. With options of its own, `keys` would read ZKV_KEYS before `init` writes it.
+_DEFAULT_SUBCOMMANDS: Final = {"keys": "list"}
 
 
 class _Given(NamedTuple):
@@ -29,6 +31,9 @@ def checked_arguments(root: Any, arguments: list[str], tell: Callable[[str], Non
     `tell` gets a line that says so. No message quotes a value, since it can have a password.
     """
     command, path, words = _subcommand(root, arguments)
+    default = _DEFAULT_SUBCOMMANDS.get(" ".join(path))
+    if default and (not words or (words[0].startswith("-") and words[0] not in ("-h", "--help"))):
+        command, path = command.commands[default], [*path, default]
     values: dict[str, set[str | bool]] = {}
     unread = deque(words)
     while unread and unread[0] != "--":

@@ -150,7 +150,7 @@ COMMANDS: Final = {
     ),
     "node": _Command("processes.node", "node", _PROCESSES, "Run a node until SIGTERM or Ctrl-C."),
     "up": _Command("processes.up", "up", _PROCESSES, "Run a coordinator and three nodes on this machine until Ctrl-C."),
-    "keys": _Command("processes.keys", "app", _PROCESSES, "Make and replace the keys of a secured cluster."),
+    "keys": _Command("processes.keys", "app", _PROCESSES, "List, make and replace the keys of a secured cluster."),
     "gateway": _Command(
         "processes.gateway", "gateway", _PROCESSES, "Serve HTTP, Redis and MongoDB clients until SIGTERM or Ctrl-C."
     ),

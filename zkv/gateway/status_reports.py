@@ -24,6 +24,7 @@ from zkv.gateway.service import Listener
 from zkv.monitoring import gateways
 from zkv.monitoring.gateways import TABLE, GatewayReport
 from zkv.net import machine
+from zkv.net.keys import PROCESS_KEYS
 from zkv.server.logs import dropped_log_lines, report_left_out_lines
 from zkv.server.metrics import memory_bytes
 
@@ -84,6 +85,7 @@ class Reporter:
             certificate_expiry_s=certificate.expiry_s() if certificate is not None else None,
             used_up_limits=self._access.connections.used_up(),
             refused_certificate=certificate.refusal if certificate is not None else "",
+            key_ids=PROCESS_KEYS.key_ids(),
             dropped_log_lines=dropped_log_lines(),
             lost_audit_events=audit.lost if audit is not None else 0,
             clock_ahead_s=round(self.clock.ahead_s, 3) if self.clock is not None else 0.0,

@@ -51,6 +51,17 @@ def rotate(directory: Path) -> int:
     return 3
 
 
+def next_ids(directory: Path) -> list[str] | None:
+    """Return `Keys.ids` of the files after the next step, or None for step 1, which cuts no process off."""
+    node = read_keys(directory / NODE_FILE)
+    assert node is not None
+    if len(node.servers) == 1:
+        return None
+    if (directory / _NEXT / NODE_FILE).exists():
+        return node.ids()[::-1]
+    return node.ids() if (directory / _NEXT).exists() else node.ids()[:1]  # step 2 can have failed at its end
+
+
 def _make_next(present: ClusterKeys, following: Path) -> None:
     """Write new keys that also name the present ones."""
     following.mkdir(mode=0o700, exist_ok=True)

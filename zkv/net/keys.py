@@ -9,6 +9,7 @@ import logging
 import os
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from hashlib import blake2b
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -59,6 +60,13 @@ class Keys:
     accepts: tuple[str, ...] = ()
     clients: tuple[str, ...] = ()
     format: int = _FORMAT
+
+    def ids(self) -> list[str]:
+        """Return a short name for each set of keys that the file knows, first for the set that its holder uses.
+
+        The three files of one step of a rotation have the same names, which reveal no key.
+        """
+        return [blake2b(key.encode(), digest_size=4).hexdigest() for key in self.servers]
 
     def classes(self) -> dict[str, KeyClass]:
         """What each accepted public key proves."""
@@ -202,6 +210,10 @@ class ProcessKeys:
             return
         self.current = read_keys(path)
         os.environ[VARIABLE] = os.fspath(path)
+
+    def key_ids(self) -> str:
+        """Return `Keys.ids` of the keys in use for a status report, separated by spaces. Empty: there are none."""
+        return " ".join(self.current.ids()) if self.current is not None else ""
 
     def log_in(self, credentials: Credentials) -> None:
         """Make these credentials the default for new clients of this process, and pass them on to its children."""

@@ -12,6 +12,7 @@ from pathlib import Path
 from zkv import __version__
 from zkv.core.cluster_clock import Reading
 from zkv.net.clock import now_ms
+from zkv.net.keys import PROCESS_KEYS
 from zkv.net.send_buffer import ClientSendBuffers
 from zkv.server.logs import dropped_log_lines
 from zkv.server.store import Store
@@ -91,6 +92,7 @@ def process_gauges(store: Store, began_s: float, restarts: int) -> dict[str, int
     return {
         "pid": os.getpid(),
         "version": __version__,
+        "key_ids": PROCESS_KEYS.key_ids(),
         "memory_bytes": memory_bytes(),
         "cpu_s": time.process_time(),  # of all threads
         "disk_free_bytes": store.data_dir.free_bytes(),

@@ -1,14 +1,21 @@
-"""`zkv keys`: makes and replaces the key files of a secured cluster."""
+"""`zkv keys`: lists, makes and replaces the keys of a secured cluster."""
 
+import sys
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
+import zkv
 from zkv.cli import options as o
 from zkv.cli.processes.keys_enforce import enforce as enforce_keys
 from zkv.cli.processes.keys_enforce import processes_of
-from zkv.net.key_rotation import STEPS
+from zkv.cli.render import is_terminal, note, show_rows
+from zkv.client.runners import run
+from zkv.errors import ZkvError
+from zkv.monitoring.cluster_state import GATEWAYS_S, state_of, with_gateways
+from zkv.monitoring.key_holders import KeyHolder, key_holders
+from zkv.net.key_rotation import STEPS, next_ids
 from zkv.net.key_rotation import rotate as rotate_keys
 from zkv.net.keys import ADMIN_FILE, CLIENT_FILE, NODE_FILE, PROCESS_KEYS, add_client_file, make_key_files
 
@@ -23,7 +30,30 @@ _MEANINGS = {
 
 @app.callback()
 def keys() -> None:
-    """Make and replace the keys of a secured cluster."""
+    """List, make and replace the keys of a secured cluster."""
+
+
+@app.command("list")
+def list_keys(
+    address: o.AddressOption = o.ADDRESS, timeout: o.TimeoutOption = o.TIMEOUT_S, as_json: o.JsonOption = False
+) -> None:
+    """Show which keys each coordinator, node and gateway has loaded. `zkv keys` does the same.
+
+    The exit code is 1 if the keys of some processes differ or are unknown. Other clients are not listed.
+
+    Example: zkv keys list --json
+    """
+    with o.connected(address, timeout) as client:
+        holders = _holders(client)
+    show_rows([holder.row() for holder in holders], as_json=as_json)
+    if any(holder.unknown or holder.ids != holders[0].ids for holder in holders):
+        note("zkv: the keys of some processes differ or are unknown; the next step of a rotation could cut them off")
+        raise typer.Exit(o.FAILED)
+
+
+def _holders(client: zkv.Client) -> list[KeyHolder]:
+    answers = client.status()
+    return key_holders(run(client.ask, with_gateways(state_of(answers, client.shard_map())), GATEWAYS_S), answers)
 
 
 @app.command()
@@ -45,14 +75,23 @@ def init(directory: Annotated[Path, typer.Argument(metavar="DIR", help="Director
 
 
 @app.command()
-def rotate(directory: Annotated[Path, typer.Argument(metavar="DIR", help="Directory of `zkv keys init`.")]) -> None:
+def rotate(
+    directory: Annotated[Path, typer.Argument(metavar="DIR", help="Directory of `zkv keys init`.")],
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = o.TIMEOUT_S,
+    yes: o.YesOption = False,
+) -> None:
     """Replace all keys of a cluster in three steps, while it serves.
 
     Each call does one step. After each one, copy node.keys to all hosts and restart the processes, one after the other.
     Clients need the files of step 1 before step 2 begins, and those of step 2 before step 3 begins.
 
+    Before steps 2 and 3, the command asks the cluster. A step that would cut off a process needs a confirmation. If the
+    keys of a process are unknown, the command warns, and asks only on a terminal.
+
     Example: zkv keys rotate keys
     """
+    _check_next_step(directory, address, timeout, yes=yes)
     step = rotate_keys(directory)
     print(f"step {step} of {STEPS} is done: {_MEANINGS[step]}")
     print(f"Now copy {directory / NODE_FILE} to all hosts, and restart all processes one after the other.")
@@ -60,6 +99,27 @@ def rotate(directory: Annotated[Path, typer.Argument(metavar="DIR", help="Direct
         print(
             f"Copy {directory / ADMIN_FILE} and {directory / CLIENT_FILE} to all clients. Then run this command again."
         )
+
+
+def _check_next_step(directory: Path, address: str, timeout: float, *, yes: bool) -> None:
+    """Warn about the processes that the next files would or could cut off. Raises unless the step may be done."""
+    ids = next_ids(directory)
+    if ids is None:
+        return
+    key_file = directory / ADMIN_FILE if PROCESS_KEYS.current is None else None
+    try:
+        with zkv.connect(address, timeout_s=timeout, keys=key_file) as client:
+            holders = _holders(client)
+    except ZkvError as error:
+        holders = [KeyHolder("the cluster at", address, unknown=error.what)]
+    unknown = [one for one in holders if one.unknown]
+    for one in unknown:
+        note(f"zkv: the keys of {one.role} {one.name} are unknown, so this step may cut it off: {one.unknown}")
+    cut_off = ", ".join(f"{one.role} {one.name}" for one in holders if one.is_cut_off_by(ids))
+    if cut_off:
+        note(f"zkv: this step would cut off {cut_off}; first restart each with its present file from {directory}")
+    if cut_off or (unknown and is_terminal(sys.stdin)):  # scripts may rotate files where no cluster is reachable
+        o.confirm("Do the step anyway?", yes=yes, effect="does the step anyway")
 
 
 @app.command()

@@ -100,8 +100,32 @@ def _call(address: str, call: Callable[[], T]) -> T:
     try:
         return call()
     except FileNotFoundError as error:
-        raise FileNotFoundError(errno.ENOENT, "no such object or bucket", address) from error
+        cause = f" ({_reason_of(error)})" if "<Code>NoSuchBucket<" in str(error) else ""
+        raise FileNotFoundError(errno.ENOENT, f"no such object or bucket{cause}", address) from error
     except (BaseError, OSError, ValueError) as error:
-        text = str(error).partition("\n\nDebug source")[0]
-        said = re.search(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", text)
-        raise OSError(errno.EIO, f"{said[1]}: {said[2]}" if said else text, address) from error
+        raise OSError(errno.EIO, _reason_of(error), address) from error
+
+
+def _reason_of(error: Exception) -> str:
+    """Return what S3 has answered, or else the library's message with its cause, in one line."""
+    text, _, details = " ".join(str(error).split()).partition(" Debug source")
+    if said := re.search(r"<Code>(.*?)</Code>.*?<Message>(.*?)</Message>", text):
+        return f"{said[1]}: {said[2]}"
+    cause = _innermost_cause(details)
+    if re.search("CA certificates|UnknownIssuer", cause):
+        cause += "; install the system's CA certificates, or name a file with the issuer in SSL_CERT_FILE"
+    return text if cause in text else f"{text}: {cause}"
+
+
+def _innermost_cause(details: str) -> str:
+    """Return why the HTTP client has failed, which only the library's dump of its nested errors says.
+
+    The outer errors are left out, because their URL can have a token.
+    """
+    _, found, source = details.partition("reqwest::Error")[2].rpartition("source: ")
+    if not found:
+        return ""
+    source = source.rpartition(" error: ")[2]
+    quoted = re.findall(r'"((?:[^"\\]|\\.)*)"', source)
+    names = re.findall(r"(?<![:\w])[A-Z]\w+", source.partition("{")[0])
+    return ": ".join(quoted if quoted and "InvalidCertificate" not in names else names)

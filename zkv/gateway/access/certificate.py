@@ -97,7 +97,7 @@ class Certificate:
 
 def reason_of(error: Exception) -> str:
     """Return the cause of an error as text, without OpenSSL's error numbers and source locations."""
-    if isinstance(error, ssl.SSLError) and "PEM lib" in str(error):
+    if isinstance(error, ssl.SSLError) and (getattr(error, "library", "") == "PEM" or "PEM lib" in str(error)):
         return "a file is incomplete or not PEM, or the key has a password"
     if isinstance(error, ssl.SSLError):
         return (error.reason or str(error)).replace("_", " ").lower()

@@ -248,7 +248,8 @@ class CoordinatorProcess:
         self._needs_turn = self.store.run_background_work(self.core.host, now_ms, idle=not self._has_input)
 
     def _metrics(self) -> dict[str, int | float | str | dict[str, str]]:
-        return process_gauges(self.store, self._began_s, self._restarts) | {
+        return {
+            **process_gauges(self.store, self._began_s, self._restarts),
             "used_up_limits": self._connections.counts.used_up(),
             "bad_frames": self.bad_frames,
             "unread_bytes": self.receivers.bytes,

@@ -39,6 +39,7 @@ from zkv.core.protocol.coordinator_group import (
 )
 from zkv.core.protocol.frames import BulkPiece, BulkReceipt, PeerFrame
 from zkv.core.protocol.messages import NodeHeartbeat, Register
+from zkv.core.protocol.recovery_notices import RecoveryNotices
 from zkv.core.raft.membership import find
 from zkv.core.raft.messages import (
     AppendReply,
@@ -57,7 +58,6 @@ from zkv.core.shard import records
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import PinningReader, WriteBatch
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
-from zkv.core.shardmap.recovery_notices import RecoveryNotices
 from zkv.core.snapshot.messages import (
     ResumeCredit,
     SnapshotChunk,

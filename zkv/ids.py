@@ -8,3 +8,13 @@ ReplicaId = NewType("ReplicaId", int)  # assigned by the coordinator, never reus
 TableId = NewType("TableId", int)
 Space = NewType("Space", int)  # node-local number under which a replica's rows are stored; never reused
 ClientId = NewType("ClientId", bytes)  # 16 bytes: creation time (6 bytes, big-endian ms), then 10 random bytes
+
+
+def machine_of(node: str) -> str:
+    """Return the machine of a node: the name of the first node of its `zkv node` command."""
+    return node.partition("+")[0]
+
+
+def node_on(machine: str, number: int) -> NodeId:
+    """Return the name of a machine's node: n1, n1+2, n1+3. No release accepts a "+" in `--id`."""
+    return NodeId(machine if number == 1 else f"{machine}+{number}")

@@ -141,7 +141,7 @@ class FakeCluster:
     def join(self, name: str, **parts: object) -> FakeNode:
         """Add a node with an empty data directory."""
         self._incarnation += 1
-        node = FakeNode(name, self._incarnation, f"{name}:1")
+        node = FakeNode(name, self._incarnation, f"{name.replace('+', '-')}:1")
         for part, value in parts.items():
             setattr(node, part, value)
         self.nodes[name] = node

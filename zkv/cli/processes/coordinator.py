@@ -32,7 +32,7 @@ ExpectNodesOption = Annotated[
         envvar=VARIABLES["expect_nodes"],
         metavar="N",
         min=1,
-        help="Begin a new cluster only when N nodes with empty data directories have registered.",
+        help="Begin a new cluster only when N empty nodes have registered. Those of one --nodes count as one.",
     ),
 ]
 

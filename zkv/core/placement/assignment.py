@@ -12,6 +12,7 @@ from itertools import chain, islice
 from typing import Final, NamedTuple
 
 from zkv.core.placement.hash_ring import Ring
+from zkv.core.placement.machines import crowds_a_machine, fewest_on_a_machine, on_machine_of
 
 SLACK: Final = 0.1  # a load within this fraction of the fair share causes no move
 _GAP_USED: Final = 0.9  # a moved size is at most this part of the gap between two nodes; else they only change places
@@ -131,6 +132,14 @@ class Assignment:
                 self.put(shard, (*self.owners(shard), node))
                 self._filled.setdefault(node, []).append(shard)
 
+    def spread_over_machines(self, shard: int) -> None:
+        """Move each replica that can share its machine with fewer replicas of the shard. Call it after `fill`."""
+        for node in reversed(self.owners(shard)):
+            others = tuple([other for other in self.owners(shard) if other != node])
+            if on_machine_of(node, others) > fewest_on_a_machine(others, self._ring.nodes):
+                self.put(shard, others)
+                self.fill([shard])
+
     def rebalance(self, moves_max: int, fixed: Collection[int] = ()) -> int:
         """Move replicas until every load is within SLACK of its fair share, or no move helps.
 
@@ -157,13 +166,17 @@ class Assignment:
     def _next_owner(self, shard: int) -> str:
         """Return the node for one more replica: the first after the shard's token on the ring that has room.
 
-        Its zone is a new one for the shard while there is one. If no candidate has room, the emptiest one is chosen.
+        Its zone is a new one for the shard while there is one, and its machine has the fewest replicas of the shard.
+        If no candidate has room, the emptiest one is chosen.
         """
         token, size, _ = self._table.shards[shard]
         owners, zones = self.owners(shard), self._ring.zones
         used = {zones[node] for node in owners}
         is_any_zone = len(used) >= len(self._ring.zone_nodes)
         free = (node for node in self._ring.walk(token) if node not in owners)
+        if is_any_zone:
+            fewest = fewest_on_a_machine(owners, zones)
+            free = (node for node in free if on_machine_of(node, owners) == fewest)
         passed: list[str] = []
         for node in islice((node for node in free if is_any_zone or zones[node] not in used), _CANDIDATES):
             if node not in self._loads or self._excess(node) + size <= self._tolerance(node):
@@ -237,7 +250,7 @@ class Assignment:
 
     def _may_move(self, shard: int, source: str, target: str) -> bool:
         owners, zones = self.owners(shard), self._ring.zones
-        if source not in owners or target in owners:
+        if source not in owners or target in owners or crowds_a_machine(owners, source, target):
             return False
         others = {zones[node] for node in owners if node != source}
         return zones[target] not in others or zones[source] in others

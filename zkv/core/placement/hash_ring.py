@@ -20,6 +20,7 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from zkv.core.placement.fair_shares import fair_by_zone
+from zkv.ids import machine_of
 
 TOKENS: Final = 2**64
 VIRTUAL_NODES: Final = 128  # of a node of weight 1, if no weight is 2 or more
@@ -31,7 +32,7 @@ _DIGEST: Final = Struct(f">{_DIGEST_BYTES // _TOKEN_BYTES}Q")
 
 
 class RingNode(NamedTuple):
-    """A node on the ring. `weight` is relative to the others, `zone` its failure domain ("": one of its own)."""
+    """A node on the ring. `weight` is relative to the others, `zone` its failure domain ("": its machine)."""
 
     id: str
     weight: float = 1.0
@@ -44,8 +45,8 @@ def token_of(name: bytes) -> int:
 
 
 def zone_of(node: RingNode) -> str:
-    """Return the node's failure domain. A node without a zone has one of its own, which no zone name can equal."""
-    return node.zone or f"\0{node.id}"
+    """Return the node's failure domain. Without a zone, that is its machine, which no zone name can equal."""
+    return node.zone or f"\0{machine_of(node.id)}"
 
 
 class Ring:
@@ -64,7 +65,10 @@ class Ring:
         while virtual_nodes > 1 and virtual_nodes * POINTS_PER_VIRTUAL_NODE * len(nodes) > POINTS_MAX:
             virtual_nodes //= 2
         self._virtual_nodes = {node.id: max(1, round(virtual_nodes / scale * node.weight)) for node in nodes}
-        self.zones = {node.id: zone_of(node) for node in nodes}
+        self.machines = {node.id: machine_of(node.id) for node in nodes}
+        # A machine lies in one zone: that of its first node, while its nodes disagree.
+        self.machine_zones = {self.machines[node.id]: zone_of(node) for node in sorted(nodes, reverse=True)}
+        self.zones = {node: self.machine_zones[machine] for node, machine in self.machines.items()}
         self.zone_nodes: dict[str, list[str]] = {}
         for node in sorted(self.nodes):
             self.zone_nodes.setdefault(self.zones[node], []).append(node)

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 from zkv.core.placement.fair_shares import fair_by_zone
 from zkv.core.placement.hash_ring import RingNode
+from zkv.core.placement.machines import crowds_a_machine
 from zkv.core.placement.sliced_work import Steps, at_once
 from zkv.ids import NodeId, ShardId
 
@@ -343,8 +344,8 @@ class _Decision:
         return (own for own in shards if own.is_free and own.shard not in cooling and own.shard not in self._changed)
 
     def _fits(self, shard: BalancerShard, source: NodeId, target: NodeId) -> bool:
-        """Return whether the target has no replica of the shard and its zone gets no more of them than before."""
-        if target in shard.voters:
+        """Return whether the target has no replica of the shard, and its zone and machine get no more of them."""
+        if target in shard.voters or crowds_a_machine(shard.voters, source, target):
             return False
         rest = [self._zones.get(voter) for voter in shard.voters if voter != source]
         return rest.count(self._zones[target]) <= rest.count(self._zones[source])

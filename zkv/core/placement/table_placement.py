@@ -2,12 +2,13 @@
 
 from collections import deque
 from collections.abc import Mapping, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import chain
 from typing import Final, NamedTuple
 
 from zkv.core.placement.assignment import assign
-from zkv.core.placement.hash_ring import TOKENS, Ring, RingNode, token_of, zone_of
+from zkv.core.placement.hash_ring import TOKENS, Ring, RingNode, token_of
+from zkv.core.placement.machines import on_machine_of
 from zkv.core.shardmap.messages import NodeInfo, Partitioner
 from zkv.core.shardmap.partitioner import HASH_SLOTS, KeyRange
 from zkv.core.shardmap.slots import slot_of
@@ -71,7 +72,7 @@ def _spread(
 ) -> list[Owners]:
     """Place the shards one by one on the nodes with the fewest replicas for their weight, in distinct zones first."""
     held = {node.node: loads.get(node.node, ReplicaCounts()).replicas for node in nodes}
-    zones = {node.node: zone_of(RingNode(node.node, node.weight, node.zone)) for node in nodes}
+    zones = ring_of(nodes).zones
     placed: list[Owners] = []
     for _ in range(shards):
         chosen: list[NodeId] = []
@@ -79,8 +80,10 @@ def _spread(
         for node in ranked:
             if zones[node.node] not in {zones[other] for other in chosen}:
                 chosen.append(node.node)
-        rest = [node.node for node in ranked if node.node not in chosen]
-        owners = tuple((chosen + rest)[:replicas])
+        while len(chosen) < min(replicas, len(nodes)):
+            rest = [node.node for node in ranked if node.node not in chosen]
+            chosen.append(min(rest, key=partial(on_machine_of, others=chosen)))
+        owners = tuple(chosen[:replicas])
         for owner in owners:
             held[owner] += 1
         placed.append(owners)

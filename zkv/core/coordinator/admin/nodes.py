@@ -35,7 +35,7 @@ from zkv.core.protocol.messages import (
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import NodeAdminState, NodeInfo, NodeState
-from zkv.ids import NodeId, ShardId
+from zkv.ids import NodeId, ShardId, machine_of
 
 CHANGE_WAIT_MS: Final = 10_000  # then the reply is Timeout
 _FINGERPRINT_BYTES: Final = 7
@@ -83,7 +83,7 @@ class NodeRequests(PendingRequests[Change]):
                 self._replica_scheduler.clear_exclusions()
             match pending.request:
                 case ChangeNode():
-                    changeset.put_node(changed_in(changeset, pending.request))
+                    _write_change(changeset, pending.request)
                 case CancelOperator() as cancel:
                     self._cancel(changeset, cancel.operator)
 
@@ -138,7 +138,7 @@ class NodeRequests(PendingRequests[Change]):
         def changed_eligibility() -> NodeEligibility:
             eligibility = new_eligibility()
             if eligibility.changeset.node(change.node) is not None:  # it may leave during the turns of a large cluster
-                eligibility.changeset.put_node(changed_in(eligibility.changeset, change))
+                _write_change(eligibility.changeset, change)
             return eligibility
 
         before = {
@@ -299,11 +299,14 @@ class NodeRequests(PendingRequests[Change]):
         ]
 
 
-def changed_in(changeset: Changeset, change: ChangeNode) -> NodeInfo:
-    """Return the changeset's node with the change applied, without writing it. The node must exist."""
+def _write_change(changeset: Changeset, change: ChangeNode) -> None:
+    """Apply the change to its node, which must exist. A zone applies to all nodes of its machine."""
     node = changeset.node(change.node)
     assert node is not None, "a change is checked before it is applied"
-    return changed_node(node, change)
+    changeset.put_node(changed_node(node, change))
+    for other in list(changeset.nodes()) if change.action == "set" and change.zone is not None else ():
+        if other.node != node.node and machine_of(other.node) == machine_of(node.node):
+            changeset.put_node(changed_node(other, structs.replace(change, weight=0.0)))
 
 
 def changed_node(node: NodeInfo, change: ChangeNode) -> NodeInfo:

@@ -6,6 +6,7 @@ from typing import NamedTuple
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.replace_plan import Cause
 from zkv.core.placement.hash_ring import RingNode, zone_of
+from zkv.core.placement.machines import on_machine_of
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, members_of
 from zkv.core.shardmap.messages import NodeAdminState, NodeInfo, NodeState
@@ -107,22 +108,29 @@ class NodeEligibility:
     def pick_target(self, info: ShardDescriptor, taken: Collection[NodeId]) -> NodeInfo | None:
         """Return a node for one more replica of the shard, outside its members and `taken`. None: there is none.
 
-        Nodes in unused zones come first, then those with the fewest replicas for their weight.
+        Nodes on unused machines come first, then those in unused zones, then those with the fewest replicas for
+        their weight.
         """
         members = (*info.membership.voters, *info.membership.learners)
         used = {member.node for member in members} | set(taken)
         zones = {zone_of_node(node) for name in used if (node := self.changeset.node(name)) is not None}
+        staying = {voter.node for voter in info.membership.voters if not self.removal_cause(voter)} | set(taken)
         loads = replicas_by_node(self.changeset)
         free = [node for node in self.changeset.nodes() if self.receives(node.node) and node.node not in used]
         return min(
             free,
-            key=lambda node: (zone_of_node(node) in zones, loads.get(node.node, 0) / node.weight, node.node),
+            key=lambda node: (
+                on_machine_of(node.node, staying),
+                zone_of_node(node) in zones,
+                loads.get(node.node, 0) / node.weight,
+                node.node,
+            ),
             default=None,
         )
 
 
 def zone_of_node(node: NodeInfo) -> str:
-    """Return the failure domain of the node. A node without a zone is a domain of its own."""
+    """Return the failure domain of the node. Without a zone, that is its machine."""
     return zone_of(RingNode(node.node, node.weight, node.zone))
 
 

@@ -4,6 +4,7 @@ It also activates or recreates the shards in state CREATING. The commands for th
 """
 
 from collections.abc import Callable
+from functools import partial
 from operator import attrgetter
 
 from msgspec import structs
@@ -22,6 +23,7 @@ from zkv.core.coordinator.state.replace_plan import (
     roll_back,
     with_new_target,
 )
+from zkv.core.placement.machines import on_machine_of
 from zkv.core.raft.membership import find
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.raft.quorum import majority
@@ -321,13 +323,14 @@ def _recreate_shard(changeset: Changeset, info: ShardDescriptor, eligibility: No
     """
     up = {node.node: node for node in changeset.nodes() if node.accepts_replicas}
     voters = info.membership.voters
-    taken = {voter.node for voter in voters}
-    spare = iter(sorted(node for node in up if node not in taken))
-    targets = [voter.node if voter.node in up else next(spare, None) for voter in voters]
-    nodes = [up[target] for target in targets if target is not None]
-    if len(nodes) < len(voters):
+    if len(up) < len(voters):
         return
-    members = tuple(changeset.new_member(node) for node in nodes)
+    targets = [voter.node for voter in voters if voter.node in up]
+    for position, voter in enumerate(voters):
+        if voter.node not in up:
+            spare = sorted(up.keys() - set(targets))
+            targets.insert(position, min(spare, key=partial(on_machine_of, others=targets)))
+    members = tuple(changeset.new_member(up[target]) for target in targets)
     changeset.drop_shard(info.shard)
     recreated = structs.replace(info, shard=changeset.new_shard(), membership=Membership(1, members))
     # The new Raft group starts at term 0. The old term would outrank its leaders (rule 24).

@@ -34,7 +34,7 @@ from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, Partitioner, TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.ids import NodeId, TableId
+from zkv.ids import NodeId, TableId, machine_of
 
 SEARCH_MS: Final = 3_000  # how long nodes have to register before the cluster begins
 TELL_MS: Final = 6_000  # after this time without a decision, the log says what is missing
@@ -168,7 +168,7 @@ class ClusterSearch:
             return None
         if self.ordered is not None:
             return self._recover_as_ordered(self.ordered.request, now_ms)
-        present = len({one.register.node for one in self._present(now_ms)})
+        present = len({machine_of(one.register.node) for one in self._present(now_ms)})
         if not clusters and not self._nodes_with_data() and present >= self.expected_nodes:
             return self._found()
         problems = {cluster: self.problems(cluster, now_ms) for cluster in sorted(clusters)}

@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Final
 
 from zkv import limits
-from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility, zone_of_node
+from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.schedulers.leader_preferences import LeaderPreferences
 from zkv.core.coordinator.schedulers.replica_targets import Move
 from zkv.core.coordinator.state.changeset import Changeset
@@ -29,6 +29,7 @@ from zkv.core.placement.range_balancer import (
     ShareLoad,
 )
 from zkv.core.placement.sliced_work import SlicedWork, Steps, in_slices
+from zkv.core.placement.table_placement import ring_of
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
@@ -234,7 +235,8 @@ def _replicas(changeset: Changeset) -> int:
 
 def _balancer_nodes(changeset: Changeset, eligibility: NodeEligibility) -> list[BalancerNode]:
     nodes = sorted((node for node in changeset.nodes() if eligibility.keeps_replicas(node)), key=lambda node: node.node)
-    return [BalancerNode(node.node, node.weight, zone_of_node(node), node.accepts_replicas) for node in nodes]
+    zones = ring_of(nodes).zones if nodes else {}
+    return [BalancerNode(node.node, node.weight, zones[node.node], node.accepts_replicas) for node in nodes]
 
 
 def _plans(changeset: Changeset) -> tuple[dict[ShardId, list[ReplacePlan]], Counter[NodeId]]:

@@ -12,11 +12,12 @@ from zkv.core.coordinator.schedulers.replica_index import ReplicaIndex
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan, has_begun
 from zkv.core.placement.assignment import Assignment
 from zkv.core.placement.hash_ring import Ring
+from zkv.core.placement.machines import on_machine_of
 from zkv.core.placement.table_placement import ring_of
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.messages import Partitioner, TableInfo
-from zkv.ids import NodeId, ShardId, TableId
+from zkv.ids import NodeId, ShardId, TableId, machine_of
 
 BALANCE_MOVES_MAX: Final = 500  # planned at a time; further ones follow as these finish
 _NODES_A_MOVE: Final = 50  # ranking so many nodes for a table takes as long as finding one move
@@ -67,6 +68,7 @@ class _Planner:
         self._eligibility = eligibility
         self._ring = ring
         self._balance = balance
+        self._spreads_over_machines = balance and 1 < len(ring.machine_zones) < len(ring.nodes)
         self._moves_left = BALANCE_MOVES_MAX
         self._plans: dict[ShardId, list[ReplacePlan]] = {}  # without those that may still be replaced by others
         for plan in eligibility.changeset.operators():
@@ -90,6 +92,8 @@ class _Planner:
             is_spread = planned.is_free and self._spreads(table.replicas)
             assignment.put(shard, _one_per_zone(kept, self._ring.zones) if is_spread else kept)
         assignment.fill(affected)
+        for shard in sorted(affected - self._plans.keys()) if self._spreads_over_machines else ():
+            assignment.spread_over_machines(shard)
         if is_balanced and (count := assignment.rebalance(self._moves_left, pinned)):
             self._moves_left -= count + len(self._ring.nodes) // _NODES_A_MOVE
         moves: list[Move] = []
@@ -103,7 +107,7 @@ class _Planner:
         return self._balance and len(self._ring.zone_nodes) >= replicas
 
     def _irregular_shards(self) -> list[ShardId]:
-        """Return the shards with a voter that must leave, with too few voters, or with two in one zone."""
+        """Return the shards with a voter that must leave, with too few voters, or with two in one zone or machine."""
         changeset, ring, lost = self._eligibility.changeset, self._ring, self._eligibility.lost_replicas
         disks = {node.node: node.incarnation for node in changeset.nodes() if node.node in ring.nodes}
         wanted = {table.table: min(table.replicas, len(disks)) for table in changeset.tables()}
@@ -122,6 +126,8 @@ class _Planner:
             loads = self._index.tables.get(table.table)
             if loads is not None and self._spreads(table.replicas):
                 found += map(ShardId, loads.twice_in_a_zone(zones))
+            elif loads is not None and self._spreads_over_machines:
+                found += map(ShardId, loads.twice_in_a_zone(ring.machines))
         return found
 
     def _planned(self, shard: ShardId) -> tuple[ShardReplicas, dict[Member, RemovalCause]]:
@@ -154,7 +160,7 @@ def _kept_nodes(
     for member, cause in causes.items():
         node = eligibility.changeset.node(member.node)
         replacement = node.replacement if node is not None and cause.cause != Cause.LOST else NodeId("")
-        if replacement and eligibility.receives(replacement) and replacement not in nodes:
+        if replacement and eligibility.receives(replacement) and not on_machine_of(replacement, nodes):
             nodes.append(replacement)
     return tuple(nodes)
 
@@ -185,7 +191,7 @@ def _moves_in(
     for source in leaving:
         node = eligibility.changeset.node(source.node)
         replacement = node.replacement if node is not None else NodeId("")
-        target = replacement if replacement in targets else next(iter(targets), None)
+        target = replacement if replacement in targets else _target_for(source.node, targets, occupied)
         cause, why = causes.get(source) or RemovalCause(Cause.BALANCE, f"{target} has less than its fair share")
         if target is not None:
             targets.remove(target)
@@ -193,6 +199,12 @@ def _moves_in(
             moves.append(Move(planned.info.shard, source, target, cause, why))
     why = f"its table wants {len(wanted)} or more replicas"
     return moves + [Move(planned.info.shard, planned.members[0], target, Cause.GROW, why) for target in targets]
+
+
+def _target_for(source: NodeId, targets: Sequence[NodeId], occupied: Collection[NodeId]) -> NodeId | None:
+    """Choose among the new nodes of a shard, so that no machine has a second replica between two of its moves."""
+    near = [node for node in targets if machine_of(node) == machine_of(source)]
+    return min(near or targets, key=lambda node: on_machine_of(node, occupied), default=None)
 
 
 def is_possible(move: Move, info: ShardDescriptor, eligibility: NodeEligibility) -> bool:

@@ -4,11 +4,12 @@ from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility, zone_of
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan
+from zkv.core.placement.machines import crowds_a_machine
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.messages import NodeAdminState, NodeState
-from zkv.ids import NodeId
+from zkv.ids import NodeId, machine_of
 
 _WHY = "requested by an administrator"
 
@@ -115,7 +116,11 @@ def _voters_reason(eligibility: NodeEligibility, info: ShardDescriptor) -> str:
 
 
 def _zone_reason(eligibility: NodeEligibility, info: ShardDescriptor, request: MoveReplica) -> str:
-    """Return why the move is refused if it would leave the shard in fewer zones. Empty: it would not."""
+    """Return why the move is refused if it would leave the shard in fewer zones or machines, or else ""."""
+    if crowds_a_machine([voter.node for voter in info.membership.voters], request.source, request.target):
+        return f"{request.target} is on the same machine as another replica of shard {info.shard}"
+    if machine_of(request.source) == machine_of(request.target):
+        return ""
     zones = {node.node: zone_of_node(node) for node in eligibility.changeset.nodes()}
     others = {zones[voter.node]: voter.node for voter in info.membership.voters if voter.node != request.source}
     zone = zones[request.target]

@@ -257,3 +257,12 @@ def life_of_a_release(directory: Path) -> None:
 @pytest.mark.timeout(900)
 def test_release_starts_is_updated_under_load_and_survives_lost_volumes(tmp_path: Path) -> None:
     run_isolated(life_of_a_release, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("value", "limit"), [("requests.cpu=2", "4Gi"), ("requests.memory=7.5Gi", "15Gi"), ("limits.memory=3Gi", "3Gi")]
+)
+def test_memory_limit_is_twice_the_request_unless_it_is_given(value: str, limit: str) -> None:
+    manifests = render(f"--set=node.resources.{value}").values()
+    (nodes,) = [one for one in manifests if one["kind"] == "StatefulSet" and one["metadata"]["name"].endswith("node")]
+    assert nodes["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"] == {"memory": limit}

@@ -40,7 +40,7 @@ node:
   replicas: 3  # before you lower it, run `zkv nodes drain` for the last nodes
   storage: {size: 50Gi, className: ""}  # an upgrade cannot change it: enlarge the volume claims themselves
   resources:
-    requests: {cpu: "1", memory: 2Gi}
+    requests: {cpu: "1", memory: 2Gi}  # without `limits.memory`, the limit is twice this memory
   extraArgs: []
   nodeSelector: {}
   tolerations: []
@@ -58,7 +58,7 @@ gateway:
   pipelinesByShard: false  # true: the SETs of a Redis pipeline are faster, and keep their order only within a hash tag
   drainSeconds: 10  # a stopping gateway serves on until the Service has dropped it
   resources:
-    requests: {cpu: "1", memory: 1Gi}
+    requests: {cpu: "1", memory: 1Gi}  # without `limits.memory`, the limit is twice this memory
   extraArgs: []
   nodeSelector: {}
   tolerations: []

@@ -91,7 +91,14 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
-resources: {{ toJson (get $root.Values (last .)).resources }}
+{{- $resources := deepCopy ((get $root.Values (last .)).resources | default dict) }}
+{{- $request := dig "requests" "memory" "" $resources | toString }}
+{{- if and $request (has (last .) (list "node" "gateway")) }}
+{{- $number := regexFind "^[0-9.]+" $request }}
+{{- $twice := printf "%v%s" (mulf $number 2) (trimPrefix $number $request) }}
+{{- $resources = merge $resources (dict "limits" (dict "memory" $twice)) }}
+{{- end }}
+resources: {{ toJson $resources }}
 {{- end }}
 
 {{- define "zkv.keyFile" -}}

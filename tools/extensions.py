@@ -47,6 +47,7 @@ HOT_IN_REDIS: Final = (
 _COLD: Final = re.compile(
     r"node/merge/|/(changefeeds|models|users|read_views)/|^zkv/client/async_(?!io)"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|probes|readiness|reloads)\.py"
+    r"|/(machine_nodes|memory_limit|process_group)\.py"
     r"|/(replica_lifecycle|restart|settings|snapshot_requests)\.py"
     r"|node/repair/|shard/salvage/|/(damage_restart|damaged_replicas|disk_watch|rocks_links|rocks_scrub|scrubber)\.py"
 )

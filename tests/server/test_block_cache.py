@@ -13,6 +13,7 @@ from zkv.server.block_cache import default_cache_bytes
     [
         ("0::/pod/node", "pod/node/memory.max", "max", 1_024),
         ("0::/pod/node", "pod/memory.max", 2 << 30, 256),
+        ("0::/pod/node", "pod/node/memory.high", 1 << 30, 128),
         ("4:memory:/hidden", "memory/memory.limit_in_bytes", 1 << 30, 128),
         ("4:memory:/", "memory/memory.limit_in_bytes", 1 << 62, 1_024),
         ("0::/", "memory.max", 100 << 20, 32),
@@ -26,3 +27,4 @@ def test_default_on_a_machine_with_64_gib(
         (tmp_path / name).parent.mkdir(parents=True)
         (tmp_path / name).write_text(f"{text}\n")
     assert default_cache_bytes(tmp_path) == cache_mib << 20
+    assert default_cache_bytes(tmp_path, nodes=2) == max(cache_mib // 2, 32) << 20

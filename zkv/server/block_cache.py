@@ -4,23 +4,17 @@ The share is small for two reasons. Several nodes often run on one machine. And 
 well, because it keeps the same blocks compressed.
 """
 
-import os
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from zkv.server.cpu_meter import control_groups
+from zkv.server.memory_limit import allowed_bytes, machine_bytes
 from zkv.storage.engine import BLOCK_CACHE_BYTES
 
 _MACHINE_SHARE: Final = 64
 _CONTAINER_SHARE: Final = 8
-_LIMIT_FILES: Final = ("memory.max", "memory.limit_in_bytes")  # of control groups of versions 2 and 1
 
 
-def default_cache_bytes(root: Path = Path("/")) -> int:
-    """Return the size of the block cache of a node without that setting. `root` has /proc and /sys."""
-    sizes = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // _MACHINE_SHARE]
-    for path in [group / name for group in control_groups(root, "memory") for name in _LIMIT_FILES]:
-        with suppress(OSError, ValueError):  # the file is missing, or says "max"
-            sizes.append(int(path.read_text()) // _CONTAINER_SHARE)
-    return max(min(sizes), BLOCK_CACHE_BYTES)
+def default_cache_bytes(root: Path = Path("/"), nodes: int = 1) -> int:
+    """Return the size of the block cache of each of so many nodes without that setting. `root` has /proc and /sys."""
+    total = min(machine_bytes() // _MACHINE_SHARE, allowed_bytes(root) // _CONTAINER_SHARE)
+    return max(total // nodes, BLOCK_CACHE_BYTES)

@@ -103,7 +103,7 @@ class Restarter:
         if self._stopping:  # the signal arrived before the child existed
             self._child.send_signal(self._end_signal)
         status = self._child.wait()
-        return status, _outcome(status)
+        return status, outcome_of(status)
 
     def _pause(self, seconds: float | None) -> None:
         """Wait for the given time or a stop. None: wait only for a stop."""
@@ -126,7 +126,8 @@ class Restarter:
         self._pass_on(self._end_signal, frame)
 
 
-def _outcome(status: int) -> str:
+def outcome_of(status: int) -> str:
+    """Describe for the log how a child has ended."""
     if status < 0:
         return f"killed by {signal.Signals(-status).name}"
     if status == exit_codes.Exit.STORAGE:

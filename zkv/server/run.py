@@ -22,6 +22,7 @@ from zkv.server.node import NodeProcess
 from zkv.server.probes import Probes
 from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, raise_open_files_limit, tune_malloc
 from zkv.server.settings import CoordinatorSettings, NodeSettings
+from zkv.storage.data_dir import further_directories
 from zkv.storage.errors import DamagedRows, DiskFull, RecordedDamage
 from zkv.storage.salvage import record_finding
 
@@ -36,7 +37,12 @@ def run_node(settings: NodeSettings) -> int:
         use_keys(settings.keys, settings.listen)
         probes = Probes()
         with metrics_endpoint(settings.metrics, partial(process_metrics, settings.id, settings.listen), probes.ask):
-            _run_and_repair(settings, probes)
+            try:
+                _run_and_repair(settings, probes)
+            except StorageError as error:
+                if further_directories(settings.data):
+                    error.advice += f"; keep the directories {settings.data}/+*, which have the data of other nodes"
+                raise
 
     return run_to_end(serve)
 

@@ -32,6 +32,7 @@ VARIABLES: Final = {
         "expect_nodes",
         "join",
         "advertise",
+        "nodes",
         "zone",
         "weight",
         "engine",
@@ -50,7 +51,7 @@ GATEWAY_VARIABLES: Final = {
     option: f"ZKV_GATEWAY_{option.upper()}"
     for option in (
         *("http", "redis", "redis_cluster", "sentinel", "master_name", "announce", "redeliver", "pipelines_by_shard"),
-        *("mongo", "mongos", "advertise", "course", "cache", "id", "temporary_space"),
+        *("mongo", "mongos", "advertise", "course", "cache", "id", "temporary_space", "workers"),
     )
 }
 """The environment variable of each option that only `zkv gateway` has."""

@@ -10,6 +10,7 @@
   failed          the reason why the last process exited for good, if it did
   damage.log      one line for each finding of damaged rows; `zkv.storage.salvage` describes the directories rows.*
   log/  rows/     the segments of the log, the files of the engine
+  +2/  +3/        the data directories of the further nodes of `zkv node --nodes`
 
 The format number covers all files. A directory that is refused for any reason stays unchanged.
 """
@@ -18,6 +19,7 @@ import contextlib
 import fcntl
 import logging
 import os
+import re
 import secrets
 import shutil
 import stat
@@ -56,6 +58,7 @@ MIGRATIONS: Final[dict[int, Migration]] = dict.fromkeys(range(1, 7), _no_change)
 _IDENTITY, _LOCK, _PID, _FAILED, _STARTS = "identity.json", "lock", "pid", "failed", "starts"
 _SPARE, _SPARE_BYTES = "spare", 4 * 1024 * 1024
 _IDENTITY_TMP = _IDENTITY + ".new"
+_FURTHER_NODE = re.compile(r"\+[0-9]+")
 _IGNORED_NAMES = frozenset({_LOCK, _PID, _IDENTITY_TMP, "lost+found"})  # in a directory without an owner
 
 
@@ -236,6 +239,15 @@ class DataDir:
         os.close(self._lock)
 
 
+def further_directories(path: Path) -> dict[int, Path]:
+    """Return the data directories of further nodes within this one, by the numbers of the nodes."""
+    try:
+        found = [file.parent for file in path.glob(f"+*/{_IDENTITY}")]
+    except OSError:  # `DataDir.open` reports it
+        return {}
+    return {int(one.name): one for one in found if _FURTHER_NODE.fullmatch(one.name)}
+
+
 def release_spare(path: Path) -> bool:
     """Free the space that a data directory keeps for a start, by deleting `spare`. Return whether it did."""
     try:
@@ -323,7 +335,8 @@ def _check_owner(path: Path, owner: DirOwner) -> DataDirIdentity | None:
 
 
 def _refuse_foreign_files(path: Path) -> None:
-    foreign_files = sorted(file.name for file in path.iterdir() if file.name not in _IGNORED_NAMES)
+    names = {file.name for file in path.iterdir()} - _IGNORED_NAMES
+    foreign_files = sorted([name for name in names if not _FURTHER_NODE.fullmatch(name)])
     if foreign_files:
         raise StorageError(
             f"the data directory {path} is not empty and has no {_IDENTITY}: it holds {', '.join(foreign_files[:3])}",

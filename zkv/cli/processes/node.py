@@ -23,8 +23,11 @@ from zkv.cli.processes.process_options import (
     check_settings,
     current_log_level,
 )
+from zkv.ids import node_on
 from zkv.server.logs import begin_logging
+from zkv.server.process_group import ALONE, PROCESSES_MAX, ProcessGroup, join_parent
 from zkv.server.reloads import reloading
+from zkv.server.restarter import STABLE_S
 from zkv.server.settings import VARIABLES, NodeSettings
 from zkv.server.slow_log import SLOW_LOG
 
@@ -36,6 +39,20 @@ BlockCacheOption = Annotated[
         parser=byte_count,
         help="Size of the engine's cache, such as 1GiB. The default follows the memory of the machine or container.",
     ),
+]
+NodesOption = Annotated[
+    int,
+    typer.Option(
+        envvar=VARIABLES["nodes"],
+        metavar="N",
+        min=1,
+        max=PROCESSES_MAX,
+        help="Run this many nodes, to use more cores: NAME, NAME+2 and so on, at consecutive ports.",
+    ),
+]
+ZoneOption = Annotated[
+    str,
+    typer.Option(envvar=VARIABLES["zone"], help="Failure domain: replicas of a shard are placed in different zones."),
 ]
 
 
@@ -53,12 +70,8 @@ def node(
             envvar=VARIABLES["advertise"], metavar="HOST:PORT", help="Address for other processes, if not --listen."
         ),
     ] = "",
-    zone: Annotated[
-        str,
-        typer.Option(
-            envvar=VARIABLES["zone"], help="Failure domain: replicas of a shard are placed in different zones."
-        ),
-    ] = "",
+    nodes: NodesOption = 1,
+    zone: ZoneOption = "",
     weight: Annotated[float, typer.Option(envvar=VARIABLES["weight"], help="Relative share of the data.")] = 1.0,
     engine: EngineOption = "auto",
     block_cache: BlockCacheOption = None,
@@ -103,10 +116,18 @@ def node(
         accept_plain=accept_plain,
     )
     check_settings(settings)
-    begin_logging(id, log_level, log_format)
+    place = join_parent()
+    begin_logging(node_on(id, place.number), log_level, log_format)
     SLOW_LOG.set_threshold(slow_request_ms)
     # Imported here because the library of the storage engine would slow down `zkv --help`.
+    from zkv.server.machine_nodes import check_nodes, settings_of
     from zkv.server.run import run_node
 
+    if place is ALONE:
+        check_nodes(settings, nodes)
+    else:
+        settings = settings_of(settings, place.number, place.total)
+    if place is ALONE and nodes > 1:
+        raise typer.Exit(ProcessGroup([node_on(id, at + 1) for at in range(nodes)], together_s=STABLE_S).run())
     with reloading(partial(current_log_level, context, config, log_level)):
         raise typer.Exit(run_node(settings))

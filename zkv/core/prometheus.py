@@ -128,18 +128,20 @@ class Availability(NamedTuple):
 class Metrics:
     """Collects samples, and returns them as text with those of each metric together, as the format demands."""
 
-    def __init__(self) -> None:
-        self._lines: dict[str, list[str]] = {}
+    def __init__(self, **labels: str) -> None:
+        self._labels = labels  # of all samples
+        self.lines: dict[str, list[str]] = {}
 
     def add(self, name: str, kind: Kind, meaning: str, value: float, /, **labels: str) -> None:
         """Add one sample of the metric `name`. `kind` and `meaning` give the metric's TYPE and HELP lines."""
-        self._family(name, kind, meaning).append(f"{name}{_labels(labels)} {value:.12g}")
+        self._family(name, kind, meaning).append(f"{name}{_labels(labels | self._labels)} {value:.12g}")
 
     def add_histogram(self, name: str, meaning: str, counts: Sequence[int], sum_s: float, **labels: str) -> None:
         """Add the bucket, sum and count samples of a histogram, with one bucket for each octave.
 
         `counts` has the count of each bucket of a LatencyHistogram; missing counts at the end are 0.
         """
+        labels |= self._labels
         lines = self._family(name, "histogram", meaning)
         below = [*accumulate([*counts, *[0] * (len(BOUNDS_S) + 1 - len(counts))])]
         lines += [
@@ -150,14 +152,19 @@ class Metrics:
         lines.append(f"{name}_sum{_labels(labels)} {sum_s:.12g}")
         lines.append(f"{name}_count{_labels(labels)} {below[-1]}")
 
+    def include(self, lines: Mapping[str, list[str]]) -> None:
+        """Add the `lines` of another instance, without repeating HELP and TYPE."""
+        for name, some in lines.items():
+            self.lines.setdefault(name, some[:2]).extend(some[2:])
+
     def text(self) -> str:
         """Return all samples in the text format of Prometheus, grouped by metric."""
-        return "\n".join([line for lines in self._lines.values() for line in lines] + [""])
+        return "\n".join([line for lines in self.lines.values() for line in lines] + [""])
 
     def _family(self, name: str, kind: Kind, meaning: str) -> list[str]:
-        if name not in self._lines:
-            self._lines[name] = [f"# HELP {name} {meaning}", f"# TYPE {name} {kind}"]
-        return self._lines[name]
+        if name not in self.lines:
+            self.lines[name] = [f"# HELP {name} {meaning}", f"# TYPE {name} {kind}"]
+        return self.lines[name]
 
 
 def add_statuses(

@@ -29,6 +29,7 @@ from zkv.gateway.read_cache import count_in_budget
 from zkv.gateway.service import ClosesServers, Listener, Service, load_service
 from zkv.gateway.status_reports import Reporter
 from zkv.gateway.stopping import drain
+from zkv.gateway.workers.links import Workers
 from zkv.net import machine
 from zkv.net.dns import RESOLVER
 from zkv.net.sockets import KEEPALIVE_S
@@ -80,13 +81,14 @@ async def serve(
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stopping.set)
     async with AsyncExitStack() as stack:
-        probes = GatewayProbes()
+        workers = Workers(supervision.place)
+        probes = GatewayProbes(workers)
         stack.enter_context(metrics_endpoint(supervision.metrics, probes.metrics, probes.readiness))
         if access_options.audit is not None:
             stack.callback(access_options.audit.close)
         cache = limits.READ_CACHE_BYTES if cache is None else cache
         connect = partial(zkv.connect_async, cluster, timeout_s=timeout_s, cache=cache)
-        connecting = asyncio.create_task(_connect(stack, connect, access_options))
+        connecting = asyncio.create_task(_connect(stack, connect, access_options, workers))
         ended = asyncio.create_task(stopping.wait())
         await asyncio.wait([connecting, ended], return_when=asyncio.FIRST_COMPLETED)
         if not connecting.done():
@@ -99,12 +101,16 @@ async def serve(
         services: dict[str, Service | Reporter] = {"reporter": reporter}
         stack.push_async_callback(_stop_all, services)
         loop.set_exception_handler(_log_unhandled)
+        opening = []
         for name, addresses in listeners.items():
             own = {**options.get(name, {}), **({"siblings": services} if name == "http" else {})}
             service = load_service(name)(client, addresses, access=access, **own)
             await service.start()
             services[name] = service
-            for server in await listen_on_all(service, name, addresses, accept=access.accept, only_free=only_free):
+            opening.append(partial(listen_on_all, service, name, addresses, accept=access.accept, only_free=only_free))
+        await workers.start()  # before the first client, whose state other workers can ask for
+        for open_servers in opening:
+            for server in await open_servers(is_shared=bool(workers.others)):
                 stack.callback(server.close)  # without waiting: the service ends the connections
         reporter.start()
         _warn_if_exposed(listeners, access)
@@ -150,7 +156,10 @@ def _warn_if_exposed(listeners: Mapping[str, Sequence[Listener]], access: Access
 
 
 async def _connect(
-    stack: AsyncExitStack, connect: Callable[[], Awaitable[AsyncClient]], access_options: AccessOptions
+    stack: AsyncExitStack,
+    connect: Callable[[], Awaitable[AsyncClient]],
+    access_options: AccessOptions,
+    workers: Workers,
 ) -> tuple[AsyncClient, Access, ClusterClock]:
     """Connect, read the users and adopt the cluster's time as soon as the cluster answers. `stack` ends all that."""
     client = await stack.enter_async_context(await _answered(connect))
@@ -158,7 +167,8 @@ async def _connect(
     clock = GatewayClock(client, machine_id(), machine.wall_s)
     stack.callback(setattr, machine, "wall_s", machine.wall_s)
     machine.wall_s = clock.wall_s  # before the users are read, because their rules keep this function
-    access = Access(client.access_rules, access_options)
+    access = Access(client.access_rules, access_options, workers)
+    stack.callback(workers.close)
     stack.callback(access.stop)
     await _answered(access.start)
     await clock.start()
@@ -185,12 +195,18 @@ async def _answered(ask: Callable[[], Awaitable[T]]) -> T:
 
 
 async def listen_on_all(
-    service: Service, name: str, addresses: Sequence[Listener], *, accept: Accept = accept_plain, only_free: bool
+    service: Service,
+    name: str,
+    addresses: Sequence[Listener],
+    *,
+    accept: Accept = accept_plain,
+    only_free: bool,
+    is_shared: bool = False,
 ) -> list[asyncio.Server]:
     """Listen on the addresses. An address in use raises StartError; with `only_free`, it is logged and skipped."""
     servers, in_use = [], []
     for address in addresses:
-        server = await listen(service, address, partial(accept, name), only_free=only_free)
+        server = await listen(service, address, partial(accept, name), only_free=only_free, is_shared=is_shared)
         if server is None:
             in_use.append(address)
         else:
@@ -208,21 +224,31 @@ def warn_in_use(name: str, addresses: Sequence[Listener]) -> None:
 
 
 async def listen(
-    service: Service, address: Listener, accept: Callable[[NewProtocol], asyncio.Protocol], *, only_free: bool
+    service: Service,
+    address: Listener,
+    accept: Callable[[NewProtocol], asyncio.Protocol],
+    *,
+    only_free: bool,
+    is_shared: bool = False,
 ) -> asyncio.Server | None:
     """Open a server for the service at this address, and return it. `accept` wraps each new connection.
 
     An address in use raises StartError, or gives None with `only_free`. A service that is a `ClosesServers` also gets
-    the server.
+    the server. With `is_shared`, other workers listen there too.
     """
-    server = await _new_server(service, address, accept, only_free=only_free)
+    server = await _new_server(service, address, accept, only_free=only_free, is_shared=is_shared)
     if server is not None and isinstance(service, ClosesServers):
         service.adopt_server(address, server)
     return server
 
 
 async def _new_server(
-    service: Service, address: Listener, accept: Callable[[NewProtocol], asyncio.Protocol], *, only_free: bool
+    service: Service,
+    address: Listener,
+    accept: Callable[[NewProtocol], asyncio.Protocol],
+    *,
+    only_free: bool,
+    is_shared: bool,
 ) -> asyncio.Server | None:
     host = None if address.host == "*" else address.host.strip("[]")
 
@@ -230,10 +256,10 @@ async def _new_server(
         return accept(lambda: service.connection(address))
 
     try:
-        return await _with_keepalives(connection, host, address.port)
+        return await _with_keepalives(connection, host, address.port, is_shared=is_shared)
     except OSError as error:
         if error.errno == errno.EADDRNOTAVAIL and host == "localhost":  # it also means ::1, which the host lacks
-            return await _with_keepalives(connection, "127.0.0.1", address.port)
+            return await _with_keepalives(connection, "127.0.0.1", address.port, is_shared=is_shared)
         if only_free and error.errno == errno.EADDRINUSE:
             return None
         is_name_error = isinstance(error, socket.gaierror)
@@ -241,10 +267,12 @@ async def _new_server(
         raise StartError(f"cannot listen on {address}: {reason}", advice="free the port or choose another") from error
 
 
-async def _with_keepalives(connection: NewProtocol, host: str | None, port: int) -> asyncio.Server:
+async def _with_keepalives(connection: NewProtocol, host: str | None, port: int, *, is_shared: bool) -> asyncio.Server:
     """Open a server whose connections inherit TCP keepalives, so that no NAT forgets a client that waits."""
     loop = asyncio.get_running_loop()
-    server = await loop.create_server(connection, host, port, backlog=_BACKLOG, start_serving=False)
+    server = await loop.create_server(
+        connection, host, port, backlog=_BACKLOG, reuse_port=is_shared, start_serving=False
+    )
     for listening in server.sockets:
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for option, value in zip(_KEEPALIVE_OPTIONS, KEEPALIVE_S, strict=True):

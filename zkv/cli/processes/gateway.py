@@ -19,6 +19,8 @@ from zkv.cli.processes.process_options import (
 from zkv.core.protocol.addresses import invalid_listen_address
 from zkv.errors import StartError
 from zkv.server.logs import begin_logging
+from zkv.server.memory_limit import allowed_bytes
+from zkv.server.process_group import ALONE, PROCESSES_MAX, join_parent
 from zkv.server.reloads import reloading
 from zkv.server.settings import GATEWAY_VARIABLES
 from zkv.server.slow_log import SLOW_LOG
@@ -99,6 +101,16 @@ TemporarySpaceOption = Annotated[
         help="Size of all temporary files of MongoDB queries, in TMPDIR. The default is 16GiB.",
     ),
 ]
+WorkersOption = Annotated[
+    int,
+    typer.Option(
+        envvar=GATEWAY_VARIABLES["workers"],
+        metavar="N",
+        min=1,
+        max=PROCESSES_MAX,
+        help="Serve the same ports with this many processes, to use more cores. It needs Linux.",
+    ),
+]
 TestCommandsOption = Annotated[
     bool, typer.Option("--test-commands", help="Allow MongoDB clients to make commands fail, for tests of drivers.")
 ]
@@ -156,6 +168,7 @@ def gateway(
     audit_log: AuditOption = None,
     anonymous: AnonymousOption = False,
     require_users: RequireUsersOption = False,
+    workers: WorkersOption = 1,
     cache: CacheOption = None,
     temporary_space: TemporarySpaceOption = None,
     metrics: MetricsOption = "",
@@ -177,21 +190,30 @@ def gateway(
     # Imported here because the client commands do not need asyncio.
     from zkv.gateway.access.access import AccessOptions
     from zkv.gateway.listeners import parse_listeners
+    from zkv.gateway.memory_share import fit_budgets
     from zkv.gateway.probes import Supervision
     from zkv.gateway.run import run, serve
     from zkv.gateway.status_reports import gateway_name
+    from zkv.gateway.workers.parent import run_workers, worker_name
     from zkv.server.audit import AuditLog
 
     given = {"http": http, "redis": [*(redis or ()), *(redis_cluster or ()), *(sentinel or ())]}
     given |= {"mongo": [*(mongo or ()), *(mongos or ())], "course": course}
     listeners = {name: parse_listeners(texts) for name, texts in given.items() if texts}
-    begin_logging("gateway", log_level, log_format)
+    place = join_parent()
+    begin_logging(worker_name("gateway", place.number), log_level, log_format)
     SLOW_LOG.set_threshold(slow_request_ms)
     if only_free:
         listeners = _possible(listeners)
     if not listeners:
         raise StartError("the gateway has no address to listen on", advice="give --http, --redis, --mongo or --course")
     certificate = _certificate(tls_cert, tls_key)
+    if place is ALONE and workers > 1:
+        if course or only_free or test_commands:
+            raise StartError("--course, --only-free and --test-commands need one process", advice="leave --workers out")
+        raise typer.Exit(run_workers(workers, [one for some in listeners.values() for one in some]))
+    fit_budgets(allowed_bytes() // place.total)
+    name = worker_name(gateway_name(gateway_id, listeners), place.number)
     audit = AuditLog(audit_log, "gateway") if audit_log is not None else None
     routers = [one for one in parse_listeners(mongos or ()) if one in listeners.get("mongo", ())]
     of_mongo = {"advertised": parse_listeners(advertise or ()), "mongos": routers, "has_test_commands": test_commands}
@@ -203,9 +225,9 @@ def gateway(
         listeners,
         timeout_s=timeout,
         access_options=AccessOptions(certificate, audit, anonymous, tuple(allow_host or ()), require_users),
-        cache=cache,
+        cache=cache and cache // place.total,
         only_free=only_free,
-        supervision=Supervision(gateway_name(gateway_id, listeners), _checked_metrics(metrics), drain),
+        supervision=Supervision(name, _checked_metrics(metrics) if place.number == 1 else "", drain, place),
         options={"mongo": of_mongo, "redis": of_redis},
     )
     with reloading(partial(current_log_level, context, config, log_level), certificate):

@@ -17,11 +17,13 @@ from zkv.gateway.access.logins import Login, Logins
 from zkv.gateway.access.tls_connections import Accept, TlsConnections, accept_plain
 from zkv.gateway.background import until_multiple_s
 from zkv.gateway.connections.connection_limits import Connections
+from zkv.gateway.workers.links import Workers
 from zkv.server.audit import AuditLog
 
 log = logging.getLogger("zkv")
 
 READ_S: Final = 0.5  # the interval between two reads of the rules, so that a change takes effect within a second
+_LOOKS: Final = 20  # how often `await_version` checks the rules
 _RESTART: Final = "if that is intended, restart the gateway"
 _NO_SECRETS: Final = "the gateway may read the users, but not check their passwords"
 
@@ -55,16 +57,22 @@ class Access:
     - While `failure` is set, `rules` demand a login and have no user, so every request is refused.
 
     `failure` says why the gateway serves no client. `logins` checks passwords, `connections` has the connections of all
-    protocols, and `accept` begins TLS on a new connection if there is a certificate.
+    protocols, and `accept` begins TLS on a new connection if there is a certificate. `workers` reaches the other
+    processes of this gateway.
     """
 
     def __init__(
-        self, read: Callable[[], Awaitable[AccessRules]] | None = None, options: AccessOptions | None = None
+        self,
+        read: Callable[[], Awaitable[AccessRules]] | None = None,
+        options: AccessOptions | None = None,
+        workers: Workers | None = None,
     ) -> None:
         self.options = options = options or AccessOptions()
         self.rules = AccessRules()
         self.has_users = False  # until there are users, a gateway serves every client
-        self.logins = Logins(options.audit)
+        self.workers = workers or Workers()
+        self.workers.handlers["rules"] = self.await_version
+        self.logins = Logins(options.audit, self.workers)
         self.on_change: list[Callable[[], None]] = []  # called when the rules have changed
         self._read = read
         self.connections = Connections()
@@ -129,6 +137,13 @@ class Access:
         self.use(rules)
         self._following = asyncio.create_task(self._follow(self._read))
         self._following.add_done_callback(self._followed)
+
+    async def await_version(self, version: int) -> None:
+        """Wait until the rules have at least this version, but at most for five times READ_S."""
+        for _ in range(_LOOKS):
+            if self.rules.version >= version:
+                return
+            await asyncio.sleep(READ_S / 4)
 
     def stop(self) -> None:
         """Stop reading the rules. From then on, a gateway that was following them refuses every client."""

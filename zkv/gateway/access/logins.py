@@ -12,6 +12,7 @@ from zkv.core.access.failed_logins import FailedLogins, network_of
 from zkv.core.access.rules import AccessRules
 from zkv.core.access.scram import LoginRefused, ServerLogin, Verifier, decoy_verifier, verifier_of
 from zkv.gateway import limits
+from zkv.gateway.workers.links import Workers
 from zkv.net import machine
 from zkv.server.audit import AuditLog
 
@@ -87,7 +88,9 @@ class Logins:
     `refusal` says why no login is possible now, or is "". In all methods, `host` is the client's address.
     """
 
-    def __init__(self, audit: AuditLog | None = None) -> None:
+    def __init__(self, audit: AuditLog | None = None, workers: Workers | None = None) -> None:
+        self._workers = workers or Workers()
+        self._workers.handlers["failed login"] = self._add_failure
         self.refusal = ""
         self.refused = 0  # the number of refused logins since the start of the process
         self._audit = audit
@@ -114,8 +117,15 @@ class Logins:
         raise LoginRefused("the user is unknown or the password is wrong")
 
     def count_failure(self, user: str, host: str) -> None:
-        """Count a failed login towards the limit for this user and address."""
+        """Count a failed login towards the limit for this user and address, at all workers."""
         self._failures.add(host, user)
+        self._tell_failure(user, host)
+
+    def _tell_failure(self, user: str, host: str) -> None:
+        self._workers.tell_others("failed login", user.encode(errors="replace"), host)
+
+    async def _add_failure(self, user: bytes, host: str) -> None:
+        self._failures.add(host, user.decode())
 
     def is_limited(self, user: str, host: str) -> bool:
         """Whether logins of the user from this address are refused now."""
@@ -164,7 +174,7 @@ class Logins:
                 if proved:
                     self.count_failure(user, host)
                 raise LoginPostponed("too many logins at the same time: try again in a second", _RETRY_S)
-            self.count_failure(user, host)
+            self._failures.add(host, user)
             check = asyncio.get_running_loop().run_in_executor(self._pool, verifier_of, password, verifiers)
             check.add_done_callback(partial(self._checked, attempt, user, host))
             self._checks[attempt] = check
@@ -187,6 +197,7 @@ class Logins:
             self._proved[user] = [*self._proved.get(user, [])[-1:], (attempt.digest, Login(user, verifier.stored_key))]
         else:
             self._wrong.add(attempt)
+            self._tell_failure(user, host)
 
     def _refuse(self, user: str, host: str) -> None:
         self.refused += 1

@@ -8,13 +8,12 @@ from typing import Final
 from zkv.client.aio import AsyncClient
 from zkv.core.access.scram import SALT_BYTES, Verifier, make_verifier
 from zkv.errors import ZkvError
-from zkv.gateway.access.access import READ_S, Access
+from zkv.gateway.access.access import Access
 from zkv.gateway.presence import create_settings_table
 from zkv.gateway.service import SETTINGS_TABLE
 from zkv.net import machine
 
 _ROLES_LOCK: Final = b"users/lock"
-_LOOKS: Final = 20  # how often `await_changed_rules` checks whether the gateway has read the new rules
 
 
 async def new_verifier(password: str) -> Verifier:
@@ -40,6 +39,5 @@ async def await_changed_rules(client: AsyncClient, access: Access) -> None:
     """
     with suppress(ZkvError):  # the change has taken effect
         version = (await client.access_rules()).version
-        for _ in range(_LOOKS):
-            if access.rules.version < version:
-                await asyncio.sleep(READ_S / 4)
+        await access.await_version(version)
+        await access.workers.ask_others("rules", version)

@@ -15,8 +15,8 @@ from zkv.gateway.access.logins import Login
 from zkv.gateway.dashboard.sources import changed
 from zkv.gateway.mongo.call import Gateway, Peer
 from zkv.gateway.mongo.dispatch import reply_to
-from zkv.gateway.mongo.frames import OPTIONS, InvalidCommand, Request, encode_reply, has_large_body, parse_request
-from zkv.gateway.mongo.large_commands import parse_in_slices
+from zkv.gateway.mongo.frames import OPTIONS, InvalidCommand, encode_reply
+from zkv.gateway.mongo.large_commands import parse_any
 from zkv.net import machine
 
 RAW: Final = OPTIONS.with_options(document_class=RawBSONDocument)
@@ -33,19 +33,14 @@ class MongoCommands:
     async def __call__(self, database: str, command: Mapping[str, Any]) -> Mapping[str, Any]:
         """Execute a command, and return its reply. Raises ZkvError, also for an entry of `writeErrors`."""
         try:
-            request = await self._parsed(encode_reply({**command, "$db": database}, 0, reply_id=1))  # the same frame
+            frame = encode_reply({**command, "$db": database}, 0, reply_id=1)  # a request has the same form
+            request = await parse_any(frame, self._gateway.parsing)
         except InvalidCommand as error:
             raise InvalidRequest(error.cause.what) from error
         reply: Mapping[str, Any] = bson.decode(encode(await reply_to(self._gateway, self._peer, request)), RAW)
         for failure in reply.get("writeErrors", () if reply["ok"] else (reply,)):
             raise _error(failure, is_commit=request.name == "commitTransaction")
         return reply
-
-    async def _parsed(self, frame: bytes) -> Request:
-        if not has_large_body(frame, len(frame)):
-            return parse_request(frame)
-        async with self._gateway.parsing:
-            return (await parse_in_slices(frame))[0]
 
     async def first_batch(self, database: str, command: Mapping[str, Any]) -> tuple[list[bytes], bool]:
         """Run a command that opens a cursor, and close the cursor again.

@@ -100,10 +100,18 @@ class Overview:
         await asyncio.to_thread(add_cluster, metrics, statuses, state)  # thousands of shards would delay other clients
         for found in queues:
             add_queues(metrics, found.table, found.queues, is_complete=found.is_complete)
+        for lines in [self.own_metrics(), *await self._access.workers.ask_others("metrics")]:
+            metrics.include(lines)
+        return metrics.text().encode()
+
+    def own_metrics(self) -> dict[str, list[str]]:
+        """Return the lines of this process. Workers have a label, since a sum would fall when one of them restarts."""
+        workers = self._access.workers
+        metrics = prometheus.Metrics(worker=str(workers.number)) if workers.others else prometheus.Metrics()
         for protocol, own in sorted(METRICS.items()):
             prometheus.add_requests(metrics, protocol, own.connections, own.counts, own.latencies)
         prometheus.add_cache(metrics, self._client.cache_statistics()._asdict())
-        return metrics.text().encode()
+        return metrics.lines
 
     def description(self, call: Call) -> Response:
         """Answer `/openapi.json` with the description of all routes in the format of OpenAPI."""

@@ -134,7 +134,7 @@ class Gateway:
         self.times = ReplyTimes(self.store.clock)
         self.store.sessions.on_repetition = self._note_repetition
         memory = memory_shares()
-        self.cursors = Cursors(memory)
+        self.cursors = Cursors(memory, workers=self.access.workers)
         self.transactions = Transactions(memory, self.cursors.delete, start=self._start)
         self.snapshots = Snapshots(self.cursors)
         slots = [self.cursors.slots, self.transactions.slots, self.snapshots.slots]
@@ -188,6 +188,7 @@ class Peer:
     has_last_message: bool = False
     closed_s: float | None = None
     is_mongos: bool = False
+    is_of_other_worker: bool = False
     awaits_data: bool = False  # the present command waits for new documents, so it is not slow
     stalls: int = 0  # the gateway's count of stalls when the connection was made
 

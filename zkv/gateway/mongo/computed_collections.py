@@ -4,7 +4,7 @@ These are `system.profile`, `$currentOp`, `$listLocalSessions`, and at a `mongos
 and the stages about shards.
 """
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -15,12 +15,17 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.parallel import at_once
 from zkv.documents.store.operations.aggregates import NO_COLLECTION
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
+from zkv.errors import ZkvError
 from zkv.gateway.mongo import sharding_reports
-from zkv.gateway.mongo.call import Call, Reply
+from zkv.gateway.mongo.call import Call, Gateway, Reply
+from zkv.gateway.mongo.command_table import find_command
 from zkv.gateway.mongo.commands.current_op_and_profile import operations, require_profile
 from zkv.gateway.mongo.commands.reads import first_batch
+from zkv.gateway.mongo.frames import encode_reply
 from zkv.gateway.mongo.handlers import HANDLERS, Handler
+from zkv.gateway.mongo.large_commands import parse_any
 from zkv.gateway.mongo.local_sessions import local_sessions
+from zkv.gateway.mongo.passed_commands import peer_of, sender_of
 
 Source = Callable[[Call], Awaitable[list[Document]]]
 _PROFILE: Final = "system.profile"
@@ -105,7 +110,31 @@ async def _on_collection(source: Source, call: Call) -> Reply:
 async def _documents(source: Source, call: Call) -> list[Document]:
     """Return the documents of the source after a round trip through BSON, so that they have the stored types."""
     call.refuse(*_UNSUPPORTED)
-    return [decode(encode(document)) for document in await source(call)]
+    found, workers = [decode(encode(document)) for document in await source(call)], call.gateway.access.workers
+    if not workers.others or source not in _OF_EACH_WORKER:
+        return found
+    question = (
+        _OF_EACH_WORKER.index(source),
+        sender_of(call.gateway, call.peer),
+        encode_reply(call.command, 0, reply_id=0),
+    )
+    found += [decode(raw) for some in await workers.ask_others("mongo documents", *question) for raw in some]
+    if source is _sessions:
+        return list({encode(one["_id"]): one for one in sorted(found, key=lambda one: one["lastUse"])}.values())
+    return sorted(found, key=lambda one: one["ts"]) if source is _profile else found
+
+
+_OF_EACH_WORKER: Final[tuple[Source, ...]] = (_operations, _sessions, _profile)
+
+
+async def documents_for_worker(gateway: Gateway, source: int, sender: Sequence[Any], frame: bytes) -> list[bytes]:
+    """Return this worker's part of the documents for a command that another worker runs."""
+    request = await parse_any(frame, gateway.parsing)
+    try:
+        call = Call(gateway, await peer_of(gateway, sender), request, find_command(request.name))
+        return [encode(document) for document in await _OF_EACH_WORKER[source](call)]
+    except ZkvError:  # the client has lost its right meanwhile
+        return []
 
 
 def _chosen(call: Call, documents: list[Document], field: str) -> list[Document]:

@@ -1,7 +1,8 @@
 """One connection of a driver: reads frames, runs their commands in order, and writes the replies."""
 
 import asyncio
-from typing import Final
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.errors import BadFrame
@@ -65,6 +66,7 @@ class Connection(AnyConnection):
         self._has_commands = False
         self._is_finishing = False
         self._replies = 0
+        self._run_command: Callable[[Gateway, Peer, Request], Awaitable[Reply]] = reply_to
 
     @property
     def is_admitted(self) -> bool:
@@ -90,7 +92,7 @@ class Connection(AnyConnection):
         counters = self._gateway.counters
         counters.connections += 1
         counters.connections_created += 1
-        self._peer.id = counters.connections_created
+        self._peer.id = self._gateway.access.workers.own_id(counters.connections_created)
         self._peer.remote = f"{self.host}:{self.port}"
         self._peer.stalls = self._gateway.stalls.count
         self._gateway.peers[self._peer.id] = self._peer
@@ -258,7 +260,7 @@ class Connection(AnyConnection):
             self._hello = self._loop.create_task(reply_to(self._gateway, self._peer, request))
             return await self._hello
         began_s = machine.monotonic_s()
-        reply = await reply_to(self._gateway, self._peer, request)
+        reply = await self._run_command(self._gateway, self._peer, request)
         name, outcome = request.name if request.name in COMMANDS else "unknown", "ok" if reply["ok"] else "error"
         seconds, has_waited, self._peer.awaits_data = machine.monotonic_s() - began_s, self._peer.awaits_data, False
         self._metrics.add(name, outcome, seconds)
@@ -267,7 +269,7 @@ class Connection(AnyConnection):
             self.log_slow(seconds, name, outcome, namespace=_namespace(request), user=user)
         return reply
 
-    def _send(self, request: Request, reply: Reply, *, flags: int = 0) -> None:
+    def _send(self, request: Request, reply: Mapping[str, Any], *, flags: int = 0) -> None:
         self._replies += 1
         if request.is_legacy:
             self.write(encode_legacy_reply(reply, request.id, reply_id=self._replies))

@@ -15,6 +15,7 @@ from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.cursor_memory import footprint
 from zkv.gateway.mongo.owners_and_user_shares import Owner, Selection, keep, take
 from zkv.gateway.mongo.rights import Rights
+from zkv.gateway.workers.links import Workers
 from zkv.net import machine
 
 C = TypeVar("C")
@@ -63,7 +64,10 @@ class Cursors(Generic[C]):
     A cursor that is idle for 10 minutes is deleted, unless it was opened with `noCursorTimeout`.
     """
 
-    def __init__(self, memory: Shares, clock: Callable[[], float] = lambda: machine.monotonic_s()) -> None:
+    def __init__(
+        self, memory: Shares, clock: Callable[[], float] = lambda: machine.monotonic_s(), workers: Workers | None = None
+    ) -> None:
+        self._workers = workers or Workers()
         self._memory = memory
         self.slots = Shares(lambda: limits.CURSORS_MAX, "open cursors", "close cursors")
         self._clock = clock
@@ -83,7 +87,7 @@ class Cursors(Generic[C]):
         """
         self.delete_idle()
         take(self.slots, cursor.owner.account, 1)
-        cursor_id = machine.random_id() + 1
+        cursor_id = self._workers.own_id(machine.random_id() // self._workers.total + 1)
         cursor.used, cursor.is_in_use = self._clock(), True
         self._open[cursor_id] = cursor
         return cursor_id

@@ -53,7 +53,7 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
     start = _start_of(gateway, request.name, request.body)
     failure = await _planned_failure(gateway.fail_points, peer, request) if gateway.fail_points else _NO_FAILURE
     if "errorCode" in failure:
-        reply = _failed_reply(failure, _repetition(request))
+        reply = _failed_reply(failure, repetition_of(request))
     else:
         reply = await _run(gateway, peer, request)
         if failure.get("closeAfterwards"):
@@ -106,7 +106,9 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         if wanted is not None:
             reply = reply | await concern_error(call, wanted)
     except ZkvError as error:
-        reply = error_reply(error, _repetition(request), has_time_limit=call is not None and call.allowance.is_expired)
+        reply = error_reply(
+            error, repetition_of(request), has_time_limit=call is not None and call.allowance.is_expired
+        )
     if call is not None:
         record_command(gateway.activity, call, reply)
         if call.is_repetition:  # the time of the earlier attempt's write is unknown
@@ -125,7 +127,7 @@ def _is_in_transaction(request: Request) -> bool:
     return request.body.get("autocommit") is False
 
 
-def _repetition(request: Request) -> Repetition:
+def repetition_of(request: Request) -> Repetition:
     """Return what a driver may send again if this request fails. That decides the labels of the error."""
     if _is_in_transaction(request):
         return Repetition.COMMIT if request.name == "commitTransaction" else Repetition.TRANSACTION
@@ -140,7 +142,7 @@ async def _planned_failure(fail_points: FailPoints, peer: Peer, request: Request
     For `blockConnection`, this sleeps first. For `closeConnection`, it raises CloseConnection.
     """
     body = request.body
-    write = (peer.login, body.get("lsid"), body["txnNumber"]) if _repetition(request) == Repetition.WRITE else None
+    write = (peer.login, body.get("lsid"), body["txnNumber"]) if repetition_of(request) == Repetition.WRITE else None
     failure = fail_points.next_failure(request.name, peer.application, write=write)
     if failure.get("blockConnection"):
         await asyncio.sleep((failure.get("blockTimeMS") or 0) / 1_000)

@@ -11,7 +11,7 @@ from functools import partial
 from zkv.client.async_metering import run_metered
 from zkv.documents.meter import CURRENT, Meter
 from zkv.documents.store.layout.parallel import at_once
-from zkv.gateway.mongo.frames import Request, parse_request
+from zkv.gateway.mongo.frames import Request, has_large_body, parse_request
 
 
 def parse_and_count(frame: bytes) -> tuple[Request, int]:
@@ -61,3 +61,11 @@ class _Counter(Meter):
             self._outer.pause()
         finally:
             self.begin_slice()
+
+
+async def parse_any(frame: bytes, parsing: asyncio.Lock) -> Request:
+    """Parse a frame of any size. A large one holds the lock meanwhile."""
+    if not has_large_body(frame, len(frame)):
+        return parse_request(frame)
+    async with parsing:
+        return (await parse_in_slices(frame))[0]

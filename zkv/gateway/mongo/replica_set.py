@@ -109,6 +109,7 @@ class ReplicaSet:
         self.changes = 0  # of the topology
         self.has_others = True  # whether another gateway runs, or the rows have not been read yet
         self.may_have_older = True  # whether a gateway of protocol 6 can be running
+        self.may_lead = True  # of the workers at one address, only the first holds the primary's row
         self._client = client
         self._addresses = addresses
         self.number = int.from_bytes(machine.token_bytes(8), "big")
@@ -216,6 +217,8 @@ class ReplicaSet:
 
     async def _take_over(self, version: int) -> None:
         """Become the primary if the primary's row still has this version. Version 0 requires that there is no row."""
+        if not self.may_lead:
+            return
         address = self._addresses[0] if self._addresses else ""
         with suppress(ConditionFailed):  # another gateway was first
             election = await self._client.put(_PRIMARY, address, table=TABLE, if_version=version, ttl_s=_TTL_S)

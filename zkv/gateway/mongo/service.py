@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from zkv.client.aio import AsyncClient
@@ -11,10 +12,13 @@ from zkv.gateway.access.access import Access
 from zkv.gateway.listeners import ANY_ADDRESS
 from zkv.gateway.mongo.background_jobs import keep_tidy
 from zkv.gateway.mongo.call import Gateway
+from zkv.gateway.mongo.computed_collections import documents_for_worker
 from zkv.gateway.mongo.connection import Connection
 from zkv.gateway.mongo.fail_points import FailPoints
+from zkv.gateway.mongo.limits import TEMPORARY_BYTES_MAX
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.temporary_files import TemporaryFiles
+from zkv.gateway.mongo.worker_routing import PassedCommands, WorkerConnection
 from zkv.gateway.service import Listener
 from zkv.gateway.stopping import finish_commands
 
@@ -59,11 +63,15 @@ class MongoService:
         self._addresses = dict(zip(listeners, map(str, names), strict=True))
         replica_set = ReplicaSet(client, list(self._addresses.values()), list(map(str, mongos)))
         fail_points = FailPoints() if has_test_commands else None
-        files = TemporaryFiles() if temporary_bytes is None else TemporaryFiles(temporary_bytes)
-        self._gateway = Gateway(
-            client, replica_set, access=access or Access(), fail_points=fail_points, temporary_files=files
-        )
+        access = access or Access()
+        workers = access.workers
+        replica_set.may_lead = workers.number == 1
+        files = TemporaryFiles((TEMPORARY_BYTES_MAX if temporary_bytes is None else temporary_bytes) // workers.total)
+        self._gateway = Gateway(client, replica_set, access=access, fail_points=fail_points, temporary_files=files)
         self._connections = self._gateway.access.connections.of("mongo")
+        self._new_connection = WorkerConnection if workers.others else Connection
+        self._passed = PassedCommands(self._gateway)
+        workers.handlers["mongo documents"] = partial(documents_for_worker, self._gateway)
         self._housekeeping: asyncio.Task[None]
 
     async def start(self) -> None:
@@ -74,8 +82,8 @@ class MongoService:
     def connection(self, listener: Listener) -> asyncio.Protocol:
         """Return the protocol object of a new connection."""
         if listener not in self._addresses:
-            return Connection(self._gateway, str(listener), is_mongos=True)
-        return Connection(self._gateway, self._addresses[listener])
+            return self._new_connection(self._gateway, str(listener), is_mongos=True)
+        return self._new_connection(self._gateway, self._addresses[listener])
 
     async def stop(self) -> None:
         """Refuse further commands, finish or interrupt those in progress, and close the connections."""
@@ -83,6 +91,7 @@ class MongoService:
         self._housekeeping.cancel()
         await self._gateway.replica_set.stop()
         await finish_commands(self._connections, limits.STOP_S_MAX)
+        await self._passed.finish(limits.STOP_S_MAX)
         self._gateway.is_stopped = True
         await finish_commands(self._connections, _REPLY_S)
         self._connections.abort()

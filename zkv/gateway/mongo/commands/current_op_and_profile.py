@@ -29,6 +29,7 @@ from zkv.gateway.mongo.profiler import PROFILE_ALL
 from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.net import machine
 
+KILLING: Final = "attempting to kill op"
 _IDLE: Final = ("idleConnections", "idleCursors", "idleSessions")
 _STAGE_FIELDS: Final[Fields] = dict.fromkeys(("allUsers", "localOps", "truncateOps", "backtrace", *_IDLE), BOOLEAN)
 _OPERATION_ID_MAX: Final = 2**31 - 1
@@ -64,9 +65,10 @@ async def operations(call: Call, options: Mapping[str, Any]) -> list[dict[str, A
     builds: list[dict[str, Any]] = []
     if options.get("allUsers"):
         call.require_cluster()
-        builds = await _index_builds(call)
+        builds = [] if call.peer.is_of_other_worker else await _index_builds(call)  # that worker lists them
     own = call.owner.id
-    found = [(other.owner, _running(other)) for other in call.gateway.running] + list(_idle(call, options))
+    running = [other for other in call.gateway.running if other is not call or not call.peer.is_of_other_worker]
+    found = [(other.owner, _running(other)) for other in running] + list(_idle(call, options))
     return [
         {"host": call.peer.address, **described, **_user(owner)}
         for owner, described in found
@@ -145,7 +147,7 @@ async def kill_operation(call: Call) -> Reply:
     if found is None:
         return {"info": "this gateway runs no such operation", "ok": 1.0}
     found.is_killed = True
-    return {"info": "attempting to kill op", "ok": 1.0}
+    return {"info": KILLING, "ok": 1.0}
 
 
 @command("top", right=Needs.READ_CLUSTER, is_for_admin=True)

@@ -99,7 +99,7 @@ class Executor:
         self.new_keys = NewKeys()
         self.blocked = BlockedClients(rows)
         self.tracked = TrackedKeys()
-        self._scripts = KnownScripts(rows, SYSTEM_DATABASE)
+        self.scripts = KnownScripts(rows, SYSTEM_DATABASE)
         self._lua = lua
         self.running_scripts = lua.running
         self._long_executions = asyncio.Semaphore(limits.LONG_EXECUTIONS)
@@ -147,7 +147,7 @@ class Executor:
             digests for call in batch.calls if (digests := named_scripts(call.command.name, call.arguments)) is not None
         ]
         try:
-            scripts = await self._scripts.current(chain.from_iterable(named)) if named else Scripts()
+            scripts = await self.scripts.current(chain.from_iterable(named)) if named else Scripts()
         except ZkvError as error:
             return batch.refuse(error_reply(error))
         user = "" if batch.rights is None else batch.rights.owner
@@ -156,7 +156,7 @@ class Executor:
         first = [(user, next(iter(batch.keys)))] if keys else []
         replies = await self._wait_for_keys(self._first_key_queues, first, batch)
         if any(call.command.name == "script|flush" for call in batch.calls):
-            await self._scripts.flushed()
+            await self.scripts.flushed()
         return replies
 
     async def _wait_for_keys(self, queues: KeyQueues, keys: Sequence[Hashable], batch: CommandBatch) -> list[Reply]:

@@ -12,6 +12,7 @@ from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.row_store import RowAddress, Rows, version_of
 from zkv.gateway.redis.model.sized_cache import SizedCache
 from zkv.gateway.redis.protocol import limits
+from zkv.gateway.workers.links import Workers
 from zkv.net import machine
 
 STORED: Final = b"script:"  # the prefix of the key of a stored script; its SHA-1 follows
@@ -51,6 +52,20 @@ class KnownScripts:
         self._scripts = SizedCache[bytes]()
         self._version = 0
         self._read_s = float("-inf")  # when the read of that version began
+        self._workers = Workers()
+
+    def share_with(self, workers: Workers) -> None:
+        """Let EVALSHA find the scripts that EVAL has brought to another worker of this gateway."""
+        self._workers = workers
+        workers.handlers["redis scripts"] = self._sources
+
+    async def _sources(self, version: int, digests: Iterable[bytes]) -> dict[bytes, bytes]:
+        """Return the known scripts among these, unless a SCRIPT FLUSH lies between the two workers."""
+        return {
+            one: source
+            for one in digests
+            if version == self._version and (source := self._scripts.get(one)) is not None
+        }
 
     async def current(self, digests: Iterable[bytes]) -> Scripts:
         """Return the scripts that a command may use, after loading the stored ones among `digests`.
@@ -71,9 +86,14 @@ class KnownScripts:
             if scripts.get(one) is None and len(one) == _DIGEST_BYTES
         }
         if unknown:
+            version = self._version
             for address, row in (await self._rows.load([*unknown])).rows.items():
                 if row is not None:
                     scripts.add(unknown[address], row.value[r.HEADER_BYTES :])
+            missing = [one for one in unknown.values() if scripts.get(one) is None]
+            for found in await self._workers.ask_others("redis scripts", version, missing) if missing else ():
+                for digest, source in found.items():
+                    scripts.add(digest, source)
         return scripts
 
     async def flushed(self) -> None:

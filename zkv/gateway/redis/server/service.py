@@ -28,6 +28,7 @@ from zkv.gateway.redis.model.row_store import Rows
 from zkv.gateway.redis.server.connection import RedisConnection
 from zkv.gateway.redis.server.server_info import ServerInfo
 from zkv.gateway.redis.server.sessions import command_descriptions
+from zkv.gateway.redis.server.sessions.all_workers import PassedCommands
 from zkv.gateway.redis.server.sessions.session import Session, Sessions, Wire
 from zkv.gateway.redis.server.topology.listeners import Listeners, Roles
 from zkv.gateway.redis.server.topology.modes import STANDALONE, Mode
@@ -68,7 +69,9 @@ class RedisServer:
         self.tracked = self._executor.tracked
         self._shortcut = None if client is None else Shortcut(client, self._executor)
         self.connections = self._access.connections.of("redis")
-        self._sessions = Sessions()
+        self._sessions = Sessions(self._access.workers)
+        self._passed = PassedCommands(self._access, self._sessions, self.new_session)
+        self._executor.scripts.share_with(self._access.workers)
         self.info = ServerInfo(
             port, self.connections, self._executor.statistics, self._executor.blocked, MaxMemory(rows), Keyspace(rows)
         )

@@ -18,6 +18,7 @@ from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.patterns import compile_glob
 from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, RedisError, Reply
 from zkv.gateway.redis.protocol.time_slices import in_time_slices
+from zkv.gateway.redis.server.sessions.all_workers import at_all_workers
 from zkv.gateway.redis.server.sessions.registry import Words, session_command
 from zkv.gateway.redis.server.sessions.session import Session
 
@@ -67,10 +68,8 @@ async def _config_get(session: Session, words: Words) -> Reply:
     flags=SECRET,
 )
 async def _config_set(session: Session, words: Words) -> Reply:
-    settings, statistics = _named(words), session.info.statistics
-    threshold = _number(settings, _SLOWER_THAN, -1, n.INT_MAX)
-    length = _number(settings, _SLOW_LENGTH, 0, limits.SLOW_COMMANDS_MAX)
-    busy_ms = [one for name in _BUSY if (one := _number(settings, name, 0, n.INT_MAX)) is not None]
+    settings = _named(words)
+    threshold, length, busy_ms = _of_gateway(settings)
     if len(busy_ms) > 1:
         raise invalid_setting(_BUSY[1], "duplicate parameter")
     if threshold is not None or length is not None or busy_ms:
@@ -81,6 +80,20 @@ async def _config_set(session: Session, words: Words) -> Reply:
         raise invalid_setting(BYTES, error.what) from error
     except ZkvError as error:
         raise error_reply(error) from error
+    return await _change_gateway(session, words)
+
+
+def _of_gateway(settings: Mapping[bytes, bytes]) -> tuple[int | None, int | None, list[int]]:
+    threshold = _number(settings, _SLOWER_THAN, -1, n.INT_MAX)
+    length = _number(settings, _SLOW_LENGTH, 0, limits.SLOW_COMMANDS_MAX)
+    busy_ms = [one for name in _BUSY if (one := _number(settings, name, 0, n.INT_MAX)) is not None]
+    return threshold, length, busy_ms
+
+
+@at_all_workers()
+async def _change_gateway(session: Session, words: Words) -> Reply:
+    threshold, length, busy_ms = _of_gateway(_named(words))
+    statistics = session.info.statistics
     if threshold is not None:
         statistics.set_threshold(threshold)
     if length is not None:

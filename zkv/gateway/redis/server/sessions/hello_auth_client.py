@@ -1,11 +1,12 @@
 """Commands on the connection: HELLO, AUTH, SELECT, CLIENT."""
 
 import re
+from operator import add
 from typing import Final
 
 from zkv.gateway.redis.commands.flags import NOT_QUEUED, SECRET, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.options import Options
-from zkv.gateway.redis.commands.registry import wrong_arity
+from zkv.gateway.redis.commands.registry import COMMANDS, wrong_arity
 from zkv.gateway.redis.commands.required_rights import ANY_USER, INSPECT, MANAGE, NO_LOGIN
 from zkv.gateway.redis.engine.rights import WRONG_PASSWORD
 from zkv.gateway.redis.protocol import limits
@@ -13,6 +14,7 @@ from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.numbers import integer
 from zkv.gateway.redis.protocol.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply, Verbatim
 from zkv.gateway.redis.server import server_info
+from zkv.gateway.redis.server.sessions.all_workers import at_all_workers
 from zkv.gateway.redis.server.sessions.registry import Words, outside_transactions, session_command
 from zkv.gateway.redis.server.sessions.session import Session
 from zkv.net import machine
@@ -151,6 +153,7 @@ async def _client_info(session: Session, words: Words) -> Reply:
 
 
 @session_command("client|list", -2, "Describe the connections of this gateway", right=INSPECT)
+@at_all_workers(lambda own, other: Verbatim(own + other))
 async def _client_list(session: Session, words: Words) -> Reply:
     chosen = list(session.sessions.by_number.values())
     kind = words[0].upper() if words else b""
@@ -181,6 +184,7 @@ def _line(session: Session) -> str:
 
 
 @session_command("client|kill", -3, "Close connections of this gateway", right=MANAGE)
+@at_all_workers(lambda own, other: own if own == OK else own + other)
 async def _client_kill(session: Session, words: Words) -> Reply:
     if len(words) % 2 and len(words) > 1:
         raise RedisError(SYNTAX_ERROR)
@@ -212,6 +216,7 @@ def _matching(sessions: list[Session], name: bytes, value: bytes) -> list[Sessio
 
 
 @session_command("client|unblock", -3, "End the blocking command of a connection of this gateway", right=MANAGE)
+@at_all_workers(add)
 async def _client_unblock(session: Session, words: Words) -> Reply:
     if len(words) > 2:
         raise RedisError("ERR unknown subcommand or wrong number of arguments for 'UNBLOCK'. Try CLIENT HELP.")
@@ -224,6 +229,8 @@ async def _client_unblock(session: Session, words: Words) -> Reply:
 
 @session_command("monitor", 1, "Receive each command that this gateway runs", right=INSPECT)
 async def _monitor(session: Session, words: Words) -> Reply:
+    await session.rights.access.workers.ask_others("redis monitor", session.number)
+    session.rights.require(COMMANDS["monitor"], session.database)  # after the wait
     session.sessions.monitors[session.number] = session
     return OK
 

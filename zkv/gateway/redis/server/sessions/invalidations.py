@@ -5,8 +5,9 @@ A key is tracked from the reply of its read on. An invalidation that arises duri
 
 import asyncio
 from bisect import bisect_right
+from collections.abc import Mapping, Sequence
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from zkv.gateway.redis.commands.flags import RUNS_SCRIPT
 from zkv.gateway.redis.engine.command_batch import CommandBatch
@@ -179,6 +180,12 @@ class Tracking:
         if due == []:
             return b""
         self._hold(-sum([len(address.key) + _KEY_BYTES for address in due or ()]))
+        workers = session.rights.access.workers
+        if self.redirect and (worker := workers.worker_of(self.redirect)) != workers.number:
+            keys = due and [(address.database, address.key) for address in due]
+            sent = workers.tell(worker, "redis invalidate", self.redirect, session.rights.owner, keys)
+            sent.add_done_callback(self._close_if_lost)
+            return b""
         target = session.sessions.by_number.get(self.redirect or session.number)
         if target is None and session.version == 3:
             return Push([b"tracking-redir-broken", self.redirect]).encoded(3)
@@ -189,17 +196,19 @@ class Tracking:
         if target is None or not self._reaches(target):
             asyncio.get_running_loop().call_soon(session.wire.close)
             return b""
-        if due is None or not all(target.rights.may_read(one) for one in {address.database for address in due}):
+        if due is None or not _may_see(target, due):
             self._forget()
             due = None
-        front = [b"invalidate"] if target.version == 3 else [b"message", b"__redis__:invalidate"]
-        names: list[Reply] = [None] if due is None else [[key_of(address.key)] for address in due]
-        pushes = [Push([*front, one]) for one in names]
+        pushes = _pushes(target, due)
         if target is session:
             return b"".join([push.encoded(session.version) for push in pushes])
         for push in pushes:
             asyncio.get_running_loop().call_soon(target.receive, push)  # after the reply
         return b""
+
+    def _close_if_lost(self, sent: asyncio.Task[Any]) -> None:
+        if (sent.cancelled() or not sent.result()) and self._session.tracking is self:
+            self._session.wire.close()
 
     def _reaches(self, target: "Session") -> bool:
         """Whether the target can get invalidations. Without a redirection, that needs version 3 of the protocol.
@@ -209,4 +218,31 @@ class Tracking:
         """
         if target is self._session:
             return target.version == 3 or (self.redirect > 0 and target.subscriptions.total > 0)
-        return target.subscriptions.total > 0 and target.rights.owner == self._session.rights.owner
+        return _listens_for(target, self._session.rights.owner)
+
+
+async def receive_invalidations(
+    sessions: Mapping[int, "Session"], number: int, owner: str, keys: Sequence[tuple[int, bytes]] | None
+) -> bool:
+    """Send the invalidations that a connection of another worker redirects. Return whether the target has got them."""
+    target = sessions.get(number)
+    if target is None or not _listens_for(target, owner):
+        return False
+    due = [RowAddress(*key) for key in keys or ()]
+    for push in _pushes(target, due if due and _may_see(target, due) else None):
+        target.receive(push)
+    return True
+
+
+def _listens_for(target: "Session", owner: str) -> bool:
+    return target.subscriptions.total > 0 and target.rights.owner == owner
+
+
+def _may_see(target: "Session", due: list[RowAddress]) -> bool:
+    return all(target.rights.may_read(one) for one in {address.database for address in due})
+
+
+def _pushes(target: "Session", due: list[RowAddress] | None) -> list[Push]:
+    front = [b"invalidate"] if target.version == 3 else [b"message", b"__redis__:invalidate"]
+    names: list[Reply] = [None] if due is None else [[key_of(address.key)] for address in due]
+    return [Push([*front, one]) for one in names]

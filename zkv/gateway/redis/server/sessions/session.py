@@ -43,6 +43,7 @@ from zkv.gateway.redis.server.sessions.registry import NO_REPLY, Words
 from zkv.gateway.redis.server.sessions.state.subscriptions import Subscriptions
 from zkv.gateway.redis.server.sessions.state.transaction import Transaction
 from zkv.gateway.redis.server.topology.modes import STANDALONE
+from zkv.gateway.workers.links import Workers
 from zkv.net import machine
 
 _SHARING_SCRIPTS: Final = ("eval", "evalsha", "fcall")
@@ -69,16 +70,19 @@ class Wire(NamedTuple):
 class Sessions:
     """All sessions of a server by number, and those that see every command (MONITOR)."""
 
-    def __init__(self) -> None:
+    def __init__(self, workers: Workers | None = None) -> None:
+        self._workers = workers or Workers()
         self.by_number: dict[int, Session] = {}
         self.monitors: dict[int, Session] = {}
-        self._last = 0
+        # Other workers can still know the numbers from before a restart of this one.
+        self._last = int(machine.monotonic_s() * 10_000) if self._workers.others else 0
 
     def add(self, session: "Session") -> int:
         """Register a new session under the next number, and return that number."""
         self._last += 1
-        self.by_number[self._last] = session
-        return self._last
+        number = self._workers.own_id(self._last)
+        self.by_number[number] = session
+        return number
 
     def remove(self, number: int) -> None:
         """Forget the session of a closed connection."""

@@ -21,8 +21,7 @@ async def _client_tracking(session: Session, words: Words) -> Reply:
         word = options.word()
         if word == "REDIRECT" and not redirect:
             redirect = integer(options.value())
-            target = session.sessions.by_number.get(redirect)
-            if target is None or target.rights.owner != session.rights.owner:
+            if await _owner_of(session, redirect) != session.rights.owner:
                 raise RedisError("ERR The client ID you want redirect to does not exist")
         elif word in ("OPTIN", "OPTOUT", "BCAST"):
             chosen.add(word.lower())
@@ -41,6 +40,15 @@ async def _client_tracking(session: Session, words: Words) -> Reply:
     else:
         raise RedisError(SYNTAX_ERROR)
     return OK
+
+
+async def _owner_of(session: Session, number: int) -> object:
+    """Return the user of a connection at any worker, or None if there is no such connection."""
+    workers = session.rights.access.workers
+    if workers.worker_of(number) != workers.number:
+        return await workers.tell(workers.worker_of(number), "redis owner", number)
+    target = session.sessions.by_number.get(number)
+    return None if target is None else target.rights.owner
 
 
 def _all_prefixes(tracking: Tracking | None, chosen: set[str], added: list[bytes]) -> list[bytes]:
@@ -112,7 +120,7 @@ async def _client_trackinginfo(session: Session, words: Words) -> Reply:
     tracking, flags = session.tracking, ["off"]
     if tracking is not None:
         caching = "caching-yes" if tracking.option == "optin" else "caching-no"
-        is_broken = tracking.redirect and tracking.redirect not in session.sessions.by_number
+        is_broken = tracking.redirect and await _owner_of(session, tracking.redirect) is None
         flags = ["on", tracking.option, caching if tracking.caching else "", "broken_redirect" if is_broken else ""]
     redirect = await _client_getredir(session, words)
     prefixes: list[Reply] = [] if tracking is None else [*tracking.prefixes]

@@ -74,6 +74,7 @@ nav:
       - operate/networks.md
       - operate/kubernetes.md
       - operate/gateways.md
+      - operate/cores.md
       - operate/security.md
       - operate/settings.md
       - operate/monitor.md

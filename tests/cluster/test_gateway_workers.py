@@ -69,7 +69,8 @@ def test_pool_of_a_driver_runs_cursors_transactions_snapshots_and_streams(machin
         assert len(list(fixed.find(batch_size=2))) == 20
         with client.start_session() as session, session.start_transaction():
             added.insert_one({"_id": number}, session=session)
-            assert added.find_one(number, session=session) and not added.find_one(number)
+            assert added.find_one(number, session=session)
+            assert not added.find_one(number)
             assert len(list(fixed.find(batch_size=5, session=session))) == 20
         assert added.find_one(number)
 

@@ -4,7 +4,9 @@ These are `system.profile`, `$currentOp`, `$listLocalSessions`, and at a `mongos
 and the stages about shards.
 """
 
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from copy import copy
 from functools import partial
 from typing import Any, Final
 
@@ -47,11 +49,23 @@ def _with_first_stage(call: Call) -> Handler:
     stages = call.command.get("pipeline")
     first = stages[0] if isinstance(stages, list) and stages else None
     first = first if isinstance(first, Mapping) and len(first) == 1 else {}
+    if "$indexStats" in first and call.gateway.access.workers.others:
+        return _with_all_index_uses
     sources: dict[str, Source] = {"$currentOp": _operations, "$listLocalSessions": _sessions}
     if call.peer.is_mongos:
         sources |= {"$collStats": sharding_reports.collection_stats, "$shardedDataDistribution": _distribution}
     source = sources.get(next(iter(first), ""))
     return HANDLERS[call.name] if source is None else partial(_aggregate, source, 1)
+
+
+async def _with_all_index_uses(call: Call) -> Reply:
+    """Run `$indexStats` on the sums of all workers."""
+    uses = call.reads.uses = copy(call.reads.uses)
+    uses.counts = counts = Counter(uses.counts)
+    for found in await call.gateway.access.workers.ask_others("mongo index uses"):
+        counts.update(found)
+    call.confirm()
+    return await HANDLERS[call.name](call)
 
 
 async def _operations(call: Call) -> list[Document]:

@@ -120,7 +120,11 @@ class PassedCommands:
     def __init__(self, gateway: Gateway) -> None:
         self.running: dict[int, Peer] = {}  # by the id of the connection
         self._gateway = gateway
-        gateway.access.workers.handlers |= {"mongo command": self._run, "mongo closed": self._note_closed}
+        gateway.access.workers.handlers |= {
+            "mongo command": self._run,
+            "mongo closed": self._note_closed,
+            "mongo index uses": self._index_uses,
+        }
 
     async def finish(self, timeout_s: float) -> None:
         """Wait until no command runs that writes, but at most for `timeout_s`."""
@@ -146,6 +150,9 @@ class PassedCommands:
         finally:
             self.running.pop(peer.id, None)
         return reply["ok"], encode(reply), peer.awaits_data
+
+    async def _index_uses(self) -> object:
+        return self._gateway.activity.index_uses.counts
 
     async def _note_closed(self, number: int) -> None:
         if number in self.running:

@@ -16,17 +16,17 @@ class IndexUses:
     def __init__(self, wall_s: Callable[[], float]) -> None:
         self.since_s = wall_s()
         self._wall_s = wall_s
-        self._counts: dict[IndexKey, int] = {}
+        self.counts: dict[IndexKey, int] = {}
 
     def add(self, key: IndexKey) -> None:
         """Count one use of this index. If too many indexes have counts, all counts and `since_s` begin again."""
-        if len(self._counts) >= _COUNTED_MAX and key not in self._counts:
-            self.since_s, self._counts = self._wall_s(), {}
-        self._counts[key] = self._counts.get(key, 0) + 1
+        if len(self.counts) >= _COUNTED_MAX and key not in self.counts:
+            self.since_s, self.counts = self._wall_s(), {}
+        self.counts[key] = self.counts.get(key, 0) + 1
 
     def count(self, key: IndexKey) -> int:
         """The number of queries that have used this index."""
-        return self._counts.get(key, 0)
+        return self.counts.get(key, 0)
 
 
 class Reads:

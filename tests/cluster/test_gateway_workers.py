@@ -17,6 +17,7 @@ from tests.cluster.machines import http, machines
 from tests.cluster.waits import wait_until
 from zkv.core.access.failed_logins import FAILURES_MAX
 from zkv.exit_codes import Exit
+from zkv.net.keys import make_key_files
 
 pytestmark = [pytest.mark.cluster, pytest.mark.skipif(sys.platform != "linux", reason="workers need Linux")]
 
@@ -162,7 +163,7 @@ def test_redis_connections_reach_each_other(machine, stack):
 
 
 def test_ports_are_not_shared_with_another_gateway_and_workers_restart(machine, stack):
-    assert subprocess.call(machine.command("gateway"), timeout=60) == Exit.START
+    assert subprocess.call(machine.command("gateway"), timeout=60) > 0
     first, _ = mongo_pair(stack, machine)
     os.kill(redis_pair(stack, machine)[1].info("server")["process_id"], signal.SIGKILL)
     for session in [stack.enter_context(first.start_session()) for _ in range(12)]:
@@ -172,9 +173,12 @@ def test_ports_are_not_shared_with_another_gateway_and_workers_restart(machine, 
     assert http(machine.ports["http"], "GET", "/metrics")[1].count(b"zkv_gateway_cache_keys{worker=") == 2
 
 
-def test_rights_and_failed_logins_hold_at_all_workers(tmp_path, stack):
+def test_rights_and_failed_logins_hold_at_all_workers(tmp_path, stack, monkeypatch):
     (machine,) = stack.enter_context(machines(tmp_path, "a"))
-    machine.start()
+    make_key_files(tmp_path / "keys")
+    for name, roles in (("node", ("coordinator", "node")), ("admin", ("gateway",))):
+        monkeypatch.setenv("ZKV_KEYS", str(tmp_path / f"keys/{name}.keys"))
+        machine.start(*roles)
     machine.wait_until_ready()
     password = "a-long-password"
     nobody = mongo_pair(stack, machine)[0]

@@ -34,7 +34,7 @@ def test_nodes_are_added_restarted_and_never_dropped(tmp_path: Path, capfd: pyte
             machine.start("node")
             second, pid = machine.ports["node-metrics"] + 1, machine.directory / "node/+2/pid"
             wait_until(lambda: is_ready(second), "the second node serves")
-            assert (client.get("key"), sorted(client.shard_map().nodes)) == (b"kept", ["a", "a+2"])
+            assert (client.get("key"), sorted(one.node for one in client.shard_map().nodes)) == (b"kept", ["a", "a+2"])
         killed = pid.read_text()
         os.kill(int(killed), signal.SIGKILL)
         wait_until(lambda: pid.read_text() != killed and is_ready(second), "it is restarted")
@@ -60,7 +60,7 @@ def write(machine: Machine, key: str) -> None:
 
 
 def is_spread(client: zkv.Client) -> bool:
-    shards = client.shard_map().shards.values()
+    shards = client.shard_map().shards
     return all(sorted(machine_of(voter.node) for voter in one.membership.voters) == list("abc") for one in shards)
 
 
@@ -81,7 +81,7 @@ def stop_under_load(client: zkv.Client, lost: Machine, others: list[Machine]) ->
                 return
 
     def has_leaders() -> bool:
-        shards = client.shard_map().shards.values()
+        shards = client.shard_map().shards
         leaders = [voter.node for one in shards for voter in one.membership.voters if voter.replica == one.leader]
         return len(leaders) == len(shards) and lost.name not in map(machine_of, leaders)
 

@@ -20,7 +20,7 @@ from threading import Thread
 from typing import Final, NamedTuple
 
 from zkv.exit_codes import Exit, may_restart
-from zkv.server.restarter import next_pause_s, outcome_of
+from zkv.server.restarter import STABLE_S, next_pause_s, outcome_of
 
 PROCESSES_MAX: Final = 64
 _VARIABLE: Final = "_ZKV_PLACE"
@@ -82,13 +82,14 @@ class _Child:
 class ProcessGroup:
     """The parent of one child for each name.
 
-    A child whose exit status asks for an operator is not restarted. Within `together_s` of the start, that stops all
-    children. Later, the others run on.
+    A child whose exit status asks for an operator is not restarted. Within STABLE_S of the start, that stops all
+    children. Later, the others run on. With `is_one_server`, each child that exits with an error stops all.
     """
 
-    def __init__(self, names: Sequence[str], *, together_s: float, directory: str = "") -> None:
+    def __init__(self, names: Sequence[str], *, is_one_server: bool, directory: str = "") -> None:
         self._children = [_Child(name, Place(at + 1, len(names), directory)) for at, name in enumerate(names)]
-        self._together_until_s = time.monotonic() + together_s
+        self._together_until_s = time.monotonic() + STABLE_S
+        self._is_one_server = is_one_server
         self._is_stopping = False
         self._status = 0
 
@@ -128,12 +129,13 @@ class ProcessGroup:
         status = child.process.poll()
         if status is None:
             return
-        if not self._is_stopping and (status == Exit.OK or may_restart(status)):
+        is_final = status > 0 and (self._is_one_server or not may_restart(status))
+        if not self._is_stopping and not is_final:
             child.start_later(outcome_of(status))
             return
         self._children.remove(child)
         self._status = self._status or max(status, 0)
         if not self._is_stopping:
             log.error("%s: %s; fix the cause, then restart this command", child.name, outcome_of(status))
-            if time.monotonic() < self._together_until_s:
+            if self._is_one_server or time.monotonic() < self._together_until_s:
                 self._pass_on(signal.SIGTERM)

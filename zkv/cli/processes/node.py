@@ -27,7 +27,6 @@ from zkv.ids import node_on
 from zkv.server.logs import begin_logging
 from zkv.server.process_group import ALONE, PROCESSES_MAX, ProcessGroup, join_parent
 from zkv.server.reloads import reloading
-from zkv.server.restarter import STABLE_S
 from zkv.server.settings import VARIABLES, NodeSettings
 from zkv.server.slow_log import SLOW_LOG
 
@@ -121,13 +120,13 @@ def node(
     SLOW_LOG.set_threshold(slow_request_ms)
     # Imported here because the library of the storage engine would slow down `zkv --help`.
     from zkv.server.machine_nodes import check_nodes, settings_of
-    from zkv.server.run import run_node
+    from zkv.server.run import run_node, run_to_end
 
     if place is ALONE:
-        check_nodes(settings, nodes)
+        run_to_end(partial(check_nodes, settings, nodes))
     else:
         settings = settings_of(settings, place.number, place.total)
     if place is ALONE and nodes > 1:
-        raise typer.Exit(ProcessGroup([node_on(id, at + 1) for at in range(nodes)], together_s=STABLE_S).run())
+        raise typer.Exit(ProcessGroup([node_on(id, at + 1) for at in range(nodes)], is_one_server=False).run())
     with reloading(partial(current_log_level, context, config, log_level)):
         raise typer.Exit(run_node(settings))

@@ -5,7 +5,6 @@ import socket
 import sys
 from collections.abc import Iterable
 from contextlib import ExitStack
-from math import inf
 from tempfile import TemporaryDirectory
 
 from zkv.errors import StartError
@@ -31,7 +30,7 @@ def run_workers(total: int, addresses: Iterable[Listener]) -> int:
                 raise StartError(what, advice="free the port or choose another") from error
         directory = stack.enter_context(TemporaryDirectory(prefix="zkv-"))
         names = [worker_name("gateway", at + 1) for at in range(total)]
-        return ProcessGroup(names, together_s=inf, directory=directory).run()
+        return ProcessGroup(names, is_one_server=True, directory=directory).run()
 
 
 def _reserve(address: Listener, stack: ExitStack) -> None:

@@ -111,7 +111,9 @@ SPLIT_BYTES: Final = _declare(
     Setting("split_bytes", "the split size", limits.SPLIT_BYTES, b"cb", 6, limits.SPLIT_BYTES_MIN, allows_zero=True)
 )
 SPLIT_REQUESTS: Final = _declare(Setting("split_requests", "the rate of a hot shard", limits.SPLIT_REQUESTS, b"cq", 6))
-MERGE_BYTES: Final = _declare(Setting("merge_bytes", "the size of a merged shard", limits.MERGE_BYTES, b"ce", 6))
+MERGE_BYTES: Final = _declare(
+    Setting("merge_bytes", "the maximum size of a merged shard", limits.MERGE_BYTES, b"ce", 6)
+)
 HOT_MS: Final = _declare(Setting("hot_ms", "the time before a split", limits.HOT_MS, b"cw", 6, most=3_600_000))
 COLD_MS: Final = _declare(Setting("cold_ms", "the time before a merge", limits.COLD_MS, b"cy", 6, most=30 * 86_400_000))
 GATHERS: Final = _declare(Setting("gathers", "the gathering of leaders", True, b"cl", 6))

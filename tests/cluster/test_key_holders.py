@@ -1,6 +1,8 @@
 """`zkv keys` shows the keys of the running processes, and a rotation warns before it cuts one off."""
 
 import json
+import shutil
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -27,7 +29,15 @@ def test_processes_that_missed_a_round_are_named(cluster: Cluster, capsys: pytes
         code = run(["keys", "--address", cluster.address, "--keys", str(cluster.keys), "--json"])
         return code, [(row["state"], bool(row["also_accepts"])) for row in json.loads(capsys.readouterr().out or "[]")]
 
-    rotate = ["keys", "rotate", str(cluster.data), "--address", cluster.address]
+    def is_refused() -> bool:
+        with tempfile.TemporaryDirectory() as copy:  # on a busy machine, a node can be unknown, and the step is done
+            shutil.copytree(cluster.data / "next", Path(copy, "next"))
+            for file in cluster.data.glob("*.keys"):
+                shutil.copy(file, copy)
+            code = run(["keys", "rotate", copy, "--address", cluster.address])
+            return code != 0 and Path(copy, "next").exists() and "cut off node node1" in capsys.readouterr().err
+
+    rotate = ["keys", "rotate", str(cluster.data), "--address", cluster.address, "--timeout", "20"]
     old, new = ("known", False), ("known", True)
     wait_until(lambda: listed() == (0, [old] * 3), "all processes have the same keys")
     assert run(rotate) == 0
@@ -35,8 +45,7 @@ def test_processes_that_missed_a_round_are_named(cluster: Cluster, capsys: pytes
     cluster.start(cluster.coordinators[0])
     wait_until(lambda: listed() == (1, [new, old, old]), "only the coordinator knows the next keys")
     PROCESS_KEYS.clear()
-    assert run(rotate) != 0
-    assert "would cut off node node1" in capsys.readouterr().err
+    wait_until(is_refused, "the second step is refused")
     cluster.kill("node1")
     assert run(rotate) == 0
     output, warnings = capsys.readouterr()

@@ -69,7 +69,7 @@ def test_health_reports_missing_copies_and_leaders_and_waits_for_them(cluster: C
     assert summary.startswith("too few copies: shards 1 2 ")
     assert run(cluster, "status", "--check")[0] == 1
     cluster.kill("node3")
-    wait_until(lambda: "shard 1 of table default has no leader" in run(cluster, "health")[1], "a majority is down")
+    wait_until(lambda: "no leader: shards 1 2 " in run(cluster, "health")[1], "a majority is down")
     cluster.start("node2", "node3")
     assert run(cluster, "health", "--wait", "60")[0] == 0
     assert run(cluster, "status", "--check")[0] == 0

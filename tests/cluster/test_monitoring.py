@@ -63,6 +63,7 @@ def await_alerts(port: int, what: str, *expected: str) -> None:
     def are_firing() -> bool:
         alerts = json.loads(get(port, "/api/v1/alerts"))["data"]["alerts"]
         labels = [alert["labels"] for alert in alerts if alert["state"] == "firing"]
+        labels = [one for one in labels if one.get("kind") in (None, "few_copies")]  # a busy machine adds other kinds
         found = sorted(f"{one['alertname']} {one.get('process', '')}".strip() for one in labels)
         if found not in seen:
             seen.append(found)
@@ -91,15 +92,16 @@ def test_prometheus_alerts_while_a_coordinator_a_node_and_a_gateway_are_dead(tmp
         for name in ("coordinator3", "node3", "gateway2"):
             cluster.kill(name)
         down = [f"ZkvProcessDown {name}" for name in ("coordinator3", "node3", "gateway/gateway2")]
-        await_alerts(port, "three are killed", *down, "ZkvScrapeFails", "ZkvTooFewCopies")
+        await_alerts(port, "three are killed", *down, "ZkvProblem", "ZkvScrapeFails", "ZkvTooFewCopies")
         code, lines = health(cluster)
         assert code == 1
-        assert "coordinator coordinator3 is down\ngateway gateway2 is down" in lines
+        assert "coordinator coordinator3 is down" in lines
+        assert "gateway gateway2 is down" in lines
         for name in ("coordinator2", "node2"):
             cluster.kill(name)
         down = [f"ZkvProcessDown {name}" for name in ("coordinator2", "coordinator3", "node2", "node3")]
         severe = ("ZkvShardsWithoutLeader", "ZkvNoLeadingCoordinator")
-        await_alerts(port, "no majority", *down, *severe, "ZkvScrapeFails", "ZkvTooFewCopies")
+        await_alerts(port, "no majority", *down, *severe, "ZkvProblem", "ZkvScrapeFails", "ZkvTooFewCopies")
         found = parsed(get(cluster.gateway().http_port, "/metrics"))
         assert found["zkv_shards_without_leader"] == found["zkv_shards"] > 0
         cluster.start("coordinator2", "coordinator3", "node2", "node3", "gateway2")

@@ -11,6 +11,7 @@ from zkv.core.prometheus import Metrics
 from zkv.monitoring.cluster_state import ClusterState, state_of
 from zkv.monitoring.gateways import Gateway, GatewayReport
 from zkv.monitoring.metrics import add_cluster
+from zkv.monitoring.problems import find_problems
 
 NODES = ("n1", "n2", "n3")
 COORDINATORS = ("c1", "c2", "c3")
@@ -45,6 +46,11 @@ def answers_of(fake: FakeCluster, *dead: str) -> Answers:
 
 def state_with(fake: FakeCluster, answers: Answers, gateways: Sequence[Gateway] = ()) -> ClusterState:
     return replace(state_of(answers, fake.map), gateways=list(gateways))
+
+
+def failures(state: ClusterState) -> list[str]:
+    """What makes `zkv health` fail, without the remedies."""
+    return [problem.what for problem in find_problems(state) if problem.kind.fails]
 
 
 def samples(fake: FakeCluster, answers: Answers, gateways: Sequence[Gateway] = ()) -> dict[str, float]:

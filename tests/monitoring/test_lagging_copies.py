@@ -6,9 +6,9 @@ import pytest
 from msgspec import structs
 
 from tests.core.coordinator.fake_cluster import serving_cluster
-from tests.monitoring.clusters import NODES, Answers, answers_of, state_with
+from tests.monitoring.clusters import NODES, Answers, answers_of, failures, state_with
 from zkv.monitoring.cluster_state import ClusterState
-from zkv.monitoring.lagging_copies import read_until_caught_up
+from zkv.monitoring.lagging_copies import RecentCommits, read_until_caught_up
 from zkv.monitoring.problems import all_missing, problems, warnings
 
 
@@ -23,7 +23,7 @@ def check(change: Callable[[Answers, float], object]) -> tuple[list[str], float]
 
     state = read_until_caught_up(read, lambda: sum(pauses), pauses.append)
     assert list(problems(state)) == all_missing(state)
-    return all_missing(state), sum(pauses)
+    return failures(state), sum(pauses)
 
 
 def test_idle_cluster_needs_one_reading() -> None:
@@ -39,6 +39,19 @@ def test_lag_is_measured_in_time(entries_per_s: int, lag_s: int, is_healthy: boo
 
     line = f"n3 has not caught up in shard 1; log entries left: {lag_s * entries_per_s:,}"
     assert check(write)[0] == ([] if is_healthy else [line])
+
+
+@pytest.mark.parametrize("every_s", [1, 60])
+@pytest.mark.parametrize(("lag_s", "lines"), [(2, 0), (5, 1)])
+def test_regular_reader_finds_the_same_lag_without_waiting(every_s: int, lag_s: int, lines: int) -> None:
+    fake, commits, counts = serving_cluster(*NODES), RecentCommits(), []
+    answers = answers_of(fake)
+    for now_s in range(100, 100 + 8 * every_s, every_s):
+        for node, behind_s in zip(NODES, (0, 0, lag_s), strict=True):
+            answers[node]["shards"]["1"]["applied"] = (now_s - behind_s) * 1_000
+        counts.append(len(failures(commits.with_goals(state_with(fake, answers), now_s))))
+    assert (counts[0], set(counts[3:])) == (0, {lines})
+    assert len(commits._readings) <= 4
 
 
 def test_voter_without_a_replica_lags() -> None:
@@ -75,9 +88,8 @@ def test_damaged_replica_is_named_and_is_no_copy() -> None:
     fake = serving_cluster(*NODES)
     answers = answers_of(fake)
     answers["n2"].update(damaged_shards=[3, 1])
-    state, named = state_with(fake, answers), "n2 has damaged rows in shards 1 3; its log shows the repair"
-    assert list(problems(state)) == ["too few copies: shards 1 3", named]
-    assert all_missing(state) == [named, *[f"shard {shard} of table default has 2 of 3 copies" for shard in (1, 3)]]
+    state, named = state_with(fake, answers), "n2 has damaged rows in shards 1 3"
+    assert failures(state) == ["too few copies: shards 1 3", named]
 
 
 def test_late_answer_raises_the_goal() -> None:
@@ -97,4 +109,4 @@ def test_table_with_two_replicas_is_a_warning() -> None:
     table = state.map.table("default")
     state.map.tables[table.table] = structs.replace(table, replicas=2)
     (line,) = warnings(state)
-    assert line.endswith("need each of their nodes: default")
+    assert "need each of their nodes: default; " in line

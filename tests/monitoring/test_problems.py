@@ -9,7 +9,7 @@ from tests.core.coordinator.fake_cluster import FakeCluster, serving_cluster, st
 from zkv.cli.cluster.status import show_nodes
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.monitoring.cluster_state import ClusterState, heartbeat_ages
-from zkv.monitoring.problems import missing_parts, problems
+from zkv.monitoring.problems import all_missing, problems
 from zkv.monitoring.process_status import CoordinatorStatus, LatencySummary, NodeStatus, ReplicaStatus
 
 NODES = ("n1", "n2", "n3")
@@ -40,7 +40,6 @@ def test_complete_cluster_has_no_problem() -> None:
     fake = serving_cluster(*NODES)
     state = state_of(fake, answers(fake, *NODES, leader="n1", term=9))
     assert list(problems(state)) == []
-    assert list(missing_parts(state)) == []
 
 
 def test_map_without_coordinator_makes_no_silent_node_a_leader() -> None:
@@ -50,7 +49,7 @@ def test_map_without_coordinator_makes_no_silent_node_a_leader() -> None:
     state = without_coordinator(state_of(fake, answers(fake, "n2")))
     assert {row["leader"] for row in state.shard_rows()} == {None}
     assert [row["state"] for row in state.node_rows()] == ["silent", "up", "silent"]
-    assert next(problems(state)).startswith("no leader: shard")
+    assert problems(state)[0].startswith("no leader: shard")
 
 
 def test_leader_elected_without_coordinator_is_shown() -> None:
@@ -62,20 +61,18 @@ def test_leader_elected_without_coordinator_is_shown() -> None:
 def test_shards_of_a_dead_node_share_one_line(capsys: pytest.CaptureFixture[str]) -> None:
     fake = serving_cluster(*NODES)
     state = without_coordinator(state_of(fake, answers(fake, "n2", "n3", leader="n3", term=99)))
-    (line,) = missing_parts(state)
+    (line,) = [line for line in all_missing(state) if "copies" in line]
     assert line.startswith("too few copies: shards 1 2 ")
-    assert line.endswith("; not up: n1")
+    assert "; not up: n1; start " in line
     assert [problem for problem in problems(state) if "copies" in problem] == [line]
     show_nodes(state)
     assert "under-replicated" not in capsys.readouterr().out
 
 
-def test_each_shard_without_a_majority_keeps_its_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_shards_without_a_majority_name_their_tables_and_nodes(capsys: pytest.CaptureFixture[str]) -> None:
     fake = serving_cluster(*NODES)
     state = without_coordinator(state_of(fake, answers(fake, "n2")))
-    lines = list(missing_parts(state))
-    assert len(lines) == len(fake.map.shards)
-    assert all("has no leader, and 1 of 3 copies; not up: " in line for line in lines)
+    assert " of table default; not up: n1, n3; start the processes that are down; " in all_missing(state)[0]
     show_nodes(state)
     assert "under-replicated" in capsys.readouterr().out
 
@@ -90,7 +87,7 @@ def test_problem_of_silent_node_states_the_age_of_its_last_message() -> None:
     fake = serving_cluster(*NODES)
     heard = NodeStatus(round_trips={"n1": LatencySummary(heard_ms_ago=130_000)})
     state = replace(without_coordinator(state_of(fake, {"n2": heard})), heartbeat_ages_ms=heartbeat_ages([], [heard]))
-    assert "n1 does not answer; its last message came 2 min ago" in list(problems(state))
+    assert "n1 does not answer; its last message came 2 min ago; start it" in "\n".join(problems(state))
 
 
 def test_slow_node_is_a_problem() -> None:
@@ -102,5 +99,5 @@ def test_slow_node_is_a_problem() -> None:
         for name, status in statuses.items()
     }
     state = state_of(fake, slowed)
-    assert list(problems(state)) == ["n2 is slow: a log flush takes 25 ms, on the other nodes 1 ms"]
+    assert list(problems(state)) == ["n2 is slow: a log flush takes 25 ms, on the other nodes 1 ms; check its machine"]
     assert [row["slow"] for row in state.node_rows()] == [None, "disk", None]

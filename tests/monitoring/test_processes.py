@@ -5,7 +5,7 @@ import time
 import pytest
 
 from tests.core.coordinator.fake_cluster import serving_cluster, status_of
-from tests.monitoring.clusters import COORDINATORS, NODES, answers_of, gateway, parsed, samples, state_with
+from tests.monitoring.clusters import COORDINATORS, NODES, answers_of, failures, gateway, parsed, samples, state_with
 from zkv.cli.cluster import health
 from zkv.cli.main import run
 from zkv.core.prometheus import Metrics, add_statuses
@@ -28,7 +28,7 @@ def test_dead_coordinator_and_gateway_are_problems() -> None:
     state = state_with(fake, answers, gateways)
     assert all_missing(state) == list(problems(state))
     assert all_missing(state) == [
-        "coordinator c3 is down",
+        "coordinator c3 is down; start it, or remove it from the cluster",
         "gateway g2 is down; its last report came 2 min ago; start it, or `zkv gateways forget g2`",
     ]
     down = [name for name, value in samples(fake, answers, gateways).items() if "zkv_up{" in name and not value]
@@ -37,7 +37,7 @@ def test_dead_coordinator_and_gateway_are_problems() -> None:
 
 def test_coordinators_are_named_without_a_leader_and_without_any_answer() -> None:
     fake = serving_cluster(*NODES)
-    leaderless, *silent = all_missing(state_with(fake, answers_of(fake, "c1", "c3")))
+    leaderless, *silent = failures(state_with(fake, answers_of(fake, "c1", "c3")))
     assert leaderless.startswith("no coordinator leads")
     assert silent == ["coordinator c1 does not answer", "coordinator c3 does not answer"]
     (address,) = fake.map.coordinators
@@ -50,7 +50,7 @@ def test_coordinator_that_answers_is_missing_while_it_does_not_vote() -> None:
     members = answers["c1:7400"]["coordinators"]
     members[1]["state"] = "silent"  # it reaches the client, but not the leader
     members[2:] = [members[2] | {"state": "lost"}, members[2] | {"role": "learner"}]
-    assert all_missing(state_with(fake, answers)) == [
+    assert failures(state_with(fake, answers)) == [
         "coordinator c2 is down",
         "coordinator c3 has a new data directory, and is not a voter again yet",
     ]
@@ -60,7 +60,8 @@ def test_process_that_does_not_answer_is_missing_before_it_is_marked_down() -> N
     fake = serving_cluster(*NODES)
     answers = answers_of(fake) | {"n2": None}
     del answers["c3:7400"]
-    assert all_missing(state_with(fake, answers)) == ["n2 does not answer", "coordinator c3 does not answer"]
+    silent = ["n2 does not answer; its last message came 0 s ago", "coordinator c3 does not answer"]
+    assert failures(state_with(fake, answers)) == silent
 
 
 @pytest.mark.parametrize(("full", "is_read"), [(0, True), (1, True), (2, False)])

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
@@ -54,6 +55,22 @@ def test_files_that_compactions_delete_are_no_damage(tmp_path: Path, monkeypatch
     monkeypatch.setattr(scrub, "_step", step)
     scrub.scrub(tmp_path, tmp_path / "scrub", 1, bool)
     assert not missing
+
+
+def test_scrub_is_overdue_only_while_it_is_due_and_reads_nothing(tmp_path: Path) -> None:
+    scrubber = Scrubber(tmp_path / "missing", tmp_path / "scrub")  # so each start fails
+    due = ScrubSettings(scrub.STEP_BYTES // 32, 0)
+
+    def overdue_s(settings: ScrubSettings, now_s: int) -> object:
+        scrubber.maintain(settings, 1_000 * now_s)
+        return scrubber.figures()["scrub_overdue_s"]
+
+    assert [overdue_s(ScrubSettings(), now_s) for now_s in (0, 9_000)] == [0, 0]
+    assert [overdue_s(due, now_s) for now_s in (10_000, 10_032, 15_032)] == [0, 0, 5_000]
+    scrubber._child = Mock(poll=lambda: None)
+    scrub.Progress(position=b"r", read_bytes=1).save(tmp_path / "scrub")
+    assert [overdue_s(due, now_s) for now_s in (16_000, 16_033)] == [0, 1]
+    assert overdue_s(ScrubSettings(0, 0), 20_000) == 0
 
 
 @pytest.mark.slow

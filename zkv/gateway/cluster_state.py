@@ -9,14 +9,19 @@ from zkv.core.client.admin import Statistics
 from zkv.gateway.status_reports import REPORTERS
 from zkv.monitoring.cluster_state import GATEWAYS_S, ClusterState, state_of, with_gateways
 from zkv.monitoring.gateways import Gateway
+from zkv.monitoring.lagging_copies import RecentCommits
+from zkv.net import machine
 
 
-async def read_cluster_state(client: AsyncClient, statuses: Mapping[str, Statistics | None]) -> ClusterState:
-    """Return the state of the cluster, including its gateways. Raises ZkvError.
+async def read_cluster_state(
+    client: AsyncClient, statuses: Mapping[str, Statistics | None], commits: RecentCommits
+) -> ClusterState:
+    """Return the state of the cluster, including its gateways and the voters that lag. Raises ZkvError.
 
     This gateway is always listed, even if the table with the gateways' reports cannot be read.
     """
-    state = await run_async(client.ask, with_gateways(state_of(statuses, await client.shard_map())), GATEWAYS_S)
+    state = commits.with_goals(state_of(statuses, await client.shard_map()), machine.monotonic_s())
+    state = await run_async(client.ask, with_gateways(state), GATEWAYS_S)
     reporter = REPORTERS.get(client)
     if reporter is None:
         return state

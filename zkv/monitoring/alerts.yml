@@ -26,6 +26,19 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Prometheus gets no metrics of zkv, so the other alerts cannot fire. Check the gateways and the job."
+      # This alert covers all that `zkv health` lists. The others report some of that sooner, or name the process.
+      - alert: ZkvProblem
+        expr: max by (job, kind) (zkv_problems) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has a problem of the kind {{ $labels.kind }}. `zkv health` names it and its remedy."
+      - alert: ZkvProblemsUnknown
+        expr: count by (job) (zkv_up) unless on (job) zkv_problems
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No gateway reports the cluster's problems. Scrape a gateway of this release, and see `zkv health`."
       - alert: ZkvProcessDown
         expr: max by (job, process) (zkv_up) == 0
         for: 1m

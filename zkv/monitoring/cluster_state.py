@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from zkv.core.client.steps import Steps
-from zkv.core.cluster_clock import Reading, readings_in
+from zkv.core.cluster_clock import Reading, median_s, readings_in
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import MapSnapshot, NodeAdminState, NodeInfo, Partitioner, TableInfo
 from zkv.core.shardmap.partitioner import HASH_SLOTS
@@ -51,6 +51,17 @@ class ClusterState:
     def live(self) -> LiveNodes:
         """Which nodes are up, and which shards therefore have a leader and all their copies."""
         return LiveNodes(self.map, self.statuses, self.has_coordinator)
+
+    @cached_property
+    def wall_s(self) -> float | None:
+        """The cluster's time of day, in seconds since 1970. The reader's own clock may be wrong."""
+        return median_s(self.clocks) if self.clocks else None
+
+    @cached_property
+    def answers(self) -> dict[str, NodeStatus | CoordinatorStatus]:
+        """The status of each node and coordinator that has answered, by the name that messages use for it."""
+        group = {f"coordinator {member.name}": member.status for member in self.members if member.status is not None}
+        return {**dict(sorted(self.statuses.items())), **group}
 
     @cached_property
     def slow_nodes(self) -> dict[str, Slowness]:

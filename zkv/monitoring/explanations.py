@@ -15,7 +15,7 @@ from zkv.core.shardmap.shard_map import is_live
 from zkv.errors import NoSuchTable, NotPossible, Unavailable
 from zkv.ids import NodeId, ShardId
 from zkv.monitoring.cluster_state import ClusterState, Row, range_text
-from zkv.monitoring.problems import avoided_nodes
+from zkv.monitoring.process_problems import avoided_nodes
 
 
 class Explanations:

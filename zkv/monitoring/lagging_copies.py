@@ -14,6 +14,7 @@ from zkv.ids import NodeId, ShardId
 from zkv.monitoring.cluster_state import ClusterState
 
 _PAUSE_S = 0.2
+_READINGS_APART_S = 1.0  # so that RecentCommits keeps only a few
 
 
 class Lag(NamedTuple):
@@ -43,6 +44,34 @@ def read_until_caught_up(
             goals, answered, first_s = {}, answered | new, clock_s()
         state = replace(state, goals={**_committed(state), **goals})
     return state
+
+
+class RecentCommits:
+    """Sets the goals for a reader that comes regularly and cannot wait, such as the metrics or the console.
+
+    A goal is what was committed LAG_MS_MAX ago. It is interpolated between the two readings around that time.
+    """
+
+    def __init__(self) -> None:
+        self._readings: list[tuple[float, dict[ShardId, int]]] = []
+
+    def with_goals(self, state: ClusterState, now_s: float) -> ClusterState:
+        """Record the state's commit indexes, and return it with goals. Without a reading of that age, it gets none."""
+        committed, then_s = _committed(state), now_s - limits.LAG_MS_MAX / 1_000
+        readings = self._readings
+        if not readings or now_s - readings[-1][0] >= _READINGS_APART_S:
+            readings.append((now_s, committed))
+        while len(readings) > 1 and readings[1][0] <= then_s:
+            del readings[0]
+        if readings[0][0] > then_s:
+            return state
+        (before_s, before), (after_s, after) = readings[:2]
+        share = (then_s - before_s) / (after_s - before_s)
+        goals = {}
+        for shard in before.keys() & after.keys() & committed.keys():
+            goal = before[shard] + int(share * (after[shard] - before[shard]))
+            goals[shard] = min(goal, committed[shard])  # a recovery can lower an index
+        return replace(state, goals=goals)
 
 
 def lagging_nodes(state: ClusterState) -> dict[NodeId, list[Lag]]:

@@ -1,16 +1,19 @@
-"""The metrics that need the state of the whole cluster: missing processes, gateways, tables, queues and replica lag."""
+"""The metrics that need the state of the whole cluster: problems, processes, gateways, tables, queues and lag."""
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from zkv.core import prometheus
 from zkv.core.prometheus import Metrics, Status
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.gateways import Gateway
+from zkv.monitoring.problem_kinds import Kind
+from zkv.monitoring.problems import find_problems
 from zkv.monitoring.queues import QueueStatus
 
 
 def add_cluster(metrics: Metrics, statuses: Mapping[str, Status | None], state: ClusterState) -> None:
-    """Add the metrics of each process, of the cluster's availability, of replica lag and of each table to `metrics`.
+    """Add the metrics of each process, of the cluster's availability and problems, of replica lag and of each table.
 
     This works without a leading coordinator, except for the metrics of quotas.
     """
@@ -24,6 +27,9 @@ def add_cluster(metrics: Metrics, statuses: Mapping[str, Status | None], state: 
         len(state.under_replicated),
     )
     prometheus.add_statuses(metrics, {**dict.fromkeys(state.unreachable), **statuses, **gateways}, availability)
+    counts = Counter(problem.kind for problem in find_problems(state))
+    for kind in Kind:  # also those with 0, so that a missing metric means that the problems are unknown
+        metrics.add("zkv_problems", "gauge", "Problems that `zkv health` lists.", counts[kind], kind=kind.label)
     for node, entries in sorted(state.lag_entries.items()):
         meaning = "Log entries by which the slowest replica on this node lags behind the others of its shard."
         metrics.add("zkv_replica_lag_entries", "gauge", meaning, entries, process=node)

@@ -109,6 +109,18 @@ class SlowNode(msgspec.Struct, frozen=True):
     recovery_ms: int
 
 
+class LatencySummary(msgspec.Struct, frozen=True):
+    """The median and the 99th percentile of a latency in the last minute, and its median in the last 10 to 15 s.
+
+    A field is None if nothing was measured.
+    """
+
+    p50_ms: float | None = None
+    p99_ms: float | None = None
+    latest_p50_ms: float | None = None
+    heard_ms_ago: int | None = None  # of round trips: when the last message of that node arrived
+
+
 class CoordinatorStatus(msgspec.Struct, frozen=True):
     """The fields of a coordinator's status that the commands use."""
 
@@ -138,21 +150,11 @@ class CoordinatorStatus(msgspec.Struct, frozen=True):
     restarts: int | None = None
     memory_bytes: int | None = None
     disk_free_bytes: int | None = None
+    disk_total_bytes: int | None = None
     disk_full: bool = False
     flush_wait_ms: int = 0
+    latencies: dict[str, LatencySummary] = {}
     used_up_limits: dict[str, str] = {}  # for each limit that refuses requests: who holds it, and what helps
-
-
-class LatencySummary(msgspec.Struct, frozen=True):
-    """The median and the 99th percentile of a latency in the last minute, and its median in the last 10 to 15 s.
-
-    A field is None if nothing was measured.
-    """
-
-    p50_ms: float | None = None
-    p99_ms: float | None = None
-    latest_p50_ms: float | None = None
-    heard_ms_ago: int | None = None  # of round trips: when the last message of that node arrived
 
 
 class NodeStatus(msgspec.Struct, frozen=True):
@@ -170,6 +172,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
     flush_wait_ms: int = 0  # the age of the unfinished flush
     damaged_shards: tuple[ShardId, ...] = ()
     damage_found: int = 0
+    damage_age_s: int | None = None  # the time since the last finding
+    scrub_overdue_s: int = 0  # for how long the next step of the scrub has been due
     replicas_repaired: int = 0
     disk_reserve_bytes: int | None = None
     disk_free_bytes: int | None = None

@@ -17,6 +17,17 @@ def reminder(state: ClusterState) -> str | None:
     return None
 
 
+def mixed_for_s(state: ClusterState) -> int:
+    """Return for how long processes of two releases have run side by side at least, or 0 if there is one release."""
+    running = [(status.version, status.uptime_s) for status in state.answers.values()]
+    running += [(gateway.report.version, gateway.report.uptime_s) for gateway in state.gateways or () if gateway.is_up]
+    longest_s: dict[str, int] = {}
+    for release, uptime_s in running:
+        if release is not None:
+            longest_s[release] = max(longest_s.get(release, 0), uptime_s or 0)
+    return sorted(longest_s.values())[-2] if len(longest_s) > 1 else 0
+
+
 def require_release(state: ClusterState, release: str) -> None:
     """Raise NotPossible if a known process is older than `release` or than another process.
 

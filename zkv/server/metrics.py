@@ -17,6 +17,7 @@ from zkv.net.send_buffer import ClientSendBuffers
 from zkv.server.logs import dropped_log_lines
 from zkv.server.store import Store
 from zkv.storage.disk_reserve import Pressure
+from zkv.storage.salvage import last_finding_s
 
 _RATE_INTERVAL_MS = 1_000
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
@@ -43,6 +44,7 @@ class NodeMetrics:
         self.restarts = 0  # earlier starts with this data directory
         self._began_s = time.monotonic()
         self._store = store
+        self._finding_s = last_finding_s(store.data_dir.path)  # a node restarts after it has recorded a finding
         self._receivers = receivers
         self._rates_at_ms = 0
         self._last_counts = (0, 0)
@@ -61,7 +63,12 @@ class NodeMetrics:
 
     def figures(self) -> dict[str, int | float | str]:
         """Return all metrics by name."""
-        return process_gauges(self._store, self._began_s, self.restarts) | {
+        gauges = process_gauges(self._store, self._began_s, self.restarts)
+        if self._store.unrepaired:
+            gauges["damage_age_s"] = 0
+        elif self._finding_s is not None:
+            gauges["damage_age_s"] = int(abs(time.time() - self._finding_s))
+        return gauges | {
             "damage_found": self._store.damage_found + bool(self._store.unrepaired),
             "kept_log_bytes": self._store.kept.files.size_bytes,
             "log_bytes": self._store.log.size_bytes,

@@ -26,6 +26,8 @@ class Scrubber:
         self._child: subprocess.Popen[bytes] | None = None
         self._bytes_per_s = 0  # of the child
         self._retry_at_ms = 0
+        self._step_due_ms: int | None = None  # when the next step should begin; None while no scrub is due
+        self._overdue_s = 0
         self._progress = scrub.Progress.load(file)
         if not file.exists():
             self.postpone()
@@ -37,7 +39,7 @@ class Scrubber:
 
     def maintain(self, settings: ScrubSettings, now_ms: int) -> None:
         """Start, stop or finish a scrub. None starts while a finding waits."""
-        child = self._child
+        child, read_bytes = self._child, self._progress.read_bytes
         if child is not None:
             has_ended = child.poll() is not None
             self._progress = scrub.Progress.load(self._file)
@@ -47,10 +49,15 @@ class Scrubber:
                 self.close()
         elif settings.bytes_per_s and now_ms >= self._retry_at_ms and self._is_due(settings):
             self._start(settings.bytes_per_s, now_ms)
+        self._measure_delay(settings, self._progress.read_bytes - read_bytes, now_ms)
 
     def figures(self) -> dict[str, object]:
         """Return the fields for the node's status."""
-        return {"scrubbed_bytes": self._progress.read_bytes, "scrub_passed_s": self._progress.passed_s}
+        return {
+            "scrubbed_bytes": self._progress.read_bytes,
+            "scrub_passed_s": self._progress.passed_s,
+            "scrub_overdue_s": self._overdue_s,
+        }
 
     def close(self) -> None:
         """End the running process. The next one continues after its last step."""
@@ -58,6 +65,14 @@ class Scrubber:
             self._child.kill()
             self._child.communicate()
             self._child = None
+
+    def _measure_delay(self, settings: ScrubSettings, new_bytes: int, now_ms: int) -> None:
+        """Note for how long a due scrub has read nothing. The pause that its rate demands after a step is no delay."""
+        if not settings.bytes_per_s or not self._is_due(settings):
+            self._step_due_ms = None
+        elif new_bytes > 0 or self._step_due_ms is None:
+            self._step_due_ms = now_ms + 1_000 * scrub.STEP_BYTES // settings.bytes_per_s
+        self._overdue_s = 0 if self._step_due_ms is None else max(now_ms - self._step_due_ms, 0) // 1_000
 
     def _is_due(self, settings: ScrubSettings) -> bool:
         elapsed_s = abs(time.time() - self._progress.began_s)  # the clock may have been far ahead

@@ -69,6 +69,14 @@ def count_findings(path: Path) -> int:
         return 0
 
 
+def last_finding_s(path: Path) -> float | None:
+    """Return when damage was last found in this data directory, in seconds since 1970, or None if it never was."""
+    try:
+        return (path / _FINDINGS).stat().st_mtime
+    except OSError:
+        return None
+
+
 def space_for_copy(rows: Path, finding: str, engine_bytes: int) -> int:
     """Return about how many free bytes the salvage of the engine in `rows` needs after this finding."""
     names = _named_files(finding)

@@ -20,7 +20,7 @@ def data_of(sent: bytes) -> object:
 def test_summary_has_the_problems_and_the_nodes() -> None:
     snapshot = shard_map([b"m"])
     summary, shards = picture_of(state_of(statuses(snapshot, "node1"), snapshot))
-    assert summary["warnings"] == ["node1 does not answer"]
+    assert summary["warnings"] == ["node1 does not answer; start it, or remove it from the cluster"]
     assert [row["id"] for row in summary["nodes"]] == ["node0", "node1", "node2"]  # type: ignore[attr-defined]
     assert [(row["range"], row["leader"], row["share"]) for row in shards.values()] == [
         (" .. 'm'", "node1", None),

@@ -2,6 +2,7 @@
 
 import sys
 import time
+from collections.abc import Callable
 from typing import Annotated, Final
 
 import typer
@@ -12,9 +13,10 @@ from zkv.cli.cluster.status import load_whole_state
 from zkv.cli.render import print_json
 from zkv.errors import Timeout, Unavailable
 from zkv.monitoring.cluster_state import ClusterState
-from zkv.monitoring.problems import all_missing, warnings
+from zkv.monitoring.problems import all_missing, find_problems, problems, warnings
 
 _POLL_S: Final = 0.2
+_Failures = Callable[[ClusterState], list[str]]
 
 WaitOption = Annotated[
     float,
@@ -29,44 +31,48 @@ def health(
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
     as_json: o.JsonOption = False,
+    strict: Annotated[bool, typer.Option("--strict", help="Fail for warnings too, as the alerts do.")] = False,
 ) -> None:
     """Check that any one node may stop now.
 
     Every shard must have a leader and all its copies, and no copy may lag or be damaged. No coordinator or gateway may
-    be down, and no disk may be full or hang. A table with fewer than three replicas still needs each of its nodes.
+    be down, no disk may be full or hang, and no certificate may have expired. No shard may wait for a move that ends
+    its majority in one zone or machine. A table with fewer than three replicas still needs each of its nodes.
 
-    Prints a line for each missing part, and warns of slow nodes, wrong clocks and filling disks. The shards that only
-    lack the copy on a failed node share one line.
+    Prints a line for each problem, with its remedy. Problems that allow a stop, such as a filling disk, are warnings.
     Exit code: 0 if nothing is missing, 1 otherwise, 4 without an answer.
 
     Example: zkv health --wait 60
     """
-    state = _wait_until_complete(address, timeout, wait)
-    missing = all_missing(state)
+    failures = problems if strict else all_missing
+    state = _wait_until_complete(address, timeout, wait, failures)
+    missing = failures(state)
+    others = [] if strict else warnings(state)
     if as_json:
-        print_json({"healthy": not missing, "missing": missing, "warnings": warnings(state)})
+        found = [{"kind": problem.kind.label, "text": problem.line} for problem in find_problems(state)]
+        print_json({"healthy": not missing, "missing": missing, "warnings": others, "problems": found})
     else:
         print("\n".join(missing) if missing else "healthy: every shard has a leader and all its copies", flush=True)
-        for warning in warnings(state):
+        for warning in others:
             print(f"warning: {warning}", file=sys.stderr)
     if missing:
         raise typer.Exit(o.FAILED)
 
 
-def _wait_until_complete(address: str, timeout_s: float, wait_s: float) -> ClusterState:
+def _wait_until_complete(address: str, timeout_s: float, wait_s: float, failures: _Failures) -> ClusterState:
     """Return the cluster's state as soon as nothing is missing, or after `wait_s`. Raises Timeout, Unavailable."""
     end = time.monotonic() + wait_s
     while True:
         try:
             with o.connected(address, timeout_s) as client:
-                return _state_by(client, end)
+                return _state_by(client, end, failures)
         except (Timeout, Unavailable):
             if time.monotonic() >= end:
                 raise
         time.sleep(_POLL_S)
 
 
-def _state_by(client: zkv.Client, end_s: float) -> ClusterState:
-    while all_missing(state := load_whole_state(client)) and time.monotonic() < end_s:
+def _state_by(client: zkv.Client, end_s: float, failures: _Failures) -> ClusterState:
+    while failures(state := load_whole_state(client)) and time.monotonic() < end_s:
         time.sleep(_POLL_S)
     return state

@@ -17,6 +17,7 @@ from zkv.core.protocol.messages import PlanAnswer
 from zkv.core.shardmap.messages import ClusterSettings
 from zkv.errors import InvalidRequest
 from zkv.monitoring.cluster_state import ClusterState
+from zkv.monitoring.majorities import majority_risks
 
 app = typer.Typer(help="Preview the replica moves of a change.", no_args_is_help=True)
 
@@ -156,6 +157,7 @@ def _estimated_s(moves: int, size: int, tuning: ClusterSettings) -> float:
 
 def _risks(answer: PlanAnswer, state: ClusterState, action: str, node: str) -> list[str]:
     risks = [f"shard {move.shard}: no node can take the replica" for move in answer.moves if not move.target]
+    risks += majority_risks(state, [(move.shard, move.source, move.target) for move in answer.moves if move.target])
     if state.under_replicated:
         risks.append(f"shards {state.under_replicated} are already under-replicated")
     if action == "remove":

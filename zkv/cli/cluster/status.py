@@ -18,7 +18,8 @@ from zkv.monitoring.cluster_state import GATEWAYS_S, ClusterState, Row, short_ra
 from zkv.monitoring.durations import human_duration
 from zkv.monitoring.gateways import TABLE
 from zkv.monitoring.lagging_copies import read_until_caught_up
-from zkv.monitoring.problems import absent_node_lines, all_missing, problems, shards_of_absent_nodes
+from zkv.monitoring.problems import all_missing, problems
+from zkv.monitoring.shard_problems import absent_node_lines, shards_of_absent_nodes
 from zkv.monitoring.upgrade_release_checks import reminder
 
 # Columns that `show_table` drops on a narrow terminal, in this order.

@@ -18,6 +18,7 @@ from zkv.gateway.http.messages import EVENTS, STREAM_HEADERS, Response, to_json
 from zkv.gateway.http.shared_result import SharedResult
 from zkv.monitoring.cluster_state import ClusterState, range_text
 from zkv.monitoring.explanations import Explanations
+from zkv.monitoring.lagging_copies import RecentCommits
 
 _EVERY_S: Final = 2.0
 _PAUSE_S: Final = 0.5  # at least, after a look that took long because a process is silent
@@ -30,6 +31,7 @@ class Dashboard:
     def __init__(self, statuses: Statuses, client: AsyncClient) -> None:
         self._client = client
         self._statuses = statuses
+        self._commits = RecentCommits()
         self._page = page()  # now, so that no request waits for the disk
         self._picture = SharedResult(self._look, _AGE_S)
 
@@ -87,4 +89,4 @@ class Dashboard:
         return await asyncio.to_thread(picture_of, await self._state())
 
     async def _state(self) -> ClusterState:
-        return await read_cluster_state(self._client, await self._statuses.get())
+        return await read_cluster_state(self._client, await self._statuses.get(), self._commits)

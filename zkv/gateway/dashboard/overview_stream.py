@@ -1,7 +1,6 @@
 """Selects what the console's overview shows of the cluster's state, and encodes it as server-sent events."""
 
 from collections.abc import Iterator, Mapping
-from itertools import islice
 from typing import Final, NamedTuple
 
 import msgspec
@@ -57,7 +56,7 @@ class Picture(NamedTuple):
 
 def picture_of(state: ClusterState) -> Picture:
     """Build the overview's data: a summary of totals, warnings, processes and operators, and a row for each shard."""
-    warnings = list(islice(problems(state), limits.DASHBOARD_WARNINGS_MAX + 1))
+    warnings = problems(state)
     if len(warnings) > limits.DASHBOARD_WARNINGS_MAX:
         warnings[limits.DASHBOARD_WARNINGS_MAX :] = ["there are more problems; `zkv status` lists all"]
     summary: Row = {

@@ -19,6 +19,7 @@ from zkv.gateway.http.routes import Route
 from zkv.gateway.http.shared_result import SharedResult
 from zkv.gateway.queue_search import AppSearch, read_all_queues
 from zkv.gateway.request_metrics import METRICS
+from zkv.monitoring.lagging_copies import RecentCommits
 from zkv.monitoring.metrics import add_cluster, add_queues
 from zkv.server.probes import STOPPING
 
@@ -49,6 +50,7 @@ class Overview:
         self._access = access
         self._routes = routes
         self._statuses = statuses
+        self._commits = RecentCommits()
         apps = AppSearch(client)
         self._queues = SharedResult(lambda: read_all_queues(client, apps), _AGE_S)
         self._schemas = _schemas()  # now, so that no request waits for the disk
@@ -96,7 +98,9 @@ class Overview:
     async def metrics_text(self) -> bytes:
         """Query the cluster's state, and return its metrics and this gateway's in Prometheus's text format."""
         metrics, statuses = prometheus.Metrics(), await self._statuses.get()
-        state, queues = await asyncio.gather(read_cluster_state(self._client, statuses), self._queues.get())
+        state, queues = await asyncio.gather(
+            read_cluster_state(self._client, statuses, self._commits), self._queues.get()
+        )
         await asyncio.to_thread(add_cluster, metrics, statuses, state)  # thousands of shards would delay other clients
         for found in queues:
             add_queues(metrics, found.table, found.queues, is_complete=found.is_complete)

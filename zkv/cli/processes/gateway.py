@@ -20,13 +20,14 @@ from zkv.core.protocol.addresses import invalid_listen_address
 from zkv.errors import StartError
 from zkv.server.logs import begin_logging
 from zkv.server.memory_limit import allowed_bytes
-from zkv.server.process_group import ALONE, PROCESSES_MAX, join_parent
+from zkv.server.process_group import ALONE, PROCESSES_MAX, Place, join_parent
 from zkv.server.reloads import reloading
 from zkv.server.settings import GATEWAY_VARIABLES
 from zkv.server.slow_log import SLOW_LOG
 
 if TYPE_CHECKING:
     from zkv.gateway.access.certificate import Certificate
+    from zkv.gateway.probes import Supervision
     from zkv.gateway.service import Listener
 
 
@@ -191,30 +192,20 @@ def gateway(
     from zkv.gateway.access.access import AccessOptions
     from zkv.gateway.listeners import parse_listeners
     from zkv.gateway.memory_share import fit_budgets
-    from zkv.gateway.probes import Supervision
     from zkv.gateway.run import run, serve
-    from zkv.gateway.status_reports import gateway_name
-    from zkv.gateway.workers.parent import run_workers, worker_name
+    from zkv.gateway.workers.parent import worker_name
     from zkv.server.audit import AuditLog
 
     given = {"http": http, "redis": [*(redis or ()), *(redis_cluster or ()), *(sentinel or ())]}
     given |= {"mongo": [*(mongo or ()), *(mongos or ())], "course": course}
-    listeners = {name: parse_listeners(texts) for name, texts in given.items() if texts}
     place = join_parent()
     begin_logging(worker_name("gateway", place.number), log_level, log_format)
     SLOW_LOG.set_threshold(slow_request_ms)
-    if only_free:
-        listeners = _possible(listeners)
-    if not listeners:
-        raise StartError("the gateway has no address to listen on", advice="give --http, --redis, --mongo or --course")
-    certificate = _certificate(tls_cert, tls_key)
+    listeners = _listeners(given, only_free=only_free)
     if place is ALONE and workers > 1:
-        if course or only_free or test_commands:
-            raise StartError("--course, --only-free and --test-commands need one process", advice="leave --workers out")
-        raise typer.Exit(run_workers(workers, [one for some in listeners.values() for one in some]))
+        raise typer.Exit(_run_workers(workers, listeners, needs_one=bool(course) or only_free or test_commands))
     fit_budgets(allowed_bytes() // place.total)
-    name = worker_name(gateway_name(gateway_id, listeners), place.number)
-    audit = AuditLog(audit_log, "gateway") if audit_log is not None else None
+    certificate, audit = _certificate(tls_cert, tls_key), AuditLog(audit_log, "gateway") if audit_log else None
     routers = [one for one in parse_listeners(mongos or ()) if one in listeners.get("mongo", ())]
     of_mongo = {"advertised": parse_listeners(advertise or ()), "mongos": routers, "has_test_commands": test_commands}
     of_mongo |= {"temporary_bytes": temporary_space}
@@ -227,11 +218,41 @@ def gateway(
         access_options=AccessOptions(certificate, audit, anonymous, tuple(allow_host or ()), require_users),
         cache=cache and cache // place.total,
         only_free=only_free,
-        supervision=Supervision(name, _checked_metrics(metrics) if place.number == 1 else "", drain, place),
+        supervision=_supervision(gateway_id, listeners, metrics, drain, place),
         options={"mongo": of_mongo, "redis": of_redis},
     )
     with reloading(partial(current_log_level, context, config, log_level), certificate):
         run(serving)
+
+
+def _listeners(given: dict[str, Texts], *, only_free: bool) -> "dict[str, list[Listener]]":
+    from zkv.gateway.listeners import parse_listeners
+
+    listeners = {name: parse_listeners(texts) for name, texts in given.items() if texts}
+    if only_free:
+        listeners = _possible(listeners)
+    if not listeners:
+        raise StartError("the gateway has no address to listen on", advice="give --http, --redis, --mongo or --course")
+    return listeners
+
+
+def _run_workers(total: int, listeners: "dict[str, list[Listener]]", *, needs_one: bool) -> int:
+    from zkv.gateway.workers.parent import run_workers
+
+    if needs_one:
+        raise StartError("--course, --only-free and --test-commands need one process", advice="leave --workers out")
+    return run_workers(total, [one for some in listeners.values() for one in some])
+
+
+def _supervision(
+    gateway_id: str | None, listeners: "dict[str, list[Listener]]", metrics: str, drain: float, place: Place
+) -> "Supervision":
+    from zkv.gateway.probes import Supervision
+    from zkv.gateway.status_reports import gateway_name
+    from zkv.gateway.workers.parent import worker_name
+
+    name = worker_name(gateway_name(gateway_id, listeners), place.number)
+    return Supervision(name, _checked_metrics(metrics) if place.number == 1 else "", drain, place)
 
 
 def _certificate(chain: Path | None, key: Path | None) -> "Certificate | None":

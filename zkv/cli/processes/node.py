@@ -96,12 +96,11 @@ def node(
 
     Example: zkv node --id n1 --data /var/lib/zkv/n1 --listen 10.0.0.2:7410 --join 10.0.0.1:7400 --zone rack1
     """
-    coordinators = tuple(part.strip() for part in join.split(",") if part.strip())
     settings = NodeSettings(
         id=id,
         data=data,
         listen=listen,
-        join=coordinators,
+        join=tuple(part.strip() for part in join.split(",") if part.strip()),
         advertise=advertise,
         zone=zone,
         weight=weight,

@@ -13,7 +13,6 @@ from typing import Any, Final
 from msgspec import msgpack
 
 from zkv.errors import StartError, Unavailable
-from zkv.gateway import client_log
 from zkv.net import machine
 from zkv.server.process_group import ALONE, Place
 
@@ -129,9 +128,9 @@ class Workers:
     async def _answer(self, writer: asyncio.StreamWriter, serial: int, name: str, arguments: list[Any]) -> None:
         try:
             _write(writer, [serial, await self.handlers[name](*arguments)])
-        except Exception as error:
-            client_log.unexpected("gateway", error)
+        except Exception:
             _write(writer, [serial])
+            raise  # the event loop logs it
 
 
 class _Link:

@@ -182,7 +182,7 @@ class Tracking:
         self._hold(-sum([len(address.key) + _KEY_BYTES for address in due or ()]))
         workers = session.rights.access.workers
         if self.redirect and (worker := workers.worker_of(self.redirect)) != workers.number:
-            keys = due and [(address.database, address.key) for address in due]
+            keys = None if due is None else [(address.database, address.key) for address in due]
             sent = workers.tell(worker, "redis invalidate", self.redirect, session.rights.owner, keys)
             sent.add_done_callback(self._close_if_lost)
             return b""

@@ -71,6 +71,7 @@ nav:
       - guides/testing-programs.md
   - Operate:
       - operate/deploy.md
+      - operate/processes.md
       - operate/networks.md
       - operate/kubernetes.md
       - operate/gateways.md

@@ -77,7 +77,7 @@ def status_without_login(port: int) -> int | None:
 
 
 def test_pages_set_up_a_secured_cluster(directory: Path, ports: dict[str, int]) -> None:
-    prepare, on_each_host, use, gateway = marked_blocks("deploy.md")
+    prepare, on_each_host, use, gateway = marked_blocks("processes.md")
     (add_user,) = marked_blocks("security.md")
     assert len((prepare + on_each_host + use + gateway).splitlines()) <= 10
     output, _ = run(prepare, directory)

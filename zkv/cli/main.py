@@ -151,6 +151,15 @@ COMMANDS: Final = {
     "node": _Command("processes.node", "node", _PROCESSES, "Run a node until SIGTERM or Ctrl-C."),
     "up": _Command("processes.up", "up", _PROCESSES, "Run a coordinator and three nodes on this machine until Ctrl-C."),
     "keys": _Command("processes.keys", "app", _PROCESSES, "List, make and replace the keys of a secured cluster."),
+    "init": _Command(
+        "processes.deploy",
+        "init",
+        _PROCESSES,
+        "Write a bundle for each host of a secured cluster, and one for its clients.",
+    ),
+    "install": _Command(
+        "processes.deploy", "install", _PROCESSES, "Set this host up under systemd from its bundle, and start it."
+    ),
     "gateway": _Command(
         "processes.gateway", "gateway", _PROCESSES, "Serve HTTP, Redis and MongoDB clients until SIGTERM or Ctrl-C."
     ),

@@ -1,0 +1,114 @@
+"""`zkv init` and `zkv install`: set up a secured cluster on several hosts."""
+
+import shlex
+import sys
+from datetime import UTC, datetime
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+import zkv
+from zkv.cli.render import note
+from zkv.deploy import installation
+from zkv.deploy.bundle import parse_bundle
+from zkv.deploy.plan import Plan, Request, make_plan
+from zkv.errors import StartError
+
+
+def init(
+    hosts: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="HOST[=ZONE]...", help="Name or address at which hosts and clients reach a host."),
+    ] = None,
+    directory: Annotated[
+        Path, typer.Option("--dir", metavar="DIR", help="Directory for the bundles and the cluster's secrets.")
+    ] = Path("zkv-cluster"),
+    replace: Annotated[str, typer.Option(metavar="OLD", help="Let HOST take the place of this lost host.")] = "",
+    tls_name: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="Further name in all certificates, as of a load balancer; repeatable."),
+    ] = None,
+) -> None:
+    """Write a bundle for each host of a secured cluster, and one for its clients.
+
+    A new cluster needs three hosts or more. With an existing directory, the command adds the new hosts, and renews
+    certificates that end within a year. It never replaces keys or passwords, and connects to no host.
+
+    Example: zkv init zkv1 zkv2 zkv3
+    """
+    if find_spec("cryptography") is None:
+        what = "cryptography, which makes the certificates, is not installed"
+        raise StartError(what, advice="run `pip install 'zkv[init]'`")
+    from zkv.deploy.cluster_directory import FIRST_USER, PASSWORD_FILE, bundle_path, write_bundles
+
+    changes = write_bundles(directory, hosts or [], datetime.now(UTC), replaced=replace, tls_names=tls_name or [])
+    for host, is_changed in changes.items():
+        print(f"{'wrote' if is_changed else 'kept '} {bundle_path(directory, host)}: {', '.join(host.roles)}")
+    if any(changes.values()):
+        print("Install each written bundle on its host, as root: zkv install BUNDLE --data DIR")
+    print(f"Check the cluster: . {shlex.quote(str(directory.absolute() / 'admin.env'))} && zkv health --wait 120")
+    print(
+        f"Clients need {directory / 'clients'}. The first password of {FIRST_USER} is in {directory / PASSWORD_FILE}."
+    )
+    print(f"Keep {directory} secret, and keep a copy of it.")
+
+
+def install(
+    bundle: Annotated[str, typer.Argument(metavar="BUNDLE", help="This host's file from `zkv init`; -: stdin.")],
+    data: Annotated[
+        Path | None, typer.Option(metavar="DIR", help="Directory for all data; default: that of the last call.")
+    ] = None,
+    nodes: Annotated[
+        int | None, typer.Option(metavar="N", min=1, max=64, help="Nodes of a new host; default: by the cores.")
+    ] = None,
+    workers: Annotated[
+        int | None,
+        typer.Option(metavar="N", min=1, max=64, help="Gateway processes of a new host; default: by the cores."),
+    ] = None,
+    new_keys: Annotated[
+        bool, typer.Option("--new-keys", help="Replace this host's keys, after `zkv keys rotate`.")
+    ] = False,
+    new_disk: Annotated[
+        bool, typer.Option("--new-disk", help="Start without this host's earlier data, which is lost.")
+    ] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Print the files, except for secrets, and change nothing.")
+    ] = False,
+) -> None:
+    """Set this host up under systemd from its bundle, and start it.
+
+    A repeated call keeps the data and your settings. It restarts the processes whose settings, keys or release have
+    changed, and waits until those that were ready are ready again.
+
+    Example: zkv install zkv1.bundle --data /srv/zkv
+    """
+    content = sys.stdin.buffer.read() if bundle == "-" else Path(bundle).read_bytes()
+    counts = {role: count for role, count in {"node": nodes, "gateway": workers}.items() if count is not None}
+    request = Request(parse_bundle(content, "stdin" if bundle == "-" else bundle), data, counts, new_keys, new_disk)
+    if not dry_run:
+        installation.require_systemd()
+    plan = make_plan(request, installation.this_machine(zkv.__version__))
+    if dry_run:
+        _print_files(plan)
+        return
+    if not installation.has_address(name := request.bundle.host.name):
+        note(f"warning: {name} is no address of this host; unless it is behind NAT, check the bundle and DNS")
+    is_first = not plan.record.started
+    for line in installation.install(plan):
+        print(line, flush=True)
+    nodes, workers = plan.settings["node"].get("nodes", 1), plan.settings["gateway"].get("workers", 1)
+    disk = "the root disk" if plan.record.mount == "/" else f"the disk at {plan.record.mount}"
+    print(f"{name} runs with nodes = {nodes} and workers = {workers}.")
+    print(f"Its data is in {plan.record.data}, on {disk}.")
+    if is_first:
+        print(f"A new cluster serves once {', '.join(one.name for one in request.bundle.coordinators)} are installed.")
+
+
+def _print_files(plan: Plan) -> None:
+    for path, user in plan.directories.items():
+        print(f"==> {path}/ ({user}, mode 700)")
+    for path, file in plan.files.items():
+        print(f"==> {path} (root:{file.group or 'root'}, mode {file.mode:o})")
+        print("(secret)\n" if file.group else file.text)

@@ -79,6 +79,7 @@ nav:
       - operate/security.md
       - operate/settings.md
       - operate/monitor.md
+      - operate/load.md
       - operate/console.md
       - operate/cluster.md
       - operate/leaders.md

@@ -11,6 +11,7 @@ import zmq
 import zkv
 from tests.core.client.fake_shards import FakeShards
 from zkv.core.client.shortcut import UNUSUAL
+from zkv.core.protocol.load import Introduction
 from zkv.core.shardmap.messages import MapDelta, MapVersion, Partitioner
 from zkv.net import socket_io, sockets
 from zkv.net.clock import now_ms
@@ -115,9 +116,12 @@ class FakeServer(FakeShards):
     def _serve(self, address: str, router: zmq.Socket[bytes]) -> None:
         decode = codec.decode_to_coordinator if address == self.coordinator else codec.decode_to_node
         for peer, body in socket_io.receive_all_from_router(router):
+            request = decode(body)
+            if isinstance(request, Introduction):
+                continue
             self.frames += 1
             if address in self.silent:
                 continue
-            message = self.reply_to(address, decode(body))
+            message = self.reply_to(address, request)
             if message is not None:
                 socket_io.send_to_peer(router, peer, codec.encode(message))

@@ -21,6 +21,14 @@ def _fault(name: str, rule: str, breaks: str, edit: Edit, test: str, why: str = 
 
 FAULTS = (
     _fault(
+        "user lifts its own rate limit",
+        "45",
+        "a slowed administrator removes its limit",
+        Edit("zkv/core/protocol/client_access.py", "LimitUser) and request.name == user:", "LimitUser) and False:"),
+        "tests/core/coordinator/test_user_rates.py",
+        "the simulator sets no rate limits",
+    ),
+    _fault(
         "validate with the indexes from before its snapshot",
         "63",
         "an index that was dropped meanwhile is reported as damaged",

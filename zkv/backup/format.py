@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Meta
 
 from zkv import limits
-from zkv.core.access.rules import Role, User
+from zkv.core.access.rules import AnyUser, Role
 from zkv.core.message import Message
 from zkv.core.protocol.quotas import Quota
 from zkv.core.shard.commands import Bound, Count, Key, Value
@@ -57,7 +57,7 @@ class ArchivedTable(Message, frozen=True, gc=False):
 class ArchivedAccess(Message, frozen=True, gc=False):
     """The users and roles that a backup's header saves. Each user comes with the verifiers of its password."""
 
-    users: tuple[User, ...] = ()
+    users: tuple[AnyUser, ...] = ()
     roles: tuple[Role, ...] = ()
 
 

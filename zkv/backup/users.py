@@ -3,12 +3,10 @@
 from collections.abc import Iterator
 from typing import Final
 
-from msgspec import structs
-
 import zkv
 from zkv.backup.format import ArchivedAccess
-from zkv.core.access.changes import find_user, grants_of
-from zkv.core.access.rules import AccessPolicy
+from zkv.core.access.changes import changed_user, find_user, grants_of
+from zkv.core.access.rules import NO_LIMIT, AccessPolicy
 from zkv.core.client.request import AdminRequest
 from zkv.core.client.users import requests
 from zkv.errors import AccessDeniedError, InvalidRequest, ZkvError
@@ -28,7 +26,7 @@ def archived_access(client: zkv.Client) -> ArchivedAccess | None:
     if policy.users and not policy.secret:
         return None
     names = {role.name for role in policy.roles}  # a user keeps the name of a removed role
-    users = [structs.replace(user, roles=tuple(filter(names.__contains__, user.roles))) for user in policy.users]
+    users = [changed_user(user, roles=tuple(filter(names.__contains__, user.roles))) for user in policy.users]
     return ArchivedAccess(tuple(users), policy.roles)
 
 
@@ -76,3 +74,5 @@ def _changes(present: AccessPolicy, access: ArchivedAccess) -> Iterator[AdminReq
         known = find_user(present, user.name)
         if known != user:
             yield from requests.restore_user(user, is_new=known is None)
+        if user.rate != (NO_LIMIT if known is None else known.rate):
+            yield requests.limit_user(user.name, user.rate.requests_per_s, user.rate.bytes_per_s)

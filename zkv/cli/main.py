@@ -131,6 +131,7 @@ COMMANDS: Final = {
     "upgrade": _Command("cluster.upgrade_command", "app", _CLUSTER, "Finish an upgrade of the cluster."),
     "nodes": _Command("cluster.nodes", "app", _CLUSTER, "List the nodes, or change one with a subcommand."),
     "coordinators": _Command("cluster.coordinators", "app", _CLUSTER, "List the coordinators, or add and remove one."),
+    "top": _Command("cluster.top", "top", _CLUSTER, "Show which users, hosts and programs cause the load."),
     "gateways": _Command("cluster.gateways", "app", _CLUSTER, "List the gateways, or forget one."),
     "recover": _Command("cluster.recover", "app", _CLUSTER, "Recover data after the loss of a majority of disks."),
     "operators": _Command(

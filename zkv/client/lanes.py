@@ -20,6 +20,7 @@ from zkv.client.socket_loop import SocketLoop
 from zkv.core.client.request import KeyRequest
 from zkv.core.client.retry_policy import ATTEMPT_MS, attempt_ms
 from zkv.core.client.shortcut import LOOK_MS, UNUSUAL, Handover, Shortcut
+from zkv.core.protocol.features import OWNERS
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.errors import BadFrame, StartError
 from zkv.ids import NodeId
@@ -43,11 +44,12 @@ class _Line:
     `poll` waits for the socket's descriptor. A blocking `recv` would begin its timeout again after each signal.
     """
 
-    __slots__ = ("dealer", "is_silent", "poll", "target", "tried_ms")
+    __slots__ = ("dealer", "introduction", "is_silent", "poll", "target", "tried_ms")
 
     def __init__(self, dealer: Socket, target: str, now: int) -> None:
         self.dealer = dealer
         self.target = target
+        self.introduction = b""  # to send before the next request
         self.is_silent = False  # an attempt got no reply
         self.tried_ms = now  # since when it is known to have no connection; 0: it had one
         files = select.poll()
@@ -97,6 +99,9 @@ class _Lane:
         if line is None:
             return self._not_sent()
         try:
+            if line.introduction:
+                _send(line.dealer, line.introduction, NOW)
+                line.introduction = b""
             _send(line.dealer, encode(path.frame((group,))), NOW)
         except zmq.Again:
             return self._not_sent()
@@ -151,6 +156,7 @@ class Lanes:
         self._users: dict[_Lane, list[int]] = {}  # `setdefault` takes a lane in one step; the value has the thread
         self._lines: dict[tuple[_Lane, str], _Line] = {}
         self._followed_changes = 0  # the value of the endpoints' `changes` that the connections match
+        self._followed_welcomes = 0
         self._is_stopped = False
 
     def call(self, request: KeyRequest[Any], deadline_ms: int, now: int) -> object:
@@ -192,12 +198,22 @@ class Lanes:
         while self._orders:
             lane, address = self._orders.popleft()
             if address not in lane.lines and (line := self._line(lane, address, now)) is not None:
+                self._introduce(line, address)
                 lane.lines[address] = line
+        if self._followed_welcomes != self._loop.welcomes:
+            self._followed_welcomes = self._loop.welcomes
+            for (_, address), known in self._lines.items():
+                self._introduce(known, address)
         endpoints = self._loop.router.endpoints
         if self._followed_changes != endpoints.changes:
             former = [place for place in self._lines if place[1] not in endpoints.by_address]
             if self._close_lines(former):
                 self._followed_changes = endpoints.changes
+
+    def _introduce(self, line: _Line, address: str) -> None:
+        endpoint = self._loop.router.endpoints.by_address.get(address)
+        if endpoint is not None and endpoint.protocol >= OWNERS.since:
+            line.introduction = self._loop.introduction
 
     def close(self) -> None:
         """Close the lanes' connections after `stop`. This waits up to _RELEASE_S for callers to leave their lanes."""

@@ -111,6 +111,12 @@ _LATENCIES: Final = {
     "flush": ("zkv_log_flush_duration_seconds", "One write of the log to the disk."),
     "loop_delay": ("zkv_loop_delay_seconds", "How late the process handles a timer."),
 }
+_TABLE_LOAD: Final = {  # in the order of `ledger.Amounts`
+    "zkv_table_requests_total": "Operations that clients and gateways have sent to this node.",
+    "zkv_table_request_bytes_total": "Size of their requests and replies.",
+    "zkv_table_request_seconds_total": "Time from the start of these requests to their replies.",
+    "zkv_table_delay_seconds_total": "Time for which they have waited for the rate limits of users.",
+}
 _ROUND_TRIP: Final = ("zkv_round_trip_seconds", "From one node to another and back.")
 _SHOWN_BOUNDS: Final = tuple(enumerate(BOUNDS_S))[1::2]  # one in each octave
 
@@ -204,6 +210,7 @@ def add_statuses(
             availability = availability or _availability_of(status)
         elif role == "node":
             _add_replicas(metrics, process, status.get("shards", {}).values())
+            _add_table_load(metrics, process, status.get("table_load", {}))
     if availability is not None:
         _add_availability(metrics, availability)
 
@@ -265,6 +272,12 @@ def _add_replicas(metrics: Metrics, process: str, replicas: Iterable[Status]) ->
     for role in ("leader", "follower"):
         meaning = "Replicas on this node, by role."
         metrics.add("zkv_replicas", "gauge", meaning, roles[role], process=process, role=role)
+
+
+def _add_table_load(metrics: Metrics, process: str, tables: Mapping[str, Sequence[float]]) -> None:
+    for table, sums in sorted(tables.items()):
+        for (name, meaning), value in zip(_TABLE_LOAD.items(), sums, strict=False):
+            metrics.add(name, "counter", meaning, value, process=process, table=table)
 
 
 def _add_coordinator(metrics: Metrics, process: str, status: Status) -> None:

@@ -16,6 +16,7 @@ from typing import Any, Final, TypeVar
 
 import zkv
 from zkv.client.aio import AsyncClient
+from zkv.client.introduction import PROGRAM
 from zkv.core.cluster_clock import ClusterClock
 from zkv.core.protocol.addresses import is_loopback
 from zkv.errors import AccessDeniedError, StartError, Timeout, Unavailable, ZkvError
@@ -162,6 +163,8 @@ async def _connect(
     workers: Workers,
 ) -> tuple[AsyncClient, Access, ClusterClock]:
     """Connect, read the users and adopt the cluster's time as soon as the cluster answers. `stack` ends all that."""
+    stack.callback(setattr, PROGRAM, "is_gateway", PROGRAM.is_gateway)
+    PROGRAM.is_gateway = True
     client = await stack.enter_async_context(await _answered(connect))
     count_in_budget(client)
     clock = GatewayClock(client, machine_id(), machine.wall_s)

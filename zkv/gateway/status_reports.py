@@ -79,6 +79,7 @@ class Reporter:
             self._addresses,
             uptime_s=int(machine.monotonic_s() - self._began_s),
             connections=sum(one.connections for one in METRICS.values()),
+            load=self._access.connections.load.report(),
             memory_bytes=memory_bytes(),
             cpu_s=round(time.process_time(), 3),
             failed_logins=self._access.logins.refused,

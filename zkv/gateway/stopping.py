@@ -34,6 +34,7 @@ async def finish_commands(connections: ConnectionSet, timeout_s: float) -> None:
     """Let each connection finish its running commands and close. Returns after `timeout_s` at the latest."""
     loop = asyncio.get_running_loop()
     end_s = loop.time() + timeout_s
+    connections.process.load.set_rates({})  # the commands that wait for a rate limit must end too
     while connections.members and loop.time() < end_s:
         for connection in [*connections.members]:  # each time, because a handshake can have ended since
             connection.finish()

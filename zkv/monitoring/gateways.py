@@ -13,6 +13,7 @@ import msgspec
 from zkv.core.client import operations as ops
 from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Steps, Together
+from zkv.core.load.ledger import Load
 from zkv.core.protocol.addresses import is_loopback
 from zkv.errors import NoSuchTable, ZkvError
 
@@ -53,6 +54,7 @@ class GatewayReport(msgspec.Struct, frozen=True):
     refused_certificate: str = ""  # why the gateway does not use the present files of its certificate
     key_ids: str | None = None  # see `ProcessKeys.key_ids`; None before protocol 7
     used_up_limits: dict[str, str] = {}  # for each limit that refuses requests: who holds it, and what helps
+    load: list[Load] | None = None  # None: its release neither counts by owner nor applies rate limits
 
     def ports(self) -> dict[str, set[tuple[str, bool]]]:
         """Return the gateway's ports by protocol, each with whether it is on loopback.

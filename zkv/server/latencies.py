@@ -1,17 +1,21 @@
 """Measures the latencies of a node: of its requests, flushes and event loop, and the round trips to its peers."""
 
 import time
+from math import inf
 from typing import Final
 
 from zkv import limits
 from zkv.core.latency_histogram import SLICE_MS, RecentLatencies
 from zkv.core.loop_delay import LoopDelay
 from zkv.core.multiraft.round_trips import RoundTrips
-from zkv.core.node.stats.request_latencies import RequestLatencies
-from zkv.core.shardmap.map_follower import MapFollower
+from zkv.core.node.clients.load_meter import table_name
+from zkv.core.node.node import Node
+from zkv.core.node.stats.request_latencies import COMMIT
 from zkv.core.slow_nodes import NodeSpeed
 from zkv.ids import ShardId
+from zkv.net import clock
 from zkv.server.slow_log import SLOW_LOG
+from zkv.server.store import Store
 
 _TURN_S: Final = 0.02  # longer than nearly all turns
 
@@ -19,13 +23,14 @@ _TURN_S: Final = 0.02  # longer than nearly all turns
 class NodeLatencies:
     """Collects a node's latencies for its status and its slow log, with few readings of the clock."""
 
-    def __init__(
-        self, requests: RequestLatencies, flushes: RecentLatencies, round_trips: RoundTrips, follower: MapFollower
-    ) -> None:
-        self._follower = follower
+    def __init__(self, node: Node, store: Store, round_trips: RoundTrips) -> None:
+        self._node = node
+        self._store = store
         self._served = 0
-        self._requests = requests
-        self._flushes = flushes
+        self._requests = node.pending.latencies
+        self._flushes = store.flusher.latencies
+        self._flushed_s = 0.0  # the time of all flushes, at the last look
+        self._slow_flush_at_s = -inf
         self._round_trips = round_trips
         self._loop_delay = LoopDelay()
         self._slice_ends_ms = 0
@@ -55,13 +60,34 @@ class NodeLatencies:
         self._served = served
 
     def _log_slow_requests(self) -> None:
-        shard_map = self._follower.map
+        self._watch_flushes()
         for one in self._requests.slow:
-            shard = shard_map.shards.get(ShardId(one.shard)) if shard_map is not None else None
-            table = shard_map.tables.get(shard.table) if shard_map is not None and shard is not None else None
-            name = table.name if table is not None else ""
-            SLOW_LOG.write(one.seconds, command=one.kind, table=name, shard=one.shard, outcome=one.outcome)
+            owner = self._node.owners.of(one.route)
+            SLOW_LOG.write(
+                one.seconds,
+                command=one.kind,
+                table=table_name(self._node.follower, ShardId(one.shard)),
+                shard=one.shard,
+                user=owner.user,
+                program=owner.program,
+                outcome=one.outcome,
+                client=owner.host,
+                through=one.route.node,
+                waited_for="disk" if one.waited_for == COMMIT and self._was_disk_slow(one.seconds) else one.waited_for,
+            )
         self._requests.slow.clear()
+
+    def _watch_flushes(self) -> None:
+        flushed_s = self._flushes.total.sum_s
+        if 2 * (flushed_s - self._flushed_s) >= SLOW_LOG.after_s:
+            self._slow_flush_at_s = self._requests.turn_began_s
+        self._flushed_s = flushed_s
+
+    def _was_disk_slow(self, seconds: float) -> bool:
+        """Whether a flush in the last `seconds` has taken half of the time that makes a request slow."""
+        if 2 * self._store.flush_wait_ms(clock.now_ms()) / 1_000 >= SLOW_LOG.after_s:
+            return True
+        return self._slow_flush_at_s >= self._requests.turn_began_s - seconds
 
     def wait_ms(self, wait_ms: int, *, idle: bool = False) -> int:
         """Return how long the loop may sleep: `wait_ms`, or less if its delay must be measured before that.
@@ -77,6 +103,7 @@ class NodeLatencies:
 
     def maintain(self, now_ms: int) -> None:
         """Rotate the histograms when that is due, so that they cover the last minute."""
+        self._watch_flushes()
         if now_ms < self._slice_ends_ms:
             return
         self._slice_ends_ms = now_ms + SLICE_MS

@@ -26,6 +26,7 @@ from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import KeyStepAnswer, SetKeyStep
 from zkv.core.protocol.leaders import SpeedReport
+from zkv.core.protocol.load import Introduction, LoadRequest
 from zkv.core.protocol.quotas import (
     CountingUseReport,
     KnownQuotas,
@@ -44,7 +45,7 @@ from zkv.wire.version_handshake import decode_incompatible_hello
 ClientFrame = (
     RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | m.LossRequest | Login | UserRequest
 )
-ToNode: TypeAlias = ClientFrame | SurveyRequest | PeerFrame
+ToNode: TypeAlias = ClientFrame | Introduction | LoadRequest | SurveyRequest | PeerFrame
 ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion | ClosedShards
 StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport | SpeedReport
 _QuotaReply = UseReply | UpgradedUseReply | WeightedUseReply

@@ -22,6 +22,7 @@ from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.leaders import SetLeaderZone
+from zkv.core.protocol.load import Introduction, LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_for
@@ -98,6 +99,9 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (SurveyRequest(1), ADMINS),
     (RecoverCluster(1, 1, 1, (), ()), ADMINS),
     (m.LossRequest(1), ADMINS),
+    (LoadRequest(1), ADMINS),
+    (a.RatesPolicyRequest(1), ADMINS),
+    (a.LimitUser(1, "ann", 1, 1), ADMINS),
     (m.CreateTable(1, 1, "orders", Partitioner.HASH, 3, 0), TABLE_ADMINS),
     (m.DropTable(1, "orders"), TABLE_ADMINS),
     (m.DropTableById(1, "orders", 2), TABLE_ADMINS),
@@ -204,7 +208,9 @@ def test_each_message_has_a_rule_and_a_case_here() -> None:
     received = {*members_of(codec.ToNode), *members_of(codec.ToCoordinator), codec.ToProcess}
     assert received == set(MESSAGES)
     from_clients = {kind for kind in MESSAGES if MESSAGES[kind] is not Sender.SERVER}
-    assert from_clients - {a.Login, a.UserRequest, RequestFrame} == {type(request) for request, _ in REQUESTS}
+    assert from_clients - {a.Login, Introduction, a.UserRequest, RequestFrame} == {
+        type(request) for request, _ in REQUESTS
+    }
     assert set(members_of(Group)) == set(GROUPS) == {type(group) for group, _ in GROUP_REQUESTS}
 
 
@@ -217,7 +223,8 @@ def test_a_request_needs_its_right(request_: a.ClientRequest, allowed: set[str],
     replies = access.refusals(b"client", a.UserRequest(token, request_))
     assert [type(reply) for reply in replies] == ([] if sender in allowed else [m.AdminError])
     if replies and sender != "no login":
-        assert f"user {NAMES[sender]} has no right to administer" in str(replies)
+        verb = "read all tables" if isinstance(request_, LoadRequest) else "administer"
+        assert f"user {NAMES[sender]} has no right to {verb}" in str(replies)
 
 
 @pytest.mark.parametrize("sender", ROLES)

@@ -11,7 +11,9 @@ pytestmark = [pytest.mark.cluster, pytest.mark.release]
 MARKUP = '<img src=x onerror="document.title=1">'
 
 
-def test_page_shows_keys_changes_and_failures_as_text(zkv_cluster, browser):
+def test_page_shows_keys_changes_and_failures_as_text(zkv_cluster, browser, monkeypatch):
+    monkeypatch.setenv("ZKV_PROGRAM", MARKUP)
+
     def shows(place, text):
         wait_until(lambda: text in browser.find_element("id", place).text, f"#{place} shows {text}")
 
@@ -40,6 +42,8 @@ def test_page_shows_keys_changes_and_failures_as_text(zkv_cluster, browser):
         browser.find_element("id", "to-overview").click()
         hot = browser.find_element("id", "hot")
         wait_until(lambda: [client.get(MARKUP) for _ in range(50)] and MARKUP in hot.text, "the hot key is shown")
+        load = browser.find_element("id", "load")
+        wait_until(lambda: [client.get(MARKUP)] and MARKUP in load.text, "the name of the program is shown as text")
         browser.refresh()  # the history is from before the page
         wait_until(lambda: browser.find_elements("css selector", "#rates path[d^=M]"), "the history is drawn")
         zkv_cluster.kill("node2")

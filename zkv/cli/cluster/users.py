@@ -2,6 +2,7 @@
 
 import sys
 import time
+from contextlib import suppress
 from math import ceil
 from secrets import token_bytes
 from typing import Annotated, Final
@@ -9,13 +10,15 @@ from typing import Annotated, Final
 import typer
 
 from zkv.cli import options as o
-from zkv.cli.render import is_terminal, print_json, show_table
+from zkv.cli.render import is_terminal, note, print_json, show_table
 from zkv.client.client import Client
+from zkv.client.runners import run
 from zkv.core.access.changes import find_user, grants_of
-from zkv.core.access.rules import Grant, Right, User
+from zkv.core.access.rules import AnyUser, Grant, Right
 from zkv.core.access.scram import SALT_BYTES, Verifier, make_verifier
 from zkv.core.client.users import requests
-from zkv.errors import InvalidRequest
+from zkv.errors import InvalidRequest, ZkvError
+from zkv.monitoring.gateways import read_gateways
 
 user_app = typer.Typer(no_args_is_help=True)
 role_app = typer.Typer(no_args_is_help=True)
@@ -112,6 +115,37 @@ def set_roles(
         client.ask(request).result()
 
 
+@user_app.command("limit")
+def limit_user(
+    name: NameArgument,
+    requests_per_s: Annotated[
+        int | None, typer.Option("--requests", min=0, metavar="N", help="Requests a second; 0: no limit.")
+    ] = None,
+    bytes_per_s: Annotated[
+        int | None,
+        typer.Option("--bytes", parser=o.byte_count, metavar="SIZE", help="Bytes a second, such as 5MB; 0: no limit."),
+    ] = None,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = o.TIMEOUT_S,
+) -> None:
+    """Slow a user down to a rate of requests or bytes.
+
+    The limit holds at each node and each gateway process, for all connections of the user together. Bytes are those
+    of requests and replies. An option that is left out stays as it is.
+
+    Example: zkv user limit ann --requests 500 --bytes 5MB
+    """
+    if requests_per_s is None and bytes_per_s is None:
+        raise InvalidRequest("give --requests or --bytes", advice="`zkv user list` shows the present limits")
+    request = requests.limit_user(name, requests_per_s, bytes_per_s)
+    with o.connected(address, timeout) as client:
+        client.ask(request).result()
+        with suppress(ZkvError):  # the limit is set all the same
+            gateways = run(client.ask, read_gateways(client.shard_map().cluster))
+            if older := [one.report.name for one in gateways if one.is_up and one.report.load is None]:
+                note(f"these gateways apply no limit until they are upgraded: {', '.join(older)}")
+
+
 @user_app.command("remove")
 def remove_user(
     name: NameArgument, address: o.AddressOption = o.ADDRESS, timeout: o.TimeoutOption = o.TIMEOUT_S
@@ -129,25 +163,24 @@ def remove_user(
 def list_users(
     address: o.AddressOption = o.ADDRESS, timeout: o.TimeoutOption = o.TIMEOUT_S, as_json: o.JsonOption = False
 ) -> None:
-    """List the users, their roles, and how many valid passwords each has.
+    """List the users, their roles and rate limits, and how many valid passwords each has.
 
     Example: zkv user list
     """
     with o.connected(address, timeout) as client:
         found = client.access_rules().policy.users
+    rows = [
+        (user.name, user.roles, len(user.verifiers), user.rate.requests_per_s or None, user.rate.bytes_per_s or None)
+        for user in found
+    ]
     if as_json:
+        keys = ("name", "roles", "passwords", "requests_per_s", "bytes_per_s")
         print_json(
-            {
-                "users": [
-                    {"name": user.name, "roles": list(user.roles), "passwords": len(user.verifiers)} for user in found
-                ]
-            }
+            {"users": [{key: one for key, one in zip(keys, row, strict=True) if one is not None} for row in rows]}
         )
     else:
-        show_table(
-            ["user", "roles", "passwords"],
-            [[user.name, ", ".join(user.roles), str(len(user.verifiers))] for user in found],
-        )
+        columns = ["user", "roles", "passwords", "requests/s", "bytes/s"]
+        show_table(columns, [[name, ", ".join(roles), *rest] for name, roles, *rest in rows])
 
 
 @user_app.command("token")
@@ -234,7 +267,7 @@ def list_roles(
         show_table(["role", "right", "tables"], rows)
 
 
-def _user(client: Client, name: str) -> User:
+def _user(client: Client, name: str) -> AnyUser:
     user = find_user(client.access_rules().policy, name)
     if user is None:
         raise InvalidRequest(f"there is no user {name}")

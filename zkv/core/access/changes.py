@@ -6,11 +6,11 @@ import msgspec
 from msgspec.structs import replace
 
 from zkv import limits
-from zkv.core.access.rules import AccessPolicy, Grant, Role, TwoPasswords, User
+from zkv.core.access.rules import NO_LIMIT, AccessPolicy, AnyUser, Grant, LimitedUser, Rate, Role, TwoPasswords, User
 from zkv.core.access.scram import Verifier
 
 
-def find_user(policy: AccessPolicy, name: str) -> User | None:
+def find_user(policy: AccessPolicy, name: str) -> AnyUser | None:
     """Return the user of that name, or None."""
     return next((user for user in policy.users if user.name == name), None)
 
@@ -20,7 +20,20 @@ def grants_of(policy: AccessPolicy, role: str) -> tuple[Grant, ...]:
     return next((one.grants for one in policy.roles if one.name == role), ())
 
 
-def put_user(policy: AccessPolicy, user: User) -> AccessPolicy:
+def changed_user(
+    user: AnyUser,
+    *,
+    roles: tuple[str, ...] | None = None,
+    verifier: Verifier | TwoPasswords | None = None,
+    rate: Rate | None = None,
+) -> AnyUser:
+    """Return the user with these fields. None: unchanged."""
+    fields = (user.name, user.roles if roles is None else roles, verifier or user.verifier)
+    rate = rate or user.rate
+    return User(*fields) if rate == NO_LIMIT else LimitedUser(*fields, rate)
+
+
+def put_user(policy: AccessPolicy, user: AnyUser) -> AccessPolicy:
     """Add or replace a user."""
     return replace(policy, users=_sorted_users([*_others(policy, user.name), user]))
 
@@ -48,23 +61,28 @@ def without_secrets(policy: AccessPolicy) -> AccessPolicy:
     return replace(policy, secret=b"", users=tuple(map(_without_keys, policy.users)))
 
 
+def without_rates(policy: AccessPolicy) -> AccessPolicy:
+    """Return the policy without the rate limits, which processes before protocol 7 cannot read."""
+    return replace(policy, users=tuple([changed_user(user, rate=NO_LIMIT) for user in policy.users]))
+
+
 def excess(policy: AccessPolicy) -> str:
     """Return why the policy is too large, or ""."""
     size, most = len(msgspec.msgpack.encode(policy)), limits.ACCESS_POLICY_BYTES_MAX
     return f"the users and roles would take {size} bytes: at most {most} are allowed" if size > most else ""
 
 
-def _without_keys(user: User) -> User:
+def _without_keys(user: AnyUser) -> AnyUser:
     first = user.verifiers[0]
     public = Verifier(first.salt, first.iterations, b"", b"")
-    return replace(user, verifier=TwoPasswords(public, public) if len(user.verifiers) > 1 else public)
+    return changed_user(user, verifier=TwoPasswords(public, public) if len(user.verifiers) > 1 else public)
 
 
-def _others(policy: AccessPolicy, name: str) -> list[User]:
+def _others(policy: AccessPolicy, name: str) -> list[AnyUser]:
     return [user for user in policy.users if user.name != name]
 
 
-def _sorted_users(users: Iterable[User]) -> tuple[User, ...]:
+def _sorted_users(users: Iterable[AnyUser]) -> tuple[AnyUser, ...]:
     return tuple(sorted(users, key=lambda user: user.name))
 
 

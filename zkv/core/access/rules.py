@@ -5,6 +5,7 @@ The coordinators replicate an AccessPolicy. Coordinators, nodes and gateways dec
 
 import hmac
 from collections.abc import Callable
+from dataclasses import dataclass
 from enum import StrEnum
 from fnmatch import fnmatchcase
 from typing import Annotated, Final
@@ -19,6 +20,7 @@ from zkv.core.staged_names import final_name
 
 CLUSTER: Final = ""  # in place of a table: the nodes, users and settings of the cluster. Only the pattern * covers it.
 ALL_TABLES: Final = "*"
+RATE_MAX: Final = 2**53
 
 # Stored names and patterns can end with a line end; see `require_one_line`.
 _NAME: Final = Meta(min_length=1, max_length=limits.USER_NAME_CHARACTERS_MAX, pattern=r"\A[A-Za-z0-9_.@\-]+\n?\Z")
@@ -27,6 +29,7 @@ _PROOF_BYTES: Final = 32
 _CACHED_MAX: Final = 10_000  # the most decisions of `permits` that are cached
 _CACHED_CHARACTERS_MAX: Final = 256  # longer table names are not cached: a client can send a name of any length
 
+PerSecond = Annotated[int, Meta(ge=0, le=RATE_MAX)]
 UserName = Annotated[str, _NAME]
 RoleName = Annotated[str, _NAME]
 TablePattern = Annotated[str, Meta(min_length=1, max_length=256, pattern=r"\A[A-Za-z0-9_.*\-]+\n?\Z")]
@@ -68,6 +71,16 @@ class TwoPasswords(Message, frozen=True, gc=False, array_like=False):
     new: Verifier
 
 
+class Rate(Message, frozen=True, gc=False):
+    """The most that a user may send to each node and each gateway process. 0: no limit."""
+
+    requests_per_s: PerSecond = 0
+    bytes_per_s: PerSecond = 0
+
+
+NO_LIMIT: Final = Rate()
+
+
 class User(Message, frozen=True, gc=False):
     """A user. The verifier proves the password and does not contain it."""
 
@@ -81,6 +94,32 @@ class User(Message, frozen=True, gc=False):
         held = self.verifier
         return (held.old, held.new) if isinstance(held, TwoPasswords) else (held,)
 
+    @property
+    def rate(self) -> Rate:
+        """Such a user has no rate limit."""
+        return NO_LIMIT
+
+
+@dataclass(frozen=True)
+class LimitedUser:
+    """A user with a rate limit. Protocol version 7.
+
+    It is encoded as a map, so that the other users keep the encoding of protocol 6.
+    """
+
+    name: UserName
+    roles: tuple[RoleName, ...]
+    verifier: Verifier | TwoPasswords
+    rate: Rate
+
+    @property
+    def verifiers(self) -> tuple[Verifier, ...]:
+        """The verifiers of the user's valid passwords, the newest last."""
+        return User(self.name, self.roles, self.verifier).verifiers
+
+
+AnyUser = User | LimitedUser
+
 
 class AccessPolicy(Message, frozen=True, gc=False):
     """All users and roles. `version` grows with each change. `secret` signs tokens; b"": this copy has no secrets.
@@ -90,7 +129,7 @@ class AccessPolicy(Message, frozen=True, gc=False):
 
     version: int = 0
     secret: bytes = b""
-    users: tuple[User, ...] = ()
+    users: tuple[AnyUser, ...] = ()
     roles: tuple[Role, ...] = ()
     had_users: bool = False
 
@@ -108,6 +147,7 @@ class AccessRules:
     def __init__(self, policy: AccessPolicy = AccessPolicy()) -> None:  # noqa: B008 - it is immutable
         self.policy = policy
         self.wall_s: Callable[[], float] | None = None
+        self.rates = {user.name: user.rate for user in policy.users if isinstance(user, LimitedUser)}
         self._users = {user.name: user for user in policy.users}
         self._roles = {role.name: role.grants for role in policy.roles}
         self._tokens = {self.token(name, one): (name, one) for name in self._users for one in self.verifiers(name)}

@@ -8,13 +8,15 @@ import msgspec
 from zkv import limits
 from zkv.core.access.rules import AccessRules
 from zkv.core.client.operations import Bytes, all_of, key_bytes, plain_bytes
-from zkv.core.client.request import AdminRequest, ClocksRequest, LossesRequest
+from zkv.core.client.request import AdminRequest, ClocksRequest, NodesRequest
+from zkv.core.protocol import features
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import settings as s
 from zkv.core.protocol.access_messages import PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
 from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.leaders import SetLeaderZone
+from zkv.core.protocol.load import LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota, WhenFull
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadAnswer, SpreadRequest
@@ -308,7 +310,12 @@ def clocks() -> AdminRequest[dict[str, Statistics | None]]:
 
 def losses(message: m.LossRequest, node: str = "") -> AdminRequest[dict[str, Statistics | None]]:
     """Send a LossRequest to one node or to all. The result has each reply, or None for a silent node."""
-    return LossesRequest(message, node)
+    return NodesRequest(message, features.LAST_RESORT, node)
+
+
+def load() -> AdminRequest[dict[str, Statistics | None]]:
+    """Read the metric `load` of each node. The result has None for a silent node, and {} for an older one."""
+    return NodesRequest(LoadRequest(0), features.OWNERS, "")
 
 
 def access_rules() -> AdminRequest[AccessRules]:

@@ -10,7 +10,7 @@ from zkv.core.client.admin import Statistics
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.endpoints import Endpoint
 from zkv.core.client.liveness import LOOK_AGAIN_MS
-from zkv.core.client.request import AdminCommand, AdminRequest, ClocksRequest, LossesRequest
+from zkv.core.client.request import AdminCommand, AdminRequest, ClocksRequest, NodesRequest
 from zkv.core.client.retry_policy import DEADLINE_MARGIN_MS, NO_CLUSTER_ADVICE, pause_ms
 from zkv.core.client.state import ClientState
 from zkv.core.cluster_clock import DOWN
@@ -18,8 +18,10 @@ from zkv.core.link_waits import connect_ms, wait_ms, within_timeout
 from zkv.core.protocol import features
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import (
+    LimitUser,
     PolicyAnswer,
     PolicyRequest,
+    RatesPolicyRequest,
     WholePolicyRequest,
 )
 from zkv.core.protocol.coordinator_group import NotLeader
@@ -33,7 +35,7 @@ from zkv.core.shardmap.messages import NodeState
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.ids import TableId
 
-_NEEDS: Final[dict[type, features.Feature]] = {}  # commands that older coordinators lack
+_NEEDS: Final[dict[type, features.Feature]] = {LimitUser: features.USER_RATES}  # commands that older coordinators lack
 # These three waits grow with the distance.
 ATTEMPT_MS: Final = 1_000  # a command without a reply for this long is sent again, perhaps to another coordinator
 STATS_MS: Final = 1_000  # a process that has not sent its statistics by then has none in the result
@@ -338,7 +340,8 @@ class AdminCalls:
             self._end(call, errors.NotPossible(what, effect="unknown" if call.maybe_applied else "none"))
             return
         if isinstance(command, PolicyRequest):
-            command = WholePolicyRequest(0, self._rules.version)
+            has_rates = coordinator.protocol >= features.USER_RATES.since
+            command = (RatesPolicyRequest if has_rates else WholePolicyRequest)(0, self._rules.version)
         elif isinstance(command, m.DropTable):
             command = self._drop_command(call, command, now_ms)
         number = self._new_id()
@@ -387,22 +390,22 @@ class AdminCalls:
         for endpoint in endpoints:
             if not endpoint.usable or not self._endpoints.is_own(endpoint):
                 continue
-            if isinstance(call.request, LossesRequest):
-                self._request_losses(call, call.request, endpoint)
+            if isinstance(call.request, NodesRequest):
+                self._request_of_node(call, call.request, endpoint)
             elif endpoint.protocol or not only_clocks:
                 self._ask(call, endpoint, (m.ClockRequest if only_clocks else m.StatsRequest)(0))
         wanted_ms, left_ms = wait_ms(STATS_MS, self._endpoints.distance_ms), call.request.deadline_ms - now_ms
         call.sent_ms, call.next_ms = now_ms, now_ms + within_timeout(wanted_ms, STATS_MS, left_ms)
 
-    def _request_losses(self, call: _Call, request: LossesRequest[object], endpoint: Endpoint) -> None:
+    def _request_of_node(self, call: _Call, request: NodesRequest[object], endpoint: Endpoint) -> None:
         if endpoint.role != "node" or request.node not in ("", endpoint.node):
             return
-        if endpoint.protocol >= features.LAST_RESORT.since:
+        if endpoint.protocol >= request.feature.since:
             self._ask(call, endpoint, request.message)
         elif endpoint.protocol and request.node:
-            self._end(call, errors.NotPossible(f"{features.LAST_RESORT.text} needs an upgrade of {request.node}"))
+            self._end(call, errors.NotPossible(f"{request.feature.text} needs an upgrade of {request.node}"))
         elif endpoint.protocol:
-            call.stats[endpoint.node] = {}  # an older node keeps no losses
+            call.stats[endpoint.node] = {}  # an older node has nothing to report
 
     def _ask(self, call: _Call, endpoint: Endpoint, message: m.StatsRequest) -> None:
         number = self._new_id()

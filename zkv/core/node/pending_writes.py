@@ -92,6 +92,7 @@ class PendingWrites:
         copies = write.group.copies
         if outcome is LOCKED:
             queue.locked.append(write)
+            self.latencies.note_wait(write, "lock")
             self.has_waiting = True
             return
         if isinstance(outcome, Rejected):
@@ -159,12 +160,12 @@ class PendingWrites:
         self.waiting_bytes -= write.size
         self.answer(write.route, answer)
         if write.received_s < self.latencies.slow_before_s and write.route is not NO_REPLY:
-            self.latencies.add_slow(write.received_s, write.group, answer)
+            self.latencies.add_slow_write(write, answer)
 
     def read_ended(self, read: PendingRead, refusal: Rejected | None = None) -> None:
         """Record a read among the slow requests if it has waited long for its read-index round."""
         if read.received_s < self.latencies.slow_before_s:
-            self.latencies.add_slow(read.received_s, read.group, refusal)
+            self.latencies.add_slow_read(read, refusal)
 
     def answer(self, route: ReplyRoute, answer: GroupReply) -> None:
         """Queue a reply for this turn to send to `route`. A reply for NO_REPLY is dropped."""

@@ -9,21 +9,27 @@ proposed and applied by the general code, so no rule about them is stated twice.
 turn with a full turn of a second copy of the node, its twin.
 """
 
+from collections.abc import Callable
+
 from zkv.core.multiraft.bulk.transfers import send_bulk
 from zkv.core.multiraft.link_monitor import RAFT_LINK
 from zkv.core.multiraft.turn_state import Effects, PeerAddress
 from zkv.core.node.node import ClientMessage, Node
 from zkv.core.node.node_io import NodeIo
-from zkv.core.protocol.frames import PeerFrame, PeerMessage, RequestFrame
+from zkv.core.protocol.frames import PeerFrame, PeerMessage, ReplyFrame, RequestFrame
 from zkv.core.raft.messages import AppendReply, AppendRequest, LogBatch, Member
 from zkv.core.raft.replica import Replica
+
+_AnswerRead = Callable[[bytes, RequestFrame, ReplyFrame], None]
 
 
 class NodeShortcuts:
     """The shortcut turns of one node. `run_turn` tries them if `TurnMode.allows_shortcut` and no timers are due."""
 
-    def __init__(self, node: Node, io: NodeIo) -> None:
+    def __init__(self, node: Node, io: NodeIo, answer_read: _AnswerRead | None = None) -> None:
         self.count = 0
+        # A process that counts its load gives its own, because such a read does not pass `LoadMeter.begin`.
+        self._answer_read: _AnswerRead = answer_read or self._send_read
         self._node = node
         self._host = node.host
         self._io = io
@@ -41,7 +47,7 @@ class NodeShortcuts:
             reply = self._node.read_by_shortcut(sender, frame)
             if reply is None:
                 return False
-            self._io.reply(sender, reply)
+            self._answer_read(sender, frame, reply)
             self.count += 1
             return True
         if type(frame) is not PeerFrame or len(frame.messages) != 1:
@@ -54,6 +60,9 @@ class NodeShortcuts:
         if type(message) is AppendReply:
             return self._commit(message)
         return type(message) is AppendRequest and self._append(frame, message, now_ms)
+
+    def _send_read(self, client: bytes, request: RequestFrame, reply: ReplyFrame) -> None:
+        self._io.reply(client, reply)
 
     def replicate(self, now_ms: int) -> bool:
         """End a turn that has only proposed entries in one shard: send them to one peer, write them, return True.

@@ -87,6 +87,9 @@ def _handle(node: Node, io: NodeIo, received: Received) -> None:
             for client, reply in node.take_ready_replies():
                 io.reply(client, reply)
     if node.mode.has_timers:
+        while node.access.slowed.lines and node.resume_delayed():
+            for client, reply in node.take_ready_replies():  # their bytes can delay the next request
+                io.reply(client, reply)
         for command in commands:
             node.from_coordinator(command)
         for broadcast in broadcasts:

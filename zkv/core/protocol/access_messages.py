@@ -7,7 +7,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from zkv.core.access.rules import AccessPolicy, RoleName, TablePattern, UserName
+from zkv.core.access.rules import AccessPolicy, PerSecond, RoleName, TablePattern, UserName
 from zkv.core.access.rules import Right as AccessRight
 from zkv.core.access.scram import MESSAGE_BYTES_MAX, Verifier
 from zkv.core.message import Message
@@ -19,6 +19,7 @@ from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.earlier_settings import SettingsChange
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.leaders import SetLeaderZone
+from zkv.core.protocol.load import LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
@@ -56,6 +57,10 @@ class PolicyRequest(Message, tag=99, frozen=True, gc=False):
 
 class WholePolicyRequest(PolicyRequest, tag=210, frozen=True, gc=False):
     """A request for the access policy from a client that can read users with two passwords. Protocol version 4."""
+
+
+class RatesPolicyRequest(PolicyRequest, tag=213, frozen=True, gc=False):
+    """A request for the access policy from a client that can also read rate limits. Protocol version 7."""
 
 
 class PolicyAnswer(Message, tag=100, frozen=True, gc=False):
@@ -102,6 +107,15 @@ class RetirePassword(Message, tag=212, frozen=True, gc=False):
     is_new: bool
 
 
+class LimitUser(Message, tag=214, frozen=True, gc=False):
+    """Client to coordinator: change the `Rate` of a user. None: unchanged. Protocol version 7."""
+
+    id: int
+    name: UserName
+    requests_per_s: PerSecond | None
+    bytes_per_s: PerSecond | None
+
+
 class RemoveUser(Message, tag=102, frozen=True, gc=False):
     """Client to coordinator: remove a user. Its tokens end at once."""
 
@@ -119,8 +133,8 @@ class ChangeGrant(Message, tag=103, frozen=True, gc=False):
     is_granted: bool
 
 
-PolicyChange = PutUser | AddPassword | RetirePassword | RemoveUser | ChangeGrant
-PolicyFrame = PolicyRequest | WholePolicyRequest | PolicyChange
+PolicyChange = PutUser | AddPassword | RetirePassword | LimitUser | RemoveUser | ChangeGrant
+PolicyFrame = PolicyRequest | WholePolicyRequest | RatesPolicyRequest | PolicyChange
 DropFrame = m.DropTable | m.DropTableById | ForceDrop
 TableFrame = m.CreateTable | DropFrame | m.SplitTable | m.MergeTable
 ChangeFrame = m.ChangeNode | m.CancelOperator | ChangeCoordinators | m.RecoverMap | m.RecoverShard
@@ -139,7 +153,9 @@ SettingFrame = (
 )
 StagingFrame = StageTable | RenewStaging | SwitchTables
 AdminFrame = TableFrame | StagingFrame | SettingFrame | m.PlanRequest | MoveReplica | MoveLeadership | PolicyFrame
-ClientRequest = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | m.LossRequest | AdminFrame
+ClientRequest = (
+    RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | m.LossRequest | LoadRequest | AdminFrame
+)
 
 
 class UserRequest(Message, tag=96, frozen=True, gc=False):

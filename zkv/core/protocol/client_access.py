@@ -10,7 +10,7 @@ from zkv.core.access.logins import Logins
 from zkv.core.access.rules import CLUSTER, AccessPolicy, AccessRules, Right
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.access_messages import Login, LoginReply, UserRequest, request_id
+from zkv.core.protocol.access_messages import LimitUser, Login, LoginReply, UserRequest, request_id
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.messages import DropTable
 from zkv.core.protocol.required_rights import MESSAGES, Sender, creates_table_of_apps, tables_of
@@ -43,6 +43,8 @@ _SHOWN: Final = (  # fields of commands that the audit log contains
     "right",
     "tables",
     "is_granted",
+    "requests_per_s",
+    "bytes_per_s",
 )
 _VERBS: Final = {Right.READ: "read", Right.WRITE: "write to", Right.ADMIN: "administer"}
 
@@ -124,6 +126,9 @@ class ClientAccess:
             if isinstance(needed, Right) and not self.rules.permits(user, needed, table):
                 self.record(refused_event(source, user, needed, table))
                 return [m.AdminError(number, DENIED, no_right(user, needed, table), EFFECT_NONE)]
+        if isinstance(request, LimitUser) and request.name == user:
+            self.record(refused_event(source, user, Right.ADMIN, CLUSTER))
+            return [m.AdminError(number, DENIED, f"user {user} cannot change its own rate limit", EFFECT_NONE)]
         return []
 
     def record(self, event: AccessEvent) -> None:
@@ -153,6 +158,8 @@ def command_event(source: bytes, user: str, command: Message) -> AccessEvent:
 
 def no_right(user: str, right: Right, table: str) -> str:
     """Return the error text for a user that lacks `right` on the table, or on the cluster."""
+    if table == CLUSTER and right is Right.READ:
+        return f"user {user} has no right to read all tables (*)"
     if table == CLUSTER:
         return f"user {user} has no right to administer the cluster"
     return f"user {user} has no right to {_VERBS[right]} table {table}"

@@ -24,6 +24,7 @@ from zkv.core.protocol.frames import PeerFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import SetKeyStep
 from zkv.core.protocol.leaders import SetLeaderZone, SpeedReport
+from zkv.core.protocol.load import Introduction, LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import CountingUseReport, KnownQuotas, QuotaRequest, SetQuota, UseReport
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
@@ -68,6 +69,7 @@ class Sender(Enum):
 
 MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.Hello: Sender.ANY,
+    Introduction: Sender.ANY,
     a.Login: Sender.ANY,
     a.UserRequest: Sender.ANY,  # the request inside needs its own right
     m.MapRequest: Sender.USER,
@@ -76,6 +78,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     QuotaRequest: Sender.USER,
     SpreadRequest: Sender.USER,
     RequestFrame: Sender.USER,  # each request group needs its own right
+    LoadRequest: Right.READ,
     m.CreateTable: Right.ADMIN,
     m.DropTable: Right.ADMIN,
     m.DropTableById: Right.ADMIN,
@@ -104,6 +107,8 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     MoveLeadership: Right.ADMIN,
     a.PolicyRequest: Right.ADMIN,
     a.WholePolicyRequest: Right.ADMIN,
+    a.RatesPolicyRequest: Right.ADMIN,
+    a.LimitUser: Right.ADMIN,
     a.PutUser: Right.ADMIN,
     a.AddPassword: Right.ADMIN,
     a.RetirePassword: Right.ADMIN,

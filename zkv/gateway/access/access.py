@@ -172,6 +172,7 @@ class Access:
 
     def _decide_by(self, rules: AccessRules) -> None:
         self.rules, self.has_users = rules, rules.has_users
+        self.connections.load.set_rates(rules.rates)
         for notify in self.on_change:
             notify()
 

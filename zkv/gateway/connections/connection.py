@@ -14,6 +14,7 @@ from zkv.core.load.owner import Owner, printable
 from zkv.gateway import client_log, limits
 from zkv.gateway.client_log import UnexpectedError
 from zkv.gateway.connections.connection_limits import SMALL_BYTES, ConnectionSet
+from zkv.gateway.connections.load import Meter
 from zkv.gateway.connections.send_queue import queued_bytes
 from zkv.gateway.connections.unsent_replies import PART_BYTES, Unsent
 from zkv.net import machine
@@ -41,7 +42,7 @@ class Connection(asyncio.Protocol, ABC):
     - A connection stays in its `ConnectionSet` until the transport is lost and all its commands have ended.
 
     `can_write` is true while the client reads its replies, so that further commands may begin. `active_s` is the last
-    time at which bytes arrived or the client was seen to read. `written_bytes` is the sum of all writes.
+    time at which bytes arrived or the client was seen to read. `meter` counts the client's load.
     """
 
     _transport: asyncio.Transport
@@ -49,7 +50,7 @@ class Connection(asyncio.Protocol, ABC):
 
     def __init__(self, connections: ConnectionSet) -> None:
         self.held_bytes = 0
-        self.written_bytes = 0
+        self.meter = Meter(connections.process.load, connections.protocol)
         self.can_write = True
         self.host = ""  # of the client
         self.port = 0
@@ -81,10 +82,15 @@ class Connection(asyncio.Protocol, ABC):
         user, program = self._user_and_program() if self._is_member else ("", "")
         return Owner(user, self.host, printable(program), f"{self.host}:{self.port}".encode())
 
-    def log_slow(self, seconds: float, command: str, outcome: str, **about: str | int) -> None:
-        """Log a request that has taken `SLOW_LOG.after_s` or longer. No text may have a key, value or password."""
+    def log_slow(self, seconds: float, delayed_s: float, command: str, outcome: str, **about: str | int) -> None:
+        """Log a request that has taken `SLOW_LOG.after_s` or longer, with its `delayed_s` for a rate limit.
+
+        No text may have a key, value or password.
+        """
         protocol, client = self._connections.protocol, f"{self.host}:{self.port}"
-        SLOW_LOG.write(seconds, protocol=protocol, command=command, **about, outcome=outcome, client=client)
+        about |= {"program": self.owner().program, "outcome": outcome, "client": client}
+        waited_for = self._connections.process.load.waited_for(seconds, delayed_s)
+        SLOW_LOG.write(seconds, protocol=protocol, command=command, **about, waited_for=waited_for)
 
     # Implemented by each protocol -----------------------------------------------------------------------------------
 
@@ -162,6 +168,7 @@ class Connection(asyncio.Protocol, ABC):
         self._transport = cast(asyncio.Transport, transport)  # those of uvloop have other classes
         self._loop = asyncio.get_running_loop()
         self.host, self.port, *_ = transport.get_extra_info("peername") or ("", 0)
+        self.meter.host = self.host
         self._has_tls = transport.get_extra_info("ssl_object") is not None
         if self._has_tls:  # a pause must reach the socket: at its end, uvloop drops what it has not decrypted
             cast(Any, transport).set_read_buffer_limits(high=1, low=0)
@@ -227,7 +234,8 @@ class Connection(asyncio.Protocol, ABC):
     # Called by the set of connections -------------------------------------------------------------------------------
 
     def check_times(self, now_s: float) -> None:
-        """Close the connection if it has exceeded a time limit."""
+        """Close the connection if it has exceeded a time limit. Also report its load."""
+        self.meter.settle()
         if self._is_lost:
             return
         if self._is_closed or not self.can_write:
@@ -380,7 +388,7 @@ class Connection(asyncio.Protocol, ABC):
 
         Queued bytes count against the memory limits.
         """
-        self.written_bytes += len(data)
+        self.meter.written_bytes += len(data)
         if self._is_closed or self._transport.is_closing():
             return
         if self.can_write and len(data) <= PART_BYTES:
@@ -390,6 +398,11 @@ class Connection(asyncio.Protocol, ABC):
         if self.can_write:
             self._flush()
         self._count_memory()
+
+    @property
+    def written_bytes(self) -> int:
+        """The sum of all writes."""
+        return self.meter.written_bytes
 
     @property
     def unsent_bytes(self) -> int:
@@ -530,5 +543,6 @@ class Connection(asyncio.Protocol, ABC):
         elif self._is_member:
             self._is_member = False
             self._end()
+            self.meter.settle()
             self._count_memory()
             self._connections.remove(self)

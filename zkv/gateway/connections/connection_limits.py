@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 from zkv.budget import Charge
 from zkv.core.shares import Shares, share_left
 from zkv.gateway import client_log, limits
+from zkv.gateway.connections.load import GatewayLoad
 from zkv.gateway.request_metrics import request_metrics
 from zkv.net import machine
 
@@ -37,6 +38,7 @@ class Connections:
     def __init__(self) -> None:
         self.held_bytes = 0
         self.shares: list[Shares] = []
+        self.load = GatewayLoad()
         self._sets: dict[str, ConnectionSet] = {}
         self.is_draining = False  # the gateway stops soon, but still serves
         self._is_evicting = False
@@ -133,6 +135,7 @@ class ConnectionSet:
             self._timer.cancel()
         self._timer = asyncio.get_running_loop().call_later(_TICK_S, self.check_times) if self.members else None
         now_s = machine.monotonic_s()
+        self.process.load.sample_cpu()
         for connection in [*self.members]:
             connection.check_times(now_s)
 

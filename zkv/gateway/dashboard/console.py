@@ -47,11 +47,13 @@ from zkv.gateway.redis.model.tables import DATABASES, TABLES
 from zkv.gateway.redis.server.service import RedisService
 from zkv.gateway.service import Service
 from zkv.monitoring.cluster_state import GATEWAYS_S, ClusterState, state_of, with_gateways
+from zkv.monitoring.load import ClusterLoad, read_load
 from zkv.net import machine
 
 _HEADERS: Final = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"}
 _SOURCE: Final = ("kind", "source")
 _LOOK_AGE_S: Final = 2.0  # requests for events or dead letters within this time share one look at the cluster
+_OWNERS_SHOWN: Final = 15
 _edit = a.decoder(Edit)
 _letter_change = a.decoder(LetterChange)
 
@@ -73,6 +75,7 @@ class Console:
         self._access = access
         self.statuses = shared_statuses(client)
         self._siblings = siblings
+        self._load = SharedResult(self._read_load, _LOOK_AGE_S)
         self._history = History()
         self._events = RecentEvents(self._read_state)
         self._look_for_events = SharedResult(self._events.look, _LOOK_AGE_S)
@@ -88,6 +91,7 @@ class Console:
             get("/v1/console/sources", self.sources, Needs.LOGIN, "The tables, Redis databases and collections."),
             get("/v1/console/hot-keys", self.hot_keys, Needs.LOGIN, "The most requested keys that the user may read."),
             get("/v1/console/history", self.history, Needs.READ_CLUSTER, "Rates and latencies of the last hour."),
+            get("/v1/console/load", self.load, Needs.READ_CLUSTER, "The clients that cause the most load."),
             get("/v1/console/events", self.events, Needs.LOGIN, "The recent events that the user may see."),
             get("/v1/console/apps", self.apps, Needs.LOGIN, "The apps whose work queues the user may read."),
             read("/v1/console/queues", self.queues, help="A table's work queues.", query=("source", "cursor")),
@@ -183,6 +187,15 @@ class Console:
         """Return the rates and latencies of the last hour. Each point is a list of the fields of `history.Point`."""
         del call
         return _json({"points": self._history.points(asyncio.get_running_loop().time())})
+
+    async def load(self, call: Call) -> Response:
+        """List the first lines of `zkv top`."""
+        del call
+        found = await self._load.get()
+        return _json({"load": found.rows()[:_OWNERS_SHOWN], "missing": found.missing})
+
+    async def _read_load(self) -> ClusterLoad:
+        return await run_async(self._client.ask, read_load((await self._client.shard_map()).cluster))
 
     async def events(self, call: Call) -> Response:
         """List the recent events of the cluster that the user may see, the latest first.

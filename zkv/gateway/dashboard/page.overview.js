@@ -77,6 +77,17 @@ function drawChart(chart, points, first, second) {
   chart.replaceChildren(labels([top, top / 2, 0].map(rounded.format)), svg, labels([`${width / 60} min ago`, `${width / 120} min ago`, "now"]));
 }
 
+async function showLoad() {
+  const answer = await ask("console/load");
+  const names = ["user", "host", "program", "table", "protocol"].map(name => [name, row => row[name] || null]);
+  fill($("load"), [
+    ...names, ["share", row => `${number(100 * row.share)} %`, "number"],
+    ["requests/s", row => rounded.format(row.requests_per_s), "number"], ["bytes/s", row => bytes(row.bytes_per_s), "number"],
+    ["busy", row => row.busy_s_per_s.toFixed(2), "number"], ["delayed", row => row.delayed_s_per_s.toFixed(2), "number"],
+  ], answer.load ?? [], answer.detail ? problemText(answer) : "No client has sent a request.");
+  $("load-note").textContent = `in the last 10 s${answer.missing?.length ? `, without ${answer.missing.join(", ")}` : ""}`;
+}
+
 async function showHotKeys() {
   const answer = await ask("console/hot-keys");
   const keys = answer.keys ?? [];
@@ -260,6 +271,7 @@ function connect() {
 const isOverviewSeen = () => !document.hidden && !$("overview").hidden;
 
 function showLists() {
+  if (seesCluster) showLoad();
   showHotKeys();
   showRecentEvents();
 }

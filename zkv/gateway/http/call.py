@@ -131,6 +131,7 @@ class Call:
         assert self.route.right is (Right.READ if is_read else Right.WRITE), "the route has declared another right"
         if self._shared.access.has_users:  # else there is no login, and `confirm` needs no table
             self._open(Right.READ if is_read else Right.WRITE, request.table)
+        self.request.table = request.table
         request.keeps_headers = True
         if is_read and (found := cache_of(self._shared.client).answer(request)) is not MISS:
             return convert(found)
@@ -163,6 +164,7 @@ class Call:
             budget.release()
 
     def _open(self, right: Right, table: str) -> None:
+        self.request.table = table
         before = self._opened.get(table)
         if before is None or right not in _INCLUDED[before]:
             if self._shared.access.has_users:

@@ -86,6 +86,7 @@ class HttpConnection(Connection):
         self._refused: Refused | None = None
         self._streaming: asyncio.Task[None] | None = None
         self._head_s: float | None = None  # since when the head of a request is awaited
+        self._uncounted_bytes = 0  # of input, whose user is known only with the response
         self._is_gone = False  # the client has closed its side
         self._has_credentials = False  # a request had a password or token, right or wrong
         self._user = ""  # of the last answered request with a valid password or token
@@ -192,6 +193,7 @@ class HttpConnection(Connection):
 
     def _parse(self, data: bytes) -> None:
         reader = self._reader
+        self._uncounted_bytes += len(data)
         try:
             reader.feed(data)
             if reader.body_bytes > gateway_limits.COMMAND_BEFORE_LOGIN_BYTES_MAX:
@@ -348,10 +350,23 @@ class HttpConnection(Connection):
         self._agent = request.headers.get(b"user-agent", b"")[:NAME_CHARACTERS_MAX]
         seconds = machine.monotonic_s() - reply.started_s
         self._metrics.add(request.method, str(response.status), seconds)
+        busy_s = 0.0 if _waits(request) else seconds - request.delayed_s
         if seconds >= SLOW_LOG.after_s and not _waits(request):
-            self.log_slow(seconds, request.method, str(response.status), path=_path_without_key(request))
+            about = {"path": _path_without_key(request), "user": request.user}
+            self.log_slow(seconds, request.delayed_s, request.method, str(response.status), **about)
+        self._count(request, busy_s)
         if len(self._replies) == 1:
             self._write()
+
+    def _count(self, request: Request, busy_s: float) -> None:
+        """Count an answered request, with the input since the last one. Its response counts when it is written."""
+        meter = self.meter
+        meter.use(request.user, self._agent.decode("latin-1"), request.table)
+        meter.requests += 1
+        meter.read_bytes += self._uncounted_bytes
+        meter.busy_s += busy_s
+        meter.delayed_s += request.delayed_s
+        self._uncounted_bytes = 0
 
     def _encoded(self, request: Request, response: Response) -> bytes:
         is_http_10, is_head = request.is_http_10, request.method == "HEAD"
@@ -385,12 +400,17 @@ class HttpConnection(Connection):
         self.active_s = machine.monotonic_s()
         for data in ready if len(ready) == 1 or size > _JOINED_BYTES else [b"".join(ready)]:
             self.write(data)
+        if self.meter.line is not None:
+            self.meter.settle()
 
     async def _stream(self, reply: _Reply, parts: AsyncGenerator[bytes, None]) -> None:
         """Write a body in parts, no faster than the client reads it."""
         is_chunked = not reply.request.is_http_10 and not reply.is_sized
         async with aclosing(parts):
             async for part in parts:
+                if self.meter.line is not None:
+                    self.meter.settle()
+                    await self.meter.wait(0)
                 self.write(b"%x\r\n%b\r\n" % (len(part), part) if is_chunked else part)
                 before_s, self.active_s = self.active_s, machine.monotonic_s()
                 if not self.can_write:

@@ -23,7 +23,19 @@ _WITHOUT_BODY: Final = (204, 304)
 class Request:
     """A parsed HTTP request. The names of its headers are in lower case."""
 
-    __slots__ = ("body", "headers", "host", "incoming", "is_http_10", "keep_alive", "method", "target", "user")
+    __slots__ = (
+        "body",
+        "delayed_s",
+        "headers",
+        "host",
+        "incoming",
+        "is_http_10",
+        "keep_alive",
+        "method",
+        "table",
+        "target",
+        "user",
+    )
 
     def __init__(self, method: str, target: bytes, headers: dict[bytes, bytes], body: bytes = b"") -> None:
         self.method = method
@@ -34,6 +46,8 @@ class Request:
         self.keep_alive = True
         self.is_http_10 = False
         self.host = ""  # the address of the client
+        self.table = ""  # the last one that its handler has used
+        self.delayed_s = 0.0  # by the rate limit of its user
         self.user = ""  # if its password or token was right
 
     @property

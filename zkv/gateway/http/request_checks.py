@@ -70,14 +70,18 @@ class Guard:
             is_anonymous = access.options.serves_anonymous and b"authorization" not in headers
             if route.right is not Needs.NO_LOGIN and not is_anonymous:
                 login = peer.credentials.known(request)
-                if login is None:
-                    return self._after_login(peer.credentials, route, request, variables)
+                if login is None or login.user in access.connections.load.lines:
+                    return self._after_waits(peer.credentials, route, request, variables, login)
         return self._call(route, request, variables, login)
 
-    async def _after_login(
-        self, credentials: Credentials, route: Route, request: Request, variables: Sequence[bytes]
+    async def _after_waits(
+        self, credentials: Credentials, route: Route, request: Request, variables: Sequence[bytes], login: Login | None
     ) -> Response:
-        answer = self._call(route, request, variables, await credentials.check(request))
+        """Call the handler after the check of the password, unless `login` is known, and after the rate limit."""
+        login = login or await credentials.check(request)
+        if (line := self._access.connections.load.lines.get(login.user)) is not None:
+            request.delayed_s = await line.wait(1)
+        answer = self._call(route, request, variables, login)
         if isinstance(answer, Response):
             return answer
         if not isinstance(answer, Pending):

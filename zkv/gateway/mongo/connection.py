@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
+from zkv.core.formats.documents import DOCUMENTS
 from zkv.documents.errors import Code, DocumentError
 from zkv.errors import BadFrame
 from zkv.gateway import client_log, limits
@@ -62,6 +63,7 @@ class Connection(AnyConnection):
         self._is_serving = False
         self._running: Request | None = None
         self._running_bytes = 0
+        self._frame_bytes = 0  # of the last request
         self._hello: asyncio.Task[Reply] | None = None  # one that waits
         self._has_commands = False
         self._is_finishing = False
@@ -237,7 +239,7 @@ class Connection(AnyConnection):
         length, self._length = self._length, 0
         frame = bytes(memoryview(self._buffer)[:length])
         del self._buffer[:length]
-        self._running_bytes = length
+        self._running_bytes = self._frame_bytes = length
         return frame
 
     def _counted(self, request: Request, objects: int) -> Request:
@@ -259,15 +261,29 @@ class Connection(AnyConnection):
         if _is_waiting_hello(request):  # as a task, so that it ends with its connection; its time is that of the wait
             self._hello = self._loop.create_task(reply_to(self._gateway, self._peer, request))
             return await self._hello
+        meter, namespace = self.meter, _namespace(request)
+        user, program = self._user_and_program()
+        meter.use(user, program, f"{DOCUMENTS}.{namespace}")
+        delayed_s = 0.0 if meter.line is None else await self._wait_for_rate(request)
+        meter.read_bytes += self._frame_bytes
         began_s = machine.monotonic_s()
         reply = await self._run_command(self._gateway, self._peer, request)
         name, outcome = request.name if request.name in COMMANDS else "unknown", "ok" if reply["ok"] else "error"
         seconds, has_waited, self._peer.awaits_data = machine.monotonic_s() - began_s, self._peer.awaits_data, False
         self._metrics.add(name, outcome, seconds)
-        if seconds >= SLOW_LOG.after_s and not has_waited:
-            user = self._peer.login.user if self._peer.login is not None else ""
-            self.log_slow(seconds, name, outcome, namespace=_namespace(request), user=user)
+        meter.requests += 1
+        if not has_waited:
+            meter.busy_s += seconds
+            if seconds + delayed_s >= SLOW_LOG.after_s:
+                self.log_slow(seconds + delayed_s, delayed_s, name, outcome, namespace=namespace, user=user)
         return reply
+
+    async def _wait_for_rate(self, request: Request) -> float:
+        """Wait for the user's rate limit, and return the seconds. Raises CloseConnection if the driver has given up."""
+        delayed_s = await self.meter.wait(1)
+        if self._peer.closed_s is not None and request.wants_reply:
+            raise CloseConnection
+        return delayed_s
 
     def _send(self, request: Request, reply: Mapping[str, Any], *, flags: int = 0) -> None:
         self._replies += 1
@@ -275,12 +291,17 @@ class Connection(AnyConnection):
             self.write(encode_legacy_reply(reply, request.id, reply_id=self._replies))
         elif request.wants_reply:
             self.write(encode_reply(reply, request.id, reply_id=self._replies, flags=flags))
+        if self.meter.line is not None:
+            self.meter.settle()
 
 
 def _namespace(request: Request) -> str:
-    """Return "database.collection" for the log of slow requests, or only the database without a collection."""
-    names = [request.body.get("$db"), request.body.get("collection" if request.name == "getMore" else request.name)]
-    return ".".join([name for name in names[: 2 if request.name in COMMANDS else 1] if isinstance(name, str)])
+    """Return "database.collection", or only the database without a collection."""
+    body, name = request.body, request.name
+    database, collection = body.get("$db"), body.get("collection" if name == "getMore" else name)
+    if not isinstance(database, str):
+        return ""
+    return f"{database}.{collection}" if isinstance(collection, str) and name in COMMANDS else database
 
 
 def _is_waiting_hello(request: Request) -> bool:

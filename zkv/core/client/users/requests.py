@@ -6,12 +6,12 @@ from typing import TypeVar
 import msgspec
 
 from zkv import limits
-from zkv.core.access.rules import Grant, Right, User
+from zkv.core.access.rules import RATE_MAX, AnyUser, Grant, Right
 from zkv.core.access.scram import Verifier, make_verifier
 from zkv.core.client.admin import require_one_line
 from zkv.core.client.request import AdminRequest
 from zkv.core.message import Message
-from zkv.core.protocol.access_messages import AddPassword, ChangeGrant, PutUser, RemoveUser, RetirePassword
+from zkv.core.protocol.access_messages import AddPassword, ChangeGrant, LimitUser, PutUser, RemoveUser, RetirePassword
 from zkv.errors import InvalidRequest
 
 M = TypeVar("M", bound=Message)
@@ -28,7 +28,7 @@ def change_user(name: str, verifier: Verifier | None = None, roles: Iterable[str
     return AdminRequest(_valid(PutUser(0, name, verifier, None if roles is None else tuple(roles), False)))
 
 
-def add_password(user: User, password: str) -> AdminRequest[None]:
+def add_password(user: AnyUser, password: str) -> AdminRequest[None]:
     """Return the request that gives a user a second password, until `retire_password`. Raises InvalidRequest.
 
     Hashing the password takes several milliseconds.
@@ -40,6 +40,13 @@ def add_password(user: User, password: str) -> AdminRequest[None]:
 def retire_password(name: str, *, is_new: bool = False) -> AdminRequest[None]:
     """If the user has two passwords, remove the old one, or with `is_new` the new one."""
     return AdminRequest(_valid(RetirePassword(0, name, is_new)))
+
+
+def limit_user(name: str, requests_per_s: int | None = None, bytes_per_s: int | None = None) -> AdminRequest[None]:
+    """Limit the rate of a user at each node and gateway process. 0: no limit; None: unchanged."""
+    if not all(0 <= (one or 0) <= RATE_MAX for one in (requests_per_s, bytes_per_s)):
+        raise InvalidRequest(f"a rate limit is a number from 0 to {RATE_MAX}")
+    return AdminRequest(_valid(LimitUser(0, name, requests_per_s, bytes_per_s)))
 
 
 def remove_user(name: str) -> AdminRequest[None]:
@@ -58,7 +65,7 @@ def revoke(role: str, right: Right, tables: str) -> AdminRequest[None]:
     return AdminRequest(_valid(ChangeGrant(0, role, right, tables, False)))
 
 
-def restore_user(user: User, *, is_new: bool) -> list[AdminRequest[None]]:
+def restore_user(user: AnyUser, *, is_new: bool) -> list[AdminRequest[None]]:
     """Return the requests that add or replace a user from a backup. Send them in their order."""
     first, *second = user.verifiers
     put: AdminRequest[None] = AdminRequest(PutUser(0, user.name, first, user.roles, is_new))

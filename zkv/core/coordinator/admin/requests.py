@@ -28,7 +28,7 @@ from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.access_messages import AddPassword, ChangeGrant, PutUser, RemoveUser, RetirePassword
+from zkv.core.protocol.access_messages import AddPassword, ChangeGrant, LimitUser, PutUser, RemoveUser, RetirePassword
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ForceDrop
@@ -113,7 +113,7 @@ class AdminRequests:
                 return self.backups.submit(source, message, now_ms)
             case ChangeCoordinators():
                 return self.coordinators.submit(source, message, now_ms)
-            case PutUser() | AddPassword() | RetirePassword() | RemoveUser() | ChangeGrant():
+            case PutUser() | AddPassword() | RetirePassword() | LimitUser() | RemoveUser() | ChangeGrant():
                 return self.users.submit(source, message, now_ms)
             case _:
                 return self.nodes.submit(source, message, now_ms)

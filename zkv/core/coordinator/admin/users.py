@@ -5,19 +5,30 @@ from typing import Final
 
 import msgspec
 
-from zkv.core.access.changes import excess, find_user, grants_of, put_grant, put_user, remove_grant, remove_user
-from zkv.core.access.rules import AccessPolicy, Grant, TwoPasswords, User
+from zkv.core.access.changes import (
+    changed_user,
+    excess,
+    find_user,
+    grants_of,
+    put_grant,
+    put_user,
+    remove_grant,
+    remove_user,
+)
+from zkv.core.access.rules import AccessPolicy, AnyUser, Grant, Rate, TwoPasswords, User
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.access_messages import (
     AddPassword,
     ChangeGrant,
+    LimitUser,
     PolicyChange,
     PutUser,
     RemoveUser,
     RetirePassword,
 )
+from zkv.core.protocol.features import USER_RATES
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
@@ -82,6 +93,8 @@ class UserRequests(PendingRequests[PolicyChange]):
             return NO_KEYS
         if isinstance(request, AddPassword | RetirePassword):
             return _password_reject_reason(find_user(policy, request.name), request)
+        if isinstance(request, LimitUser):
+            return self._limit_reject_reason(policy, request)
         if not isinstance(request, PutUser):
             return ""
         user = find_user(policy, request.name)
@@ -94,8 +107,19 @@ class UserRequests(PendingRequests[PolicyChange]):
             return f"there is no role {missing[0]}: create it with `zkv role grant {missing[0]} read TABLE`"
         return ""
 
+    def _limit_reject_reason(self, policy: AccessPolicy, request: LimitUser) -> str:
+        if self._state.protocol < USER_RATES.since and (request.requests_per_s or request.bytes_per_s):
+            return f"{USER_RATES.text} needs protocol {USER_RATES.since}: upgrade all coordinators and nodes first"
+        return "" if find_user(policy, request.name) else f"there is no user {request.name}"
 
-def _password_reject_reason(user: User | None, request: AddPassword | RetirePassword) -> str:
+
+def _with_limit(user: AnyUser, request: LimitUser) -> AnyUser:
+    requests = user.rate.requests_per_s if request.requests_per_s is None else request.requests_per_s
+    size = user.rate.bytes_per_s if request.bytes_per_s is None else request.bytes_per_s
+    return changed_user(user, rate=Rate(requests, size))
+
+
+def _password_reject_reason(user: AnyUser | None, request: AddPassword | RetirePassword) -> str:
     if user is None:
         return f"there is no user {request.name}"
     if isinstance(request, RetirePassword) or request.verifier == user.verifiers[-1]:
@@ -108,12 +132,12 @@ def _password_reject_reason(user: User | None, request: AddPassword | RetirePass
     return ""
 
 
-def _with_passwords(user: User, request: AddPassword | RetirePassword) -> User:
+def _with_passwords(user: AnyUser, request: AddPassword | RetirePassword) -> AnyUser:
     if isinstance(request, RetirePassword):
-        return msgspec.structs.replace(user, verifier=user.verifiers[0 if request.is_new else -1])
+        return changed_user(user, verifier=user.verifiers[0 if request.is_new else -1])
     if request.verifier in user.verifiers:
         return user
-    return msgspec.structs.replace(user, verifier=TwoPasswords(user.verifiers[0], request.verifier))
+    return changed_user(user, verifier=TwoPasswords(user.verifiers[0], request.verifier))
 
 
 def changed_policy(policy: AccessPolicy, request: PolicyChange) -> AccessPolicy:
@@ -125,7 +149,11 @@ def changed_policy(policy: AccessPolicy, request: PolicyChange) -> AccessPolicy:
             if verifier is None:
                 return policy
             roles = request.roles if request.roles is not None else user.roles if user is not None else ()
-            return put_user(policy, User(request.name, tuple(sorted(set(roles))), verifier))
+            user = user or User(request.name, (), verifier)
+            return put_user(policy, changed_user(user, roles=tuple(sorted(set(roles))), verifier=verifier))
+        case LimitUser():
+            user = find_user(policy, request.name)
+            return policy if user is None else put_user(policy, _with_limit(user, request))
         case AddPassword() | RetirePassword():
             user = find_user(policy, request.name)
             return policy if user is None else put_user(policy, _with_passwords(user, request))

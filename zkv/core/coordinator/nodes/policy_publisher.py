@@ -2,10 +2,12 @@
 
 from typing import Final
 
+from zkv.core.access.changes import without_rates
 from zkv.core.access.rules import AccessPolicy
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.message import Message
 from zkv.core.protocol.access_messages import PolicyAnswer
+from zkv.core.protocol.features import USER_RATES
 
 RESEND_MS: Final = 500
 
@@ -50,4 +52,8 @@ class PolicyPublisher(Publisher):
 
     def due(self, policy: AccessPolicy) -> list[tuple[bytes, Message]]:
         """Return the policy for each node that must get it now."""
-        return [(source, PolicyAnswer(0, policy)) for source in self.receivers(policy.version)]
+        receivers = self.receivers(policy.version)
+        if not receivers:
+            return []
+        older = {one.source for one in self._liveness.connections.values() if one.protocol < USER_RATES.since}
+        return [(source, PolicyAnswer(0, without_rates(policy) if source in older else policy)) for source in receivers]

@@ -1,22 +1,26 @@
 """Passes the requests of clients to the `RequestService`, unless their frame is refused or their user has no right."""
 
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Iterable
 
 from zkv.core.message import Message
-from zkv.core.node.clients.connection_owners import ConnectionOwners
+from zkv.core.node.clients.load_meter import LoadMeter
+from zkv.core.node.clients.slowed_users import SWEEP_MS, Delayed
 from zkv.core.node.clients.user_access import LOGGED_OUT, NOT_LOGGED_IN, UserAccess
 from zkv.core.node.pending_requests import ReplyRoute
+from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.refusals import Refusal, frame_refusal
 from zkv.core.node.request_service import RequestService
 from zkv.core.protocol.access_messages import ClientRequest, Login, UserRequest
 from zkv.core.protocol.frames import Forward, RequestFrame, UserForward
-from zkv.core.shard.commands import ReadGroup, Values
+from zkv.core.protocol.messages import Hello
+from zkv.core.shard.commands import ReadGroup, Reason, Values
 from zkv.core.shard.read_views.messages import PauseWrites, PinnedRequest
 from zkv.core.shard.request_groups import Group
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import NodeId
 
 _THIS_NODE = NodeId("")
+_ABOVE_RATE = Refusal(Reason.OVERLOADED, "the user exceeds its rate limit (see `zkv user list`)", 3 * SWEEP_MS)
 
 
 class ClientFrames:
@@ -31,14 +35,15 @@ class ClientFrames:
         service: RequestService,
         follower: MapFollower,
         access: UserAccess,
-        owners: ConnectionOwners,
+        pending: PendingWrites,
         backlogged: Container[bytes],
     ) -> None:
         self.users: dict[bytes, str] = {}  # of each connection with requests in this turn; `run_turn` clears it
+        self.meter: LoadMeter | None = None  # the process sets it
         self._service = service
         self._follower = follower
         self._access = access
-        self._owners = owners
+        self._pending = pending
         self._backlogged = service.queued.backlogged = backlogged
 
     def submit(self, frame: RequestFrame, origin: bytes, cluster: int) -> None:
@@ -49,6 +54,8 @@ class ClientFrames:
             self._refuse(frame.groups, route, refusal)
             return
         for group in frame.groups:
+            if self.meter is not None:
+                self.meter.begin(origin, group)
             self._submit(group, route, forward=frame.forwarding)
 
     def read_by_shortcut(self, frame: RequestFrame, group: ReadGroup, origin: bytes, cluster: int) -> Values | None:
@@ -58,7 +65,7 @@ class ClientFrames:
         return self._service.read_by_shortcut(group)
 
     def submit_for_user(
-        self, message: Login | UserRequest, origin: bytes, cluster: int
+        self, message: Login | UserRequest, origin: bytes, cluster: int, now_ms: int, *, has_waited: bool = False
     ) -> tuple[list[Message], ClientRequest | None]:
         """Handle a message of a client that must log in.
 
@@ -78,8 +85,57 @@ class ClientFrames:
             self._refuse(frame.groups, route, LOGGED_OUT if message.token else NOT_LOGGED_IN)
         else:
             self.users[origin] = user
-            self._submit_permitted(frame.groups, route, user, forward=frame.forwarding)
+            groups: Iterable[Group] = frame.groups
+            slowed = self._access.slowed
+            if (user in slowed.paces or user in slowed.lines) and not has_waited:
+                groups, excess = slowed.admit(user, origin, message.token, frame, now_ms)
+                self._refuse(excess, route, _ABOVE_RATE)
+            self._submit_permitted(groups, route, user, forward=frame.forwarding)
         return replies, None
+
+    def resume_delayed(
+        self, cluster: int, now_ms: int, answers: list[tuple[bytes, Message]], welcome: Callable[[bytes, Hello], None]
+    ) -> bool:
+        """Handle one message whose wait for a rate limit is over, with the present rights. False: there is none."""
+        due = self._take_delayed(now_ms)
+        if due is None:
+            return False
+        if isinstance(due.message, Hello):
+            welcome(due.origin, due.message)
+        else:
+            replies, _ = self.submit_for_user(due.message, due.origin, cluster, now_ms, has_waited=True)
+            answers += [(due.origin, reply) for reply in replies]
+        return True
+
+    def _take_delayed(self, now_ms: int) -> Delayed | None:
+        """Return the next message whose wait for a rate limit is over.
+
+        If there is none, refuse the requests at their deadline, and send the clients of the others a sign of life.
+        """
+        due = self._access.slowed.take_due(now_ms)
+        if due is not None:
+            self._count_delay(due, now_ms, "begun")
+            return due
+        late, waiting = self._access.slowed.sweep(now_ms)
+        for one in late:
+            assert one.group is not None, "a Hello has no deadline"
+            self._refuse([one.group], ReplyRoute(_THIS_NODE, one.origin), _ABOVE_RATE)
+            self._count_delay(one, now_ms, "overloaded")
+        for origin in waiting:
+            self._pending.answers.setdefault(ReplyRoute(_THIS_NODE, origin), [])
+        return None
+
+    def charge_reply(self, origin: bytes, size: int, now_ms: int) -> None:
+        """Charge the bytes of a reply to the limit of its user, if there is one."""
+        pace = self._access.slowed.paces.get(self._pending.owners.of(ReplyRoute(_THIS_NODE, origin)).user)
+        if pace is not None:
+            pace.charge(0, size, now_ms / 1_000)
+
+    def _count_delay(self, one: Delayed, now_ms: int, outcome: str) -> None:
+        if one.group is not None and self.meter is not None:
+            seconds = (now_ms - one.since_ms) / 1_000
+            self.meter.tallies[one.origin, one.group.shard].delayed_s += seconds
+            self._pending.latencies.add_delayed(seconds, ReplyRoute(_THIS_NODE, one.origin), one.group, outcome)
 
     def forwarded(self, message: Forward, sender: NodeId) -> None:
         """Handle requests that another node has forwarded. The rights of their user are checked again."""
@@ -91,8 +147,10 @@ class ClientFrames:
             self._submit(group, route, forward=False)
 
     def _submit_permitted(self, groups: Iterable[Group], route: ReplyRoute, user: str, *, forward: bool) -> None:
-        self._owners.set_user(route, user)
+        self._pending.owners.set_user(route, user)
         for group in groups:
+            if self.meter is not None and not route.node:
+                self.meter.begin(route.origin, group)
             pinned = self._service.read_views.table_of(group) if isinstance(group, PinnedRequest) else None
             admitted = self._access.admitted(user, group, route.origin, pinned)
             if isinstance(admitted, Refusal):

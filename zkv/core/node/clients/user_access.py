@@ -6,10 +6,12 @@ from typing import Final
 
 import msgspec
 
+from zkv.core.access.changes import without_rates
 from zkv.core.access.rules import AccessPolicy, Right
 from zkv.core.formats.documents import DOCUMENTS, RIGHTS_PROBE
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.app_rights.app_access import AppAccess
+from zkv.core.node.clients.slowed_users import SlowedUsers
 from zkv.core.node.refusals import Refusal
 from zkv.core.protocol.access_messages import PolicyAnswer, PolicyRequest
 from zkv.core.protocol.client_access import LOGIN_ENDED, NO_LOGIN, ClientAccess, no_right, refused_event
@@ -40,6 +42,7 @@ class UserAccess:
         self, rng: Rng, rows: KvReader, host: MultiRaft[ShardStateMachine], follower: MapFollower, apps: AppAccess
     ) -> None:
         self.clients = ClientAccess(rng, lambda: host.now_ms / 1_000)
+        self.slowed = SlowedUsers()
         self._apps = apps
         self._rows = rows
         self._host = host
@@ -52,7 +55,7 @@ class UserAccess:
         stored = self._rows.get(_POLICY_ROW)
         self._is_lost = stored == b""
         if stored:
-            self.clients.adopt(_decoder.decode(stored))
+            self._use(_decoder.decode(stored))
             self._stored_version = self.version
 
     def save(self, changes: WriteBatch) -> None:
@@ -81,10 +84,17 @@ class UserAccess:
             return False
         if self._is_lost:
             self._is_lost, self._stored_version = False, -1
-        if policy.version == self.version or is_from_before_recovery(policy.version, self.version):
+        known = self.clients.rules.policy
+        if policy != known and without_rates(policy) == known:  # this node got that version before its upgrade
+            self._stored_version = -1
+        elif policy.version == self.version or is_from_before_recovery(policy.version, self.version):
             return False
-        self.clients.adopt(policy)
+        self._use(policy)
         return True
+
+    def _use(self, policy: AccessPolicy) -> None:
+        self.clients.adopt(policy)
+        self.slowed.set_rates(self.clients.rules.rates)
 
     def report(self) -> list[PolicyAnswer]:
         """Return a message with this node's access policy, for a coordinator that has lost it. Empty: there is none."""

@@ -145,6 +145,8 @@ class ShardGrants:
             is_granted, is_reserved = self._invalidate(changed), verdict is Verdict.WAIT
             line = self._line_ahead(group.client, changed, is_of_holder=own is not None) if self.waiting else None
             if line is not None or is_granted or is_reserved:
+                cause = "reservation" if is_reserved else "read_cache" if is_granted else "earlier_write"
+                self._pending.latencies.note_wait(write, cause)
                 self._wait(line or Line(group.client, is_reserved), write, changed)
                 continue
             admitted.append(write)

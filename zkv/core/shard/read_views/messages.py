@@ -85,6 +85,11 @@ class PinnedRequest(Message, frozen=True, gc=False):
     snapshot: Count
     node: NodeId
 
+    @property
+    def count(self) -> int:
+        """The number of operations."""
+        return 1
+
 
 class ResumeWrites(PinnedRequest, tag=10, frozen=True, gc=False):
     """End the pause. `committed`: the transactions whose prepared writes belong to the snapshot."""
@@ -102,6 +107,11 @@ class ReadPinned(PinnedRequest, tag=157, frozen=True, gc=False):
     """Return those rows of these user keys that exist, as a PinnedPage. Protocol version 6."""
 
     keys: Annotated[tuple[Key, ...], Meta(min_length=1, max_length=PINNED_KEYS_MAX)]
+
+    @property
+    def count(self) -> int:
+        """The number of operations."""
+        return len(self.keys)
 
 
 class ScanPinned(PinnedRequest, tag=158, frozen=True, gc=False):

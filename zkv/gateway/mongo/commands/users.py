@@ -4,7 +4,7 @@ from collections.abc import Callable, Set
 from typing import Any, Final
 
 from zkv.core.access.changes import find_user, grants_of
-from zkv.core.access.rules import CLUSTER, AccessPolicy, Right, User
+from zkv.core.access.rules import CLUSTER, AccessPolicy, AnyUser, Right
 from zkv.core.access.scram import Verifier
 from zkv.core.client.request import AdminRequest
 from zkv.core.client.users import requests
@@ -90,7 +90,7 @@ async def _policy(call: Call) -> AccessPolicy:
     return policy
 
 
-def _user(call: Call, policy: AccessPolicy) -> User:
+def _user(call: Call, policy: AccessPolicy) -> AnyUser:
     name = call.text(call.name)
     user = find_user(policy, name)
     if user is None:
@@ -168,7 +168,7 @@ async def users_info(call: Call) -> Reply:
     return {"users": await call.run(at_once(lambda: list(filter(compile_filter(spec).matches, found)))), "ok": 1.0}
 
 
-def _described_user(call: Call, policy: AccessPolicy, user: User) -> dict[str, Any]:
+def _described_user(call: Call, policy: AccessPolicy, user: AnyUser) -> dict[str, Any]:
     own = list(map(roles.described, user.roles))
     found: dict[str, Any] = {"_id": f"{USERS_DATABASE}.{user.name}", "user": user.name, "db": USERS_DATABASE}
     found |= {"roles": own, "mechanisms": [MECHANISM]}

@@ -6,6 +6,7 @@ from itertools import islice
 from typing import Final, Protocol
 
 from zkv.errors import ZkvError
+from zkv.gateway.connections.load import Meter
 from zkv.gateway.redis.commands.registry import find_command
 from zkv.gateway.redis.engine.error_replies import error_reply
 from zkv.gateway.redis.engine.shortcut.caller import KnownReply
@@ -28,6 +29,7 @@ class Client(Protocol):
     """What a queue needs from its connection. `can_write` is false while the client does not read its replies."""
 
     can_write: bool
+    meter: Meter
 
     def write(self, data: bytes) -> None:
         """Send bytes."""
@@ -35,7 +37,7 @@ class Client(Protocol):
     def go_on(self) -> None:
         """Continue with the next commands: the shortcut has answered its commands, or has given them back."""
 
-    def log_slow(self, seconds: float, command: str, outcome: str, **about: str | int) -> None:
+    def log_slow(self, seconds: float, delayed_s: float, command: str, outcome: str, **about: str | int) -> None:
         """Log a command that has taken long."""
 
     def unexpected(self, error: BaseException) -> ZkvError:
@@ -70,6 +72,9 @@ class CommandQueue:
         self.in_shortcut = 0
         self._client = client
         self._metrics = metrics
+        self._meter = client.meter
+        self._paid = 0  # the commands that the user's rate limit has let begin
+        self._delayed_s = 0.0  # their wait for it
         self._shortcut = shortcut
         self._began_s = 0.0  # of the commands in progress
         # For each parsed input: `_done` after its commands, and their memory.
@@ -116,12 +121,28 @@ class CommandQueue:
         self.remove(len(self.pending))
         self._show(begun)
 
+    @property
+    def must_wait(self) -> bool:
+        """Whether the user has a rate limit, and the next command needs `wait_for_rate`."""
+        return self._meter.line is not None and not self._paid
+
+    async def wait_for_rate(self) -> None:
+        """Wait until the user's rate limit lets the next commands begin."""
+        line = self._meter.line
+        if line is not None and not self._paid:
+            count = max(min(len(self.pending), line.together_max), 1)
+            self._delayed_s = await self._meter.wait(count)
+            self._paid = count
+            self._together_max = min(self._together_max, count)
+
     def take_shortcut(self) -> bool:
         """Offer the pending commands to the shortcut, and return whether it has started or answered any.
 
         It offers none while the client does not read its replies, or while commands that were given back wait.
         """
         if self._shortcut is None or self._to_execute or not self._client.can_write:
+            return False
+        if self._meter.line is not None and not self._paid:
             return False
         self._began_s = machine.monotonic_s()
         count = self._shortcut.start(self._session, self.pending, self._together_max, self._shortcut_ended)
@@ -232,11 +253,23 @@ class CommandQueue:
             if count:
                 outcome = statistics.add(name, reply, count, share_s * count)
                 self._metrics.add(name.partition("|")[0] or "unknown", outcome, seconds, count)
-                if busy_s >= SLOW_LOG.after_s:
+                if busy_s + self._delayed_s >= SLOW_LOG.after_s:
                     session = self._session
                     self._client.log_slow(
-                        busy_s, name or "unknown", outcome, database=session.database, user=session.rights.user
+                        busy_s + self._delayed_s,
+                        self._delayed_s,
+                        name or "unknown",
+                        outcome,
+                        database=session.database,
+                        user=session.rights.user,
                     )
+        meter = self._meter
+        meter.requests += answered
+        meter.busy_s += busy_s
+        if self._paid:
+            self._paid, self._delayed_s = max(self._paid - answered, 0), 0.0
+            self._together_max = min(self._together_max, self._paid or _UNLIMITED)
+            meter.settle()
 
     def _limit_together(self, answered: int, size: int) -> None:
         """Adapt how many commands start together: fewer after large replies, twice as many after small ones."""

@@ -14,6 +14,7 @@ from zkv.gateway.redis.engine.error_replies import error_reply
 from zkv.gateway.redis.engine.redelivery_acknowledgements import Deliveries
 from zkv.gateway.redis.engine.shortcut.reads import is_get
 from zkv.gateway.redis.engine.shortcut.shortcut import Shortcut
+from zkv.gateway.redis.model.tables import TABLES
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.parser import CommandParser, LongWord, SpeaksHttp
 from zkv.gateway.redis.protocol.replies import RedisError, encode
@@ -84,6 +85,12 @@ class RedisConnection(Connection):
         self._session.deliveries = self._deliveries
         self._session.info.statistics.connections += 1
         self._queue.begin(self._session)
+        self._follow_session()
+
+    def _follow_session(self) -> None:
+        """Count for the session's user, name and database. Only an executed command can change them."""
+        user, program = self._user_and_program()
+        self.meter.use(user, program, TABLES[self._session.database])
 
     def _push(self, message: bytes) -> None:
         """Send a message that the client has not asked for. A client with too many unread messages is evicted."""
@@ -152,6 +159,7 @@ class RedisConnection(Connection):
         A single small command of an idle connection begins at once, without the memory budget. New input of an idle
         connection also acknowledges the elements that it has popped from job lists.
         """
+        self.meter.read_bytes += len(data)
         is_idle = self._has_input and self.can_write and not (self._pending or self._unread or self._task)
         if self._deliveries is not None and self._deliveries.sent and is_idle and not self._parser.unfinished_bytes:
             self._deliveries.acknowledge(self.received_bytes())
@@ -226,6 +234,7 @@ class RedisConnection(Connection):
         self.advance()
 
     async def _receive(self, value: LongWord) -> None:
+        await self._queue.wait_for_rate()
         try:
             word = await string_transfers.receive(self._session, value.before, value.length, value.incoming)
         except InvalidRequest:  # as with any incomplete command, there is no reply
@@ -245,8 +254,9 @@ class RedisConnection(Connection):
         session = self._session
         was_offered = True  # the shortcut has declined the first command
         while self._pending and not session.is_closing:
-            if not self.can_write:
+            if not self.can_write or self._queue.must_wait:
                 await self.writable()
+                await self._queue.wait_for_rate()
                 was_offered = False
                 continue
             if not was_offered and self._queue.take_shortcut():
@@ -254,6 +264,7 @@ class RedisConnection(Connection):
             was_offered = False
             began_s = machine.monotonic_s()
             await self._queue.execute_next()
+            self._follow_session()
             if self._deliveries is not None and self._deliveries.taken:
                 self._deliveries.written(self.written_bytes)
             if self._pending:

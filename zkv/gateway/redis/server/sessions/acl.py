@@ -6,7 +6,7 @@ from typing import Final
 
 from zkv.client.aio import AsyncClient
 from zkv.core.access.changes import find_user, grants_of
-from zkv.core.access.rules import AccessPolicy, User
+from zkv.core.access.rules import AccessPolicy, AnyUser
 from zkv.core.access.scram import make_verifier, verifier_of
 from zkv.core.client.request import AdminRequest
 from zkv.core.client.users import requests
@@ -126,7 +126,7 @@ async def _set_user(session: Session, client: AsyncClient, name: str, rules: Wor
     await _send(session, client, request)
 
 
-def _password_changes(user: User, wanted: acl_rules.Permissions) -> list[AdminRequest[None]]:
+def _password_changes(user: AnyUser, wanted: acl_rules.Permissions) -> list[AdminRequest[None]]:
     """Return the requests that add (`>`) and remove (`<`) a password of an existing user.
 
     Hashing takes several ms, so it runs in a thread. Raises RedisError.

@@ -20,8 +20,8 @@ FAULTS = (
         (
             Edit(
                 "zkv/documents/store/transactions/conflict_checks.py",
-                "    if kind_of(key) == UNIQUE_ENTRY and len(key_group) > COLLECTION_ID_BYTES:\n",
-                "    if False:\n",
+                "    if kind_of(key) == UNIQUE_ENTRY and ",
+                "    if False and ",
             ),
         ),
         seeds=50,

@@ -11,6 +11,7 @@ from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.gateways import document_model as model
 from zkv.lab.sim.crossed.gateways.document_model import User
 from zkv.lab.sim.crossed.gateways.history import Change, Operation, contradiction, emptying
+from zkv.lab.sim.crossed.gateways.shard_keys import SHARD_KEYS
 from zkv.lab.sim.crossed.gateways.tree_model import Command, execute
 from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.run import simulate
@@ -82,3 +83,11 @@ def test_event_hits_the_use_and_the_seed_passes(use: str, event: str) -> None:
 def test_seed_replays_with_another_hash_seed() -> None:
     plan = Plan(crossed=True, include=matrix.GATEWAY_USES)
     assert traces_in_another_process("4711", range(1, 2), plan) == [simulate(1, plan).trace]
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("event", [matrix.MOVE, matrix.MAJORITY_OUTAGE])
+def test_event_hits_the_shard_keys_and_the_seed_passes(event: str) -> None:
+    report = simulate(1, Plan(crossed=True, include=(SHARD_KEYS, event)))
+    assert (report.result, report.failures) == ("passed", [])
+    assert report.coverage[SHARD_KEYS][event] > 0

@@ -45,6 +45,7 @@ class Code(IntEnum):
     EmptyFieldName = 56
     DottedFieldName = 57
     CommandNotFound = 59
+    ShardKeyNotFound = 61
     WriteConcernTimeout = 64
     ImmutableField = 66
     CannotCreateIndex = 67

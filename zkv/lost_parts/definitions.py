@@ -35,6 +35,7 @@ from zkv.lost_parts.reading import Snapshot, first_bytes, take_snapshot
 
 LOST_AND_FOUND: Final = "lost+found"
 _LISTINGS: Final = (k.CATALOGUE_DROPPED, after_prefix(k.CATALOGUE_NAMES))
+_LOST_KEY: Final = "$lost"  # no filter can name this field, so queries ask all buckets or the locators
 _ALL_IDS: Final = (b"0", b"g")
 
 
@@ -110,8 +111,11 @@ class _Definition:
         copies = [with_indexes(found, first_bytes(rows[key][1]), ()) for key in places if key in rows]
         if named is None and (garbage in rows or dropped in rows):
             return [] if garbage in rows else [CheckVersion(dropped, rows[dropped][0]), Put(garbage, b"")]
-        if named is None and not copies and not (yield from self._has_documents(found)):
+        if named is None and not copies and not (yield from self._has_rows(found, k.DOCUMENT)):
             return []
+        if named is None and not copies and (yield from self._has_rows(found, k.LOCATOR)):
+            found = found._replace(declared_key={_LOST_KEY: 1}, placement=(_LOST_KEY,))
+            self.sentences.append(f"{found.namespace} has lost its shard key; copy it into a new collection.")
         found = yield from self._with_indexes(found, copies)
         if k.is_in_root(first_key) or any(mark in rows for mark in marks):
             found = found.with_roots()
@@ -132,9 +136,9 @@ class _Definition:
         prefixes = bucket_prefixes(self._id, is_sharded=k.bucket_prefix_of(key) != self._id + k.SLASH)
         return Collection(Namespace(LOST_AND_FOUND, self._id.decode()), self._id, self._id, {}, prefixes)
 
-    def _has_documents(self, collection: Collection) -> Steps[bool]:
+    def _has_rows(self, collection: Collection, kind: bytes) -> Steps[bool]:
         for prefix in collection.prefixes:
-            if (yield from self._snapshot.pages(prefix + k.DOCUMENT).next()):
+            if (yield from self._snapshot.pages(prefix + kind).next()):
                 return True
         return False
 

@@ -29,6 +29,7 @@ from zkv.documents.store.layout.bson_codec import decode
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
 from zkv.documents.store.layout.large_values import complete_content, piece_keys, read_pieces
 from zkv.documents.store.layout.piece_headers import as_bytes, is_header
+from zkv.documents.store.layout.placement import put_locator
 from zkv.documents.store.layout.stored_documents import document_key
 from zkv.documents.store.writing.row_operations import stored_entries
 from zkv.documents.store.writing.unique_keys import owner_of, put_entry
@@ -79,7 +80,7 @@ class CollectionRepair:
             documents = [(loss.start, loss.end) for loss in self._only] or self._spans(k.DOCUMENT)
             yield from self._check_all(documents, self._add_entries)
             yield from self._check_all(self._spans(k.ENTRY, k.UNIQUE_ENTRY), self._delete_entries)
-            if any(index.is_unique for index in self._collection.indexes):
+            if self._collection.placement or any(index.is_unique for index in self._collection.indexes):
                 # A client that has deleted one of two duplicates meanwhile has deleted the entry of the other.
                 yield from self._check_all(documents, self._add_entries)
             if self._added:
@@ -118,16 +119,17 @@ class CollectionRepair:
 
     def _write(self, document: bytes, version: int, operations: Sequence[AtomicOperation]) -> Steps[bool]:
         """Write if the document has this version, and the indexes are the known ones."""
-        bucket = self._collection.bucket(_encoded_id(document))
+        bucket = k.bucket_number_of(document)
         batch = [check(self._collection, bucket), CheckVersion(document, version), *operations]
         return (yield from requests.written([*batch, *copy_rows(batch)], in_parts=True)).failed is None
 
     def _entries(self, key: bytes, content: bytes, indexes: Sequence[Index]) -> dict[bytes, Put | PutIf]:
         """The puts of the entries that the document with this row needs, by their keys."""
         collection, encoded, document = self._collection, _encoded_id(key), decode(content)
-        puts = []
+        bucket = k.bucket_number_of(key)
+        puts: list[Put | PutIf] = [put_locator(collection, bucket, encoded)] if collection.placement else []
         for index in indexes:
-            prefix = collection.entry_prefix(collection.bucket(encoded), index)
+            prefix = collection.entry_prefix(bucket, index)
             puts += [put_entry(prefix, index, values, encoded) for values in sorted(stored_entries(index, document))]
         return {put.key: put for put in puts}
 
@@ -136,8 +138,7 @@ class CollectionRepair:
         collection, again = self._collection, []
         by_document: dict[bytes, list[Delete]] = {}
         for entry, version, value in entries:
-            encoded = owner_of(entry, value)
-            key = document_key(collection, collection.bucket(encoded), encoded)
+            key = yield from self._document_of(entry, value)
             if not self._only or has_key(self._only, key):
                 by_document.setdefault(key, []).append(Delete(entry, version))
         documents = yield from _read([*by_document])
@@ -149,10 +150,24 @@ class CollectionRepair:
                 continue
             if not (yield from self._write(key, row.version if row else 0, extra)):
                 again += [one.key for one in extra]
-            elif row is None and key not in self._listed:
-                self._listed.add(key)
+            elif row is None and _encoded_id(key) not in self._listed:
+                self._listed.add(_encoded_id(key))
                 self._report(f"Deleted the index entries of {document_name(collection.namespace, key)}: it is lost.")
         return again
+
+    def _document_of(self, entry: bytes, value: bytes) -> Steps[bytes]:
+        """The key of the document that an entry or a locator names. A move of the document writes both again."""
+        collection = self._collection
+        if k.is_locator(entry):
+            return document_key(collection, value[0], entry.partition(k.SLASH + k.LOCATOR)[2])
+        encoded, index = owner_of(entry, value), collection.index_numbered(k.index_number_of(entry))
+        if not collection.placement:
+            return document_key(collection, collection.bucket(encoded), encoded)
+        if index is None or not collection.is_global(index):
+            return document_key(collection, k.bucket_number_of(entry), encoded)
+        keys = [document_key(collection, bucket, encoded) for bucket in range(len(collection.prefixes))]
+        stored = yield from _read(keys)  # its locator can be lost
+        return max(keys, key=lambda key: (key in stored, has_key(self._only, key)))
 
     def _add_entries(self, documents: Sequence[ScanRow]) -> Steps[list[bytes]]:
         """Add the missing entries of ready indexes. The builds of the others begin again."""
@@ -203,7 +218,7 @@ class CollectionRepair:
         target = yield from self._keep_copy(_encoded_id(key), content)
         puts = self._entries(key, content, collection.indexes)
         stored = yield from _read([*puts])
-        root = collection.roots[collection.bucket(_encoded_id(key))]
+        root = collection.roots[k.bucket_number_of(key)]
         operations: list[AtomicOperation] = [
             is_taken,
             Put(root + k.DESCRIPTION, describe(DELETE, decode(content)["_id"])),

@@ -109,6 +109,7 @@ class ReplicaSet:
         self.changes = 0  # of the topology
         self.has_others = True  # whether another gateway runs, or the rows have not been read yet
         self.may_have_older = True  # whether a gateway of protocol 6 can be running
+        self.has_older = False  # whether one was running when the rows were last read
         self.may_lead = True  # of the workers at one address, only the first holds the primary's row
         self._client = client
         self._addresses = addresses
@@ -192,7 +193,8 @@ class ReplicaSet:
             self.on_join(numbers - {self.number})
             self.on_join = None
         topology = topology_of(rows, self._addresses, self._list_prefix)
-        self.may_have_older = bool(topology.down) or any(_is_of_older_gateway(row.key) for row in rows)
+        self.has_older = any(_is_of_older_gateway(row.key) for row in rows)
+        self.may_have_older = bool(topology.down) or self.has_older
         may_be_primary = bool(self._addresses) or topology.hosts == topology.down
         if not may_be_primary:
             await self._resign()

@@ -43,13 +43,13 @@ _STEP: Final = re.compile(rb"%b!?[0-9a-f]?/e.{0,32}" % ID, re.DOTALL)
 _UUID_BYTES: Final = 16
 
 _NAME_FIELDS: Final[dict[str, type]] = {"id": bytes, "uuid": bytes, "sharded": bool, "options": dict, "earlier": list}
-_SHARDING_FIELDS: Final[dict[str, type]] = {"heads": bool, "key": dict, "unique": bool}
+_SHARDING_FIELDS: Final[dict[str, type]] = {"heads": bool, "key": dict, "unique": bool, "placement": list}
 _LOSS_FIELDS: Final[dict[str, type]] = {"heads": list, "at": int, "renamed": int}
 _BUILD_FIELDS: Final[dict[str, type]] = {"database": str, "collection": str, "indexes": list, "done": int, "total": int}
 _GATE_FIELDS: Final[dict[str, type]] = {"heads": list, "after": list, "names": list, "stamp": int, "lost": int}
 _EVENT_FIELDS: Final[dict[str, type]] = {"operationDescription": dict, "nsType": str, "source": dict, "uuid": bytes}
 _NOTE_TYPES: Final = ("create", "createIndexes", "dropIndexes", "drop", "rename", "shardCollection")
-_WRITE_TYPES: Final = ("insert", "update", "replace", "delete")
+_WRITE_TYPES: Final = ("insert", "update", "replace", "delete", "home")
 
 
 class Forbidden(Exception):

@@ -442,13 +442,21 @@ class Catalogue:
         is_approximate = any(index.is_approximate for index in like.indexes if index.name == ID_INDEX)
         indexes = [index._replace(failed_renewal=()) for index in like.ready_indexes]  # the documents are other ones
         indexes += id_index(like.options, number, is_approximate=is_approximate)
-        new = self._new(namespace, like.options, indexes, is_sharded=like.shard_key is not None)
+        new = self._new(
+            namespace, like.options, indexes, is_sharded=like.shard_key is not None, placement=like.placement
+        )
         return new._replace(declared_key=like.declared_key, is_shard_key_unique=like.is_shard_key_unique)
 
     def _new(
-        self, namespace: Namespace, options: Mapping[str, Any], indexes: Sequence[Index], *, is_sharded: bool
+        self,
+        namespace: Namespace,
+        options: Mapping[str, Any],
+        indexes: Sequence[Index],
+        *,
+        is_sharded: bool,
+        placement: tuple[str, ...] = (),
     ) -> Collection:
-        """Define a new collection with a random id. A sharded one with a unique index gets bucket roots at once."""
+        """Define a new collection with a random id. A sharded one with a global index gets bucket roots at once."""
         uuid = random_bytes(self._environment(), 16)
         collection_id = collection_ids.new_id(namespace.database, uuid)
         prefixes = bucket_prefixes(collection_id, is_sharded=is_sharded)
@@ -464,8 +472,9 @@ class Catalogue:
             next_index=max((index.number for index in indexes), default=0) + 1,
             versions=(0,) * len(prefixes),
             validation=validation_of(options),
+            placement=placement,
         )
-        return new.with_roots() if is_sharded and any(index.is_unique for index in indexes) else new
+        return new.with_roots() if is_sharded and any(map(new.is_global, indexes)) else new
 
 
 def _listed(prefix: bytes) -> Steps[list[Collection]]:
@@ -499,7 +508,7 @@ def rows_with_prefix(prefix: bytes, page_rows: int = 0) -> Steps[list[ScanRow]]:
 
 def index_rows(collection: Collection) -> list[AtomicOperation]:
     """Build the operations that write each bucket's index row if it still has the version in `collection`."""
-    value = encode_indexes(collection.indexes, collection.next_index, collection.validation)
+    value = encode_indexes(collection)
     keys = index_row_keys(collection.roots)
     return [PutIf(key, value, version) for key, version in zip(keys, collection.versions, strict=True)]
 

@@ -75,7 +75,8 @@ def document_fields(
     if state is None and (needs_state or (shows_state and options.after == REQUIRED)):
         raise _document_gone(namespace, Code.ChangeStreamHistoryLost if needs_state else Code.NoMatchingDocument)
     identity = record if "_id" in record else state
-    fields: Document = {"ns": name_fields(namespace), "documentKey": {"_id": identity["_id"]} if identity else {}}
+    key = {**record.get("key", {}), "_id": identity["_id"]} if identity else {}
+    fields: Document = {"ns": name_fields(namespace), "documentKey": key}
     if "updated" in record or "places" in record:
         kind = UPDATE
         fields["updateDescription"] = _update_description(record, state, is_expanded=options.is_expanded)

@@ -5,7 +5,16 @@ from typing import Any, Final, NamedTuple
 
 from zkv.documents.store.changes.collection_event_notes import GATE
 from zkv.documents.store.changes.copies import copies_in
-from zkv.documents.store.changes.descriptions import DELETE, DROP, DROP_DATABASE, INSERT, RENAME, SHARD, descriptions
+from zkv.documents.store.changes.descriptions import (
+    DELETE,
+    DROP,
+    DROP_DATABASE,
+    HOME,
+    INSERT,
+    RENAME,
+    SHARD,
+    descriptions,
+)
 from zkv.documents.store.changes.journal import undone
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.buckets import BUCKETS
@@ -146,7 +155,7 @@ class RowEvents:
                 events += self._database_dropped(key_group, one, is_new=is_new)
             elif one["type"] == SHARD:
                 self._moved.add(collection)
-            else:
+            elif one["type"] != HOME:
                 key = bucket_prefix_of(key_group + SLASH) + DOCUMENT + encoded_id(one["_id"])
                 self._described.setdefault(key, []).append(exact_form(one, content) | shared)
         return events

@@ -4,6 +4,7 @@ A description is a BSON document, and one row can hold several. The next write o
 changefeed keeps the earlier descriptions. They have these fields:
 
     type, _id            the operation and its document
+    key                  the fields of its shard key before the operation, or after an insert
     updated, removed     the changed fields of an update, by their dotted paths
     truncated            the arrays that it has shortened
     places               in place of `updated`, if the values are large: where the state after the update has them
@@ -25,13 +26,14 @@ from bson import Int64
 from zkv.documents.meter import each
 from zkv.documents.store.changes.updated_fields import Differences, Place
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.bson_codec import Document, decode, enclosed, encode
+from zkv.documents.store.layout.bson_codec import OBJECT_TYPE, Document, decode, enclosed, encode, encode_exactly
 from zkv.documents.store.layout.retryable_writes import RetryId
 
 INSERT: Final = "insert"
 UPDATE: Final = "update"
 REPLACE: Final = "replace"
 DELETE: Final = "delete"
+HOME: Final = "home"  # no operation: see `Journal.pass_home`
 RENAME: Final = "rename"
 SHARD: Final = "shard"
 DROP: Final = "drop"
@@ -71,6 +73,14 @@ def describe_update(identity: Any, found: Differences) -> bytes:
 def with_fields(description: bytes, fields: bytes) -> bytes:
     """Append encoded BSON fields to a description."""
     return enclosed(description[4:-1] + fields)
+
+
+def with_key(description: bytes, values: Document) -> bytes:
+    """Add the values of a shard key to a description, unless they are too large."""
+    content = encode_exactly(values)
+    if len(content) > limits.SHARD_KEY_BYTES_MAX:
+        return description
+    return with_fields(description, b"%ckey\0%b" % (OBJECT_TYPE, content))
 
 
 def commit_fields(stamp: int, transaction: RetryId | None = None) -> bytes:

@@ -19,7 +19,7 @@ from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.core.shard.commands import Put
 from zkv.documents.meter import each
 from zkv.documents.store.changes.copies import FURTHER_ROWS_MS, copy_of
-from zkv.documents.store.changes.descriptions import INSERT, describe, with_fields
+from zkv.documents.store.changes.descriptions import HOME, INSERT, describe, with_fields
 from zkv.documents.store.changes.transaction_steps import step_fields
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import element
@@ -122,6 +122,15 @@ class Journal:
         self._runs.append(run)
         if state is not None and len(state) > limits.ROW_BYTES:
             self.has_large = True
+
+    def pass_home(self, root: bytes) -> None:
+        """Give the commit a step in the home of a document that it is about to insert, delete or move.
+
+        One `_id` can be deleted in one bucket, and then inserted in another. Both commits have a step in its home, so
+        change streams return their events in that order. The step also changes the markers that cover the locator.
+        """
+        if root not in self._last:
+            self.add(root, b"", describe(HOME, None), None)
 
     def upload(self, uploads: Uploads) -> Steps[None]:
         """Upload all large states, also those that the commit replaces again. Their copies then have only headers."""

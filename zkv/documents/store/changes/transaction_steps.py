@@ -38,6 +38,11 @@ class Step(NamedTuple):
     own_following: bytes = b""
 
 
+def commit_number(random: float) -> int:
+    """Turn a random fraction into the number that identifies a commit with steps."""
+    return 1 + int(random * 2**53)
+
+
 def step_fields(commit: int, spans: Sequence[tuple[bytes, bytes]]) -> list[bytes]:
     """Encode the field `step` for each step. `spans` has the keys of the first and the last row of each step."""
     keys = [key for key, _ in spans]

@@ -102,7 +102,7 @@ class Backfill:
             raise ChangedCollection if (yield from self._is_counted()) else incomplete(self.collection.namespace)
         while self._after is not None and self._after < end:
             yield from self._lease.hold(self.collection)
-            opened = OpenCollection(self.collection)
+            opened = self._opened()
             source = BucketSource(opened, self._bucket, KeyRange(self._after, end), reverse=False)
             page: list[Stored] = []
             scanned: Sequence[Stored] = ()
@@ -117,6 +117,10 @@ class Backfill:
             by_range = not (self._state.is_in_transaction or has_header(as_page(scanned).contents))
             is_added = yield from self._add_page(page, by_range=by_range)
             self._rows = min(2 * self._rows, limits.BUILD_PAGE_ROWS) if is_added else max(1, len(page) // 4)
+
+    def _opened(self) -> OpenCollection:
+        """Open only this bucket. A document that moves to another one gets its entries from its writer."""
+        return OpenCollection(self.collection, buckets=[self._bucket])
 
     def _read_progress(self) -> Steps[None]:
         row: Row | None = (yield requests.read_rows([self._key]))[self._key]
@@ -164,7 +168,7 @@ class Backfill:
 
     def _add_changed(self, encoded_id: bytes) -> Steps[None]:
         """Read a document again and commit its entries, unless it was deleted."""
-        while page := (yield from read_documents(self.collection, [(self._bucket, encoded_id)])):
+        while page := (yield from read_documents(self._opened(), [encoded_id])):
             if (yield from self._commit_by_versions((yield from self._entries(page)))) is None:
                 return
             yield from self._lease.hold(self.collection)

@@ -70,7 +70,7 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
         if collection.is_sharded and len(added) > limits.SHARDED_INDEXES_MAX:  # their rollback is one transaction
             what = f"one command creates at most {limits.SHARDED_INDEXES_MAX} indexes of a sharded collection"
             raise DocumentError(what, Code.CannotCreateIndex)
-        if collection.is_sharded and not collection.has_roots and any(index.is_unique for index in added):
+        if collection.is_sharded and not collection.has_roots and any(map(collection.is_global, added)):
             yield from state.catalogue.add_roots(collection)  # each write will span buckets
             continue
         if (yield from begin_build(state, collection, added)):

@@ -17,9 +17,20 @@ from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, Namespace
 from zkv.documents.store.layout.id_field import encoded_id
-from zkv.documents.store.layout.keys import COUNT, DOCUMENT, ENTRY, PIECE, TABLE, UNIQUE_ENTRY, index_number_of, kind_of
+from zkv.documents.store.layout.keys import (
+    COUNT,
+    DOCUMENT,
+    ENTRY,
+    PIECE,
+    TABLE,
+    UNIQUE_ENTRY,
+    index_number_of,
+    is_locator,
+    kind_of,
+)
 from zkv.documents.store.layout.large_values import piece_keys, read_pieces
 from zkv.documents.store.layout.piece_headers import is_header
+from zkv.documents.store.layout.placement import bucket_of_document, put_locator
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import document_key
 from zkv.documents.store.reading.snapshot_rows import SnapshotRows
@@ -28,6 +39,7 @@ from zkv.errors import SnapshotGone
 from zkv.limits import SCAN_PAGE_ROWS_MAX
 
 _LOST_SNAPSHOTS_MAX: Final = 3  # a node that ends takes its part of a snapshot with it
+_LOCATORS: Final = 0  # their number as an index
 _LISTED_MAX: Final = 100  # of each list in the reply
 
 
@@ -119,6 +131,8 @@ class _Check:
                 raise SnapshotGone("another leader has deleted a large document of this snapshot")
         elif kind in (ENTRY, UNIQUE_ENTRY) and (number := index_number_of(key)) in self._indexes:
             self.differences.add_stored(Entry(number, key, value))
+        elif is_locator(key):
+            self.differences.add_stored(Entry(_LOCATORS, key, value))
         elif kind == COUNT:
             self._counted += int(value)
         elif kind == PIECE:
@@ -144,9 +158,12 @@ class _Check:
         except (DocumentError, KeyError) as error:
             _raise_if_of_memory(error)
             return self._add_invalid(key)
-        bucket = collection.bucket(encoded)
+        bucket = bucket_of_document(collection, document, encoded)
         if key != document_key(collection, bucket, encoded):
             return self._add_invalid(key)
+        if collection.placement:
+            locator = put_locator(collection, bucket, encoded)
+            self.differences.add_needed(Entry(_LOCATORS, locator.key, locator.value), encoded)
         for index in self._indexes.values():
             self._add_entries(index, document, bucket, encoded)
         try:
@@ -177,6 +194,7 @@ class _Check:
     def report(self) -> Document:
         """Build the reply of `validate`, after the last row was added."""
         differences, names = self.differences, {number: index.name for number, index in self._indexes.items()}
+        names |= {_LOCATORS: ID_INDEX} if self._collection.placement else {}
         problems = dict.fromkeys(filter(differences.differs, names), "differs from the documents") | self._problems
         shared = [entry.number for entry in differences.missing if differences.is_shared(entry)]
         problems |= dict.fromkeys(shared, "is unique, but several documents have the same values")
@@ -197,7 +215,7 @@ class _Check:
             "nInvalidDocuments": invalid,
             "nNonCompliantDocuments": self._refused,
             "nrecords": self._documents,
-            "nIndexes": len(names) + 1,
+            "nIndexes": len(self._indexes) + 1,
             "keysPerIndex": {ID_INDEX: self._documents} | {names[one]: differences.stored[one] for one in names},
             "indexDetails": {ID_INDEX: {"valid": not self._invalid}} | details,
             "valid": not errors,

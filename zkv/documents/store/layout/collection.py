@@ -144,6 +144,7 @@ class Collection(NamedTuple):
     - `root_prefixes`: the prefix of each bucket root. It is empty until the buckets get roots.
     - `earlier_count`: the number of documents when the buckets got their roots. The counts in the roots start at 0.
     - `declared_key`: the shard key that `shardCollection` was given.
+    - `placement`: the fields of that key whose hash chooses a document's bucket. If it is empty, that of `_id` does.
     """
 
     namespace: Namespace
@@ -161,6 +162,7 @@ class Collection(NamedTuple):
     earlier_count: int = 0
     declared_key: Mapping[str, Any] | None = None
     is_shard_key_unique: bool = False
+    placement: tuple[str, ...] = ()
 
     @property
     def roots(self) -> tuple[bytes, ...]:
@@ -181,15 +183,23 @@ class Collection(NamedTuple):
 
     @property
     def shard_key(self) -> Mapping[str, Any] | None:
-        """The shard key that clients see, or None for an unsharded collection. It does not place documents."""
+        """The shard key that clients see, or None for an unsharded collection."""
         return self.declared_key or (HASHED_ID if self.is_sharded else None)
 
     def entry_prefix(self, bucket: int, index: Index) -> bytes:
-        """The key prefix of the entries that the documents of this bucket have in the index.
+        """The key prefix of the entries that the documents of this bucket have in the index."""
+        return self.prefixes[0 if bucket and self.is_global(index) else bucket] + index.prefix
 
-        All entries of a unique index are in the first bucket, so that equal values meet at the same key.
+    def is_global(self, index: Index) -> bool:
+        """Whether all entries of the index are in the first bucket, so that equal values meet at the same key.
+
+        A unique index needs that, unless equal entries imply equal placing fields, and so the same bucket.
         """
-        return self.prefixes[0 if index.is_unique else bucket] + index.prefix
+        if not index.is_unique:
+            return False
+        if not self.placement or index.kind or index.options.get("collation"):
+            return True
+        return not set(self.placement) <= {path for path, _ in index.fields}
 
     @property
     def ready_indexes(self) -> list[Index]:
@@ -236,7 +246,10 @@ class Collection(NamedTuple):
         return len(self.prefixes) > 1
 
     def bucket(self, content: bytes) -> int:
-        """The number of the bucket for `content`, which is an encoded `_id` or the id of a session."""
+        """The number of the bucket for `content`: an encoded `_id`, the id of a session, or placing fields.
+
+        With a `placement`, the bucket for an `_id` has only the document's locator.
+        """
         return bucket_of(content, len(self.prefixes))
 
 
@@ -247,16 +260,20 @@ def encode_name_row(collection: Collection) -> bytes:
         row["heads"] = True
     if collection.declared_key is not None:
         row |= {"key": dict(collection.declared_key), "unique": collection.is_shard_key_unique}
+    if collection.placement:  # release 0.5.0 then finds no index row, and refuses the collection
+        row |= {"sharded": False, "placement": list(collection.placement)}
     return encode({**row, "options": dict(collection.options), "earlier": collection.name_versions[-_EARLIER_MAX:]})
 
 
 def decode_name_row(namespace: Namespace, value: bytes, version: int) -> Collection:
     """Decode a collection's row in the catalogue. The result has no indexes yet: `with_indexes` adds them."""
     row = decode(value)
-    prefixes = bucket_prefixes(row["id"], is_sharded=row["sharded"])
+    prefixes = bucket_prefixes(row["id"], is_sharded=row["sharded"] or "placement" in row)
     versions = (*map(int, row.get("earlier", ())), version)
     found = Collection(namespace, row["id"], bytes(row["uuid"]), row["options"], prefixes, name_versions=versions)
     found = found._replace(declared_key=row.get("key"), is_shard_key_unique=row.get("unique", False))
+    if "placement" in row:
+        found = found._replace(placement=tuple(row["placement"]))
     return found.with_roots() if row.get("heads") else found
 
 
@@ -284,13 +301,19 @@ def former_prefixes(former: bytes) -> list[bytes]:
     return [one for old in former.split() for one in bucket_prefixes(old.rstrip(b"*"), is_sharded=old.endswith(b"*"))]
 
 
-def encode_indexes(indexes: Sequence[Index], next_index: int, validation: bytes) -> bytes:
-    """Encode the value of the index row, which is the same in all buckets."""
+def encode_indexes(collection: Collection) -> bytes:
+    """Encode the value of the index row, which is the same in all buckets.
+
+    It repeats a placement, for the repair of a lost name. The indexes are then in a field that release 0.5.0 does not
+    find, so its restore fails instead of dropping the placement.
+    """
+    placed = {"key": collection.declared_key, "placement": collection.placement} if collection.placement else {}
     return encode(
         {
-            "next": next_index,
-            "validation": validation,
-            "indexes": [
+            **placed,
+            "next": collection.next_index,
+            "validation": collection.validation,
+            "placed" if placed else "indexes": [
                 {
                     "number": index.number,
                     "name": index.name,
@@ -302,7 +325,7 @@ def encode_indexes(indexes: Sequence[Index], next_index: int, validation: bytes)
                     **({"failed": index.failed_renewal} if index.failed_renewal else {}),
                     **({} if index.is_ready else {"build": index.build, "progress": index.has_progress_rows}),
                 }
-                for index in indexes
+                for index in collection.indexes
             ],
         }
     )
@@ -326,6 +349,9 @@ def _stored_options(index: Index) -> Document:
 def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) -> Collection:
     """Return the collection with the indexes and the validator that are decoded from the value of an index row."""
     content = decode(value)
+    if "placed" in content:
+        content["indexes"] = content["placed"]
+        collection = collection._replace(declared_key=content["key"], placement=tuple(content["placement"]))
     indexes = tuple(
         Index(
             row["number"],

@@ -26,6 +26,8 @@ INDEXES_MAX: Single = 200
 INDEX_FIELDS_MAX: Single = 64  # An index has at most this many fields. More fail with error 13103.
 # This limits the number of indexes of a sharded collection that one command creates. Above it, the error is 67.
 SHARDED_INDEXES_MAX: Single = 60
+# The values of a shard key that places a document, as BSON. In other collections, `documentKey` omits larger values.
+SHARD_KEY_BYTES_MAX: Single = 32 * 1024
 # This limits the number of indexes in the life of a collection, with dropped ones. Above it, the error is 67.
 COLLECTION_INDEXES_MAX: Single = 2**16 - 1
 INDEX_TTL_S_MAX = 2**31 - 1  # The `expireAfterSeconds` of an index is at most this. More fails with error 67.

@@ -8,3 +8,4 @@ OUTCOME_TTL_MS: Final = 86_400_000
 # The TTL of a session's row before its first commit. It is short: each commit that a full table refuses leaves one.
 PLACEHOLDER_TTL_MS: Final = 60_000
 KEEP_CHANGES_S: Final = 86_400.0  # an interrupted change stream can resume within this time
+MOVE_TTL_MS: Final = 3_600_000  # a query can pause for this long, and still find the documents that have moved

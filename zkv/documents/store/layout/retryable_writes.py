@@ -36,6 +36,7 @@ Outcome = Answer | DocumentError  # of a statement
 
 _ERROR_BYTES_MAX: Final = 8 * 1024  # of a stored error; a larger one loses its details
 _NUMBER_MAX: Final = 2**63 - 1
+UNKNOWN_VERSION: Final = 2**63 - 1  # no row has it; a commit over several shards returns versions from only one of them
 
 # Frequent answers have one byte, so that the answers to 1,000 statements stay small.
 _NO_ANSWER: Final = 0
@@ -298,6 +299,15 @@ class RetryableWrite:
         """
         return self._rows[key].version != 0
 
+    def lacks_version(self, key: bytes) -> bool:
+        """Whether a commit must first call `read_versions` for the session's row under this key."""
+        return self._rows[key].version == UNKNOWN_VERSION
+
+    def known_outcomes(self, key: bytes) -> SessionRow:
+        """The session's row that this attempt has seen, with only the fields that tell which outcomes it has."""
+        row = self._rows[key]
+        return SessionRow(row.number, row.codes, errors=row.errors, parts=row.parts)
+
     def row_with(self, key: bytes, outcomes: Mapping[int, Outcome]) -> SessionRow:
         """Return the session's row that this attempt has seen, with these new outcomes added."""
         return self._rows[key].with_outcomes(self.id.number, outcomes, self.id.owner)
@@ -331,6 +341,13 @@ def read_sessions(writes: Sequence[tuple[RetryableWrite, bytes]]) -> Steps[None]
     rows: dict[bytes, Row | None] = yield requests.read_rows([key for _, key in writes])
     for write, key in writes:
         write.learn(key, *(yield from session_row(key, rows[key], write)))
+
+
+def read_versions(writes: Sequence[tuple[RetryableWrite, bytes]]) -> Steps[bool]:
+    """Read rows whose content is cached without a version. Returns False if one has other outcomes by now."""
+    cached = [write.known_outcomes(key) for write, key in writes]
+    yield from read_sessions(writes)
+    return cached == [write.known_outcomes(key) for write, key in writes]
 
 
 def store_placeholders(writes: Sequence[tuple[RetryableWrite, bytes]], *, only_deletes: bool) -> Steps[bool]:

@@ -37,6 +37,7 @@ _LEFT_OUT: Final = (
     k.NOTES,
     k.RENAMED,
     k.BUILD,
+    k.MOVES,
     k.ENTRY,
     k.UNIQUE_ENTRY,
 )
@@ -113,6 +114,7 @@ class SavedCatalogue:
         garbage = tuple([prefix for prefix in self._garbage if prefix.startswith(found.id)])
         collection = with_indexes(found, self._indexes[found.id], ())
         entries = sum([self._sizes[found.id + index.prefix] for index in collection.indexes if index.is_ready])
+        entries += self._sizes[found.id + k.LOCATOR]
         return SavedCollection(collection, garbage, self._sizes[found.id] + entries)
 
 
@@ -128,7 +130,7 @@ class CollectionRestore:
         self._saved = saved
         self._target = target
         self._ready = tuple([index for index in saved.collection.indexes if index.is_ready])
-        self._entries = tuple([index.prefix for index in self._ready])
+        self._entries = (k.LOCATOR, *[index.prefix for index in self._ready])
         name = Namespace(target.database, TEMPORARY + random_bytes(state.environment(), 12).hex())
         self._new = self._with_new_id(name)
         self.lease = Lease(state, name.collection.encode())

@@ -97,7 +97,7 @@ def _count_entries(state: StoreState, matches: Matches, most: int | None, opened
     plan = yield from matches.covered_plan(opened.collection)
     if plan is None:
         return None
-    opened.indexes = plan.indexes
+    opened.indexes, opened.buckets = plan.indexes, matches.buckets or opened.buckets
     found = yield from at_one_moment(state, opened, partial(entries_in, state, plan, opened, most))
     yield from opened.check()
     matches.keys_counted = opened.keys_examined

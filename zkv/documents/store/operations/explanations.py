@@ -1,6 +1,6 @@
 """Builds the replies of `explain` for queries, counts and pipelines: their plans, and what a run has read."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 from typing import Any
 
@@ -11,7 +11,7 @@ from zkv.documents.aggregation.stage import Item, Wait
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.counts import count, is_total
 from zkv.documents.store.planning.min_max import hint_of
@@ -119,11 +119,30 @@ def _explained(
     winner = matches.plan
     stage = {"stage": unplanned} if winner is None else shown(winner)
     rejected = [shown(plan) for plan in matches.plans if winner is not None and plan is not winner]
+    if winner is not None and matches.placed is not None:
+        stage = _in_buckets(stage, winner, matches.placed, matches.buckets)
     planner = {"namespace": str(namespace), "parsedQuery": dict(query.filter), "winningPlan": stage}
     result = {"queryPlanner": planner | {"rejectedPlans": rejected}}
     if statistics is not None:
         result["executionStats"] = statistics | {"executionStages": stage | {"nReturned": statistics["nReturned"]}}
     return result
+
+
+def _in_buckets(stage: Document, plan: Plan, collection: Collection, buckets: Sequence[int]) -> Document:
+    """Wrap a stage as a mongos does, with a bucket in place of each shard.
+
+    A look-up by `_id` asks the buckets with its locators. Only these know which buckets it asks next.
+    """
+    is_located = bool(plan.ids) and len(buckets) > 1
+    asked = sorted(
+        set(map(collection.bucket, plan.ids or ()) if is_located else plan.scanned_buckets(collection, buckets))
+    )
+    return {
+        "stage": "SINGLE_SHARD" if len(asked) == 1 and not is_located else "SHARD_MERGE",
+        "buckets": asked,
+        "followsLocators": is_located,
+        "shards": [{"shardName": f"bucket {bucket}", "winningPlan": stage} for bucket in asked],
+    }
 
 
 def query_of(command: Mapping[str, Any]) -> Query:

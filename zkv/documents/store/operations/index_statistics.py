@@ -26,7 +26,7 @@ def index_sizes(state: StoreState, collection: Collection, documents: int) -> St
     sample = yield from Matches(state._replace(reads=None), collection.namespace, query).next_page(limits.SAMPLE_ROWS)
     sizes = dict.fromkeys([ID_INDEX, *(index.name for index in collection.ready_indexes)], 0)
     for stored in sample:
-        bucket = collection.bucket(stored.encoded_id)
+        bucket = stored.bucket
         sizes[ID_INDEX] += len(document_key(collection, bucket, stored.encoded_id))
         for index in collection.ready_indexes:
             values = entries_of(index, stored.document).values

@@ -29,7 +29,7 @@ class _OneOfEach(NamedTuple):
         return (self.scan.by,)
 
     def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
-        buckets = range(len(opened.collection.prefixes))
+        buckets = opened.buckets
         sources = [CompleteSource(opened, DistinctSource(opened, one, self.scan, self.place)) for one in buckets]
         return CombinedSource(sources, None, run_all)
 

@@ -95,7 +95,7 @@ class _ByWrites:
 
     def _ids(self) -> Steps[list[bytes]]:
         found: list[tuple[int, bytes]] = []
-        for bucket in range(len(self._opened.collection.prefixes)):
+        for bucket in self._opened.buckets:
             source = BucketSource(self._opened, bucket, _BY_WRITES, reverse=True)  # so a snapshot keeps the rows
             while not source.is_finished:
                 page = yield from source.next_page(limits.PAGE_ROWS)

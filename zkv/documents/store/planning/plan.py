@@ -6,7 +6,7 @@ from typing import NamedTuple, Protocol
 
 from zkv.documents.store.catalogue.recent_documents import RecentEntries
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.collection import Index
+from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.sources.bson_prefilters import RawTest
 from zkv.documents.store.sources.chained_source import ChainedSource
@@ -122,12 +122,11 @@ class Plan(NamedTuple):
             entries = entries or self.merged_entries(opened, run_all)
             sources = [self._by_entries(opened, one, order, recent) for one in entries]
         else:
-            buckets = range(len(opened.collection.prefixes))
             sources = [
                 CompleteSource(
                     opened, BucketSource(opened, bucket, self.of_ids, reverse=self.reverse, test=self.raw_test)
                 )
-                for bucket in buckets
+                for bucket in opened.buckets
             ]
         if len(sources) == 1:
             return sources[0]
@@ -142,17 +141,21 @@ class Plan(NamedTuple):
             begin = SortedEntries
         else:
             begin = partial(IndexSource, keeps_entries=is_ordered)
-        buckets = range(len(opened.collection.prefixes))
+        buckets = self.scanned_buckets(opened.collection, opened.buckets)
         sources = [begin(opened, bucket, self.scans, run_all, reverse=self.reverse) for bucket in buckets]
         for source in sources[1:]:
             source.share_documents(sources[0])
         return sources
 
+    def scanned_buckets(self, collection: Collection, buckets: Sequence[int]) -> Sequence[int]:
+        """The buckets that the plan scans for the documents of `buckets`. A global index adds the first one."""
+        return [0, *buckets] if buckets[0] and any(map(collection.is_global, self.indexes)) else buckets
+
     def merged_entries(self, opened: OpenCollection, run_all: RunAll) -> list[IndexSource]:
         """Create the `entries`. If the plan is sorted, those of all buckets become one source."""
         sources = self.entries(opened, run_all)
         if self.is_sorted and len(sources) > 1:
-            return [MergedEntries(opened, 0, [(source, 0) for source in sources])]
+            return [MergedEntries(opened, opened.buckets[0], [(source, 0) for source in sources])]
         return sources
 
     def _by_entries(

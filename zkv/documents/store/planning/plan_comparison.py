@@ -34,6 +34,7 @@ class Goal(NamedTuple):
     sort: Mapping[str, Any]
     results: float
     matches: Callable[[Stored], bool]
+    buckets: Sequence[int] = ()
 
 
 class Contest:
@@ -47,7 +48,7 @@ class Contest:
     def __init__(self, state: StoreState, collection: Collection, plans: Sequence[Plan], goal: Goal) -> None:
         self.documents = 0
         self._state = state
-        self._opened = OpenCollection(collection)
+        self._opened = OpenCollection(collection, buckets=goal.buckets)
         self._plans = plans
         self._goal = goal
         self._probes: list[Probe] = []

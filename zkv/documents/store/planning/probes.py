@@ -46,7 +46,7 @@ class Probe:
     def __init__(self, plan: Plan, opened: OpenCollection, run_all: RunAll, *, streams: bool) -> None:
         self.plan = plan
         self.streams = streams
-        self.opened = OpenCollection(opened.collection)  # it counts the entries of this probe alone
+        self.opened = OpenCollection(opened.collection, buckets=opened.buckets)  # it counts only this probe's entries
         parts = plan.parts or (plan,)
         others = tuple(part for part in parts if part.scans or part.ids is not None)
         self._id_ranges = [part.of_ids for part in parts if not part.scans and part.ids is None]

@@ -15,7 +15,7 @@ from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, FindCursor
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection, read_checked
-from zkv.documents.store.sources.large_documents import complete_some
+from zkv.documents.store.sources.large_documents import complete_some, read_documents
 
 
 class IdCursor:
@@ -51,12 +51,12 @@ class IdCursor:
     def only_read(self) -> "IdRead | None":
         """Return the single read that usually answers the query, for a caller that wants to skip `next_batch`.
 
-        Returns None if the collection is not cached, or if its default collation affects this `_id`.
+        Returns None if the collection is not cached or has locators, or if its default collation affects this `_id`.
         """
         collection = self._state.catalogue.known(self._namespace)
         return (
             None
-            if collection is None or collection.folds_id(self._encoded_id)
+            if collection is None or collection.placement or collection.folds_id(self._encoded_id)
             else IdRead(self._state, collection, self._encoded_id)
         )
 
@@ -72,6 +72,8 @@ class IdCursor:
             cursor = FindCursor(Matches(self._state, self._namespace, query), None)
             self._rest = None if is_unique else cursor
             return (yield from cursor.next_batch(count, byte_limit))
+        if opened.collection.placement:
+            return [stored.row.value for stored in (yield from read_documents(opened, [self._encoded_id]))]
         read = IdRead(self._state, opened.collection, self._encoded_id)
         rows = yield read.request
         yield from opened.confirm(read.bucket, rows[read.index_key])

@@ -32,8 +32,10 @@ from zkv.documents.store.planning.distinct_plans import distinct_plan
 from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.plan_comparison import Contest, Goal
+from zkv.documents.store.planning.target_buckets import target_buckets
 from zkv.documents.store.planning.text_plans import no_text_index, with_scores
 from zkv.documents.store.reading.intercepted_requests import with_requests
+from zkv.documents.store.reading.moved_documents import MovesSource
 from zkv.documents.store.reading.plan_switches import Progress
 from zkv.documents.store.reading.read_consistency import at_one_moment
 from zkv.documents.store.reading.sampling import Sampler
@@ -115,6 +117,8 @@ class Matches:
     """
 
     plans: Sequence[Plan] = ()
+    placed: Collection | None = None  # the collection, if it has a placement
+    buckets: Sequence[int] = ()  # those of `placed` that can have matches
     _contest: Contest | None = None
     _progress: Progress | None = None  # only with a contest
     _entries: Sequence[IndexSource] = ()  # those of `_source`, while the skip can use them
@@ -191,9 +195,12 @@ class Matches:
             self._query = self._query._replace(collation=collation)
             self._filter, self._sort_key = None, self._query.compile_sort()
         query = self._query
+        self.placed, self.buckets = None, ()
         if query.sample and not self._state.is_at_one_moment:
             return [Plan(Sampler(self._state, query.sample), is_exact=True, needs_filter=False)]
         spec = without_variables(query.filter, query.variables) if "$expr" in query.filter else query.filter
+        if collection.placement:
+            self.placed, self.buckets = collection, target_buckets(collection, spec, collation)
         plans = make_plans(collection, spec, query.sort, query.hint, collation, has_limit=query.limit > 0)
         if query.distinct and not query.hint:
             plan = distinct_plan(collection, query.distinct, spec, collation, plans)
@@ -240,7 +247,10 @@ class Matches:
     def _goal(self) -> Goal:
         query = self._query
         results = query.skip + query.limit if query.limit else inf
-        return Goal(query.filter, query.sort, results, lambda stored: self.filter.matches(stored.seen_by(self.filter)))
+        return Goal(query.filter, query.sort, results, self._is_match, self.buckets)
+
+    def _is_match(self, stored: Stored) -> bool:
+        return self.filter.matches(stored.seen_by(self.filter))
 
     def _probing(self, steps: Steps[T]) -> Steps[T]:
         """Run steps of the contest, and count the documents that they read.
@@ -376,11 +386,16 @@ class Matches:
             if index not in opened.collection.indexes:
                 raise ChangedCollection  # during the attempt before
             require_readable(index)
+        if self.buckets:
+            opened.buckets, opened.found_in = self.buckets, {}
         recent = self._state.entries if self._wants_one else None
         opened.indexes, opened.is_paged = indexes, self._query.skip > 0 or self._query.limit > 1
         if self._query.skip or self._query.needs_only_ids:
             self._entries, recent = self._result_entries(opened), None
         self._source = self.plan.source(opened, self._sort_key, self._state.run_all, recent, self._entries)
+        if len(self.buckets) > 1 and self.plan.ids is None and not self._state.is_on_snapshot:
+            order = self._sort_key if self.plan.is_sorted else None
+            self._source = MovesSource(opened, self.plan, self._source, order, self._is_match)
 
     def _result_entries(self, opened: OpenCollection) -> Sequence[IndexSource]:
         """Create the plan's sources of entries if these list the results. Otherwise there are none."""
@@ -388,8 +403,8 @@ class Matches:
         if not self.plan.lists_results(has_sort=self._sort_key is not None):
             return ()
         entries = self.plan.merged_entries(opened, self._state.run_all)
-        for source in entries:  # a change of the plan needs the sort key of the last result
-            source.needs_only_ids = self._query.needs_only_ids and self._contest is None
+        for source in entries:  # a move or a change of the plan needs the sort key of the last result
+            source.needs_only_ids = self._query.needs_only_ids and self._contest is None and len(self.buckets) <= 1
         return entries
 
     def _skip_entries(self, wanted: int) -> Steps[bool]:
@@ -405,6 +420,8 @@ class Matches:
         rows = min(wanted, limits.PAGE_ROWS, wanted if contest is None else contest.page_rows)
         passed = yield from source.skip(self._skip, rows)
         self._skip -= len(passed)
+        if isinstance(self._source, MovesSource):
+            self._source.met.update(passed)
         if contest is not None and self._progress is not None:  # its probes also count a document for each match
             contest.add_page(len(passed), opened.keys_examined - before, len(passed))
             self._progress.add_skipped(passed)

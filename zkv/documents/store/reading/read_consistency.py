@@ -242,7 +242,8 @@ class _Record:
         return [wanted for wanted in self._answers if not (is_atomic and wanted == last)]
 
     def _read_markers(self) -> Steps[object]:
-        keys = [prefix + kind for prefix in self._opened.collection.roots for kind in MARKERS]
+        roots = self._opened.collection.roots
+        keys = [roots[bucket] + kind for bucket in self._opened.buckets for kind in MARKERS]
         return _versions_in((yield requests.read_rows(keys)))
 
     def _add(self, wanted: Wanted, answer: Any) -> None:

@@ -21,7 +21,7 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Index
-from zkv.documents.store.layout.keys import COUNT, DOCUMENT
+from zkv.documents.store.layout.keys import COUNT, DOCUMENT, bucket_number_of
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
@@ -121,7 +121,7 @@ class _Draws:
             if encoded not in self._seen:
                 self._seen.add(encoded)
                 self._opened.passed -= 1
-                found.append(Stored(self._opened.collection.bucket(encoded), encoded, Row(version, value)))
+                found.append(Stored(bucket_number_of(key), encoded, Row(version, value)))
         return found
 
     def _read(self, segments: Segments, start: bytes) -> Steps[ScanRow | None]:

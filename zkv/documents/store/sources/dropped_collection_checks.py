@@ -26,6 +26,10 @@ class ChangedCollection(Exception):
     """Another client has changed the indexes or dropped the collection."""
 
 
+class MovedDocument(ChangedCollection):
+    """A document has moved to another bucket, and the query cannot find its place among the results."""
+
+
 class OpenCollection:
     """A collection during one read, with the checks that it is still the same.
 
@@ -33,6 +37,8 @@ class OpenCollection:
     `catalogue`, a confirmed read survives changes that leave its `indexes` in place. Without one, any change raises
     ChangedCollection.
 
+    - `buckets`: the buckets that can have the documents which the read wants.
+    - `found_in`: with a placement, the bucket in which an index entry has named each unread document.
     - `indexes`: the indexes that the read uses.
     - `is_confirmed`: the collection was current at some moment of the read.
     - `is_paged`: the query has a skip or a limit above 1, so its order must be the same for each of these.
@@ -44,7 +50,9 @@ class OpenCollection:
     __slots__ = (
         "_catalogue",
         "_unchecked",
+        "buckets",
         "collection",
+        "found_in",
         "indexes",
         "is_confirmed",
         "is_paged",
@@ -53,7 +61,9 @@ class OpenCollection:
         "passed",
     )
 
-    def __init__(self, collection: Collection, catalogue: Catalogue | None = None) -> None:
+    def __init__(self, collection: Collection, catalogue: Catalogue | None = None, buckets: Sequence[int] = ()) -> None:
+        self.buckets = buckets or range(len(collection.prefixes))
+        self.found_in: dict[bytes, int] = {}
         self.collection = collection
         self.indexes: Sequence[Index] = ()
         self.keys_examined = 0
@@ -83,8 +93,9 @@ class OpenCollection:
             raise ChangedCollection
         self.collection = found
 
-    def check(self, buckets: Sequence[int] = (0,)) -> Steps[None]:
-        """Read the index rows of these buckets, and pass each to `confirm`. Raises ChangedCollection."""
+    def check(self, buckets: Sequence[int] = ()) -> Steps[None]:
+        """Pass the index rows of these buckets, or of the read's first one, to `confirm`. Raises ChangedCollection."""
+        buckets = buckets or self.buckets[:1]
         keys = index_row_keys([self.collection.roots[bucket] for bucket in buckets])
         rows = yield requests.read_rows(keys)
         for bucket, key in zip(buckets, keys, strict=True):
@@ -130,7 +141,7 @@ class OpenCollection:
 
     def documents(self) -> Steps[int]:
         """Read the stored counts, and return the number of documents. The counts need not show one moment."""
-        rows = yield requests.read_rows([prefix + COUNT for prefix in self.collection.roots])
+        rows = yield requests.read_rows([self.collection.roots[bucket] + COUNT for bucket in self.buckets])
         return self.collection.earlier_count + sum(int(row.value) for row in rows.values() if row is not None)
 
     def gone(self) -> DocumentError:
@@ -176,5 +187,8 @@ def read_on(opened: OpenCollection, steps: Steps[T]) -> Steps[T]:
     """Continue a read whose first results were returned. Raises DocumentError if its collection or index is gone."""
     try:
         return (yield from steps)
+    except MovedDocument:
+        what = f"a document of {opened.collection.namespace} has got another shard key while the query was read"
+        raise DocumentError(f"{what}; repeat the query", Code.QueryPlanKilled) from None
     except (ChangedCollection, NoSuchTable):
         raise opened.gone() from None

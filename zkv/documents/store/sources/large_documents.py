@@ -1,17 +1,16 @@
 """Fetches the pieces of documents that are too large for one row, so that readers get whole documents."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from zkv.documents.store.catalogue.catalogue import incomplete
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.large_values import read_pieces
 from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.piece_headers import has_header, size_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
-from zkv.documents.store.sources.sources import Source, read_stored
+from zkv.documents.store.sources.sources import Source, read_by_ids
 from zkv.errors import TooLarge
 
 
@@ -54,14 +53,15 @@ class CompleteSource:
         return found
 
 
-def read_documents(collection: Collection, wanted: Sequence[tuple[int, bytes]]) -> Steps[list[Stored]]:
-    """Read complete documents by their (bucket, encoded `_id`), in this order. Absent ones are left out.
+def read_documents(
+    opened: OpenCollection, ids: Sequence[bytes], guesses: Mapping[bytes, int] | None = None
+) -> Steps[list[Stored]]:
+    """Read complete documents by their encoded `_id`s, as `read_by_ids` finds them.
 
-    Raises ChangedCollection if `collection` is out of date, and TooLarge if several documents together exceed four
+    Raises ChangedCollection if the collection is out of date, and TooLarge if several documents together exceed four
     times PAGE_BYTES.
     """
-    opened = OpenCollection(collection)
-    found = yield from read_stored(opened, wanted)
+    found = yield from read_by_ids(opened, ids, guesses)
     if len(found) > 1 and sum(size_of(stored.row.value) for stored in found) > 4 * limits.PAGE_BYTES:
         raise TooLarge(f"the documents have more than {4 * limits.PAGE_BYTES} bytes")
     complete: list[Stored] = []
@@ -77,15 +77,15 @@ def _complete(opened: OpenCollection, stored: Stored) -> Steps[Stored | None]:
     If it was replaced meanwhile, the result is the new document. Raises ChangedCollection, and DocumentError if the
     pieces of an unchanged document are missing.
     """
-    bucket, encoded = stored.bucket, stored.encoded_id
     while not stored.is_complete:
+        bucket, encoded = stored.bucket, stored.encoded_id
         content = yield from read_pieces(document_key(opened.collection, bucket, encoded), stored.header)
         if content is not None:
             return Stored(bucket, encoded, stored.row._replace(value=content), stored.header)
-        found = yield from read_stored(opened, [(bucket, encoded)])  # it was replaced
+        found = yield from read_by_ids(opened, [encoded], {encoded: bucket})  # it was replaced
         if not found:
             return None
-        if found[0].row.version == stored.row.version:
+        if found[0].row == stored.row:
             raise incomplete(opened.collection.namespace)
         stored = found[0]
     return stored

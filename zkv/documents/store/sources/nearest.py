@@ -94,7 +94,7 @@ class _NearEntries:
         self._hold = Hold()
         self._is_last_column = location_paths(index) == [index.fields[-1][0]]
         trees = (POINTS, SHAPES) if index.kind == SPHERE.name and index.is_multikey else (POINTS,)
-        for start in [bucket + index.prefix for bucket in opened.collection.prefixes]:
+        for start in sorted({opened.collection.entry_prefix(bucket, index) for bucket in opened.buckets}):
             if reader.prefixes is None:
                 self._add(0.0, _Area(start, None, start, after_prefix(start)))
             for prefix, tree in [(start + one, tree) for one in reader.prefixes or () for tree in trees]:

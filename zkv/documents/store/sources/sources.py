@@ -3,7 +3,7 @@
 Each page is confirmed by its bucket's index row, which is read with the page or after it: see OpenCollection.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from itertools import takewhile
 from typing import Any, Final, NamedTuple, Protocol
@@ -21,6 +21,7 @@ from zkv.documents.store.layout.keys import DOCUMENT, INDEXES
 from zkv.documents.store.layout.pages import Page
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.piece_headers import has_header, is_header
+from zkv.documents.store.layout.placement import locator_key
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.bare_ids import BareId, has_exact_type
@@ -90,8 +91,7 @@ class IdSource:
         self.is_finished = not self._ids
         if not wanted:
             return []
-        bucket = self._opened.collection.bucket
-        found = yield from read_stored(self._opened, [(bucket(one), one) for one in wanted])
+        found = yield from read_by_ids(self._opened, wanted)
         self._size.learn(found)
         return found
 
@@ -233,8 +233,11 @@ class IndexSource:
 
     def read(self, ids: Sequence[bytes]) -> Steps[list[Stored]]:
         """Read the documents with these encoded `_id`s, and leave out absent ones. Raises ChangedCollection."""
-        bucket = self._opened.collection.bucket  # a unique index has the entries of all buckets in the first one
-        found = yield from read_stored(self._opened, [(bucket(one), one) for one in ids])
+        found_in = self._opened.found_in
+        if found_in and all(one in found_in for one in ids):  # `moved_documents` finds those that have left
+            found = yield from read_stored(self._opened, [(found_in.pop(one), one) for one in ids])
+        else:
+            found = yield from read_by_ids(self._opened, ids)
         self._size.learn(found)
         return found
 
@@ -323,6 +326,9 @@ class IndexSource:
             ids.append(encoded)
             if self._entries is not None:
                 self._entries[encoded] = key[start:end], version
+        opened = self._opened
+        if opened.collection.placement and len(opened.buckets) > 1 and not opened.collection.is_global(index):
+            opened.found_in.update(dict.fromkeys(ids, self._bucket))
         return ids
 
 
@@ -364,6 +370,53 @@ class LookupSource:
             self._recent.learn(lookup, ids)
             page = yield from self._source.page_of(ids, limit)
         return page
+
+
+def read_by_ids(
+    opened: OpenCollection, ids: Sequence[bytes], guesses: Mapping[bytes, int] | None = None
+) -> Steps[list[Stored]]:
+    """Read documents as `read_stored` does, but find their buckets. Those outside `opened.buckets` may be left out.
+
+    `guesses` has the probable buckets of some documents. A right guess saves the read of the locator.
+    """
+    collection = opened.collection
+    if len(opened.buckets) == 1:
+        bucket = opened.buckets[0]
+        return read_stored(opened, [(bucket, one) for one in ids])
+    if collection.placement:
+        return _read_located(opened, ids, guesses or {})
+    return read_stored(opened, [(collection.bucket(one), one) for one in ids])
+
+
+def _read_located(opened: OpenCollection, ids: Sequence[bytes], guesses: Mapping[bytes, int]) -> Steps[list[Stored]]:
+    """Follow the locators. A document that is not where its locator says can have moved, so that is read again."""
+    found: dict[bytes, Stored] = {}
+    followed: dict[bytes, Row] = {}
+    wanted, missing = [(guesses[one], one) for one in ids if one in guesses], ids
+    while missing:
+        if wanted:
+            found |= {stored.encoded_id: stored for stored in (yield from read_stored(opened, wanted))}
+        locators = yield from _read_locators(opened, [one for one in missing if one not in found])
+        missing = [one for one, row in locators.items() if row != followed.get(one)]
+        wanted = [(locators[one].value[0], one) for one in missing]
+        followed = locators
+    return [found[one] for one in ids if one in found]
+
+
+def _read_locators(opened: OpenCollection, ids: Sequence[bytes]) -> Steps[dict[bytes, Row]]:
+    if not ids:
+        return {}
+    collection = opened.collection
+    homes = sorted(set(map(collection.bucket, ids)))
+    keys = {one: locator_key(collection, one) for one in ids}
+    index_keys = index_row_keys([collection.roots[home] for home in homes])
+    rows = yield requests.read_rows([*index_keys, *keys.values()])
+    for home, key in zip(homes, index_keys, strict=True):
+        yield from opened.confirm(home, rows[key])
+    found = {one: rows[key] for one, key in keys.items() if rows[key] is not None}
+    if len(found) < len(keys):
+        yield from opened.confirm_absence(homes)
+    return found
 
 
 def read_stored(opened: OpenCollection, wanted: Sequence[tuple[int, bytes]]) -> Steps[list[Stored]]:

@@ -1,4 +1,4 @@
-"""Runs `shardCollection`. The shard key is checked as in MongoDB and recorded, but it does not place documents."""
+"""Runs `shardCollection`. The shard key is checked as in MongoDB. It places the documents of an empty collection."""
 
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
@@ -15,11 +15,22 @@ _HASHED: Final = "hashed"
 
 
 class ShardKey(NamedTuple):
-    """The key that `shardCollection` was given. If it has a `collation`, that must be the simple one."""
+    """The key that `shardCollection` was given. If it has a `collation`, that must be the simple one.
+
+    Without `may_place`, the key is only recorded, so that gateways of release 0.5.0 can use the collection.
+    """
 
     pattern: Mapping[str, Any]
     is_unique: bool = False
     collation: Mapping[str, Any] | None = None
+    may_place: bool = True
+
+    @property
+    def placement(self) -> tuple[str, ...]:
+        """The placing fields: those up to the hashed one, or else the first. `_id` alone needs no placement."""
+        kinds = list(self.pattern.values())
+        paths = tuple(self.pattern)[: kinds.index(_HASHED) + 1 if _HASHED in kinds else 1]
+        return paths if self.may_place and paths != ("_id",) else ()
 
 
 def shard_collection(state: StoreState, namespace: Namespace, key: ShardKey) -> Steps[None]:
@@ -54,7 +65,7 @@ def shard_collection(state: StoreState, namespace: Namespace, key: ShardKey) -> 
 def _shard(state: StoreState, collection: Collection, key: ShardKey) -> Steps[None]:
     """Try once to record the shard key.
 
-    An empty collection is replaced by one with 16 buckets. Documents never move between buckets, so any other
+    An empty collection is replaced by one with 16 buckets. Stored documents are not placed again, so any other
     collection gets a bucket root instead, and can then be cut.
     """
     _check_collection(collection, key)
@@ -63,7 +74,10 @@ def _shard(state: StoreState, collection: Collection, key: ShardKey) -> Steps[No
         what = "Please create an index that starts with the proposed shard key before sharding the collection"
         raise DocumentError(what, Code.InvalidOptions)
     keyed = collection._replace(declared_key=dict(key.pattern), is_shard_key_unique=key.is_unique)
-    yield from state.catalogue.add_roots(keyed) if empty is None else state.catalogue.add_buckets(keyed, empty)
+    if empty is None:
+        yield from state.catalogue.add_roots(keyed)
+    else:
+        yield from state.catalogue.add_buckets(keyed._replace(placement=key.placement), empty)
 
 
 def _check_key(key: ShardKey) -> None:

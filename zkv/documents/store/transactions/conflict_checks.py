@@ -6,7 +6,7 @@ check began.
 That argument fails for gaps, which are absent rows and scanned ranges, because a row can come and go. Gaps need an
 atomic check, which costs a log entry, unless their buckets have not changed at all. The markers of a bucket show that:
 each write of documents changes its count or its descriptions, and each change of the collection changes its index row.
-If the bucket has a root, the markers are there. The entries of a unique index lie in the first bucket, but the
+If the bucket has a root, the markers are there. The entries of a unique index can lie in the first bucket, but the
 documents of all buckets change them. So a gap among these entries needs the markers of all buckets.
 
 The versions in an uncut bucket only rise. So a row that is no newer than the markers of the last check already existed
@@ -33,6 +33,7 @@ from zkv.documents.store.layout.keys import (
     SLASH,
     UNIQUE_ENTRY,
     is_in_bucket,
+    is_locator,
     key_group_of,
     kind_of,
     root_of,
@@ -217,7 +218,7 @@ def _size(check: CheckRange, searches: Sequence[Search]) -> int:
 def _writers_of(key: bytes) -> Sequence[bytes]:
     """The prefixes of the buckets whose writes can change the row or the range at this key."""
     key_group = key_group_of(key)
-    if kind_of(key) == UNIQUE_ENTRY and len(key_group) > COLLECTION_ID_BYTES:
+    if kind_of(key) == UNIQUE_ENTRY and key_group[COLLECTION_ID_BYTES:] == b"0" and not is_locator(key):
         return bucket_prefixes(key_group[:COLLECTION_ID_BYTES], is_sharded=True)
     return (key_group + SLASH,)
 

@@ -14,6 +14,7 @@ from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.layout.placement import named_bucket
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.reading.query_execution import Matches
@@ -54,7 +55,7 @@ class BatchDocuments:
             if places >= BATCH_ROWS or (search := _search_of(state, collection, job)) is None:
                 break
             self._searches[job] = search
-            places += sum(map(len, search.lookup))
+            places += len(search.lookup.ids) + len(search.lookup.entries) + len(search.lookup.ranges)
         self.jobs = list(self._searches)
 
     def read(self) -> Steps[None]:
@@ -111,6 +112,8 @@ class BatchDocuments:
         ):
             raise duplicate(self._collection, key, effect.after.document)
         change = change_of(self._collection, effect, validates=job.validates)
+        if change is not None and change.departure is not None:
+            raise Unread
         if change is not None and change.after is not None and any(map(rows.has, change.new_keys)):
             raise duplicate(self._collection, self._first_taken(change.new_keys, conditions), change.after.document)
         return job.modification.answer(effect), change
@@ -147,30 +150,34 @@ def _search_of(state: StoreState, collection: Collection, job: Job) -> _Search |
     query = job.modification.query
     try:
         if job.shape is None:
-            return _Search(Lookup([job.target]), filter_beside_id(query)) if collection.collation is None else None
+            by_id = Lookup([job.target], bucket=named_bucket(collection, query.filter))
+            return _Search(by_id, filter_beside_id(query)) if collection.collation is None else None
         if query.sort:
             return None
         matches = Matches(state, collection.namespace, query)
         plan = matches.plans_for(collection)[0]
-        lookup = _lookup_of(collection, plan)
+        lookup = _lookup_of(collection, plan, matches.buckets or range(len(collection.prefixes)))
         return _Search(lookup, matches.filter, matches.collation, plan.indexes) if lookup is not None else None
     except (DocumentError, *LIMITS_OF_PYTHON):
         return None
 
 
-def _lookup_of(collection: Collection, plan: Plan) -> Lookup | None:
+def _lookup_of(collection: Collection, plan: Plan, buckets: Sequence[int]) -> Lookup | None:
     """The lookup for a plan that reads a few `_id`s or a few ranges of one ordinary index, and otherwise None."""
     if plan.reader is not None or plan.parts or len(plan.scans) > 1:
         return None
+    only = buckets[0] if len(buckets) == 1 else None
     if not plan.scans:
-        return Lookup(plan.ids) if plan.ids is not None and len(plan.ids) <= limits.RANGES_AT_ONCE else None
+        return (
+            Lookup(plan.ids, bucket=only) if plan.ids is not None and len(plan.ids) <= limits.RANGES_AT_ONCE else None
+        )
     index, ranges = plan.scans[0].by, plan.scans[0].ranges
     if index.kind or len(ranges) > limits.RANGES_AT_ONCE:
         return None
+    prefixes = dict.fromkeys(collection.entry_prefix(bucket, index) for bucket in buckets)
     if index.is_unique and all(_is_one_entry(index, one) for one in ranges):
-        return Lookup(entries=[collection.entry_prefix(0, index) + low for low, _ in ranges])
-    prefixes = dict.fromkeys(collection.entry_prefix(bucket, index) for bucket in range(len(collection.prefixes)))
-    return Lookup(ranges=[_in_index(prefix, one) for prefix in prefixes for one in ranges])
+        return Lookup(entries=[prefix + low for prefix in prefixes for low, _ in ranges], bucket=only)
+    return Lookup(ranges=[_in_index(prefix, one) for prefix in prefixes for one in ranges], bucket=only)
 
 
 def _in_index(prefix: bytes, values: KeyRange) -> EntryRange:

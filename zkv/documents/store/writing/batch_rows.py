@@ -13,10 +13,11 @@ from zkv.documents.meter import each
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.parallel import RunAll
+from zkv.documents.store.layout.placement import locator_key
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
-from zkv.documents.store.sources.sources import ReadSize, read_stored
+from zkv.documents.store.sources.sources import ReadSize, read_by_ids
 from zkv.documents.store.writing.job_documents import stored_after
 from zkv.documents.store.writing.row_operations import Change
 from zkv.documents.store.writing.unique_keys import owner_of
@@ -39,6 +40,7 @@ class Lookup(NamedTuple):
     ids: Sequence[bytes] = ()
     entries: Sequence[bytes] = ()
     ranges: Sequence[EntryRange] = ()
+    bucket: int | None = None  # the probable bucket of the documents, if the statement names a shard key
 
 
 class Unread(Exception):
@@ -55,6 +57,7 @@ class BatchRows:
     def __init__(self, collection: Collection) -> None:
         self._collection = collection
         self._documents: dict[bytes, Stored | None] = {}  # by encoded `_id`; None if it is absent
+        self._buckets: dict[bytes, int] = {}  # of the documents that were read or written, by encoded `_id`
         self._owners: dict[bytes, bytes] = {}  # the encoded `_id` for the key of each entry
         self._sorted: list[bytes] = []  # the keys of `_owners`, if a range was scanned
         self._scanned: dict[EntryRange, CheckRange] = {}  # the part of each range that was read
@@ -68,11 +71,12 @@ class BatchRows:
             if row is not None:
                 self._versions[key], self._owners[key] = row
         yield from self._read_ranges(Counter(chain.from_iterable(lookup.ranges for lookup in lookups)), run_all)
-        ids: dict[bytes, None] = {}
+        ids: dict[bytes, int | None] = {}
         for lookup in each(lookups):
             if len(ids) < BATCH_ROWS:
-                ids |= dict.fromkeys(filter(None, self._ids(lookup, [])))
-        yield from self._read_documents(list(ids), sum([bool(lookup.ids) for lookup in lookups]))
+                ids |= dict.fromkeys(filter(None, self._ids(lookup, [])), lookup.bucket)
+        guesses = {encoded: bucket for encoded, bucket in ids.items() if bucket is not None}
+        yield from self._read_documents(list(ids), guesses, sum([bool(lookup.ids) for lookup in lookups]))
         return sum([stored is not None for stored in self._documents.values()])
 
     def candidates(self, lookup: Lookup, conditions: list[Condition]) -> Iterator[Stored]:
@@ -85,8 +89,12 @@ class BatchRows:
                 yield stored
 
     def key_of(self, encoded: bytes) -> bytes:
-        """The key of the document with this encoded `_id`."""
-        return document_key(self._collection, self._collection.bucket(encoded), encoded)
+        """The key of the document with this encoded `_id`. With a placement, its locator stands for an absent one."""
+        if not self._collection.placement:
+            return document_key(self._collection, self._collection.bucket(encoded), encoded)
+        if encoded in self._buckets:
+            return document_key(self._collection, self._buckets[encoded], encoded)
+        return locator_key(self._collection, encoded)
 
     def has(self, key: bytes) -> bool:
         """Whether a row is known to exist."""
@@ -99,6 +107,7 @@ class BatchRows:
     def apply(self, change: Change) -> None:
         """Let the following lookups see a change."""
         self._documents[change.encoded_id] = stored_after(change)
+        self._buckets[change.encoded_id] = change.bucket
         self._written[change.key] = change.after is not None
         for entry in each(change.entries):
             self._written[entry.key] = not isinstance(entry, Delete)
@@ -140,16 +149,17 @@ class BatchRows:
                 self._scanned.pop(wanted, None)
             self._versions.setdefault(key, version)
 
-    def _read_documents(self, ids: list[bytes], named: int) -> Steps[None]:
+    def _read_documents(self, ids: list[bytes], guesses: dict[bytes, int], named: int) -> Steps[None]:
         """Read up to WRITE_BYTES. The first request has at least `named` documents. Those in pieces stay unread."""
         opened, size, total = OpenCollection(self._collection), ReadSize(), 0
         size.count = max(size.count, named)
         while ids and total < limits.WRITE_BYTES:
             some, ids = ids[: size.count], ids[size.count :]
-            found = yield from read_stored(opened, [(self._collection.bucket(one), one) for one in some])
+            found = yield from read_by_ids(opened, some, guesses)
             size.learn(found)
             self._documents |= dict.fromkeys(some)
             for stored in found:
+                self._buckets[stored.encoded_id] = stored.bucket
                 total += len(stored.row.value)
                 self._versions[self.key_of(stored.encoded_id)] = stored.row.version
                 if stored.is_complete:

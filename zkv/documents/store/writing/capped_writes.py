@@ -14,6 +14,7 @@ from zkv.documents.store.catalogue.validators import keeps_before
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import read_documents
 from zkv.documents.store.writing.row_operations import Change, change_of
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
@@ -49,7 +50,8 @@ def capped_write(collection: Collection, cap: Cap, changes: Sequence[Change]) ->
     evictions: list[Change] = []
     if makes_room and cap.is_exceeded(totals.size, totals.documents):
         places = yield from _oldest(collection, cap, totals, before.newest, {one.encoded_id for one in changes})
-        found = (yield from read_documents(collection, [(0, one.encoded_id) for one in places])) if places else []
+        ids = [one.encoded_id for one in places]
+        found = (yield from read_documents(OpenCollection(collection), ids)) if ids else []
         if len(found) < len(places):
             return None
         room = limits.CHANGED_ENTRIES_MAX - sum(len(one.entries) for one in changes)

@@ -9,6 +9,7 @@ from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.writing.row_operations import Change
 
 _BUCKET_OPERATIONS: Final = 6  # the index row, the count, descriptions, copies and two rows of a session
+HOME_OPERATIONS: Final = 64  # with a placement, the index rows and the steps in the homes of the documents
 _REPETITION_OPERATIONS: Final = 2  # a copy of the earlier state, and a further row of descriptions
 
 
@@ -17,6 +18,7 @@ class CommitRoom:
 
     def __init__(self, collection: Collection) -> None:
         self._copies = 2 if collection.has_roots else 1
+        self._most = limits.WRITE_OPERATIONS - (HOME_OPERATIONS if collection.placement else 0)
         self._buckets: set[int] = set()
         self._keys: set[bytes] = set()
         self._operations = 0
@@ -33,4 +35,4 @@ class CommitRoom:
             row = len(change.key) + OPERATION_BYTES + (len(change.after.content) if change.after is not None else 0)
             self._size += self._copies * row + len(change.description) + sum(map(operation_bytes, change.entries))
         operations = self._operations + _BUCKET_OPERATIONS * (len(self._buckets) - 1)
-        return is_first or (operations <= limits.WRITE_OPERATIONS and self._size <= limits.WRITE_BYTES)
+        return is_first or (operations <= self._most and self._size <= limits.WRITE_BYTES)

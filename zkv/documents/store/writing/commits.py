@@ -23,15 +23,19 @@ from zkv.documents.store.capped.options import Cap, cap_of, refuse_in_transactio
 from zkv.documents.store.catalogue.catalogue import check, is_current
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.changes.descriptions import commit_fields
+from zkv.documents.store.changes.transaction_steps import commit_number
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, SESSION, SLASH, key_group_of, kind_of
+from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, SESSION, SLASH, holds_id, key_group_of, kind_of
+from zkv.documents.store.layout.moves import Move, listing_of
 from zkv.documents.store.layout.requests import LOCKED, Steps
 from zkv.documents.store.layout.retryable_writes import (
+    UNKNOWN_VERSION,
     Answer,
     Outcome,
     RetryableWrite,
     read_sessions,
+    read_versions,
     refusal_outcome,
     store_placeholders,
 )
@@ -42,7 +46,14 @@ from zkv.documents.store.writing.capped_writes import capped_write, in_queue
 from zkv.documents.store.writing.optional_copies import written_with_roots
 from zkv.documents.store.writing.reservation_after_conflicts import Contention
 from zkv.documents.store.writing.retries_after_drop import read_former, without_collection
-from zkv.documents.store.writing.row_operations import Change, NewMultikey, operations_of, record, shared_entries
+from zkv.documents.store.writing.row_operations import (
+    Change,
+    NewMultikey,
+    homes_of,
+    operations_of,
+    record,
+    shared_entries,
+)
 from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.errors import NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
 
@@ -257,14 +268,24 @@ def _commit_all(
     in_parts: bool,
 ) -> Steps[None]:
     """Build the row operations for the changes and commit them. A failure becomes Refused, Contended or Interfered."""
+    if changes and (departure := changes[0].departure) is not None:
+        [arrival] = changes
+        changes = [departure, arrival]
+        conditions = [*conditions, *(yield from listing_of(collection, Move(departure.bucket, departure.encoded_id)))]
     buckets = sorted({change.bucket for change in changes}) or [collection.roots.index(_prefix(recorded[0].key))]
+    number = 0
+    if homes := homes_of(collection, changes):
+        buckets, number = sorted({*buckets, *homes}), commit_number(state.environment().random())
     shared = shared_entries(collection, changes)
     owners = yield from requests.read_many_rows(shared, limits.READ_ROWS)
     journal = state.journal
     is_stamped = state.catalogue.clock.is_wanted and changes and journal is None
     fields = commit_fields(state.catalogue.stamp()) if is_stamped else b""
     try:
-        operations = [*conditions, *operations_of(collection, changes, owners, fields if journal is None else None)]
+        operations = [
+            *conditions,
+            *operations_of(collection, changes, owners, fields if journal is None else None, number),
+        ]
         result = yield from commit(state, collection, buckets, operations, recorded, in_parts=in_parts)
     except (OutOfDiskSpace, QuotaExceeded) as error:
         if recorded and error.effect == "none":
@@ -340,6 +361,9 @@ def commit(
     `in_parts` lets the write exceed one log entry, which needs locks. Callers allow that only for a single change,
     since several changes can be divided into smaller commits.
     """
+    unknown = [(item.write, item.key) for item in recorded if item.write.lacks_version(item.key)]
+    if unknown and not (yield from read_versions(unknown)):
+        return CommitStatus.OUTDATED
     without_row = [(item.write, item.key) for item in recorded if not item.write.has_row(item.key)]
     if without_row and not (yield from store_placeholders(without_row, only_deletes=_only_deletes(operations))):
         return CommitStatus.OUTDATED
@@ -367,8 +391,8 @@ def commit(
         if len(operations) <= limits.CACHED_WRITE_OPERATIONS:
             _remember(state, operations, versions[len(rows) :])
         for item, row, put, version in zip(recorded, rows, puts, versions, strict=False):
-            if isinstance(version, int) and version:  # a transaction over several shards returns none
-                item.write.learn(item.key, row._replace(version=version), len(put.value))
+            known = version if isinstance(version, int) and version else UNKNOWN_VERSION
+            item.write.learn(item.key, row._replace(version=known), len(put.value))
         return CommitStatus.COMMITTED
     return (yield from _failure(state, collection, batch, outcome.failed, recorded))
 
@@ -427,7 +451,7 @@ def _failure(
     elif kind == SESSION:
         yield from read_sessions([(item.write, item.key) for item in recorded])
     elif isinstance(failed, PutIf) and not failed.version:
-        earlier = (yield from _first_failed(batch[:place])) if collection.has_roots else None
+        earlier = (yield from _first_failed(batch[:place])) if collection.has_roots or collection.placement else None
         if earlier is None:
             return DuplicateRow(failed.key)
         if kind_of(earlier.key) == INDEXES:
@@ -443,7 +467,7 @@ def _only_deletes(operations: Sequence[AtomicOperation]) -> bool:
 
 
 def _first_failed(operations: Sequence[AtomicOperation]) -> Steps[CheckVersion | PutIf | Delete | None]:
-    """Read the rows again, and return the first condition on an index row or a document that does not hold.
+    """Read the rows again, and return the first condition on an index row, document or locator that fails.
 
     In a write over several shards, the committing shard does not check its conditions once another shard has failed. So
     the failure that was reported need not be the first one.
@@ -453,7 +477,7 @@ def _first_failed(operations: Sequence[AtomicOperation]) -> Steps[CheckVersion |
         for operation in operations
         if isinstance(operation, CheckVersion | PutIf | Delete) and operation.version >= 0
     ]
-    conditions = [condition for condition in conditions if kind_of(condition.key) in (INDEXES, DOCUMENT)]
+    conditions = [one for one in conditions if kind_of(one.key) == INDEXES or holds_id(one.key)]
     rows = yield from requests.read_many_rows([condition.key for condition in conditions], limits.READ_ROWS)
     return next(
         (condition for condition in conditions if (rows[condition.key] or (0, b""))[0] != condition.version), None

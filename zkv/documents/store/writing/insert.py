@@ -28,6 +28,7 @@ from zkv.documents.store.layout.id_field import encoded_id, new_document
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer, Outcome, RetryableWrite, RetryId
 from zkv.documents.store.layout.stored_documents import NewDocument
+from zkv.documents.store.writing.commit_room import HOME_OPERATIONS
 from zkv.documents.store.writing.commits import (
     Interfered,
     Recorded,
@@ -71,7 +72,7 @@ def insert(
 
 
 class _OtherBuckets(Exception):
-    """The number of buckets has changed since a retryable insert divided its documents, so it begins again."""
+    """The `_layout` has changed since a retryable insert divided its documents, so it begins again."""
 
 
 def _insert(
@@ -101,7 +102,7 @@ def _insert(
                 break
     inserted = 0
     for some in _batches(collection, prepared, ordered=ordered):
-        batch = _Batch(state, some, write, ordered=ordered, is_sharded=collection.is_sharded)
+        batch = _Batch(state, some, write, ordered=ordered, layout=_layout(collection))
         while batch.pending:
             try:
                 entry = yield from until_done(state, namespace, batch.attempt, creates=True, retry=write)
@@ -115,6 +116,11 @@ def _insert(
             errors |= entry.errors
             del batch.pending[: entry.done]
     return inserted, errors
+
+
+def _layout(collection: Collection) -> tuple[bool, bool]:
+    """What decides how an insert is divided into batches, and so which rows have its outcomes."""
+    return collection.is_sharded, bool(collection.placement)
 
 
 def _with_time(new: NewDocument, environment: Environment) -> NewDocument:
@@ -136,7 +142,7 @@ def _id_in_bucket(new_id: Callable[[], object], collection: Collection, bucket: 
 
 def _batches(collection: Collection, documents: Iterable[NewDocument], *, ordered: bool) -> Iterable[list[NewDocument]]:
     """Divide documents by size, and by bucket if their order does not matter. Each attempt gets the same batches."""
-    if collection.is_sharded and not ordered:
+    if collection.is_sharded and not collection.placement and not ordered:
         by_bucket: dict[int, list[NewDocument]] = {}
         for document in documents:
             by_bucket.setdefault(collection.bucket(document.encoded_id), []).append(document)
@@ -169,7 +175,7 @@ class _Entry:
 
     __slots__ = ("_claimed", "_operations", "_size", "changes", "done", "duplicates", "errors", "new", "taken")
 
-    def __init__(self, taken: set[bytes]) -> None:
+    def __init__(self, taken: set[bytes], operations: int) -> None:
         self.done = 0
         self.errors: Errors = {}
         self.new: dict[int, Outcome] = {}
@@ -177,7 +183,7 @@ class _Entry:
         self.taken = taken
         self.duplicates: list[bytes] = []
         self._claimed: set[bytes] = set()
-        self._operations = 0
+        self._operations = operations
         self._size = 0
 
     def add(self, collection: Collection, document: NewDocument, *, validates: bool | WriteCheck) -> Outcome | None:
@@ -192,7 +198,7 @@ class _Entry:
             return error
         assert change is not None
         self._operations += 1 + len(change.entries)
-        self._size += len(change.key) + len(document.content) + OPERATION_BYTES
+        self._size += len(change.key) + len(document.content) + len(change.description) + OPERATION_BYTES
         self._size += sum(map(operation_bytes, change.entries))
         self._size += len(document.content) + len(change.key) if collection.has_roots else 0  # its copy
         if self.done and (self._operations > limits.WRITE_OPERATIONS or self._size > limits.WRITE_BYTES):
@@ -208,12 +214,12 @@ class _Entry:
 
 
 class _Batch:
-    """A part of an insert. If the insert is retryable, the bucket of the first document stores all outcomes.
+    """A part of an insert. If the insert is retryable, the bucket of the first `_id` stores all outcomes.
 
     `pending` has the documents that have no outcome yet.
     """
 
-    __slots__ = ("_first", "_is_sharded", "_most", "_ordered", "_retry", "_state", "_taken", "pending")
+    __slots__ = ("_first", "_layout", "_most", "_ordered", "_retry", "_state", "_taken", "pending")
 
     def __init__(
         self,
@@ -222,10 +228,10 @@ class _Batch:
         retry: RetryableWrite | None,
         *,
         ordered: bool,
-        is_sharded: bool,
+        layout: tuple[bool, bool],
     ) -> None:
         self.pending = documents
-        self._is_sharded = is_sharded
+        self._layout = layout
         self._state = state
         self._retry = retry
         self._ordered = ordered
@@ -239,7 +245,7 @@ class _Batch:
         The caller removes them from `pending`. Raises Interfered if the attempt must be repeated.
         """
         state, retry = self._state, self._retry
-        if retry is not None and collection.is_sharded != self._is_sharded:
+        if retry is not None and _layout(collection) != self._layout:
             raise _OtherBuckets
         key = retry.key(collection.roots[collection.bucket(self._first)]) if retry is not None else b""
         entry = self._decide(collection, key)
@@ -262,7 +268,7 @@ class _Batch:
         raise Interfered
 
     def _decide(self, collection: Collection, key: bytes) -> _Entry:
-        entry, self._taken = _Entry(self._taken), set()
+        entry, self._taken = _Entry(self._taken, HOME_OPERATIONS if collection.placement else 0), set()
         for document in self.pending[: self._most]:
             outcome = self._retry.outcome(key, document.place) if self._retry is not None else None
             if outcome is None:

@@ -11,10 +11,12 @@ from zkv.documents.meter import each
 from zkv.documents.query import EVERYTHING, Filter, is_plain
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.placement import named_bucket
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import read_documents
 from zkv.documents.store.writing.jobs import Job
 from zkv.documents.store.writing.query_shapes import widest
@@ -39,16 +41,20 @@ class DocumentsById:
         """Take the documents from the cache, which can be old. Returns whether it had all of them."""
         for job in jobs:
             if job.target not in self._stored:
-                bucket = self._collection.bucket(job.target)
+                bucket = self._likely_bucket(job)
+                if bucket is None:
+                    return False
                 row = self._state.recent.take(document_key(self._collection, bucket, job.target))
                 if row is None:
                     return False
                 self._stored[job.target] = Stored(bucket, job.target, row)
         return True
 
-    def read(self, encoded: bytes) -> Steps[None]:
-        """Read the document for jobs that all name this encoded `_id`."""
-        stored = yield from read_documents(self._collection, [(self._collection.bucket(encoded), encoded)])
+    def read(self, job: Job) -> Steps[None]:
+        """Read the document for jobs that all name the same `_id` as this one."""
+        bucket = self._likely_bucket(job)
+        guesses = None if bucket is None else {job.target: bucket}
+        stored = yield from read_documents(OpenCollection(self._collection), [job.target], guesses)
         self._stored = {document.encoded_id: document for document in stored}
 
     def run(self, job: Job) -> Result | None:
@@ -68,6 +74,11 @@ class DocumentsById:
     def apply(self, change: Change) -> None:
         """Let the following jobs see a change."""
         self._changes[change.encoded_id] = change
+
+    def _likely_bucket(self, job: Job) -> int | None:
+        if self._collection.placement:
+            return named_bucket(self._collection, job.modification.query.filter)
+        return self._collection.bucket(job.target)
 
 
 class FirstMatches:

@@ -24,7 +24,7 @@ from zkv.documents.store.catalogue.catalogue import check
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, kind_of
+from zkv.documents.store.layout.keys import INDEXES, holds_id
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer, Outcome, RetryableWrite, read_sessions
 from zkv.documents.store.writing.batch_documents import BatchDocuments
@@ -197,7 +197,7 @@ class _Runner:
                 raise
             raise self._with_fewer(1) from None  # the first job may add no data
         except Refused as refused:
-            if first.shape is None and refused.key and kind_of(refused.key) == DOCUMENT:
+            if first.shape is None and refused.key and holds_id(refused.key):
                 raise Interfered from None  # another client has inserted it
             if len(outcomes) > 1 or (cached and not refused.key):
                 raise self._with_fewer(len(outcomes) // 2) from None
@@ -236,7 +236,7 @@ class _Runner:
         """Read or search the documents, and compute at least the first job. Raises Interfered."""
         if jobs[0].shape is None:
             documents = DocumentsById(self._state, collection)
-            yield from documents.read(jobs[0].target)
+            yield from documents.read(jobs[0])
             return self._compute(jobs, documents)
         outcomes: list[Outcome]
         changes: list[Change]
@@ -278,15 +278,16 @@ class _Runner:
                 break
             answer, change = result
             added = len(change.after.content) if change is not None and change.after is not None else 0
-            is_large = added > limits.ROW_BYTES  # a journal cannot copy a document in pieces, so it is written alone
-            if is_large and changes:
+            # A journal cannot copy a document in pieces, and a move has two changes. So these are written alone.
+            is_alone = added > limits.ROW_BYTES or (change is not None and change.departure is not None)
+            if is_alone and changes:
                 break
             outcomes.append(answer)
             if change is not None:
                 changes.append(change)
                 documents.apply(change)
             size += added
-            if is_large or size > limits.WRITE_BYTES:
+            if is_alone or size > limits.WRITE_BYTES:
                 break
         return outcomes, changes
 

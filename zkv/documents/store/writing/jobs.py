@@ -7,6 +7,7 @@ from zkv.documents.query import Filter
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.validators import WriteCheck
 from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.placement import named_bucket
 from zkv.documents.store.layout.retryable_writes import Answer, OutdatedNumber, RetryableWrite, StoredRefusal
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.writing.query_shapes import Shape
@@ -75,11 +76,14 @@ class Job:
     def session_key(self, collection: Collection) -> bytes:
         """The key of the session's row that stores the outcome. It is empty if the write is not retryable.
 
-        A repeated search must find that row even if another document matches by then, so its session picks the bucket.
+        A repetition must find that row even if the document has moved, or another one matches by then. So the bucket
+        follows from the statement alone: from its shard key, else from its `_id`, else from its session.
         """
         if self.retry is None:
             return b""
-        bucket = collection.bucket(self.target if self.shape is None else self.retry.id.session)
+        bucket = named_bucket(collection, self.modification.query.filter) if collection.placement else None
+        if bucket is None:
+            bucket = collection.bucket(self.target if self.shape is None else self.retry.id.session)
         return self.retry.key(collection.roots[bucket])
 
     def stored_outcome(self, collection: Collection) -> Answer | ZkvError | None:

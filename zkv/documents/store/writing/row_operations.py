@@ -13,7 +13,7 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.index_library_versions import OtherLibrary
 from zkv.documents.store.catalogue.validators import WriteCheck, keeps_before, require_valid
-from zkv.documents.store.changes.descriptions import DELETE, describe
+from zkv.documents.store.changes.descriptions import DELETE, INSERT, describe, with_key
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.changes.pre_images import with_image
 from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, sorted_entries
@@ -22,6 +22,14 @@ from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.keys import COUNT, DESCRIPTION, UNIQUE_ENTRY, index_number_of, kind_of
 from zkv.documents.store.layout.large_values import piece_keys
+from zkv.documents.store.layout.placement import (
+    bucket_of_document,
+    has_other_key,
+    key_values,
+    locator_key,
+    put_locator,
+    require_valid_key,
+)
 from zkv.documents.store.layout.stored_documents import NewDocument, Stored, document_key
 from zkv.documents.store.writing.unique_keys import entry_key, put_entry
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
@@ -46,7 +54,10 @@ class Change(NamedTuple):
     """The change of one document, with the changes of its index entries.
 
     `before` is None for an insert, and `after` is None for a delete. `description` tells change streams what was done,
-    and is empty for an insert. `entries` has the operations on the index entries.
+    and can be empty for an insert. `entries` has the operations on the locator and the index entries.
+
+    An update that moves its document to another bucket is an insert there, whose `departure` is the deletion from the
+    old bucket. It shares its commit with no other change.
     """
 
     bucket: int
@@ -56,6 +67,7 @@ class Change(NamedTuple):
     after: NewDocument | None
     description: bytes
     entries: Sequence[EntryOperation]
+    departure: "Change | None" = None
 
     @property
     def new_keys(self) -> list[bytes]:
@@ -69,7 +81,7 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool | Write
 
     Raises NewMultikey, or DocumentError if the collection refuses the document.
     """
-    old, new, is_changed, description = effect
+    old, new, is_changed, _ = effect
     document = old or new
     if not is_changed or document is None:
         return None
@@ -78,8 +90,35 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool | Write
     if callable(validates) and new is not None:
         validates(collection, old.document if old is not None else None, new.document)
     encoded = document.encoded_id
-    bucket = collection.bucket(encoded)
-    entries: list[EntryOperation] = []
+    if collection.placement:
+        return _placed_change(collection, effect, encoded)
+    return _change_in(collection, collection.bucket(encoded), encoded, effect, [])
+
+
+def _placed_change(collection: Collection, effect: Effect, encoded: bytes) -> Change:
+    """Build the change of a document that its shard key places. The document's version also guards its locator."""
+    old, new = effect.before, effect.after
+    if new is None:
+        assert old is not None
+        return _change_in(collection, old.bucket, encoded, effect, [Delete(locator_key(collection, encoded))])
+    if old is not None and not has_other_key(collection, old.document, new.document):
+        return _change_in(collection, old.bucket, encoded, effect, [])
+    require_valid_key(collection, new.document, is_update=old is not None)
+    bucket = bucket_of_document(collection, new.document, encoded)
+    locator = put_locator(collection, bucket, encoded)
+    if old is None:
+        return _change_in(collection, bucket, encoded, effect, [locator])
+    if bucket == old.bucket:
+        return _change_in(collection, bucket, encoded, effect, [])
+    arrival = _change_in(collection, bucket, encoded, Effect(None, new, True), [Put(locator.key, locator.value)])
+    return arrival._replace(departure=_change_in(collection, old.bucket, encoded, Effect(old, None, True), []))
+
+
+def _change_in(
+    collection: Collection, bucket: int, encoded: bytes, effect: Effect, entries: list[EntryOperation]
+) -> Change:
+    """Build a change within one bucket. The operations on its index entries are added to `entries`."""
+    old, new, _, description = effect
     for index in collection.indexes:
         if old is not None and new is not None and has_same_entries(index, old.document, new.document):
             continue
@@ -99,7 +138,22 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool | Write
         description = description or describe(DELETE, old.exact["_id"])
         if collection.validation and keeps_before(collection.validation):
             description = with_image(description, old.row.value)
+    if collection.declared_key and list(collection.declared_key) != ["_id"]:
+        keyed = old or new
+        assert keyed is not None
+        exact = keyed.exact
+        description = with_key(description or describe(INSERT, exact["_id"]), key_values(collection, exact))
     return Change(bucket, encoded, document_key(collection, bucket, encoded), old, new, description, entries)
+
+
+def homes_of(collection: Collection, changes: Sequence[Change]) -> list[int]:
+    """The buckets in which these changes write the locator of a document that lies in another bucket."""
+    if not collection.placement:
+        return []
+    pairs = [
+        (collection.bucket(one.encoded_id), one.bucket) for one in changes if one.before is None or one.after is None
+    ]
+    return sorted({home for home, bucket in pairs if home != bucket})
 
 
 def shared_entries(collection: Collection, changes: Sequence[Change]) -> list[bytes]:
@@ -116,12 +170,16 @@ def shared_entries(collection: Collection, changes: Sequence[Change]) -> list[by
 
 
 def operations_of(
-    collection: Collection, changes: Sequence[Change], owners: Mapping[bytes, Row | None], shared: bytes | None
+    collection: Collection,
+    changes: Sequence[Change],
+    owners: Mapping[bytes, Row | None],
+    shared: bytes | None,
+    commit: int,
 ) -> list[AtomicOperation]:
     """Build the row operations for these changes, in their order. One document can have several changes.
 
     `owners` has the rows under the keys of `shared_entries`. `shared` is the result of `commit_fields`. It is None in a
-    transaction, which describes its changes in its own journal.
+    transaction, which describes its changes in its own journal. A `commit` other than 0 is that of a `Journal`.
 
     The documents come before the entries. So a duplicate entry is reported only if the documents were current.
     """
@@ -134,13 +192,14 @@ def operations_of(
     pieces: list[AtomicOperation] = []
     counts: dict[int, int] = {}
     has_repetitions = len(first) < len(changes)
-    needs_journal, is_described = has_repetitions or bool(shared), False
+    needs_journal, is_described = has_repetitions or bool(shared or commit), False
     for key, before in first.items():
-        bucket, _, _, _, after, _, _ = last[key]
+        bucket, _, _, _, after, description, _, _ = last[key]
         version = before.row.version if before is not None else 0
         writes[key] = PutIf(key, after.content, version) if after is not None else Delete(key, version)
-        if before is not None:
+        if description:
             is_described = True
+        if before is not None:
             if before.header:
                 pieces += [Delete(piece) for piece in piece_keys(key, before.header)]
         elif after is not None and len(after.content) > limits.ROW_BYTES:
@@ -148,7 +207,9 @@ def operations_of(
         if before is None or after is None:
             counts[bucket] = counts.get(bucket, 0) + (after is not None) - (before is not None)
     if shared is not None and (needs_journal or is_described):
-        operations = _with_descriptions(collection, changes, writes, shared, needs_journal=needs_journal) + pieces
+        operations = (
+            _with_descriptions(collection, changes, writes, shared, commit, needs_journal=needs_journal) + pieces
+        )
     else:
         operations = [*writes.values(), *pieces]
     if owners or has_repetitions:
@@ -161,7 +222,9 @@ def operations_of(
 def record(journal: Journal, collection: Collection, changes: Sequence[Change]) -> None:
     """Add each change's description and new document to the journal, from which change streams get their rows."""
     roots = collection.roots
-    for bucket, _, key, _, after, description, _ in changes:
+    for home in homes_of(collection, changes):
+        journal.pass_home(roots[home])
+    for bucket, _, key, _, after, description, _, _ in changes:
         journal.add(roots[bucket], key, description, after.content if after is not None else None)
 
 
@@ -184,6 +247,7 @@ def _with_descriptions(
     changes: Sequence[Change],
     writes: Mapping[bytes, AtomicOperation],
     shared: bytes,
+    commit: int,
     *,
     needs_journal: bool,
 ) -> list[AtomicOperation]:
@@ -195,7 +259,9 @@ def _with_descriptions(
         value = b"".join([change.description for change in changes])
         if len(value) <= VALUE_BYTES_MAX:
             return [Put(collection.roots[changes[0].bucket] + DESCRIPTION, value), *writes.values()]
-    journal = Journal()
+    if commit and len({change.encoded_id for change in changes}) == len(changes):
+        changes = sorted(changes, key=lambda change: change.bucket)  # so each bucket needs one step
+    journal = Journal(commit)
     record(journal, collection, changes)
     return journal.rows(writes, shared)
 

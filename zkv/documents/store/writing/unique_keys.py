@@ -10,7 +10,14 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.indexes.entries import key_value
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
-from zkv.documents.store.layout.keys import DOCUMENT, SLASH, UNIQUE_ENTRY, index_number_of, index_prefix, kind_of
+from zkv.documents.store.layout.keys import (
+    SLASH,
+    UNIQUE_ENTRY,
+    holds_id,
+    index_number_of,
+    index_prefix,
+    kind_of,
+)
 from zkv.documents.store.layout.stored_documents import shown
 
 
@@ -40,7 +47,7 @@ def owner_of(key: bytes, value: bytes) -> bytes:
 
 def duplicate(collection: Collection, key: bytes, document: Document) -> DocumentError:
     """Build the error E11000 for a document whose `_id` or unique entry, which has this key, already exists."""
-    if kind_of(key) == DOCUMENT:
+    if holds_id(key):
         return _duplicate_key(collection, ID_INDEX, {"_id": 1}, {"_id": document["_id"]})
     number = index_number_of(key)
     index = next(index for index in collection.indexes if index.number == number)

@@ -6,14 +6,16 @@ The documents of one page share commits. If another client has changed one of th
 from collections.abc import Sequence
 
 from zkv.documents.collation.scopes import run_in
-from zkv.documents.errors import FAILURES, DocumentError, after_writes
+from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
 from zkv.documents.meter import tick
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.placement import has_other_key
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import read_documents
 from zkv.documents.store.writing.commit_room import CommitRoom
 from zkv.documents.store.writing.commits import Interfered, Refused, commit_changes, confirm, until_done
@@ -127,6 +129,7 @@ class _Writer:
                         self._matches.filter.position(stored.seen_by(self._matches.filter)),
                         state.environment(),
                     )
+                _require_same_key(collection, stored, effect)
                 change = change_of(collection, effect, validates=state.validates)
             except DocumentError as error:
                 return place, changes, error
@@ -137,6 +140,12 @@ class _Writer:
 
     def _read_again(self, collection: Collection, some: Sequence[Stored]) -> Steps[list[Stored]]:
         """Read the documents again, and return those that still match the filter."""
-        wanted = [(collection.bucket(stored.encoded_id), stored.encoded_id) for stored in some]
-        found = yield from read_documents(collection, wanted)
+        buckets = {stored.encoded_id: stored.bucket for stored in some}
+        found = yield from read_documents(OpenCollection(collection), list(buckets), buckets)
         return [stored for stored in found if self._matches.filter.matches(stored.seen_by(self._matches.filter))]
+
+
+def _require_same_key(collection: Collection, stored: Stored, effect: Effect) -> None:
+    if collection.placement and effect.after and has_other_key(collection, stored.document, effect.after.document):
+        what = "Multi-update operations are not allowed when updating the shard key field"
+        raise DocumentError(f"{what}; update the documents one by one", Code.InvalidOptions)

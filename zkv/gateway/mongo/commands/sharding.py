@@ -75,13 +75,18 @@ async def is_mongos(call: Call) -> Reply:
 
 @command("shardCollection", right=Needs.ADMIN, value=TEXT, fields=_SHARD_FIELDS, is_for_admin=True)
 async def shard_collection(call: Call) -> Reply:
-    """Spread a collection over the nodes at once. The key is recorded, but does not place the documents."""
+    """Spread a collection over the nodes at once. If it is empty, the key places its documents."""
     name = call.text(call.name)
     database, _, collection = name.partition(".")
     key, collation = call.document("key"), call.document("collation") or None
     is_unique = bool(call.command.get("unique"))
     namespace = Namespace(database, collection)
-    await call.run(call.store.shard_collection(namespace, key, is_unique=is_unique, collation=collation))
+    has_older = call.gateway.replica_set.has_older
+    await call.run(
+        call.store.shard_collection(
+            namespace, key, is_unique=is_unique, collation=collation, has_older_gateways=has_older
+        )
+    )
     return {"collectionsharded": name, "ok": 1.0}
 
 

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.apps import AppLoad, app_limits
 from zkv.lab.sim.crossed.gateways.load import GatewayLoad, gateway_limits
+from zkv.lab.sim.crossed.gateways.shard_keys import SHARD_KEYS
 from zkv.lab.sim.crossed.native import last_copy
 from zkv.lab.sim.crossed.native.load import NativeLoad, native_limits
 from zkv.lab.sim.crossed.scene import Load, Scene
@@ -33,6 +34,7 @@ KINDS: Final = (
     LoadKind(matrix.GATEWAY_USES, 1, 0.15, gateway_limits, GatewayLoad),
 )
 _LAST_COPY: Final = LoadKind(last_copy.USES, 4, 1, native_limits, last_copy.LastCopyLoad)  # only if a plan asks
+_SHARD_KEYS: Final = LoadKind((SHARD_KEYS,), 1, 1, gateway_limits, GatewayLoad)  # likewise
 
 
 def draw_load(rng: Random, plan: Plan) -> tuple[LoadKind, list[str]]:
@@ -41,6 +43,8 @@ def draw_load(rng: Random, plan: Plan) -> tuple[LoadKind, list[str]]:
     kinds = kinds or [kind for kind in KINDS if set(kind.uses) - set(plan.without)] or list(KINDS)
     if last_copy.LAST_COPY in plan.include:
         kinds = [_LAST_COPY]
+    if SHARD_KEYS in plan.include:
+        kinds = [_SHARD_KEYS]
     (kind,) = rng.choices(kinds, [kind.share for kind in kinds])
     drawn = [use for use in kind.uses if use in plan.include] or rng.sample(
         kind.uses, 1 if plan.lone else kind.uses_at_once

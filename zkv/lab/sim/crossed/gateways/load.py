@@ -17,6 +17,7 @@ from zkv.lab.sim.backups import State as Rows
 from zkv.lab.sim.crossed import events, matrix
 from zkv.lab.sim.crossed.coverage import Place, Shard
 from zkv.lab.sim.crossed.gateways.documents import Documents
+from zkv.lab.sim.crossed.gateways.shard_keys import SHARD_KEYS, ShardKeys
 from zkv.lab.sim.crossed.gateways.trees import Trees
 from zkv.lab.sim.crossed.gateways.use import Use
 from zkv.lab.sim.crossed.gateways.wrong_clocks import skew_clock
@@ -28,8 +29,10 @@ from zkv.lab.sim.gateways.swarm import draw_limits
 _USES: Final[dict[str, tuple[str, type[Use]]]] = {
     matrix.REDIS_TREES: ("redis", Trees),
     matrix.DOCUMENTS: ("mongo", Documents),
+    SHARD_KEYS: ("mongo", ShardKeys),
 }
 _GATEWAYS: Final = 2
+_GATEWAY_KILL: Final = "gateway kill"
 _SCALE: Final = Scale(pause_s=0.28, padding=20, key_uses=0)
 _TINY_SHARE: Final = 0.1  # the probability of each optional tiny limit; each makes commands more expensive
 _LARGE_SHARE: Final = 0.3  # the share of the runs in which the longer documents are large values
@@ -69,9 +72,10 @@ class GatewayLoad:
     @property
     def events(self) -> Mapping[str, Event]:
         """The events that this load adds or replaces, such as flushes, wrong clocks, and splits that may cut."""
-        return {
-            matrix.FLUSH: partial(self._command, matrix.FLUSH),
-            matrix.RENAME: partial(self._command, matrix.RENAME),
+        own: dict[str, Event] = {name: partial(self._command, name) for name in (matrix.FLUSH, matrix.RENAME)}
+        if any(use.name == SHARD_KEYS for use in self._uses):
+            own = {_GATEWAY_KILL: self._kill_gateway}
+        return own | {
             matrix.WRONG_CLOCK: partial(skew_clock, self._processes.gateways),
             matrix.SPLIT: self._split,
             matrix.BACKUP_POINT: self._points.take,
@@ -133,12 +137,16 @@ class GatewayLoad:
         with scene.coverage.occurring(event, scene.shards(Place(shard.table))) as occurrence:
             task = self._begin(partial(use.flush if event == matrix.FLUSH else use.rename, shard, rng))
             if rng.random() < _KILLED_SHARE:
-                yield Pause(rng.choice(_KILL_AFTER_S))
-                gateway = rng.choice(self._processes.gateways)
-                scene.world.log(f"{gateway.name} is killed, and starts again")
-                gateway.kill()
-                gateway.start()
+                yield from self._kill_gateway(scene, shard, rng)
             occurrence.took_effect = yield from _result(task)
+
+    def _kill_gateway(self, scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+        del shard
+        yield Pause(rng.choice(_KILL_AFTER_S))
+        gateway = rng.choice(self._processes.gateways)
+        scene.world.log(f"{gateway.name} is killed, and starts again")
+        gateway.kill()
+        gateway.start()
 
     def _split(self, scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
         """Choose at random between a split at the border of a slot or bucket, and cuts at rows of the shard's table."""

@@ -1,0 +1,291 @@
+"""Collections whose shard key places the documents: which buckets are asked, and what a move must keep."""
+
+from collections.abc import Callable
+from random import Random
+from typing import Any
+
+import bson
+import pytest
+from bson import Decimal128, Int64, Regex
+
+from tests.documents.store.change_streams import all_events, kinds, watch
+from tests.documents.store.shop import USERS, Shop
+from tests.documents.store.stepping import all_of, at_each_step, rest_of, tiny_pages  # noqa: F401
+from zkv.core.client.request import CommitRequest
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.layout import keys, limits
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.placement import bucket_of_values
+from zkv.documents.store.layout.retryable_writes import RetryId
+from zkv.lab.loads.mongo_mirror import apply_event
+
+SESSION = b"s" * 16
+
+
+def placed(count: int = 0, tenants: str = "ab", key: Any = None, **options: Any) -> Shop:
+    shop = Shop()
+    shop.run(shop.client.shard_collection(USERS, key or {"t": 1, "at": 1}, **options))
+    shop.insert(*[{"_id": n, "t": tenants[n % len(tenants)], "at": n} for n in range(count)])
+    return shop
+
+
+def layout(shop: Shop) -> Collection:
+    return shop.run(shop.client._state.catalogue.current(USERS))
+
+
+def update(shop: Shop, where: Any, change: Any, retry: RetryId | None = None, **options: Any) -> dict[str, Any]:
+    return shop.run(shop.client.update(USERS, [{"q": where, "u": change, **options}], retry=retry))
+
+
+def move(shop: Shop, identity: int, tenant: str) -> None:
+    assert shop.run(shop.new_client().update(USERS, [{"q": {"_id": identity}, "u": {"$set": {"t": tenant}}}]))["n"]
+
+
+def asked(shop: Shop, call: Callable[[], object]) -> list[set[int]]:
+    """The buckets of each request of a call. Each bucket can be a shard."""
+    found = []
+
+    def note(request: Any) -> None:
+        items = [item for _, item in request.items] if isinstance(request, CommitRequest) else request.items
+        rows = [one if isinstance(one, bytes) else getattr(one, "key", None) or one.start for one in items]
+        found.append(set(map(keys.bucket_number_of, rows)))
+
+    shop.memory.before = note
+    call()
+    shop.memory.before = lambda request: None
+    return found
+
+
+def is_valid(shop: Shop) -> bool:
+    return shop.run(shop.client.validate(USERS))["valid"]
+
+
+@pytest.mark.parametrize("is_unique", [False, True])
+def test_the_commands_of_one_tenant_ask_one_bucket(is_unique: bool) -> None:
+    shop, add = placed(60, is_unique=is_unique), {"$inc": {"n": 1}}
+    own = {bucket_of_values(layout(shop), ["a"])}
+    assert own != {0}
+    update(shop, {"t": "a", "at": 0}, add, RetryId(SESSION, 1))
+    assert asked(shop, lambda: shop.find({"t": "a"}, sort={"at": -1}, limit=20)) == [own] * 2
+    assert asked(shop, lambda: shop.find({"t": "a", "at": 4})) == [own] * 2
+    assert asked(shop, lambda: shop.find({"t": "a", "_id": 4})) == [own]
+    assert asked(shop, lambda: update(shop, {"t": "a", "at": 4}, add, RetryId(SESSION, 2))) == [own] * 3
+    assert asked(shop, lambda: update(shop, {"t": "a", "_id": 6}, add, RetryId(SESSION, 3))) == [own] * 2
+
+    def others() -> None:
+        shop.run(shop.client.count(USERS, {"t": "a"}))
+        shop.run(shop.client.distinct(USERS, "at", {"t": "a"}))
+        shop.run(all_of(shop.client.aggregate(USERS, [{"$match": {"$and": [{"t": {"$in": ["a"]}}]}}])))
+        shop.run(shop.client.update(USERS, [{"q": {"t": "a", "at": n}, "u": add} for n in range(4)]))
+        update(shop, {"t": "a"}, add, multi=True)
+        txn = shop.client.begin_transaction()
+        shop.run(txn.within(txn.store.update(USERS, [{"q": {"t": "a", "at": 8}, "u": add}])))
+        shop.run(txn.commit())
+
+    assert set().union(*asked(shop, others)) == own
+
+
+def test_an_insert_asks_two_buckets_and_a_lookup_by_id_takes_two_requests() -> None:
+    shop = placed(2)
+    [both] = asked(shop, lambda: shop.insert({"_id": 7, "t": "a"}))
+    home, own = asked(shop, lambda: shop.find({"_id": 7}))
+    assert (len(home), len(own), len(both), home | own) == (1, 1, 2, both)
+    assert len(asked(shop, lambda: shop.find({"_id": 8}))) == 1
+
+
+def test_an_id_is_unique_across_buckets() -> None:
+    shop = placed(1)
+    replies = [
+        shop.insert({"_id": 0.0, "t": "b"}),
+        shop.insert({"_id": 1, "t": "a"}, {"_id": 1, "t": "b"}),
+        update(shop, {"_id": 0, "t": "b"}, {"$set": {"n": 1}}, upsert=True),
+        update(shop, {"t": "b"}, {"$set": {"_id": 0}}, upsert=True),
+    ]
+    assert [reply["writeErrors"][0]["keyPattern"] for reply in replies] == [{"_id": 1}] * 4
+    assert is_valid(shop)
+    shop.memory.store(next(filter(keys.is_locator, shop.memory.keys)), None)
+    assert not is_valid(shop)
+
+
+@pytest.mark.parametrize("path", ["t", "t.u"])
+def test_no_filter_loses_a_match_by_its_buckets(path: str) -> None:
+    values = [1, 1.0, Int64(1), Decimal128("1.00"), 0, -0.0, None, "a", "A", "ab", {"x": 1}, {"x": 1.0}, Regex("^a")]
+    documents = [{"t": value if path == "t" else {"u": value}} for value in values] + [{}, {"t": 5}]
+    shops = [placed(key={path: "hashed"}), Shop()]
+    tests = [*values, [1], [], {"$in": [Regex("^a"), 1]}, {"$in": []}, {"$exists": False}, {"$ne": 1}, {"$gte": 1}]
+    filters = [{path: test} for test in tests] + [{"$or": [{path: 1}, {"_id": 7}]}, {"$expr": {"$eq": [f"${path}", 1]}}]
+    results = []
+    for shop in shops:
+        shop.insert(*[{"_id": n, **one} for n, one in enumerate(documents)])
+        folded = update(shop, {path: "a"}, {"$set": {"n": 1}}, multi=True, collation={"locale": "en", "strength": 1})
+        results.append([folded, *[sorted(one["_id"] for one in shop.find(spec)) for spec in filters]])
+    assert results[0] == results[1]
+
+
+def test_arrays_large_keys_and_moves_of_many_are_refused() -> None:
+    shop = placed(2)
+    replies = {
+        Code.ShardKeyNotFound: shop.insert({"t": ["a"]}),
+        Code.BadValue: shop.insert({"t": "a" * limits.SHARD_KEY_BYTES_MAX}),
+        Code.NotSingleValueField: update(shop, {"_id": 0}, {"$set": {"t": ["a"]}}),
+        Code.InvalidOptions: update(shop, {}, {"$set": {"t": "c"}}, multi=True),
+    }
+    assert [reply["writeErrors"][0]["code"] for reply in replies.values()] == list(replies)
+
+
+@pytest.mark.parametrize("where", [{"_id": 0}, {"_id": 0, "t": "a"}, {"t": "a"}, {"at": 0}])
+def test_a_retry_finds_its_outcome_after_its_document_has_moved(where: Any) -> None:
+    shop = placed(1)
+    for tenant in "cad":
+        assert update(shop, where, {"$set": {"t": "b"}, "$inc": {"n": 1}}, RetryId(SESSION, 1))["nModified"] == 1
+        move(shop, 0, tenant)
+        shop.client = shop.new_client()
+    assert shop.find() == [{"_id": 0, "t": "d", "at": 0, "n": 1}]
+
+
+def test_an_update_searches_once_although_its_commit_returns_no_versions() -> None:
+    shop = placed(1, key={"_id": 1})
+    write = shop.memory.write
+    update(shop, {"at": 0}, {"$inc": {"n": 1}}, RetryId(SESSION, 0))
+    commits = []
+
+    def without_versions(operations: Any) -> list[object]:
+        commits.append(operations)
+        return [0 if isinstance(result, int) else result for result in write(operations)]
+
+    shop.memory.write = without_versions
+    for number in (1, 2, 3):
+        update(shop, {"at": 0}, {"$inc": {"n": 1}}, RetryId(SESSION, number))
+    assert len(commits) == 3
+    for client in (shop.new_client(), shop.client):
+        shop.run(client.update(USERS, [{"q": {"at": 0}, "u": {"$inc": {"n": 1}}}], retry=RetryId(SESSION, 4)))
+    assert shop.find()[0]["n"] == 5
+
+
+@pytest.mark.parametrize("row_bytes", [20, 1_000])
+def test_a_lookup_by_id_follows_a_document_that_moves(row_bytes: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ROW_BYTES", row_bytes)
+    for shop, running in at_each_step(
+        lambda: placed(1), lambda shop: all_of(shop.client.find(USERS, filter={"_id": 0}))
+    ):
+        move(shop, 0, "b")
+        assert len(running.finish()) == 1
+
+
+@pytest.mark.usefixtures("tiny_pages")
+@pytest.mark.parametrize("options", [{}, {"sort": {"_id": -1}}, {"sort": {"at": 1}}, {"filter": {"at": {"$gte": 0}}}])
+def test_a_cursor_meets_each_moving_document_once(options: Any) -> None:
+    shop, rng = placed(24), Random(1)
+    shop.run(shop.client.create_indexes(USERS, [{"key": {"at": 1}}]))
+    wanted = [one["_id"] for one in shop.find(**options)]
+    cursor, found = shop.run(shop.client.find(USERS, **options)), []
+    while not cursor.is_exhausted:
+        found += [bson.decode(one)["_id"] for one in shop.run(cursor.next_batch(2))]
+        for _ in range(3):
+            move(shop, rng.randrange(24), rng.choice("abc"))
+    assert found == wanted if "sort" in options else sorted(found) == sorted(wanted)
+
+
+@pytest.mark.usefixtures("tiny_pages")
+def test_a_cursor_fails_if_the_moves_of_its_pause_have_expired() -> None:
+    shop = placed(24)
+    cursor = shop.run(shop.client.find(USERS))
+    shop.run(cursor.next_batch(1))
+    move(shop, 23, "c")
+    shop.memory.store(next(key for key in shop.memory.ttls if keys.kind_of(key) == keys.MOVES), None)
+    with pytest.raises(DocumentError, match="another shard key"):
+        shop.run(rest_of(cursor))
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("tiny_pages")
+@pytest.mark.parametrize("is_build", [False, True])
+def test_update_many_and_index_builds_miss_no_moving_document(is_build: bool) -> None:
+    def begin(shop: Shop) -> Any:
+        if is_build:
+            return shop.client.create_indexes(USERS, [{"key": {"at": 1}, "unique": True}])
+        return shop.client.update(USERS, [{"q": {}, "u": {"$inc": {"n": 1}}, "multi": True}])
+
+    for shop, running in at_each_step(lambda: placed(8), begin):
+        for identity, tenant in ((0, "b"), (1, "a"), (6, "c"), (7, "d")):
+            move(shop, identity, tenant)
+        assert isinstance(running.finish(), dict)
+        assert is_valid(shop)
+        assert is_build or [one["n"] for one in shop.find()] == [1] * 8
+
+
+def test_the_events_of_an_id_keep_their_order_across_buckets() -> None:
+    shop = placed(key={"t": 1})
+    shop.memory.cuts = list(layout(shop).prefixes)
+    stream, wanted = watch(shop), []
+    for first, second in ("ab", "cd", "ef", "gh"):
+        shop.insert({"_id": 1, "t": first})
+        move(shop, 1, second)
+        shop.run(shop.client.delete(USERS, [{"q": {"_id": 1}, "limit": 1}]))
+        wanted += [{"t": tenant, "_id": 1} for tenant in (first, first, second, second)]
+    found = all_events(shop, stream)
+    assert [one["documentKey"] for one in found] == wanted
+    assert kinds(found) == [("insert", 1), ("delete", 1)] * 8
+
+
+@pytest.mark.parametrize("has_older", [False, True])
+def test_out_and_renames_keep_the_layout_and_events_have_the_key(has_older: bool) -> None:
+    shop, other = placed(4, has_older_gateways=has_older), Namespace("shop", "other")
+    shop.run(all_of(shop.client.aggregate(USERS, [{"$out": "users"}])))
+    shop.run(shop.client.rename_collection(USERS, other))
+    shop.run(shop.client.rename_collection(other, USERS))
+    assert layout(shop).placement == (() if has_older else ("t",))
+    stream = watch(shop)
+    update(shop, {"_id": 1}, {"$set": {"n": 1}})
+    assert [one["documentKey"] for one in all_events(shop, stream)] == [{"t": "b", "at": 1, "_id": 1}]
+    shop.run(all_of(shop.client.aggregate(USERS, [{"$set": {"t": "c"}}, {"$merge": "users"}])))
+    assert len(shop.find({"t": "c"})) == 4
+    assert is_valid(shop)
+
+
+def test_explain_names_the_buckets() -> None:
+    shop = placed(4)
+    replies = [shop.run(shop.client.explain(USERS, {"find": "users", "filter": spec})) for spec in ({"t": "a"}, {})]
+    plans = [reply["queryPlanner"]["winningPlan"] for reply in replies]
+    assert [(plan["stage"], len(plan["buckets"])) for plan in plans] == [("SINGLE_SHARD", 1), ("SHARD_MERGE", 16)]
+
+
+def random_write(rng: Random) -> tuple[str, list[Any]]:
+    """A command whose statements each match at most one document."""
+    name, statements = rng.choice(["insert", "update", "update", "delete"]), []
+    for _ in range(rng.choice((1, 1, 4))):
+        n, fields = rng.randrange(8), {"t": rng.choice("abc"), "mail": rng.randrange(12)}
+        where = {rng.choice(("_id", "at")): n} | rng.choice([{}, {"t": rng.choice("abc")}])
+        whole = {"_id": n, "at": n, **fields}
+        change = rng.choice([whole, {"$set": whole}, {"$inc": {"n": 1}, "$setOnInsert": whole}])
+        upsert = {"q": where, "u": change, "upsert": rng.random() < 0.4}
+        statements.append({"insert": whole, "update": upsert, "delete": {"q": where, "limit": 1}}[name])
+    return name, statements
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("unique", [{"t": 1, "mail": 1}, {"mail": 1}])
+def test_random_writes_have_the_results_of_an_unsharded_collection(unique: Any) -> None:
+    shops, rng, copy = [placed(), Shop()], Random(1), {}
+    for shop in shops:
+        shop.run(shop.client.create_indexes(USERS, [{"key": unique, "unique": True}, {"key": {"at": 1}}]))
+    shops[0].memory.cuts = list(layout(shops[0]).roots)
+    stream = watch(shops[0])
+    for number in range(300):
+        (name, statements), results = random_write(rng), []
+        for shop in shops:
+            if number % 3:
+                retry = RetryId(SESSION, number) if number % 2 else None
+                reply = shop.run(getattr(shop.client, name)(USERS, statements, ordered=False, retry=retry))
+            else:
+                txn = shop.client.begin_transaction()
+                reply = shop.run(txn.within(getattr(txn.store, name)(USERS, statements)))
+                shop.run(txn.commit())
+            results.append(
+                [reply, shop.find(sort={"at": 1}), shop.find({"t": "a", "mail": {"$gt": 2}}, sort={"mail": 1})]
+            )
+        assert results[0] == results[1], statements
+    for event in all_events(shops[0], stream):
+        apply_event(copy, event)
+    assert copy == {one["_id"]: one for one in shops[1].find()}
+    assert is_valid(shops[0])

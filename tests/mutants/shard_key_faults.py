@@ -1,0 +1,45 @@
+"""Faults in collections whose shard key places the documents."""
+
+from tests.mutants.mutant import Edit, Mutant
+
+_TESTS = ("tests/documents/store/test_shard_keys.py",)
+
+
+def _fault(name: str, breaks: str, module: str, old: str, new: str, why: str = "") -> Mutant:
+    edits = (Edit(f"zkv/documents/store/{module}.py", old, new),)
+    if why:
+        return Mutant(name, "86", breaks, edits, seeds=0, tests=_TESTS, why=why)
+    return Mutant(name, "86", breaks, edits, seeds=20, include=("crossed", "shard keys"))
+
+
+FAULTS = (
+    _fault(
+        "locator stored without a condition",
+        "two buckets have a document with the same _id",
+        "writing/row_operations",
+        "effect, [locator])",
+        "effect, [Put(locator.key, locator.value)])",
+    ),
+    _fault(
+        "no step in the home of a document",
+        "a change stream returns an insert before the earlier deletion of its _id",
+        "changes/journal",
+        "if root not in self._last:",
+        "if False:",
+    ),
+    _fault(
+        "cursor ignores moves",
+        "a cursor misses a document that moves, or returns it twice",
+        "reading/moved_documents",
+        "for move in each(moves):",
+        "for move in ():",
+    ),
+    _fault(
+        "locator followed only once",
+        "a look-up by _id misses a document that moves",
+        "sources/sources",
+        "if row != followed.get(one)]",
+        "if one not in followed]",
+        why="a move rarely commits between the two reads of a look-up",
+    ),
+)

@@ -29,6 +29,7 @@ TAGS = {"key": {"tags": 1}, "name": "tags"}
 KINDS = {
     "users": {"validator": {"mail": {"$type": "string"}}},
     "sharded": {},
+    "placed": {},
     "cut": {},
     "capped": {"capped": True, "size": 100_000},
     "collated": {"collation": {"locale": "en", "strength": 2}},
@@ -37,7 +38,7 @@ KINDS = {
 
 
 def document(name):
-    return {"_id": name, "mail": f"{name}@example.com", "tags": [name[-1], "all"]}
+    return {"_id": name, "mail": f"{name}@example.com", "tags": [name[-1], "all"], "tenant": name[-1]}
 
 
 @cache
@@ -47,6 +48,8 @@ def filled_rows():
     for kind, options in KINDS.items():
         name = Namespace("shop", kind)
         shop.run(client.create_collection(name, options, is_sharded=kind == "sharded"))
+        if kind == "placed":
+            shop.run(client.shard_collection(name, {"tenant": 1}))
         shop.run(client.create_indexes(name, [UNIQUE, TAGS]))
         shop.run(client.insert(name, [document(f"{kind}{number}") for number in range(6)]))
         if kind == "cut":

@@ -1,12 +1,11 @@
 """Runs pipelines over lists of documents, without a store."""
 
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from zkv.core.client.steps import Steps
 from zkv.documents.aggregation.stage import Document, Find, Item, Wait
 from zkv.documents.query import compile_filter, compile_sort
-from zkv.documents.store.layout.parallel import at_once
+from zkv.documents.store.layout.parallel import at_once, one_by_one
 
 
 class Listed:
@@ -27,9 +26,13 @@ class Listed:
             yield Wait(at_once(list))
             yield document
 
-    def has_index(self, name: str, filter: Mapping[str, Any], path: str) -> Steps[bool]:
+    def rows_read(self, name: str, query: Find) -> Steps[list[object]]:
         """See Collections."""
-        return at_once(lambda: self._is_indexed)
+        return at_once(lambda: [query.filter if self._is_indexed else None])
+
+    def run_all(self, operations: Sequence[Steps[None]]) -> Steps[object]:
+        """See Collections."""
+        return one_by_one(operations)
 
     def count(self, name: str) -> Steps[int]:
         """See Collections."""

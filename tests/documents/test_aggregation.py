@@ -217,14 +217,14 @@ def test_pipeline_has_results(stages: list[Document], expected: list[Document]) 
 
 @pytest.mark.parametrize("stages", [stages for stages, _ in RESULTS if "$sample" not in stages[0]], ids=str)
 def test_documents_in_parts_have_the_same_results(stages: list[Document]) -> None:
-    pipeline = compile_pipeline([{"$skip": 0}, {"$addFields": {}}, *stages])
+    pipeline = compile_pipeline([{"$replaceWith": "$$ROOT"}, *stages])
     parts: list[Item] = [item for document in DOCUMENTS for item in (document, Wait(at_once(list)))]
     assert run_on(pipeline, parts) == run_on(pipeline, DOCUMENTS)
 
 
 @pytest.mark.parametrize("stages", [stages for stages, _ in RESULTS if "$sample" not in stages[0]], ids=str)
 def test_spilled_documents_have_the_same_results(stages: list[Document], monkeypatch: pytest.MonkeyPatch) -> None:
-    pipeline = compile_pipeline([{"$skip": 0}, {"$addFields": {}}, *stages])
+    pipeline = compile_pipeline([{"$replaceWith": "$$ROOT"}, *stages])
     expected = run_on(pipeline, DOCUMENTS)
     monkeypatch.setattr(limits, "SPILL_BYTES", 1)
     found = results_of(pipeline.run(DOCUMENTS, Listed({"others": OTHERS}), ENVIRONMENT, ENVIRONMENT.disk))
@@ -260,7 +260,9 @@ def test_first_stages_become_a_query() -> None:
 
 
 def test_expression_stays_out_of_the_query() -> None:
-    pipeline = compile_pipeline([{"$match": {"a": 1, "$expr": {"$eq": ["$b", "$$x"]}}}, {"$skip": 1}], {"x": 5})
+    pipeline = compile_pipeline(
+        [{"$match": {"a": 1, "$expr": {"$eq": [{"$abs": "$b"}, "$$x"]}}}, {"$skip": 1}], {"x": 5}
+    )
     assert pipeline.pushed == Find({"a": 1}, {}, 0, 0)
     assert run_on(pipeline, [{"a": 1, "b": value} for value in (5, 6, 5)]) == [{"a": 1, "b": 5}]
 

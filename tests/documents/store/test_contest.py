@@ -187,8 +187,8 @@ def test_distinct_keeps_a_value_whose_first_document_changes(monkeypatch: pytest
         ),
         ([{"$sort": {"joined.at": -1}}, {"$limit": 2}], 30),
         ([{"$set": {"at": {"$multiply": ["$at", -1]}}}, {"$sort": {"at": 1}}, {"$limit": 2}], 30),
-        ([{"$match": {"joined.state": "done"}}, {"$sort": {"at": -1}}, {"$limit": 2}], 30),
-        ([{"$unwind": "$tags"}, {"$match": {"tags": {"$gt": 5}}}, {"$sort": {"at": 1}}, {"$limit": 2}], 30),
+        ([{"$match": {"joined.state": "done"}}, {"$sort": {"at": -1}}, {"$limit": 2}], 10),
+        ([{"$unwind": "$tags"}, {"$match": {"tags": {"$gt": 5}}}, {"$sort": {"at": 1}}, {"$limit": 2}], 10),
     ],
 )
 def test_a_sort_and_a_limit_precede_a_join_where_that_is_safe(stages: list[dict[str, Any]], read: int) -> None:

@@ -1,8 +1,9 @@
 """Aggregation: pipelines of stages, each of which transforms a stream of documents.
 
-Begin with `pipeline`, which compiles the stages. `pushdown` replaces the first ones by a query, so that the store can
-use indexes. `stage` defines how a stage runs, and `stages/` has the implementations. They share `accumulators` for
-groups, `joins` for other collections, `shape` for projections and `windows`. `output` describes `$out` and `$merge`.
+Begin with `pipeline`, which compiles the stages. `reordering` moves conditions, sorts and limits to the front, where
+`pushdown` replaces them by a query, so that the store can use indexes. `stage` defines how a stage runs, and `stages/`
+has the implementations. They share `accumulators` for groups, `lookups` and `joins` for other collections, `shape` for
+projections and `windows`. `output` describes `$out` and `$merge`.
 """
 
 from zkv.documents.aggregation.output import Output

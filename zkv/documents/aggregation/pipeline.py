@@ -4,7 +4,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.aggregation.output import Output, compile_output
-from zkv.documents.aggregation.pushdown import Count, counting_stage, joins_last, leading_find
+from zkv.documents.aggregation.pushdown import Count, counting_stage, leading_find
+from zkv.documents.aggregation.reordering import IsOrdered, reordered
 from zkv.documents.aggregation.stage import (
     Collections,
     Context,
@@ -79,8 +80,16 @@ class Pipeline(NamedTuple):
         return self._replace(stages=self.stages.after(1)).run(self.counting.of(count), foreign, environment, disk)
 
 
-def compile_pipeline(stages: Any, let: Mapping[str, Any] | None = None, variables: Variables | None = None) -> Pipeline:
-    """Compile a pipeline. `let` defines variables by expressions, which can use `variables`."""
+def compile_pipeline(
+    stages: Any,
+    let: Mapping[str, Any] | None = None,
+    variables: Variables | None = None,
+    is_ordered: IsOrdered | None = None,
+) -> Pipeline:
+    """Compile a pipeline. `let` defines variables by expressions, which can use `variables`.
+
+    `is_ordered` tells which sorts an index serves. A wrong answer only costs time.
+    """
     check_depth(stages)
     parsed = _parse(stages)
     constants = define_variables(let or {}, variables or {})
@@ -91,8 +100,9 @@ def compile_pipeline(stages: Any, let: Mapping[str, Any] | None = None, variable
     if parsed and parsed[-1][0] in _OUTPUTS:
         last = [parsed.pop()]
         output = compile_output(*last[0], scope.names)
-    parsed = joins_last(parsed)
-    pushed, rest = leading_find(parsed) if source is None else (Find({}, {}, 0, 0), parsed)
+    parsed = reordered(parsed, constants, is_ordered if source is None else None)
+    scope = scope._replace(is_checked=True)
+    pushed, rest = leading_find(parsed, constants) if source is None else (Find({}, {}, 0, 0), parsed)
     if parsed and parsed[0][0] == geo_near.GEO_NEAR:
         pushed = geo_near.leading_near(parsed, scope, {**(variables or {}), **constants})
     counting = counting_stage(*rest[0]) if rest else None
@@ -118,12 +128,18 @@ def _parse(stages: Any) -> ParsedStages:
     if not isinstance(stages, list):
         raise DocumentError("A pipeline must be an array of objects", Code.TypeMismatch)
     check_length(stages)
+    return _parsed(stages)
+
+
+def _parsed(stages: list[Any]) -> ParsedStages:
     return geo_near.with_distances(scored_stages(list(map(parse_stage, stages))))
 
 
 def _compile_stages(stages: Any, scope: Scope) -> Stages:
     """Compile the pipeline inside a stage."""
-    return _compile(_parse(stages), scope)
+    if not scope.is_checked:
+        return _compile(_parse(stages), scope)
+    return _compile(reordered(_parsed(stages), {}), scope)  # moved conditions can make it longer than a user may
 
 
 def _compile(stages: ParsedStages, scope: Scope) -> Stages:

@@ -122,8 +122,11 @@ class Collections(Protocol):
     def find(self, name: str, query: Find) -> Iterator[Item]:
         """Yield the documents of the collection `name` that the query finds, and a Wait wherever a read is needed."""
 
-    def has_index(self, name: str, filter: Mapping[str, Any], path: str) -> Steps[bool]:
-        """Return whether an index can find given values of `path` among the documents that match `filter`."""
+    def rows_read(self, name: str, query: Find) -> Steps[list[object]]:
+        """Return a value for each plan of the query, without running it. Plans with equal values read the same rows."""
+
+    def run_all(self, operations: Sequence[Steps[None]]) -> Steps[object]:
+        """Run operations that read collections, with shared round trips where that is possible."""
 
     def count(self, name: str) -> Steps[int]:
         """Return an estimate of the number of documents that a scan of the collection reads."""
@@ -261,6 +264,7 @@ class Scope(NamedTuple):
     within: str = ""  # the stage around this one, such as $facet
     collection: str | None = None  # the collection that this inner pipeline reads from its start, if any
     following: tuple[str, Any] = ("", None)  # the next stage, which is not checked yet
+    is_checked: bool = False  # an earlier compilation has accepted all stages, so they can be reordered
 
     def compile(self, spec: Any) -> Evaluate:
         """Compile an expression that may use the variables of this scope."""

@@ -33,14 +33,6 @@ def constant_comparisons(expression: Any, variables: Mapping[str, Any]) -> dict[
     return {"$expr": {"$and": found}} if found else {}
 
 
-def only_compares(expression: Any) -> bool:
-    """Return whether the valid expression only compares fields with scalar constants, at most joined by `$and`.
-
-    Such an expression needs no variables.
-    """
-    return all(_required(expression, {}))
-
-
 def without_variables(spec: Mapping[str, Any], variables: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return the filter with its `$expr` reduced to comparisons with constants, using the variables' values.
 

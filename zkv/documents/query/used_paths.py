@@ -7,15 +7,16 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from zkv.documents.expressions.compiler import OPERATORS
-from zkv.documents.expressions.evaluation import Function, Named
 from zkv.documents.meter import each
 
 Paths = frozenset[str] | None  # None: the whole document
 
 _LOGICAL: Final = ("$and", "$or", "$nor")
 _DOCUMENT: Final = ("$$ROOT", "$$CURRENT")
-# These see a document only through their operands, as each Function and each Named does.
-_OF_OPERANDS: Final = frozenset(("$and", "$or", "$cond", "$ifNull", "$switch", "$convert", "$dateToString"))
+# These read the document by themselves, define variables, quote or are random. The others see only their operands.
+_NOT_OF_OPERANDS: Final = frozenset(
+    ("$getField", "$let", "$map", "$filter", "$reduce", "$const", "$rand", "$sampleRate")
+)
 
 
 def united(parts: Iterable[Paths]) -> Paths:
@@ -43,7 +44,7 @@ def expression_paths(spec: Any) -> Paths:
     """Return the field paths that an expression reads, or None if it may depend on the whole document."""
     if isinstance(spec, list):
         return united(map(expression_paths, each(spec)))
-    if isinstance(spec, Mapping):
+    if isinstance(spec, Mapping) and "$literal" not in spec:
         return united(expression_paths(value) if _is_known(name) else None for name, value in each(spec.items()))
     if type(spec) is not str or not spec.startswith("$"):
         return frozenset()
@@ -61,4 +62,4 @@ def _condition_paths(name: str, value: Any) -> Paths:
 
 
 def _is_known(name: str) -> bool:
-    return not name.startswith("$") or name in _OF_OPERANDS or isinstance(OPERATORS.get(name), Function | Named)
+    return not name.startswith("$") or (name in OPERATORS and name not in _NOT_OF_OPERANDS)

@@ -1,30 +1,23 @@
 """The stages that read other collections or contain pipelines, such as `$lookup`, `$unionWith` and `$facet`."""
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from itertools import islice, takewhile
+from functools import cache, partial
+from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from bson import Int64
 
 from zkv.documents import limits
-from zkv.documents.aggregation.joins import (
-    ANY_DOCUMENT,
-    Join,
-    Joined,
-    Values,
-    by_key,
-    elements,
-    equal_parts,
-    expression_key,
-    field_key,
-)
+from zkv.documents.aggregation.conditions import query_part
+from zkv.documents.aggregation.join_keys import Values, by_key, elements, field_key
+from zkv.documents.aggregation.joins import Join
+from zkv.documents.aggregation.lookups import Lookup, Wanted, plan_lookup
 from zkv.documents.aggregation.pushdown import leading_find
 from zkv.documents.aggregation.stage import (
     Batch,
     Chain,
     Context,
     Document,
-    Find,
     Item,
     Memory,
     Scope,
@@ -37,7 +30,7 @@ from zkv.documents.aggregation.stages.geo_near import GEO_NEAR
 from zkv.documents.aggregation.stages.selecting import Matches, compile_match
 from zkv.documents.aggregation.stages.shaping import check_fields, with_value
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.expressions import Evaluate, Variables, compile_expression
+from zkv.documents.expressions import Evaluate, Variables
 from zkv.documents.expressions.compiler import check_field, check_path
 from zkv.documents.meter import Hold, each
 from zkv.documents.scalars.numbers import to_integer
@@ -90,19 +83,11 @@ def _compile_lookup(spec: Any, scope: Scope) -> Stage:
     if not fields and not let:
         read = _compile_read(name, inner)
         return lambda context: _SameForAll(target, read(context))
-    query, done = _query_of(takewhile(lambda stage: stage[0] == "$match", inner.parsed if name is not None else ()))
-    values: Callable[[Document, Variables], list[Any]]
-    if fields:
-        key, values = field_key(fields[1]), lambda document, variables: elements(document, fields[0]) or [None]
-    elif (equal := equal_parts(inner.parsed[done:], let)) is not None:
-        wanted = compile_expression(equal[1], let)
-        key, values = expression_key(equal[0]), lambda document, variables: [wanted(document, variables)]
-    else:
-        key, values = ANY_DOCUMENT, lambda document, variables: [None]
-    lookup = _Lookup(target, define, values, inner.after(done), _unwinds(*scope.following, spec["as"]))
-    reads_itself = any(stage == GEO_NEAR for stage, _ in inner.parsed)
-    join = Join(name, query.filter, key) if name is not None and not reads_itself else None
-    return lambda context: _InBatches(lookup, join.start(context) if join is not None else None, context)
+    lookup = _Lookup(target, define, inner, _unwinds(*scope.following, spec["as"]))
+    if scope.is_checked and name is not None and not any(stage == GEO_NEAR for stage, _ in inner.parsed):
+        plan = partial(plan_lookup, name, fields, inner, scope.names.union(let))
+        lookup = lookup._replace(plan=plan(), fallback=cache(partial(plan, joins_by_variables=False)))
+    return lambda context: _InBatches(lookup, context)
 
 
 def _unwinds(name: str, spec: Any, path: str) -> bool:
@@ -115,19 +100,15 @@ def _unwinds(name: str, spec: Any, path: str) -> bool:
     return name == "$unwind" and spec == f"${path}"
 
 
-def _query_of(stages: Iterable[tuple[str, Any]]) -> tuple[Find, int]:
-    """Return the query for the beginning of valid stages, and how many of them it replaces."""
-    parsed = list(stages)
-    query, rest = leading_find(parsed)
-    return query, len(parsed) - len(rest)
-
-
 def _compile_read(name: str | None, inner: Stages) -> Callable[[Context], Iterator[Item]]:
     """Return a function that runs `inner` on the collection `name`, or without input if `name` is None."""
-    query, done = _query_of(inner.parsed if name is not None else ())
 
     def read(context: Context) -> Iterator[Item]:
-        yield from inner.after(done)(context).run(context.foreign.find(name, query) if name is not None else ())
+        if name is None:
+            yield from inner(context).run(())
+            return
+        query, rest = leading_find(inner.parsed, context.variables)
+        yield from inner.after(len(inner.parsed) - len(rest))(context).run(context.foreign.find(name, query))
 
     return read
 
@@ -161,47 +142,47 @@ class _SameForAll(Step):
             yield with_value(document, self._target, list(self._found))
 
 
-class _Wanted(NamedTuple):
-    """An input document of a join, with its `let` variables and the values to search for."""
-
-    document: Document
-    variables: dict[str, Any]
-    values: Values
-
-
 class _Lookup(NamedTuple):
-    """A compiled `$lookup`. `inner` is its pipeline, without the stages that the query replaces.
+    """A compiled `$lookup`. `plan` is None if its pipeline `inner` needs no input.
 
     `is_unwound` says that an `$unwind` of the result follows. Each match is then passed on in a document of its own, so
     the number of matches is not limited by memory.
+
+    `fallback` gives the plan for a document whose values cannot be computed. It leaves the equalities to the pipeline,
+    which raises their error unless another condition prevents that.
     """
 
     target: list[str]
     define: Callable[[Document, Context], dict[str, Any]]
-    values: Callable[[Document, Variables], list[Any]]
     inner: Stages
     is_unwound: bool
+    plan: Lookup | None = None
+    fallback: Callable[[], Lookup] | None = None
 
-    def wanted(self, document: Document, context: Context) -> _Wanted:
-        variables = self.define(document, context)
-        return _Wanted(document, variables, by_key(self.values(document, variables)))
+    def wanted(self, document: Document, context: Context, held: Hold) -> Wanted:
+        own = self.define(document, context)
+        held.add(measured([document, own] if own else document).in_memory)
+        variables = context.variables | own if own else context.variables
+        return Wanted(document, variables, {} if self.plan is None else self.plan.values(document, variables))
 
-    def load(self, joined: Joined, values: Values, count: int) -> Generator[Wait, None, Table | None]:
-        return (yield from joined.some(values)) if count > 1 else None
+    def load(self, batch: list[Wanted], values: Values, context: Context) -> Generator[Wait, None, Table | None]:
+        return None if self.plan is None else (yield from self.plan.load(batch, values, context))
 
-    def join(self, wanted: _Wanted, joined: Joined | None, table: Table | None, context: Context) -> Iterator[Item]:
-        memory = Memory(LOOKUP_MEMORY)
-        items: Iterable[Item] = ()
-        if table is not None:
-            items = map(table.value, table.find(wanted.values))
-        elif joined is not None:
-            items = joined.stream(wanted.values)
-        if self.inner.stages:
-            items = self.inner(context._replace(variables=context.variables | wanted.variables)).run(items)
+    def join(self, wanted: Wanted, table: Table | None, context: Context) -> Iterator[Item]:
+        memory, plan = Memory(LOOKUP_MEMORY), self.plan
+        if wanted.values is None:
+            assert self.fallback is not None
+            plan = self.fallback()
+            wanted = Wanted(wanted.document, wanted.variables, plan.values(wanted.document, wanted.variables))
+            table = yield from plan.load([wanted], wanted.values or {}, context)
+        items: Iterable[Item] = () if plan is None else plan.found(wanted, table, context)
+        inner = self.inner if plan is None else plan.stages
+        if inner.stages:
+            items = inner(context._replace(variables=wanted.variables)).run(items)
         if self.is_unwound:
             yield from self._singly(wanted.document, items)
             return
-        if self.inner.stages or table is None or not table.is_in_memory:
+        if inner.stages or table is None or not table.is_in_memory:
             found: list[Any] = yield from _collected(items, memory)
         else:
             found = list(items)
@@ -224,6 +205,7 @@ class _Graph(NamedTuple):
     that `matches`. The found documents go into an array at `target`.
     """
 
+    source: Join
     target: list[str]
     first: Evaluate
     link: str
@@ -231,16 +213,22 @@ class _Graph(NamedTuple):
     max_depth: int | None
     depth_path: list[str] | None
 
-    def wanted(self, document: Document, context: Context) -> _Wanted:
+    def wanted(self, document: Document, context: Context, held: Hold) -> Wanted:
+        held.add(measured(document).in_memory)
         value = self.first(document, context.variables)
-        return _Wanted(document, {}, by_key([] if value is MISSING else value if isinstance(value, list) else [value]))
+        return Wanted(document, {}, by_key([] if value is MISSING else value if isinstance(value, list) else [value]))
 
-    def load(self, joined: Joined, values: Values, count: int) -> Generator[Wait, None, Table | None]:
-        return joined.some(values, lambda found: elements(found, self.link), self.max_depth)
+    def load(self, batch: list[Wanted], values: Values, context: Context) -> Generator[Wait, None, Table | None]:
+        return (yield from self.source.start(context).all_if_cheaper(values)) or (
+            yield from self._search(values, context)
+        )
 
-    def join(self, wanted: _Wanted, joined: Joined | None, table: Table | None, context: Context) -> Iterator[Item]:
-        assert joined is not None
-        table = table or (yield from self.load(joined, wanted.values, 1))
+    def _search(self, values: Values, context: Context) -> Generator[Wait, None, Table | None]:
+        return self.source.start(context).some(values, lambda found: elements(found, self.link), self.max_depth)
+
+    def join(self, wanted: Wanted, table: Table | None, context: Context) -> Iterator[Item]:
+        assert wanted.values is not None
+        table = table or (yield from self._search(wanted.values, context))
         if table is None:
             raise DocumentError(GRAPH_MEMORY, Code.QueryExceededMemoryLimitNoDiskUseAllowed)
         memory = Memory(GRAPH_MEMORY)
@@ -269,9 +257,8 @@ class _InBatches(Step):
 
     waits = True
 
-    def __init__(self, stage: _Lookup | _Graph, joined: Joined | None, context: Context) -> None:
+    def __init__(self, stage: _Lookup | _Graph, context: Context) -> None:
         self._stage = stage
-        self._joined = joined
         self._context = context
         self._size = _FIRST_BATCH
 
@@ -281,27 +268,27 @@ class _InBatches(Step):
             batch, values, held = self._next_batch(given)
             if not batch:
                 return
-            table = None if self._joined is None else (yield from self._load(self._joined, values, len(batch)))
+            table = yield from self._load(batch, values)
             for wanted in each(batch):
-                yield from self._stage.join(wanted, self._joined, table, self._context)
+                yield from self._stage.join(wanted, table, self._context)
             del batch, values, held, table  # before the next ones are read
 
-    def _next_batch(self, given: Iterator[Document]) -> tuple[list[_Wanted], Values, Hold]:
-        batch: list[_Wanted] = []
+    def _next_batch(self, given: Iterator[Document]) -> tuple[list[Wanted], Values, Hold]:
+        batch: list[Wanted] = []
         values: Values = {}
         held = Hold()
         for document in islice(given, min(self._size, limits.JOIN_VALUES)):
-            batch.append(wanted := self._stage.wanted(document, self._context))
-            values |= wanted.values
-            held.add(measured([document, wanted.variables]).in_memory + sum(map(key_bytes, each(wanted.values))))
+            batch.append(wanted := self._stage.wanted(document, self._context, held))
+            if wanted.values:
+                values |= wanted.values
+                held.add(sum(map(key_bytes, each(wanted.values))))
             if held.size > limits.SPILL_BYTES // 4:
                 break
         return batch, values, held
 
-    def _load(self, joined: Joined, values: Values, count: int) -> Generator[Wait, None, Table | None]:
-        if (table := (yield from joined.all_if_cheaper(values))) is not None:
-            return table
-        table = yield from self._stage.load(joined, values, count)
+    def _load(self, batch: list[Wanted], values: Values) -> Generator[Wait, None, Table | None]:
+        count = len(batch)
+        table = yield from self._stage.load(batch, values, self._context)
         if table is not None and table.is_in_memory:
             self._size = max(self._size, 2 * count)
         elif count > 1:
@@ -343,9 +330,10 @@ def _compile_graph_lookup(spec: Any, scope: Scope) -> Stage:
     depth_path = check_path(_string("$graphLookup", spec, "depthField")) if "depthField" in spec else None
     max_depth = _max_depth(spec["maxDepth"]) if "maxDepth" in spec else None
     restriction = spec.get("restrictSearchWithMatch", {})
-    graph = _Graph(target, first, link, compile_match(restriction, scope), max_depth, depth_path)
-    join = Join(name, _query_of([("$match", restriction)])[0].filter, field_key(key))
-    return lambda context: _InBatches(graph, join.start(context), context)
+    matches = compile_match(restriction, scope)
+    source = Join(name, query_part(restriction, {})[0], [field_key(key)])
+    graph = _Graph(source, target, first, link, matches, max_depth, depth_path)
+    return lambda context: _InBatches(graph, context)
 
 
 def _max_depth(value: Any) -> int:

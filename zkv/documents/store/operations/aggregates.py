@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from zkv.core.access.rules import Right
 from zkv.documents.aggregation.pipeline import Pipeline, compile_pipeline
+from zkv.documents.aggregation.stage import Find
 from zkv.documents.aggregation.stages.selecting import parse_sample
 from zkv.documents.aggregation.used_paths import pipeline_paths
 from zkv.documents.errors import Code, DocumentError
@@ -43,7 +44,9 @@ def aggregate(
     """
     environment = state.environment()
     stages = yield from Foreign(state, namespace.database).with_location_key(namespace.collection, stages)
-    pipeline = compile_pipeline(stages, let, variables_of(environment))
+    pipeline = compile_pipeline(
+        stages, let, variables_of(environment), None if hint else partial(_is_ordered, state, namespace)
+    )
     sample = parse_sample(stages[0]["$sample"]) if stages and "$sample" in stages[0] and not hint else 0
     only_ids = pipeline.counting is None and _needs_only_ids(pipeline)
     query = Query(*pipeline.pushed, hint=hint, collation=state.collation, sample=sample, needs_only_ids=only_ids)
@@ -85,6 +88,17 @@ def require_rights(state: StoreState, namespace: Namespace, pipeline: Pipeline) 
         require(Right.READ, Namespace(namespace.database, name))
     if output is not None:
         require(Right.WRITE, Namespace(output.database or namespace.database, output.collection))
+
+
+def _is_ordered(state: StoreState, namespace: Namespace, query: Find) -> bool:
+    """Whether the best plan of the query needs no sort in memory, by the indexes of the cached collection."""
+    collection = state.catalogue.known(namespace)
+    if collection is None:
+        return False
+    try:
+        return Matches(state, namespace, Query(*query, collation=state.collation)).plans_for(collection)[0].is_sorted
+    except DocumentError:  # the cached collection can lack an index that the query needs
+        return False
 
 
 def _needs_only_ids(pipeline: Pipeline) -> bool:

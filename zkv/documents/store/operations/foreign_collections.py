@@ -1,8 +1,10 @@
 """Gives stages such as `$lookup` and `$unionWith` access to the other collections and views of a database."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
+from zkv.core.client.request import KeyRequest
+from zkv.core.client.steps import Together
 from zkv.documents.aggregation.pipeline import Pipeline, compile_pipeline
 from zkv.documents.aggregation.stage import Find, Item, waiting
 from zkv.documents.aggregation.stages.geo_near import GEO_NEAR
@@ -14,8 +16,10 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.counts import count
 from zkv.documents.store.planning.geo_plans import location_key
 from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.reading.intercepted_requests import with_answers
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.views.resolution import Resolved, query_stages, require_collation, resolve
+from zkv.errors import ZkvError
 
 T = TypeVar("T")
 
@@ -42,14 +46,19 @@ class Foreign:
         documents = inner.find(view.source.collection, pipeline.pushed)
         yield from pipeline.run(documents, inner, self._state.environment(), self._state.disk)
 
-    def has_index(self, name: str, filter: Mapping[str, Any], path: str) -> Steps[bool]:
-        """Whether a query with this filter can look up values at `path` without reading all documents.
+    def rows_read(self, name: str, query: Find) -> Steps[list[object]]:
+        """Describe the rows that each plan of the query would read. An absent collection has no plans."""
+        collection = yield from self._unless_view(name, self._state.catalogue.find(Namespace(self._database, name)))
+        if collection is not None:
+            return list(map(_rows_of, self._matches(name, query).plans_for(collection)))
+        if name not in self._views:
+            return []
+        view, inner = self._views[name]
+        return (yield from inner.rows_read(view.source.collection, _on_view(view, query).pushed))
 
-        It plans the query for two sets of values. If the plans read different rows, an index or `_id` narrows the read.
-        For an absent collection, the answer is True.
-        """
-        queries = [Find({"$and": [filter, {path: {"$in": values}}]}) for values in (["a", "b"], ["c", "d"])]
-        return self._has_different_plans(name, queries)
+    def run_all(self, operations: Sequence[Steps[None]]) -> Steps[object]:
+        """Run whole queries, and send their reads and scans together."""
+        return with_answers(self._state.run_all(operations), _send)
 
     def count(self, name: str) -> Steps[int]:
         """Count the documents of a collection. For a view, count its source collection, without the view's pipeline."""
@@ -58,17 +67,6 @@ class Foreign:
             return found
         view, inner = self._views[name]
         return (yield from inner.count(view.source.collection))
-
-    def _has_different_plans(self, name: str, queries: list[Find]) -> Steps[bool]:
-        collection = yield from self._unless_view(name, self._state.catalogue.find(Namespace(self._database, name)))
-        if collection is not None:
-            some, others = (self._matches(name, query).plans_for(collection) for query in queries)
-            return list(map(_rows_of, some)) != list(map(_rows_of, others))
-        if name not in self._views:
-            return True
-        view, inner = self._views[name]
-        pushed = [_on_view(view, query).pushed for query in queries]
-        return (yield from inner._has_different_plans(view.source.collection, pushed))
 
     def _unless_view(self, name: str, steps: Steps[T]) -> Steps[T | None]:
         """Run steps that open the collection `name`. If that is a view, resolve it into `_views` and return None."""
@@ -99,7 +97,20 @@ class Foreign:
 
 
 def _rows_of(plan: Plan) -> object:
-    return plan.reader, [scan.ranges for scan in plan.scans], plan.ids, plan.of_ids
+    return plan.reader, [scan.ranges for scan in plan.scans], plan.ids, plan.of_ids, list(map(_rows_of, plan.parts))
+
+
+def _send(request: Any) -> Steps[Any]:
+    """Send the next requests of several queries. A wrapped request, as of a transaction, must be sent alone."""
+    if not isinstance(request, Together) or all(isinstance(one, KeyRequest) for one in request.requests):
+        return (yield request)
+    answers: list[Any] = []
+    for one in request.requests:
+        try:
+            answers.append((yield one))
+        except ZkvError as error:
+            answers.append(error)
+    return answers
 
 
 def _on_view(view: Resolved, query: Find) -> Pipeline:

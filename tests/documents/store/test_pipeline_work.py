@@ -1,0 +1,158 @@
+"""Joins, moved stages and groups read few rows, and have the results of a pipeline that nothing optimizes."""
+
+import random
+from typing import Any
+
+import bson
+import pytest
+
+from tests.documents.store.shop import USERS, Shop
+from zkv.documents import limits
+from zkv.documents.errors import DocumentError
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.reading.query_execution import Matches
+
+Document = dict[str, Any]
+POSTS = Namespace("shop", "posts")
+BARRIER = {"$replaceWith": "$$ROOT"}  # no stage moves past it
+OWN = {"$eq": ["$user", "$$user"]}
+NEWEST: list[Document] = [{"$sort": {"at": -1}}, {"$limit": 1}]
+
+
+def aggregated(shop: Shop, source: Namespace, stages: list[Document]) -> list[Document]:
+    cursor = shop.run(shop.client.aggregate(source, stages))
+    found = []
+    while not cursor.is_exhausted:
+        found += shop.run(cursor.next_batch(100))
+    return list(map(bson.decode, found))
+
+
+def unoptimized(stages: list[Document]) -> list[Document]:
+    result: list[Document] = []
+    for stage in stages:
+        if "$lookup" in stage:
+            stage = {"$lookup": {**stage["$lookup"], "pipeline": unoptimized(stage["$lookup"].get("pipeline", []))}}
+        result += [BARRIER, stage]
+    return result
+
+
+def joined(*stages: Document, **options: Any) -> Document:
+    let = {"user": "$_id", "site": "$site", "text": "$text"}
+    return {"$lookup": {"from": "posts", "let": let, "pipeline": list(stages), "as": "posts", **options}}
+
+
+def where(*expressions: Any) -> Document:
+    return {"$match": {"$expr": {"$and": list(expressions)}}}
+
+
+@pytest.fixture(scope="module")
+def shop() -> Shop:
+    """Two of 20 authors are users. Each author has 25 posts."""
+    shop = Shop()
+    shop.insert(*({"_id": n, "site": n % 2, "text": str(n)} for n in range(2)))
+    keys = [{"user": 1, "at": -1}, {"site": 1, "seat": 1}, {"at": 1}]
+    shop.run(shop.client.create_indexes(POSTS, [{"key": key} for key in keys]))
+    posts = [{"_id": n, "user": n % 20, "site": n % 2, "seat": n // 10, "at": n, "plain": n} for n in range(500)]
+    shop.run(shop.client.insert(POSTS, posts))
+    return shop
+
+
+@pytest.fixture
+def read(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The number of documents in each page that a query has read."""
+    pages: list[int] = []
+    monkeypatch.setattr(Matches, "_count_read", lambda _, documents: pages.append(documents))
+    return pages
+
+
+BY_ID = {"$sort": {"_id": 1}}
+WORK: dict[str, tuple[Namespace, list[Document], int]] = {
+    "within $and": (USERS, [joined({"$match": {"$and": [{"$expr": OWN}, {"plain": {"$gt": 5}}]}}, BY_ID)], 52),
+    "converted": (USERS, [joined(where({"$eq": [{"$toInt": "$$text"}, "$user"]}), BY_ID)], 52),
+    "two equalities": (USERS, [joined(where({"$eq": ["$site", "$$site"]}, {"$eq": ["$seat", "$$user"]}))], 12),
+    "list": (USERS, [joined(where({"$in": ["$at", ["$$user", 7]]}))], 5),
+    "range": (USERS, [joined(where({"$gte": ["$at", "$$user"]}, {"$lt": ["$at", {"$add": ["$$user", 3]}]}))], 35),
+    "newest": (USERS, [joined(where(OWN), {"$project": {"at": 1}}, *NEWEST)], 30),
+    "newest by fields": (USERS, [joined(*NEWEST, localField="_id", foreignField="user")], 30),
+    "no index": (USERS, [joined(where({"$eq": ["$plain", "$$user"]}), *NEWEST)], 502),
+    "joined field": (USERS, [joined(where(OWN)), {"$unwind": "$posts"}, {"$match": {"posts.at": 21}}], 3),
+    "renamed": (POSTS, [{"$project": {"time": "$at"}}, {"$match": {"time": 7}}], 1),
+    "union": (POSTS, [{"$unionWith": "posts"}, {"$match": {"at": 7}}], 2),
+    "group": (POSTS, [{"$group": {"_id": "$user", "n": {"$sum": 1}}}, {"$match": {"_id": 7}}], 25),
+    "$or": (POSTS, [{"$set": {"new": 1}}, {"$match": {"$or": [{"at": 7}, {"_id": 9}], "new": 1}}, BY_ID], 2),
+    "page": (POSTS, [{"$addFields": {"at": "$at"}}, *NEWEST], 1),
+}
+
+
+@pytest.mark.parametrize("name", WORK)
+def test_pipeline_reads_few_documents(shop: Shop, read: list[int], name: str) -> None:
+    source, stages, most = WORK[name]
+    found = aggregated(shop, source, stages)
+    assert 0 < sum(read) <= most
+    assert found == aggregated(shop, source, unoptimized(stages))
+
+
+def test_join_raises_the_error_of_its_value_unless_a_condition_prevents_it(shop: Shop) -> None:
+    failing = {"$eq": ["$at", {"$divide": [4, "$$user"]}]}
+    with pytest.raises(DocumentError, match="zero"):
+        aggregated(shop, USERS, [joined(where(failing))])
+    found = aggregated(shop, USERS, [joined(where({"$ne": ["$$user", 0]}, failing))])
+    assert [len(one["posts"]) for one in found] == [0, 1]
+
+
+def test_condition_that_can_fail_stays_behind_what_protects_it(shop: Shop) -> None:
+    stages: list[Document] = [{"$set": {"n": {"$abs": "$_id"}}}, {"$match": {"n": 1}}, where({"$divide": [1, "$_id"]})]
+    assert [one["_id"] for one in aggregated(shop, USERS, stages)] == [1]
+
+
+VALUES: list[Any] = [1, 1, 1, 1.0, 2, 2, "x", None, {"b": 1}, ..., [1], [1, 2], [], [{"b": 1}]]
+
+
+def drawn_condition(draw: random.Random) -> Document:
+    path, value = draw.choice(["a", "b", "c", "a.b", "_id", "posts.a"]), draw.choice([1, 2, "x", None])
+    tests = [value, {"$ne": value}, {"$gte": value}, {"$exists": True}, {"$type": "double"}]
+    expression = {"$expr": {draw.choice(["$eq", "$lt", "$ne"]): [f"${path}", value]}}
+    return draw.choice([{path: draw.choice(tests)}, expression, {"$or": [expression, {"b": 2}]}])
+
+
+def drawn_stages(draw: random.Random) -> list[Document]:
+    field, other = (f"${draw.choice(['a', 'b', 'a.b'])}" for _ in range(2))
+    compared = [{"$eq": [field, "$$a"]}, {"$eq": ["$$b", other]}, {"$in": [field, ["$$a", 2]]}, {"$lt": ["$b", "$$b"]}]
+    page = draw.choice([[], [{"$limit": 1}], [{"$skip": 1}, {"$limit": 2}]])
+    fields = draw.choice([{}, {}, {"localField": "a", "foreignField": other[1:]}])
+    inner = [where(*draw.sample(compared, draw.randrange(3))), {"$sort": {"at": -1}}, *page]
+    join = joined(*inner, let={"a": "$a", "b": "$b"}, **fields)
+    end = {draw.choice(["$first", "$last"]): "$at"}
+    choices: list[list[Document]] = [
+        [join],
+        [join, {"$unwind": {"path": "$posts", "preserveNullAndEmptyArrays": draw.random() < 0.3}}],
+        [{"$project": {"c": field, "a": other, "b": 1}}],
+        [{"$set": {"b": field}}, {"$sort": {"at": -1}}, *page],
+        [{"$unset": field[1:]}, {"$unionWith": "users"}],
+        [{"$unwind": field}],
+        [{"$sort": {"at": 1}}, {"$group": {"_id": field, "c": {"$sum": 1}}}],
+        [
+            {"$sort": {"at": draw.choice([1, -1])}},
+            {"$group": {"_id": draw.choice([field, {"a": "$a", "b": "$b"}]), "c": end}},
+            {"$unset": "_id"},
+        ],
+    ]
+    return [*draw.choice(choices), *({"$match": drawn_condition(draw)} for _ in range(draw.randrange(3)))]
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 7))])
+def test_drawn_pipelines_keep_their_results(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkv.documents.aggregation.lookups._QUERY_DOCUMENTS", 1)
+    shop, draw = Shop(), random.Random(seed)
+    values = VALUES[:10] if seed % 2 else VALUES
+    for source, count in ((USERS, 20 if seed else 8), (POSTS, 40)):
+        keys = [{"a": 1, "at": 1}, {"a.b": 1, "at": -1}, {"at": 1}, {"a": 1, "b": 1, "at": 1} if seed % 2 else {"b": 1}]
+        shop.run(shop.client.create_indexes(source, [{"key": key} for key in keys]))
+        rows = [{"_id": n, "at": n * 7 % 41, "a": draw.choice(values), "b": draw.choice(values)} for n in range(count)]
+        shop.run(shop.client.insert(source, [{k: v for k, v in row.items() if v is not ...} for row in rows]))
+    for number in range(60 if seed else 20):
+        stages = drawn_stages(draw)
+        expected = sorted(map(bson.encode, aggregated(shop, USERS, unoptimized(stages))))
+        with monkeypatch.context() as patch:
+            patch.setattr(limits, "SPILL_BYTES", limits.SPILL_BYTES if number % 4 else 5_000)
+            assert sorted(map(bson.encode, aggregated(shop, USERS, stages))) == expected, stages

@@ -48,6 +48,12 @@ def has_string(value: Any) -> bool:
 def without_strings(spec: Mapping[str, Any]) -> dict[str, Any]:
     """Return the filter's conditions on fields that contain no string or pattern, so no collation affects them.
 
-    Top-level operators such as `$and` and `$or` are always left out.
+    The result holds whenever the filter does. Of the top-level operators, it keeps only `$and` and `$or`.
     """
-    return {path: value for path, value in spec.items() if not path.startswith("$") and not has_string(value)}
+    kept: dict[str, Any] = {}
+    for name, value in spec.items():
+        if name in ("$and", "$or"):
+            kept[name] = [without_strings(part) for part in each(value)]
+        elif not name.startswith("$") and not has_string(value):
+            kept[name] = value
+    return kept

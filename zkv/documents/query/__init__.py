@@ -1,8 +1,9 @@
 """Queries: filters, projections and sort orders, each compiled once into a function.
 
 Begin with `filter`. It compiles the operators on each field with `conditions`, and finds the field's values through
-arrays with `path_search`. `projection` and `sort` do the rest of a `find`. For the store's planner, `index_ranges`
-derives from a filter the `intervals` that an index must search, and `used_paths` the fields to decode.
+arrays with `path_search`. `projection` and `sort` do the rest of a `find`. For the store's planner, `normal_form`
+gives a filter one spelling, `index_ranges` derives from that the `intervals` that an index must search, and
+`used_paths` lists the fields to decode.
 """
 
 from zkv.documents.query.distinct import distinct_values

@@ -1,56 +1,81 @@
-"""Extracts comparisons of fields with constants from `$expr`, so that an index can serve them.
+"""Decides what the tests of `$expr` in a normal form say about the values in an index.
 
 An expression compares whole values across types, while an index has the single elements of an array. For example, `$gt:
-["$a", 5]` holds for `[1]`, because every array is greater than every number. So comparisons restrict an index search
-only if together they exclude all arrays.
+["$a", 5]` holds for `[1]`, because every array is greater than every number. An index has the same entry for `[1]` as
+for `1`, and is not marked as multikey by it. So ranges restrict a search only if together they exclude all arrays, and
+no index entry proves that a test holds.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from bson import MaxKey, MinKey
 
 from zkv.documents.meter import each
+from zkv.documents.query.comparisons import RANGES
 from zkv.documents.query.intervals import SCALAR_RANKS, Interval, has_value, intersection, point, union
 from zkv.documents.values import MISSING, sort_key
-from zkv.documents.values.order import is_string
+from zkv.documents.values.order import NAN, Verbatim
 
-_MIRRORED: Final = {"$eq": "$eq", "$gt": "$lt", "$gte": "$lte", "$lt": "$gt", "$lte": "$gte"}
+_LOWER_BOUNDS: Final = ("$gt", "$gte")
 
 
 class _Comparison(NamedTuple):
-    """A comparison of the field at `path` with a scalar `constant`, or with a list of scalars for `$in`."""
+    """A test of the field at `path` against a constant."""
 
     operator: str
     path: str
     constant: Any
 
 
-def constant_comparisons(expression: Any, variables: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a filter without variables that holds whenever the valid expression does. It can be empty."""
-    required = filter(None, _required(expression, variables))
-    found = [{one.operator: [f"${one.path}", {"$literal": one.constant}]} for one in required]
-    return {"$expr": {"$and": found}} if found else {}
+def operation(expression: Any) -> tuple[str, list[Any]]:
+    """Return the operator of an expression and its operands. The operator is empty if there is none."""
+    if not isinstance(expression, Mapping) or not next(iter(expression), "").startswith("$"):
+        return "", []
+    ((name, argument),) = expression.items()
+    return name, argument if isinstance(argument, list) else [argument]
 
 
-def without_variables(spec: Mapping[str, Any], variables: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the filter with its `$expr` reduced to comparisons with constants, using the variables' values.
+def is_field(expression: Any) -> bool:
+    """Return whether the expression is a field path, such as `$a.b`."""
+    return type(expression) is str and expression.startswith("$") and "$" not in expression[1:]
 
-    The filter must have `$expr` at its top level. The result can match more documents, so it serves only to choose an
-    index.
+
+def implied_conditions(tests: Sequence[Any]) -> Iterator[tuple[str, Any]]:
+    """Yield ordinary conditions, with their paths, that hold whenever all tests do, in any collation.
+
+    A condition compares only within a type. So a range implies one only if both its ends have the same type.
     """
-    return {**spec, "$expr": constant_comparisons(spec["$expr"], variables).get("$expr", True)}
+    bounds: dict[tuple[str, int], dict[str, Any]] = {}
+    for name, path, constant in _comparisons(tests):
+        if name == "$eq" and constant is MISSING:
+            yield path, None
+        elif name == "$eq" and _is_searchable(path, constant):
+            yield path, constant
+        elif name == "$in" and type(constant) is list and all(_is_searchable(path, one) for one in each(constant)):
+            yield path, {name: constant}
+        elif name in RANGES and _is_scalar(constant) and sort_key(constant)[1] is not NAN:
+            bounds.setdefault((path, sort_key(constant)[0]), {})[name] = constant
+    for (path, _), condition in bounds.items():
+        if {name in _LOWER_BOUNDS for name in condition} == {True, False}:
+            yield path, condition
 
 
 def expression_intervals(expression: Any) -> dict[str, list[Interval]]:
-    """Return, by path, the intervals in which an index has all documents that satisfy `$expr`.
+    """Return, by path, the intervals in which an index has all documents that satisfy the ranges of `$expr`.
 
-    A path is left out unless it is compared with constants. Except for `_id`, it is also left out if an array could
-    satisfy these comparisons.
+    These can span types. Except for `_id`, a path is left out if an array could satisfy its ranges.
     """
+    connective, tests = operation(expression)
     found: dict[str, list[Interval]] = {}
-    for one in filter(None, _required(expression, {})):
-        found[one.path] = intersection(found[one.path], _values(one)) if one.path in found else _values(one)
+    for name, path, constant in _comparisons(tests if connective == "$and" else []):
+        if name not in RANGES or not (constant is None or _is_scalar(constant)):
+            continue
+        if name in _LOWER_BOUNDS:
+            allowed = [Interval(constant, MaxKey(), includes_low=name == "$gte")]
+        else:
+            allowed = [Interval(MinKey(), constant, includes_high=name == "$lte")]
+        found[path] = intersection(found[path], allowed) if path in found else allowed
     return {
         path: union([*values, point(None)]) if has_value(values, MISSING) else values
         for path, values in each(found.items())
@@ -58,50 +83,31 @@ def expression_intervals(expression: Any) -> dict[str, list[Interval]]:
     }
 
 
-def _values(comparison: _Comparison) -> list[Interval]:
-    name, _, constant = comparison
-    if name in ("$eq", "$in"):
-        return union(map(point, constant if name == "$in" else [constant]))
-    if name in ("$gt", "$gte"):
-        return [Interval(constant, MaxKey(), includes_low=name == "$gte")]
-    return [Interval(MinKey(), constant, includes_high=name == "$lte")]
+def _comparisons(tests: Sequence[Any]) -> Iterator[_Comparison]:
+    """Yield comparisons that hold whenever all tests do."""
+    for test in each(tests):
+        name, operands = operation(test)
+        if len(operands) != 2 or operation(operands[1])[0] != "$literal":
+            continue
+        subject, constant = operands[0], operands[1]["$literal"]
+        function, arguments = operation(subject)
+        if (name, function, constant) == ("$eq", "$type", "missing"):
+            subject, constant = arguments[0], MISSING
+        if is_field(subject):
+            yield _Comparison(name, subject[1:], constant)
 
 
-def _required(expression: Any, variables: Mapping[str, Any]) -> Iterator[_Comparison | None]:
-    """Yield the conditions that must hold for the expression to be true: comparisons, and None for each other one."""
-    is_operator = isinstance(expression, Mapping) and len(expression) == 1
-    name, operands = next(iter(expression.items())) if is_operator else ("", None)
-    if name == "$and" and isinstance(operands, list):
-        yield from (one for part in each(operands) for one in _required(part, variables))
-    elif (name in _MIRRORED or name == "$in") and isinstance(operands, list) and len(operands) == 2:
-        yield _comparison(name, operands[0], operands[1], variables)
-    else:
-        yield None
+def _is_searchable(path: str, value: Any) -> bool:
+    """Whether the condition `{path: value}` finds each document in which the field path gives this value.
 
-
-def _comparison(name: str, field: Any, other: Any, variables: Mapping[str, Any]) -> _Comparison | None:
-    if name != "$in" and not _is_field(field):
-        name, field, other = _MIRRORED[name], other, field
-    constant = _constant(other, variables)
-    if not _is_field(field) or (name == "$in") != isinstance(constant, list):
-        return None
-    is_scalar = all(sort_key(item)[0] in SCALAR_RANKS for item in each(constant if name == "$in" else [constant]))
-    return _Comparison(name, field[1:], constant) if is_scalar else None
-
-
-def _is_field(operand: Any) -> bool:
-    return is_string(operand) and operand.startswith("$") and "$" not in operand[1:]
-
-
-def _constant(operand: Any, variables: Mapping[str, Any]) -> Any:
-    """Return the value of a literal or a variable, or the list of such values for an array.
-
-    A field, an operator other than `$literal`, an object or an unknown variable gives MISSING.
+    A dotted path through an array gives a new array, which the document does not contain.
     """
-    if isinstance(operand, list):
-        return [_constant(item, variables) for item in each(operand)]
-    if isinstance(operand, Mapping):
-        return operand.get("$literal", MISSING)
-    if is_string(operand) and operand.startswith("$"):
-        return variables.get(operand[2:], MISSING) if operand.startswith("$$") else MISSING
-    return operand
+    if type(value) is list:
+        return "." not in path and all(_is_searchable("", one) for one in each(value))
+    if type(value) is dict:
+        return all(not name.startswith("$") and _is_searchable("", one) for name, one in each(value.items()))
+    return value is None or _is_scalar(value)
+
+
+def _is_scalar(value: Any) -> bool:
+    return not isinstance(value, Verbatim | list | dict) and sort_key(value)[0] in SCALAR_RANKS

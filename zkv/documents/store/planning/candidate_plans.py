@@ -10,12 +10,13 @@ from zkv.documents.collation import Collation, without_strings
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import Interval, intervals
+from zkv.documents.query.normal_form import conjuncts
 from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.catalogue.index_library_versions import is_readable
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.planning.index_collation import collated_bounds, collated_use
-from zkv.documents.store.planning.index_ranges import IndexUse, Merge, Ranges, conjuncts, joined, order_of
+from zkv.documents.store.planning.index_ranges import IndexUse, Merge, Ranges, joined, order_of
 from zkv.documents.store.planning.min_max import Bounds, Hint, key_range
 from zkv.documents.store.planning.natural_order import NATURAL, NaturalOrder, natural_direction
 from zkv.documents.store.planning.plan import Plan
@@ -64,7 +65,7 @@ _ALL_IDS: Final = KeyRange()
 def make_plans(
     collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None, *, has_limit: bool
 ) -> list[Plan]:
-    """List the plans that could be the cheapest, the best ranked first. There is at least one.
+    """List the plans that could be the cheapest, the best ranked first. There is at least one. `spec` is a normal form.
 
     Raises DocumentError for an unknown or unusable hint, and for `$text` or `$near` without a suitable index.
     """
@@ -133,7 +134,7 @@ def _free_plans(
 ) -> list[Plan]:
     indexes = [index for index in collection.indexes if index.is_ready and not index.options.get("hidden")]
     choices = _choices(indexes, spec, sort, collation)
-    if ("$or" in spec or "$and" in spec) and not _is_small(choices[0]):
+    if "$or" in spec and not _is_small(choices[0]):
         for union in _unions(indexes, spec, sort, collation, [choice.plan for choice in choices]):
             choices.insert(0 if union.is_narrow and union.value > choices[0].value else len(choices), union)
     if len(choices) == 1:
@@ -233,15 +234,10 @@ def _alternatives(spec: Spec) -> Iterator[list[tuple[Spec, Spec]]]:
     """
     conditions = list(conjuncts(spec))
     for place in [place for place, (name, _) in enumerate(conditions) if name == "$or"][:_ALTERNATIVES_MAX]:
-        branches = list(_branches(conditions[place][1]))
+        branches = conditions[place][1]
         others = [{name: value} for name, value in conditions[:place] + conditions[place + 1 :]]
         if len(branches) <= limits.BRANCHES_MAX:
             yield [({"$and": [branch, *others]} if others else branch, branch) for branch in branches]
-
-
-def _branches(given: Sequence[Spec]) -> Iterator[Spec]:
-    for branch in each(given):
-        yield from _branches(branch["$or"]) if list(branch) == ["$or"] else [branch]
 
 
 def _union(choices: Sequence[_Choice]) -> Plan | None:

@@ -12,6 +12,7 @@ from zkv.documents.geo.near import Near, with_near
 from zkv.documents.geo.regions import REGION_OPERATORS, Region, compile_region
 from zkv.documents.meter import each
 from zkv.documents.query import intervals
+from zkv.documents.query.normal_form import conjuncts
 from zkv.documents.store.indexes.entries import VALUES_BYTES_MAX
 from zkv.documents.store.indexes.geo import FLAT, SPHERE, grid_of, location_paths
 from zkv.documents.store.layout.collection import Collection, Index
@@ -117,11 +118,8 @@ def _comparable(index: Index, spec: Spec, collation: Collation | None) -> Spec:
 
 def _regions(spec: Spec, paths: Sequence[str]) -> Iterator[tuple[str, Region]]:
     """Yield the path and the region of each `$geoWithin` or `$geoIntersects` on `paths` that all results satisfy."""
-    for name, value in spec.items():
-        if name == "$and":
-            for inner in each(value):
-                yield from _regions(inner, paths)
-        elif name in paths and isinstance(value, Mapping) and next(iter(value), "") in REGION_OPERATORS:
+    for name, value in conjuncts(spec):
+        if name in paths and isinstance(value, Mapping) and next(iter(value), "") in REGION_OPERATORS:
             yield name, compile_region(value)
 
 

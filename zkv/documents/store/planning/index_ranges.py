@@ -11,6 +11,7 @@ from zkv.documents.meter import each, tick
 from zkv.documents.query import Interval, intervals
 from zkv.documents.query.index_ranges import EXCLUDED_MAX, NEGATIONS, is_wide, negated, requires_field
 from zkv.documents.query.intervals import ALL_VALUES, has_value
+from zkv.documents.query.normal_form import conjuncts, normal_form
 from zkv.documents.store.indexes.entries import HASH_BYTES, KEPT_BYTES
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Index
@@ -121,15 +122,6 @@ def joined(ranges: Iterable[KeyRange]) -> tuple[KeyRange, ...]:
     return tuple(found)
 
 
-def conjuncts(spec: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
-    """Yield the conditions that must all hold in a filter, as (path or operator, condition), with `$and` flattened."""
-    for name, value in each(spec.items()):
-        if name == "$and":
-            yield from chain.from_iterable(map(conjuncts, value))
-        elif name != "$comment":
-            yield name, value
-
-
 def order_of(index: Index, sort: Mapping[str, Any], single: set[str]) -> int:
     """Return 1 or -1 if the index has the order `sort`, forwards or backwards, and otherwise 0.
 
@@ -238,7 +230,8 @@ def _has_all(index: Index, spec: Mapping[str, Any], ranges: Ranges) -> bool:
     if partial is None:
         return True
     given = list(_single_conditions(spec))
-    return all(any(_implies(one, *wanted) for one in each(given)) for wanted in _single_conditions(partial))
+    required = _single_conditions(normal_form(partial))
+    return all(any(_implies(one, *wanted) for one in each(given)) for wanted in required)
 
 
 def _single_conditions(spec: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:

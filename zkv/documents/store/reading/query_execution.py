@@ -15,7 +15,7 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.geo.near import with_near
 from zkv.documents.meter import each
 from zkv.documents.query import Filter, compile_filter, compile_sort, is_plain
-from zkv.documents.query.expression_ranges import without_variables
+from zkv.documents.query.normal_form import REWRITTEN, normal_form
 from zkv.documents.query.projection import Project, compile_projection
 from zkv.documents.query.used_paths import filter_paths, sort_paths
 from zkv.documents.query.variables import NO_VARIABLES
@@ -119,6 +119,7 @@ class Matches:
     plans: Sequence[Plan] = ()
     placed: Collection | None = None  # the collection, if it has a placement
     buckets: Sequence[int] = ()  # those of `placed` that can have matches
+    _normal_form: Mapping[str, Any] | None = None  # of the filter, if it can differ
     _contest: Contest | None = None
     _progress: Progress | None = None  # only with a contest
     _entries: Sequence[IndexSource] = ()  # those of `_source`, while the skip can use them
@@ -198,7 +199,9 @@ class Matches:
         self.placed, self.buckets = None, ()
         if query.sample and not self._state.is_at_one_moment:
             return [Plan(Sampler(self._state, query.sample), is_exact=True, needs_filter=False)]
-        spec = without_variables(query.filter, query.variables) if "$expr" in query.filter else query.filter
+        spec = query.filter
+        if not REWRITTEN.isdisjoint(spec):
+            spec = self._normal_form = run_in(collation, normal_form, spec, query.variables)
         if collection.placement:
             self.placed, self.buckets = collection, target_buckets(collection, spec, collation)
         plans = make_plans(collection, spec, query.sort, query.hint, collation, has_limit=query.limit > 0)
@@ -247,7 +250,7 @@ class Matches:
     def _goal(self) -> Goal:
         query = self._query
         results = query.skip + query.limit if query.limit else inf
-        return Goal(query.filter, query.sort, results, self._is_match, self.buckets)
+        return Goal(self._normal_form or query.filter, query.sort, results, self._is_match, self.buckets)
 
     def _is_match(self, stored: Stored) -> bool:
         return self.filter.matches(stored.seen_by(self.filter))

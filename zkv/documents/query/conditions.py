@@ -34,6 +34,9 @@ class Negated(NamedTuple):
 Part = Condition | Negated
 
 _OF_DOCUMENTS: Final = REFERENCE_FIELDS | {"$and", "$or", "$nor", "$expr", "$where"}
+_OF_FIELDS: Final = frozenset(
+    ("$eq", "$ne", "$in", "$nin", "$not", "$exists", "$all", "$elemMatch", "$regex", "$options", "$type", "$size")
+).union(("$mod",), RANGES, BIT_TESTS, NEAR_OPERATORS, REGION_OPERATORS)
 
 
 def is_operators(value: object) -> bool:
@@ -167,14 +170,23 @@ def _all(path: str, value: Any, matches: Matches) -> list[Part]:
         raise DocumentError("$all needs an array")
     if not value:
         return [Condition(lambda _: False)]
-    kinds = {next(iter(item)) if is_operators(item) else "" for item in value}
+    kinds = {next(iter(item)) if _has_known_operator(item) else "" for item in value}
     if kinds == {"$elemMatch"}:
         return [_element_matches(path, item["$elemMatch"], matches) for item in each(value)]
     if "$elemMatch" in kinds:
         raise DocumentError("$all/$elemMatch has to be consistent")
     if kinds != {""}:
         raise DocumentError("no $ expressions in $all")
-    return [part for item in each(value) for part in conditions(path, item, matches)]
+    return [part for item in each(conditions_in_all(value)) for part in conditions(path, item, matches)]
+
+
+def conditions_in_all(operands: list[Any]) -> list[Any]:
+    """Return the condition for each operand of a valid `$all`. An object with an unknown `$` name is a value there."""
+    return [{"$eq": one} if is_operators(one) and not _has_known_operator(one) else one for one in each(operands)]
+
+
+def _has_known_operator(value: Any) -> bool:
+    return is_operators(value) and next(iter(value)) in _OF_FIELDS
 
 
 def _element_matches(path: str, value: Any, matches: Matches) -> Condition:

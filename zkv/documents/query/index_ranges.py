@@ -10,7 +10,7 @@ from zkv.documents import limits
 from zkv.documents.expressions import is_true
 from zkv.documents.meter import each
 from zkv.documents.query.comparisons import RANGES
-from zkv.documents.query.conditions import is_operators, regex_of
+from zkv.documents.query.conditions import conditions_in_all, is_operators, regex_of
 from zkv.documents.query.expression_ranges import expression_intervals
 from zkv.documents.query.intervals import OF_TYPE, SCALAR_RANKS, Interval, complement, intersection, point, union
 from zkv.documents.query.patterns import literal_prefix
@@ -137,7 +137,7 @@ def _of_field(path: str, value: Any, combine: Combine) -> list[Ranges]:
         if name == "$elemMatch":
             found += _of_element(path, operand)
         elif name == "$all":
-            found += [part for item in each(operand) for part in _of_field(path, item, combine)]
+            found += [part for item in each(conditions_in_all(operand)) for part in _of_field(path, item, combine)]
         elif name in NEGATIONS:
             excluded = _satisfying(path, negated(name, operand))
             found += [{path: complement(excluded)}] if 0 < len(excluded) <= EXCLUDED_MAX else []

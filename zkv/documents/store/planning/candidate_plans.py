@@ -10,6 +10,7 @@ from zkv.documents.collation import Collation, without_strings
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import Interval, intervals
+from zkv.documents.query.conditions import conditions_in_all, is_operators
 from zkv.documents.query.normal_form import conjuncts
 from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.catalogue.index_library_versions import is_readable
@@ -317,7 +318,7 @@ def _by_each_element(index: Index, spec: Spec) -> list[Spec]:
         {path: one}
         for path, given in conjuncts(spec)
         if path in arrays
-        for one in (given["$all"] if isinstance(given, Mapping) and list(given) == ["$all"] else [given])
+        for one in (conditions_in_all(given["$all"]) if is_operators(given) and list(given) == ["$all"] else [given])
     ]
     return [{"$and": [one, spec]} for one in conditions[1 : limits.VARIANTS_MAX]]
 

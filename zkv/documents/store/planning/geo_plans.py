@@ -67,7 +67,8 @@ def near_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collat
         if not hint or hint in (index.name, index.key_pattern)
     ]
     if not readers:
-        what = f"unable to find index for $geoNear query; create a {_kinds(near)[0]} index on {path}"
+        # Parse Server reads the name between `field=` and a space, and creates the index.
+        what = f"unable to find index for $geoNear query: field={path} has no {_kinds(near)[0]} index; create one"
         raise DocumentError(what, Code.NoQueryExecutionPlans)
     is_all = list(spec) == [path]
     return Plan(reader=max(readers, key=_narrowness), is_exact=is_all, needs_filter=not is_all)

@@ -27,7 +27,7 @@ _AGGREGATE_FIELDS: Final[Fields] = {
 async def aggregate(call: Call) -> Reply:
     """Return the first results of a pipeline, and a cursor for the rest."""
     if call.command.get("explain"):
-        return {**await call.run(call.store.explain(_source(call), call.command)), "ok": 1.0}
+        return _explanation(call, await call.run(call.store.explain(_source(call), call.command)))
     options = call.command.get("cursor")
     if not isinstance(options, Mapping):
         what = "The 'cursor' option is required, except for aggregate with the explain argument"
@@ -88,4 +88,8 @@ async def explain(call: Call) -> Reply:
     inner = call.inner(call.document("explain"))
     executes = call.command.get("verbosity", "allPlansExecution") != "queryPlanner"
     namespace = _source(inner) if inner.name == "aggregate" else inner.namespace
-    return {**await call.run(inner.store.explain(namespace, inner.command, executes=executes)), "ok": 1.0}
+    return _explanation(inner, await call.run(inner.store.explain(namespace, inner.command, executes=executes)))
+
+
+def _explanation(explained: Call, plans: Mapping[str, object]) -> Reply:
+    return {"explainVersion": "1", **plans, "command": dict(explained.command), "ok": 1.0}

@@ -97,9 +97,9 @@ class _MemoryClient:
 class InMemory:
     """Gateways that share rows in memory."""
 
-    def __init__(self, gateways: int) -> None:
+    def __init__(self, gateways: int, rows: MemoryStore | None = None) -> None:
         self.loop = asyncio.new_event_loop()
-        client = _MemoryClient(MemoryStore())
+        client = _MemoryClient(rows or MemoryStore())
         self._gateways = [
             Gateway(client, ReplicaSet(client, [_ADDRESS]), fail_points=FailPoints()) for _ in range(gateways)
         ]
@@ -113,9 +113,9 @@ class InMemory:
 
 
 @contextmanager
-def in_memory(gateways: int = 1) -> Iterator[InMemory]:
+def in_memory(gateways: int = 1, rows: MemoryStore | None = None) -> Iterator[InMemory]:
     """Yield empty gateways."""
-    server = InMemory(gateways)
+    server = InMemory(gateways, rows)
     try:
         yield server
     finally:

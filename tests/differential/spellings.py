@@ -16,7 +16,7 @@ _START = datetime(2020, 1, 1)
 BOOKS = [
     {
         "_id": n,
-        "shelf": n % 60,
+        "shelf": n % 20,
         "price": n * 7 % 200,
         "title": f"t{n % 150:03}",
         "at": _START + timedelta(n),

@@ -98,3 +98,18 @@ def test_the_original_spelling_decides_upserts_and_positions() -> None:
     assert "writeErrors" in shop.run(shop.client.update(USERS, [{"q": doubly_negated, "u": {"$set": {"a.$": 3}}}]))
     shop.run(shop.client.update(USERS, [{"q": {"_id": 9, **doubly_negated}, "u": {"$set": {"b": 1}}, "upsert": True}]))
     assert shop.find({"_id": 9}) == [{"_id": 9, "b": 1}]
+
+
+def test_a_pipeline_folds_in_the_default_collation_of_its_collection() -> None:
+    shop = Shop()
+    shop.run(shop.client.create_collection(USERS, {"collation": {"locale": "en", "strength": 2}}))
+    shop.insert({"_id": 1})
+    match = {"$match": {"$expr": {"$eq": ["x", "X"]}}}
+    join = {"$lookup": {"from": "users", "pipeline": [match], "as": "all"}}
+    assert shop.run(all_of(shop.new_client().aggregate(USERS, [match, join]))) == [{"_id": 1, "all": [{"_id": 1}]}]
+
+
+def test_a_test_for_null_stays_behind_a_group() -> None:
+    pipeline = [{"$group": {"_id": "$absent"}}, {"$match": {"$expr": {"$eq": ["$_id", None]}}}]
+    shop = indexed(1)
+    assert shop.run(all_of(shop.client.aggregate(USERS, pipeline))) == [{"_id": None}]

@@ -6,12 +6,13 @@ from typing import Any, Final, NamedTuple
 
 from bson import Regex
 
-from zkv.documents.aggregation.conditions import Spec, is_field, operation, reads_no_document
+from zkv.documents.aggregation.conditions import Spec, reads_no_document
 from zkv.documents.aggregation.stage import Document
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import Variables, compile_expression
 from zkv.documents.meter import each
 from zkv.documents.query import compile_filter
+from zkv.documents.query.expression_ranges import is_field, operation
 from zkv.documents.scalars.sizes import check_array_size
 from zkv.documents.store.layout.exact_bson import as_decoded
 from zkv.documents.values import MISSING, lookup
@@ -88,7 +89,7 @@ def equality_in(condition: Spec, names: Iterable[str]) -> Equality | None:
     name, operands = operation(condition.get("$expr"))
     if name not in ("$eq", "$in"):
         return None
-    field, other = operands[::-1] if name == "$eq" and not is_field(operands[0]) else operands
+    field, other = operands
     if not is_field(field) or not reads_no_document(other):
         return None
     own, wanted = compile_expression(field), compile_expression(other, names)

@@ -10,10 +10,11 @@ from typing import Any, Final, NamedTuple
 
 from zkv.core.client.steps import Steps
 from zkv.documents import limits
-from zkv.documents.aggregation.conditions import Spec, all_of
+from zkv.documents.aggregation.conditions import Spec
 from zkv.documents.aggregation.join_keys import JoinKey, Values, by_key, keys_of
 from zkv.documents.aggregation.stage import Context, Document, Find, Item, Wait, waiting
 from zkv.documents.meter import Hold, each
+from zkv.documents.query.normal_form import all_of
 from zkv.documents.spilling.table import Table, key_bytes
 
 Links = Callable[[Document], Iterable[Any]]

@@ -9,13 +9,14 @@ from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
 from zkv.documents import limits
-from zkv.documents.aggregation.conditions import Spec, all_of, conditions_of, query_part
+from zkv.documents.aggregation.conditions import Spec, query_part
 from zkv.documents.aggregation.join_keys import Equality, Values, combined, equal_fields, equality_in
 from zkv.documents.aggregation.joins import Join, Joined
 from zkv.documents.aggregation.pushdown import leading_find
 from zkv.documents.aggregation.stage import Context, Document, Find, Item, Stages, Wait
 from zkv.documents.expressions import Variables
 from zkv.documents.meter import Hold, each
+from zkv.documents.query.normal_form import all_of, conditions_of
 from zkv.documents.spilling.table import Table
 
 _QUERY_DOCUMENTS: Final = 12  # a query costs about as much as reading this many documents

@@ -3,11 +3,12 @@
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from zkv.documents.aggregation.conditions import all_of, query_part
+from zkv.documents.aggregation.conditions import query_part
 from zkv.documents.aggregation.stage import Find, ParsedStages
 from zkv.documents.aggregation.stages.grouping import count_field
 from zkv.documents.aggregation.stages.selecting import check_sort, parse_limit, parse_skip
 from zkv.documents.expressions import Variables
+from zkv.documents.query.normal_form import all_of
 from zkv.documents.scalars import numbers
 from zkv.documents.scalars.numbers import Number, is_number
 

@@ -8,23 +8,14 @@ from collections.abc import Callable, Collection, Mapping
 from itertools import groupby
 from typing import Any, Final
 
-from zkv.documents.aggregation.conditions import (
-    COMPARISONS,
-    LOGICAL,
-    Spec,
-    all_of,
-    can_fail,
-    conditions_of,
-    is_field,
-    is_scalar,
-    operation,
-    query_part,
-    renamed,
-)
+from zkv.documents.aggregation.conditions import COMPARISONS, LOGICAL, Spec, can_fail, query_part, renamed
 from zkv.documents.aggregation.pushdown import leading_find
 from zkv.documents.aggregation.stage import Find, ParsedStages
 from zkv.documents.expressions import Variables
 from zkv.documents.meter import each
+from zkv.documents.query import compile_filter
+from zkv.documents.query.expression_ranges import is_field, is_scalar, operation
+from zkv.documents.query.normal_form import all_of, conditions_of
 from zkv.documents.query.used_paths import Paths, filter_paths, sort_paths
 
 IsOrdered = Callable[[Find], bool]  # whether an index has the documents of the query in its order
@@ -62,7 +53,7 @@ def reordered(stages: ParsedStages, variables: Variables, is_ordered: IsOrdered 
 
 
 def _add_filter(done: ParsedStages, spec: Spec, variables: Variables) -> None:
-    conditions = list(conditions_of(spec))
+    conditions = conditions_of(spec)
     conditions = conditions if len(conditions) <= _LOOKED_AT else [spec]
     failing = []
     for condition in conditions:
@@ -118,7 +109,8 @@ def _only_compares(spec: Spec) -> bool:
         if name in LOGICAL:
             compares = all(map(_only_compares, value))
         elif name == "$expr":
-            compares = query_part({name: value}, {})[1]
+            part, is_whole = query_part({name: value}, {})
+            compares = is_whole and not compile_filter(part).tests_types
         else:
             tests = value.items() if isinstance(value, Mapping) else [("$eq", value)]
             compares = all(_is_comparison(*test) for test in tests)

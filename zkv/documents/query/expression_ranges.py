@@ -17,6 +17,7 @@ from zkv.documents.query.intervals import SCALAR_RANKS, Interval, has_value, int
 from zkv.documents.values import MISSING, sort_key
 from zkv.documents.values.order import NAN, Verbatim
 
+NO_VALUE: Final = "$$REMOVE"  # BSON has no literal for a missing value
 _LOWER_BOUNDS: Final = ("$gt", "$gte")
 
 
@@ -41,6 +42,16 @@ def is_field(expression: Any) -> bool:
     return type(expression) is str and expression.startswith("$") and "$" not in expression[1:]
 
 
+def is_literal(expression: Any) -> bool:
+    """Return whether the expression is a constant as the normal form writes it."""
+    return operation(expression)[0] == "$literal" or (type(expression) is str and expression == NO_VALUE)
+
+
+def value_of(literal: Any) -> Any:
+    """Return the value of a constant of the normal form."""
+    return MISSING if type(literal) is str else literal["$literal"]
+
+
 def implied_conditions(tests: Sequence[Any]) -> Iterator[tuple[str, Any]]:
     """Yield ordinary conditions, with their paths, that hold whenever all tests do, in any collation.
 
@@ -54,7 +65,7 @@ def implied_conditions(tests: Sequence[Any]) -> Iterator[tuple[str, Any]]:
             yield path, constant
         elif name == "$in" and type(constant) is list and all(_is_searchable(path, one) for one in each(constant)):
             yield path, {name: constant}
-        elif name in RANGES and _is_scalar(constant) and sort_key(constant)[1] is not NAN:
+        elif name in RANGES and is_scalar(constant) and sort_key(constant)[1] is not NAN:
             bounds.setdefault((path, sort_key(constant)[0]), {})[name] = constant
     for (path, _), condition in bounds.items():
         if {name in _LOWER_BOUNDS for name in condition} == {True, False}:
@@ -69,7 +80,7 @@ def expression_intervals(expression: Any) -> dict[str, list[Interval]]:
     connective, tests = operation(expression)
     found: dict[str, list[Interval]] = {}
     for name, path, constant in _comparisons(tests if connective == "$and" else []):
-        if name not in RANGES or not (constant is None or _is_scalar(constant)):
+        if name not in RANGES or not (constant is None or is_scalar(constant)):
             continue
         if name in _LOWER_BOUNDS:
             allowed = [Interval(constant, MaxKey(), includes_low=name == "$gte")]
@@ -87,12 +98,12 @@ def _comparisons(tests: Sequence[Any]) -> Iterator[_Comparison]:
     """Yield comparisons that hold whenever all tests do."""
     for test in each(tests):
         name, operands = operation(test)
-        if len(operands) != 2 or operation(operands[1])[0] != "$literal":
+        if len(operands) != 2 or not is_literal(operands[1]):
             continue
-        subject, constant = operands[0], operands[1]["$literal"]
+        subject, constant = operands[0], value_of(operands[1])
         function, arguments = operation(subject)
-        if (name, function, constant) == ("$eq", "$type", "missing"):
-            subject, constant = arguments[0], MISSING
+        if (name, function) == ("$eq", "$type") and constant in ("missing", "null"):
+            subject, constant = arguments[0], MISSING if constant == "missing" else None
         if is_field(subject):
             yield _Comparison(name, subject[1:], constant)
 
@@ -106,8 +117,9 @@ def _is_searchable(path: str, value: Any) -> bool:
         return "." not in path and all(_is_searchable("", one) for one in each(value))
     if type(value) is dict:
         return all(not name.startswith("$") and _is_searchable("", one) for name, one in each(value.items()))
-    return value is None or _is_scalar(value)
+    return value is None or is_scalar(value)
 
 
-def _is_scalar(value: Any) -> bool:
+def is_scalar(value: Any) -> bool:
+    """Return whether the value is a number, a string or the like, which filters and expressions compare alike."""
     return not isinstance(value, Verbatim | list | dict) and sort_key(value)[0] in SCALAR_RANKS

@@ -8,7 +8,7 @@ The normal form matches the same documents:
 - A test that compares a field with a constant is `{OPERATOR: ["$path", {$literal: VALUE}]}`.
 - Such tests stand beside the ordinary conditions that they imply: see `expression_ranges`.
 
-It serves to choose the rows to read. The original filter tests the documents, because its spelling decides the
+A query uses it to choose the rows to read. The original filter tests the documents, because its spelling decides the
 positional `$`, the fields of an upsert, and which errors an earlier condition prevents.
 
 Constants can compare strings, so these functions must run in the collation of the query.
@@ -21,13 +21,15 @@ from bson import Regex
 
 from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError
 from zkv.documents.expressions import Variables, compile_expression, is_true
-from zkv.documents.meter import each
+from zkv.documents.meter import Hold, each
 from zkv.documents.query.comparisons import RANGES
 from zkv.documents.query.conditions import is_operators
-from zkv.documents.query.expression_ranges import implied_conditions, is_field, operation
+from zkv.documents.query.expression_ranges import NO_VALUE, implied_conditions, is_field, operation, value_of
 from zkv.documents.query.used_paths import expression_paths
 from zkv.documents.query.variables import NO_VARIABLES
+from zkv.documents.scalars.sizes import hold
 from zkv.documents.text.search import search_of
+from zkv.documents.values import MISSING
 
 Spec = Mapping[str, Any]
 Conjunct = tuple[str, Any]  # a path or a top-level operator, and its condition
@@ -40,11 +42,31 @@ _OPPOSITE_TESTS: Final = {"$eq": "$ne", "$ne": "$eq", "$gt": "$lte", "$gte": "$l
 _OPPOSITE_CONDITIONS: Final = {"$eq": "$ne", "$ne": "$eq", "$in": "$nin", "$nin": "$in"}
 
 
+class _Literal(dict[str, Any]):
+    """`{$literal: VALUE}`, which counts the memory of its value for as long as it exists."""
+
+    held: Hold | None = None
+
+
 def normal_form(spec: Spec, variables: Variables = NO_VARIABLES) -> Spec:
     """Return the normal form of a valid filter. A filter with only conditions on fields is returned itself."""
     if REWRITTEN.isdisjoint(spec):
         return spec
     return _as_filter(_of_filter(spec, variables))
+
+
+def conditions_of(spec: Spec, variables: Variables = NO_VARIABLES) -> list[Spec]:
+    """Return the normal form as filters of one entry each, without the implied conditions. Each `$expr` is one test.
+
+    They keep their order, so a pipeline can run them in place of `spec`.
+    """
+    return _as_conditions(_of_filter(spec, variables))
+
+
+def all_of(filters: Sequence[Spec]) -> Spec:
+    """Return a filter that tests these filters in their order."""
+    wanted = [one for one in filters if one]
+    return wanted[0] if len(wanted) == 1 else {"$and": wanted} if wanted else {}
 
 
 def conjuncts(spec: Spec) -> Iterator[Conjunct]:
@@ -57,8 +79,8 @@ def conjuncts(spec: Spec) -> Iterator[Conjunct]:
             yield name, value
 
 
-def as_literal(expression: Any, variables: Variables) -> Spec | None:
-    """Return `{$literal: VALUE}` if the expression has the same value for all documents, and otherwise None.
+def as_literal(expression: Any, variables: Variables) -> Spec | str | None:
+    """Return the expression as a literal if it has the same value for all documents, and otherwise None.
 
     The result is also None if a variable is unknown or the evaluation fails. An error is due only when a document
     reaches the expression.
@@ -66,17 +88,27 @@ def as_literal(expression: Any, variables: Variables) -> Spec | None:
     if expression_paths(expression) != frozenset() or ("NOW" not in variables and _uses_now(expression)):
         return None
     try:
-        return {"$literal": compile_expression(expression, variables)({}, variables)}
+        value = compile_expression(expression, variables)({}, variables)
+        literal = _Literal({"$literal": value})
+        literal.held = None if value is MISSING else hold(value)
     except DocumentError:
         return None
     except LIMITS_OF_PYTHON:
         return None
+    return NO_VALUE if value is MISSING else literal
 
 
 def _uses_now(expression: Any) -> bool:
     if isinstance(expression, Mapping | list):
         return any(map(_uses_now, each(expression.values() if isinstance(expression, Mapping) else expression)))
     return type(expression) is str and expression.startswith("$$NOW")
+
+
+def _as_conditions(found: Sequence[Conjunct]) -> list[Spec]:
+    return [
+        {name: [all_of(_as_conditions(branch)) for branch in value] if name == "$or" else value}
+        for name, value in each(found)
+    ]
 
 
 def _as_filter(found: Sequence[Conjunct]) -> Spec:
@@ -163,7 +195,7 @@ def _of_expression(expression: Any, variables: Variables, *, is_negated: bool) -
         needs_all = (name == "$and") != is_negated
         return [one for part in parts for one in part] if needs_all else _any_of(parts)
     if (literal := as_literal(expression, variables)) is not None:
-        return [] if is_true(literal["$literal"]) != is_negated else [_NEVER]
+        return [] if is_true(value_of(literal)) != is_negated else [_NEVER]
     if name in _MIRRORED:
         first, second = operands
         if is_field(second) and not is_field(first):

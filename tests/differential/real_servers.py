@@ -7,7 +7,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pymongo
@@ -15,7 +15,7 @@ from pymongo.errors import OperationFailure
 
 from zkv.testing.ports import ClaimedPorts
 
-VARIABLES = {"redis-server": "ZKV_REDIS_SERVER", "mongod": "ZKV_MONGOD"}
+VARIABLES = {"redis-server": "ZKV_REDIS_SERVER", "mongod": "ZKV_MONGOD", "mongos": "ZKV_MONGOS"}
 _START_S = 60
 
 
@@ -37,9 +37,10 @@ def redis_server() -> Iterator[int]:
 
 
 @contextmanager
-def mongod(data: Path | None = None, cache_gb: float = 0.25) -> Iterator[int]:
+def mongod(data: Path | None = None, cache_gb: float = 0.25, name: str = "rs0", role: str = "") -> Iterator[int]:
     """Yield the port of a replica set with one member. It is empty, unless `data` is from an earlier run."""
-    options = ["--bind_ip", "127.0.0.1", "--nounixsocket", "--replSet", "rs0", "--wiredTigerCacheSizeGB", str(cache_gb)]
+    options = ["--bind_ip", "127.0.0.1", "--nounixsocket", "--replSet", name, "--wiredTigerCacheSizeGB", str(cache_gb)]
+    options += [role] if role else []
     with _running("mongod", *options, "--setParameter", "enableTestCommands=1", "--dbpath", data=data) as port:
         client: pymongo.MongoClient[dict[str, object]]
         with pymongo.MongoClient("127.0.0.1", port, directConnection=True) as client:
@@ -47,8 +48,22 @@ def mongod(data: Path | None = None, cache_gb: float = 0.25) -> Iterator[int]:
             if client.local.list_collection_names(filter={"name": "oplog.rs"}):  # the member had another port
                 wait_until(lambda: _is_reconfigured(client, members), "mongod has read its configuration")
             else:
-                client.admin.command("replSetInitiate", {"_id": "rs0", "members": members})
+                client.admin.command("replSetInitiate", {"_id": name, "members": members})
             wait_until(lambda: client.admin.command("hello")["isWritablePrimary"], "mongod is the primary")
+        yield port
+
+
+@contextmanager
+def mongos() -> Iterator[int]:
+    """Yield the port of a mongos with the empty shards "first" and "second"."""
+    with ExitStack() as stack:
+        config = stack.enter_context(mongod(name="settings", role="--configsvr"))
+        options = ["--bind_ip", "127.0.0.1", "--nounixsocket", "--configdb", f"settings/127.0.0.1:{config}"]
+        port = stack.enter_context(_running("mongos", *options, "--unixSocketPrefix"))
+        client = stack.enter_context(pymongo.MongoClient[dict[str, object]]("127.0.0.1", port))
+        for name in ("first", "second"):
+            shard = stack.enter_context(mongod(name=name, role="--shardsvr"))
+            client.admin.command("addShard", f"{name}/127.0.0.1:{shard}")
         yield port
 
 

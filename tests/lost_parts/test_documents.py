@@ -235,3 +235,17 @@ def test_other_collections_cost_no_requests():
         return shop.requests_of(lambda: repair(shop, loss))
 
     assert requests(20) == requests(0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kinds", [(), (k.INDEXES,), (k.UNIQUE_ENTRY,), (k.DOCUMENT,)])
+def test_a_placed_collection_loses_its_name_and_one_kind_of_rows(kinds):
+    shop, name = filled_shop(), Namespace("shop", "placed")
+    own = prefix_of(shop, name)[: k.COLLECTION_ID_BYTES]
+    keys = [k.name_key(*name), *[key for key in shop.memory.keys if key.startswith(own) and k.kind_of(key) in kinds]]
+    losses = [lose(shop, key, key + b"\0") for key in keys]
+    ids = stored_ids(shop)
+    repair(shop, *losses)
+    assert valid_ids(shop) == sorted(ids)
+    for spec in ({"_id": "placed3"}, {"tenant": "3"}):
+        assert shop.run(shop.client.count(Namespace(LOST_AND_FOUND, own.decode()), spec)) == ("placed3" in ids)

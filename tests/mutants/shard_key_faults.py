@@ -9,7 +9,7 @@ def _fault(name: str, breaks: str, module: str, old: str, new: str, why: str = "
     edits = (Edit(f"zkv/documents/store/{module}.py", old, new),)
     if why:
         return Mutant(name, "86", breaks, edits, seeds=0, tests=_TESTS, why=why)
-    return Mutant(name, "86", breaks, edits, seeds=20, include=("crossed", "shard keys"))
+    return Mutant(name, "86", breaks, edits, seeds=60, include=("crossed", "shard keys"))
 
 
 FAULTS = (

@@ -30,12 +30,12 @@ from zkv.documents.store.layout.collection import (
     index_row_keys,
     with_indexes,
 )
+from zkv.documents.store.layout.placement import LOST_KEY
 from zkv.lost_parts.losses import Loss, Report, attempts, can_break
 from zkv.lost_parts.reading import Snapshot, first_bytes, take_snapshot
 
 LOST_AND_FOUND: Final = "lost+found"
 _LISTINGS: Final = (k.CATALOGUE_DROPPED, after_prefix(k.CATALOGUE_NAMES))
-_LOST_KEY: Final = "$lost"  # no filter can name this field, so queries ask all buckets or the locators
 _ALL_IDS: Final = (b"0", b"g")
 
 
@@ -114,7 +114,7 @@ class _Definition:
         if named is None and not copies and not (yield from self._has_rows(found, k.DOCUMENT)):
             return []
         if named is None and not copies and (yield from self._has_rows(found, k.LOCATOR)):
-            found = found._replace(declared_key={_LOST_KEY: 1}, placement=(_LOST_KEY,))
+            found = found._replace(declared_key={LOST_KEY: 1}, placement=(LOST_KEY,))
             self.sentences.append(f"{found.namespace} has lost its shard key; copy it into a new collection.")
         found = yield from self._with_indexes(found, copies)
         if k.is_in_root(first_key) or any(mark in rows for mark in marks):

@@ -24,13 +24,14 @@ from zkv.documents.store.layout.keys import (
     PIECE,
     TABLE,
     UNIQUE_ENTRY,
+    bucket_number_of,
     index_number_of,
     is_locator,
     kind_of,
 )
 from zkv.documents.store.layout.large_values import piece_keys, read_pieces
 from zkv.documents.store.layout.piece_headers import is_header
-from zkv.documents.store.layout.placement import bucket_of_document, put_locator
+from zkv.documents.store.layout.placement import LOST_KEY, bucket_of_document, put_locator
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import document_key
 from zkv.documents.store.reading.snapshot_rows import SnapshotRows
@@ -158,7 +159,8 @@ class _Check:
         except (DocumentError, KeyError) as error:
             _raise_if_of_memory(error)
             return self._add_invalid(key)
-        bucket = bucket_of_document(collection, document, encoded)
+        is_free = LOST_KEY in collection.placement
+        bucket = bucket_number_of(key) if is_free else bucket_of_document(collection, document, encoded)
         if key != document_key(collection, bucket, encoded):
             return self._add_invalid(key)
         if collection.placement:

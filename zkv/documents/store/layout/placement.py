@@ -6,7 +6,7 @@ deletes or moves a document also writes its locator. So an `_id` is unique in th
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, Final
 
 from zkv.core.shard.commands import PutIf
 from zkv.documents.errors import Code, DocumentError
@@ -16,6 +16,9 @@ from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.keys import LOCATOR
 from zkv.documents.values import MISSING, encode_key
 from zkv.documents.values.paths import as_document
+
+# The placing field of a collection that has lost its shard key. No filter can name it, so documents can lie anywhere.
+LOST_KEY: Final = "$lost"
 
 
 def bucket_of_values(collection: Collection, values: Iterable[object]) -> int:

@@ -23,6 +23,7 @@ _NODE = {field.key: 0 for field in prometheus.FIELDS} | {
     "damaged_shards": [],
     "background_work": {"expiry": 0},
     "round_trips": {"node2": _HISTOGRAM},
+    "table_load": {"default": [0, 0, 0, 0]},
 }
 _LISTS: dict[str, Any] = {"nodes": [], "shards": {}, "below_replicas": [], "operators": []}
 _COORDINATOR = {"role": "coordinator", "leading": True, "tables": 0, "backups": {"full": 0}, **_LISTS}

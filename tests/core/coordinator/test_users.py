@@ -139,7 +139,7 @@ def test_the_policy_survives_a_restart_and_old_coordinators_read_other_commands(
     before, after = cluster.commands[0], cluster.commands[-1]
     assert after.access is not None
     assert (decode_command(encode_command(before)), decode_command(encode_command(after))) == (before, after)
-    assert len(encode_command(before)) == len(encode(before)) - 10, "without the fields of protocols 4 to 6"
+    assert len(encode_command(before)) == len(encode(before)) - 11, "without the fields of protocols 4 to 7"
 
 
 def test_a_recovered_map_has_the_newest_policy_of_the_nodes(cluster: FakeCluster) -> None:

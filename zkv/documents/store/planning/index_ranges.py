@@ -23,8 +23,8 @@ from zkv.documents.values.order import is_string
 Ranges = Mapping[str, Sequence[Interval]]
 
 _AFTER: Final = b"\xff"  # more than the first byte of an encoded value
-_WHOLE_LENGTH_MAX: Final = KEPT_BYTES // 4
-_COMPARISONS: Final = frozenset(("$eq", "$gt", "$gte", "$lt", "$lte", "$in"))
+WHOLE_LENGTH_MAX: Final = KEPT_BYTES // 4
+COMPARISONS: Final = frozenset(("$eq", "$gt", "$gte", "$lt", "$lte", "$in"))
 
 _LOST_TYPES = ("undefined", 6, "dbPointer", 12, "symbol", 14)
 
@@ -78,19 +78,7 @@ def use_index(
     ranges = _ranges_in(index, spec, intervals(spec, has_arrays=False) if without_arrays is None else without_arrays)
     if not is_hinted and not _has_all(index, spec, ranges):
         return None
-    points: list[Sequence[Interval]] = []
-    last: Sequence[Interval] | None = None
-    for place, (path, _) in enumerate(index.fields):
-        found = ranges.get(path)
-        if found is None or _shares_array(index, place, place):
-            break
-        if not all(map(_is_point, each(found))):
-            last = found if not points or _count([*points, found]) <= limits.RANGES_MAX else None
-            break
-        points.append(found)
-        if _count(points) > limits.RANGES_MAX:
-            points.pop()
-            break
+    points, last = _bounds(index, ranges)
     key_ranges, has_whole_ends = _key_ranges(index, points, last)
     bounded = len(points) + (last is not None)
     used = [path for path, _ in index.fields[:bounded]]
@@ -104,6 +92,35 @@ def use_index(
         return use
     single = {path for (path, _), found in zip(index.fields, points, strict=False) if len(found) == 1}
     return use._replace(order=order_of(index, sort, single), merge=_merge(index, sort, points, last, test))
+
+
+def key_ranges_for(
+    index: Index, spec: Mapping[str, Any], without_arrays: Ranges
+) -> tuple[tuple[KeyRange, ...], object]:
+    """Return the `ranges` of `use_index`, and their form: what else the values of a shape decide in that function."""
+    ranges = _ranges_in(index, spec, without_arrays)
+    points, last = _bounds(index, ranges)
+    keys, has_whole_ends = _key_ranges(index, points, last)
+    of_last = None if last is None else (len(last), not points and is_wide(last))
+    return keys, (tuple(map(len, points)), of_last, has_whole_ends, _has_all(index, spec, ranges))
+
+
+def _bounds(index: Index, ranges: Ranges) -> tuple[list[Sequence[Interval]], Sequence[Interval] | None]:
+    """Return the single values of the index's leading fields, and the intervals of the next field if it has some."""
+    points: list[Sequence[Interval]] = []
+    last: Sequence[Interval] | None = None
+    for place, (path, _) in enumerate(index.fields):
+        found = ranges.get(path)
+        if found is None or _shares_array(index, place, place):
+            break
+        if not all(map(_is_point, each(found))):
+            last = found if not points or _count([*points, found]) <= limits.RANGES_MAX else None
+            break
+        points.append(found)
+        if _count(points) > limits.RANGES_MAX:
+            points.pop()
+            break
+    return points, last
 
 
 def has_all(index: Index, spec: Mapping[str, Any]) -> bool:
@@ -217,7 +234,7 @@ def _merge(
         skipped = sum(len(encode_key(one.low)) for one in chosen)
         ranges, _ = _key_ranges(index, [*[[one] for one in chosen], *points[count:]], last)
         scans.append(Scan(index, ranges, skipped, test))
-    return Merge(tuple(scans), order) if all(scan.skipped < _WHOLE_LENGTH_MAX for scan in scans) else None
+    return Merge(tuple(scans), order) if all(scan.skipped < WHOLE_LENGTH_MAX for scan in scans) else None
 
 
 def _has_all(index: Index, spec: Mapping[str, Any], ranges: Ranges) -> bool:
@@ -237,7 +254,7 @@ def _has_all(index: Index, spec: Mapping[str, Any], ranges: Ranges) -> bool:
 def _single_conditions(spec: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     """Yield the `conjuncts` with each comparison on its own. In an array, each can hold for a different element."""
     for path, condition in conjuncts(spec):
-        if isinstance(condition, Mapping) and len(condition) > 1 and _COMPARISONS.issuperset(condition):
+        if isinstance(condition, Mapping) and len(condition) > 1 and COMPARISONS.issuperset(condition):
             yield from ((path, {name: operand}) for name, operand in condition.items())
         else:
             yield path, condition
@@ -321,7 +338,7 @@ def _is_comparison(condition: Any) -> bool:
     """Whether the condition only compares with values that an entry stores whole. Null is not such a value."""
     if not isinstance(condition, Mapping):
         return _is_stored_whole(condition)
-    if not _COMPARISONS.issuperset(condition):
+    if not COMPARISONS.issuperset(condition):
         return False
     operands = [one for name, value in condition.items() for one in (value if name == "$in" else [value])]
     return bool(condition) and all(map(_is_stored_whole, each(operands)))
@@ -333,7 +350,7 @@ def _is_stored_whole(value: Any) -> bool:
     That is so for an int, a float, an ObjectId, a date, and a short string or binary value.
     """
     if is_string(value) or isinstance(value, bytes):
-        return len(value) < _WHOLE_LENGTH_MAX
+        return len(value) < WHOLE_LENGTH_MAX
     return isinstance(value, int | float | ObjectId | datetime)
 
 

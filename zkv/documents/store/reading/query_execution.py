@@ -32,6 +32,7 @@ from zkv.documents.store.planning.distinct_plans import distinct_plan
 from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.plan_comparison import Contest, Goal
+from zkv.documents.store.planning.shapes import plans_by_shape
 from zkv.documents.store.planning.target_buckets import target_buckets
 from zkv.documents.store.planning.text_plans import no_text_index, with_scores
 from zkv.documents.store.reading.intercepted_requests import with_requests
@@ -204,7 +205,10 @@ class Matches:
             spec = self._normal_form = run_in(collation, normal_form, spec, query.variables)
         if collection.placement:
             self.placed, self.buckets = collection, target_buckets(collection, spec, collation)
-        plans = make_plans(collection, spec, query.sort, query.hint, collation, has_limit=query.limit > 0)
+        if query.hint or collation is not None:
+            plans = make_plans(collection, spec, query.sort, query.hint, collation, has_limit=query.limit > 0)
+        else:
+            plans = plans_by_shape(self._state.plans, collection, spec, query.sort, has_limit=query.limit > 0)
         if query.distinct and not query.hint:
             plan = distinct_plan(collection, query.distinct, spec, collation, plans)
             return plans if plan is None else [plan]
@@ -330,9 +334,10 @@ class Matches:
             page = yield from self._page(self._needed(wanted))
         else:
             page = yield from read_on(self._opened, self._following_page(self._opened, wanted))
-        skipped = min(self._skip, len(page))
-        self._skip -= skipped
-        page = page[skipped:]
+        if self._skip:
+            skipped = min(self._skip, len(page))
+            self._skip -= skipped
+            page = page[skipped:]
         if self._left is not None:
             page = page[: self._left]
             self._left -= len(page)
@@ -341,11 +346,11 @@ class Matches:
         return page
 
     def _from_beginning(self, consume: Callable[[], Steps[T]], *, may_mix: bool) -> Steps[T]:
-        def attempt(opened: OpenCollection) -> Steps[list[T]]:
+        def attempt(opened: OpenCollection) -> "Steps[list[T]]":
             self._begin(opened)
             return [(yield from opened.checked_once(consume()))]
 
-        def read(opened: OpenCollection) -> Steps[list[T]]:
+        def read(opened: OpenCollection) -> "Steps[list[T]]":
             steps = at_one_moment(self._state, opened, partial(attempt, opened), self._needs_moment, may_mix=may_mix)
             if not self._list_plans(opened.collection):
                 return steps

@@ -1,0 +1,104 @@
+"""A shape of query is planned once, and its cached plans find what new ones do."""
+
+from datetime import datetime
+from random import Random
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from bson import Int64, Regex
+
+from tests.documents.store.shop import USERS, Shop
+from tests.documents.store.test_plans import explained, ids_of, shop_with
+from zkv.documents.query import compile_filter
+from zkv.documents.store.layout import limits
+from zkv.documents.store.planning import shapes
+
+POOLS: list[list[Any]] = [
+    [0, 1, 2, 3],
+    [0, 1, Int64(2), 2**62],
+    [0.0, 1.0, 2.5, float("nan"), float("inf"), float("-inf")],
+    ["", "a", "A", "b", "\U0001f600" * 450, "z" * 2_500 + "a", "z" * 2_500 + "b"],
+    [False, True],
+    [None, 1, b"", datetime.fromisoformat("2020-01-01")],
+]
+INDEXES: list[dict[str, Any]] = [
+    {"key": {"a": 1, "b": -1}},
+    {"key": {"b": 1, "a": 1, "_id": 1}, "unique": True},
+    {"key": {"a": -1}, "sparse": True},
+    {"key": {"b": 1}, "partialFilterExpression": {"b": {"$gt": 1}}},
+    {"key": {"a": 1}, "collation": {"locale": "en", "strength": 2}},
+    {"key": {"b": -1, "c": 1}},
+]
+OPERATORS = [(), (), ("$eq",), ("$in",), ("$gte",), ("$lt",), ("$gte", "$lte")]
+
+
+@pytest.fixture
+def planner(monkeypatch: pytest.MonkeyPatch) -> Mock:
+    counted = Mock(wraps=vars(shapes)["make_plans"])
+    monkeypatch.setattr(shapes, "make_plans", counted)
+    return counted
+
+
+def condition(source: Random, operators: tuple[str, ...], pool: list[Any]) -> Any:
+    if not operators:
+        return source.choice([*pool * 4, None, pool[:2], Regex("^a")])
+    return {name: source.choices(pool, k=2) if name == "$in" else source.choice(pool) for name in operators}
+
+
+@pytest.mark.parametrize("seed", range(len(POOLS)))
+def test_cached_and_new_plans_give_equal_results(seed: int, planner: Mock) -> None:
+    source, shop, pool = Random(seed), Shop(), POOLS[seed % len(POOLS)]
+    shop.run(shop.client.create_indexes(USERS, [INDEXES[0], *source.sample(INDEXES[1:], 2)]))
+    shop.insert(
+        *[{"_id": n, **{path: source.choice(pool) for path in source.sample("abc", 2 + n % 2)}} for n in range(16)]
+    )
+    warm, hits = shop.client, 0
+    for turn in range(10):
+        shape = {path: source.choice(OPERATORS) for path in source.choice(["a", "a", "b", "ab", "ac"])}
+        sort = source.choice([{}, {"b": -1, "_id": 1}, {"a": 1, "b": -1, "_id": 1}])
+        options: dict[str, Any] = {"sort": sort, "limit": source.choice([0, 3]) if sort else 0}
+        for draw in range(6):
+            shop.client = shop.new_client()
+            if (turn, draw) == (5, 3):
+                shop.insert({"_id": 99, "a": pool[:3], "b": pool[0]})
+            if (turn, draw) == (8, 3):
+                shop.run(shop.client.drop_indexes(USERS, INDEXES[0]["key"]))
+            spec = {path: condition(source, operators, pool) for path, operators in shape.items()}
+            expected, count = ids_of(shop.find(spec, **options)), sum(map(compile_filter(spec).matches, shop.find()))
+            shop.client, before = warm, planner.call_count
+            found = ids_of(shop.find(spec, **options))
+            hits += planner.call_count == before
+            assert found == expected if sort else sorted(found) == sorted(expected), spec
+            assert shop.run(warm.count(USERS, spec)) == count, spec
+    assert hits
+
+
+def test_a_shape_is_planned_once_and_the_cache_is_bounded(planner: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CACHED_PLANS", 2)
+    shop = shop_with([{"_id": n, "user": n % 3, "at": n} for n in range(9)], {"user": 1, "at": -1})
+    for user in range(3):
+        assert ids_of(shop.find({"user": user, "at": {"$lt": user + 6}}, sort={"at": -1}, limit=1)) == [user + 3]
+    assert planner.call_count == 1
+    for path in "abc":
+        shop.find({"user": 1, path: 1})
+    assert len(shop.client._state.plans.shapes) == 2
+
+
+def test_a_range_of_one_value_does_not_lend_its_order_to_a_wider_one() -> None:
+    shop = shop_with([{"_id": n, "a": n % 2, "b": n} for n in range(4)], {"a": 1, "b": 1})
+    assert ids_of(shop.find({"a": {"$gte": 0, "$lte": 0}}, sort={"b": 1})) == [0, 2]
+    assert ids_of(shop.find({"a": {"$gte": 0, "$lte": 1}}, sort={"b": 1})) == [0, 1, 2, 3]
+
+
+def test_a_value_outside_a_partial_index_does_not_keep_others_from_it() -> None:
+    shop = shop_with([{"_id": n, "a": 0, "b": n} for n in range(9)], {"a": 1})
+    shop.run(shop.client.create_indexes(USERS, [{"key": {"a": 1, "b": 1}, "partialFilterExpression": {"b": 5}}]))
+    assert [explained(shop, filter={"a": 0, "b": b})[1] for b in (1, 5, 1)] == [9, 1, 9]
+
+
+def test_a_frequent_value_does_not_keep_the_index_of_a_rare_one(planner: Mock) -> None:
+    shop = shop_with([{"_id": n, "a": int(n == 1), "b": int(n == 2)} for n in range(600)], {"a": 1}, {"b": 1})
+    for a in (1, 0, 1):
+        assert explained(shop, filter={"a": a, "b": 1 - a})[1] < 300
+    assert planner.call_count == 1

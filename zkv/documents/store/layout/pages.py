@@ -2,10 +2,11 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from itertools import compress
+from operator import attrgetter
 from typing import Any, overload
 
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.layout.stored_documents import CONTENT_OF, Stored
 
 
 class Page(Sequence[Stored]):
@@ -55,8 +56,8 @@ def as_page(found: Sequence[Stored]) -> Page:
     """Return the documents as a `Page`."""
     if isinstance(found, Page):
         return found
-    documents = [one.document for one in found] if all(one.is_decoded for one in found) else ()
-    return Page(found, lambda stored: stored, [one.row.value for one in found], documents)
+    documents = [one.document for one in found] if all(map(attrgetter("is_decoded"), found)) else ()
+    return Page(found, lambda stored: stored, list(map(CONTENT_OF, found)), documents)
 
 
 def joined(pages: Sequence[Sequence[Stored]]) -> Page:

@@ -4,6 +4,7 @@ For a value that is stored in pieces, a read returns only its header: see `piece
 """
 
 from collections.abc import Callable, Sequence
+from operator import itemgetter
 from typing import Final, NamedTuple, TypeVar, cast
 
 from zkv import limits
@@ -27,7 +28,7 @@ from zkv.core.client.steps import Steps as Steps  # for the modules of the store
 from zkv.core.client.transactions.size_limit import operation_bytes, require_transaction_size
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, pieces_bytes
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, ConditionError, Failed, PutIf
-from zkv.core.shard.key_layout import Row, unpack_row
+from zkv.core.shard.key_layout import Row, unpack_plain_rows, unpack_row
 from zkv.core.shard.large_values.rows import has_header, value_of
 from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError, after_writes
 from zkv.documents.meter import each
@@ -170,7 +171,9 @@ def create_table(random: Callable[[], float]) -> Request[None]:
     return create_documents_table(random)
 
 
-def _rows(raws: Sequence[bytes | None], reply: ReplyInfo) -> list[Row | None]:
+def _rows(raws: Sequence[bytes | None], reply: ReplyInfo) -> Sequence[Row | None]:
+    if (rows := unpack_plain_rows(raws)) is not None:
+        return rows
     return [None if raw is None else _header_row(raw) if has_header(raw) else unpack_row(raw) for raw in raws]
 
 
@@ -180,7 +183,7 @@ def _header_row(raw: bytes) -> Row:
 
 
 def _page(page: ScanPage, reply: ReplyInfo) -> ScanPage:
-    if {type(row[2]) for row in page.rows} <= {bytes}:
+    if {*map(type, map(itemgetter(2), page.rows))} <= {bytes}:
         return page
     return page._replace(rows=tuple([(key, version, as_bytes(value)) for key, version, value in page.rows]))
 

@@ -1,5 +1,6 @@
 """A document that is about to be stored (`NewDocument`), and a document that was read (`Stored`)."""
 
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from zkv.core.shard.key_layout import Row
@@ -17,6 +18,7 @@ from zkv.documents.store.layout.piece_headers import is_header
 _SHORT_BYTES: Final = 1_024  # decoding more needs a tick
 _SHOWN_CHARACTERS: Final = 200  # of an `_id` in a message
 LEVEL_BYTES: Final = 7  # of BSON, at least: a type, an empty name, a length and an end
+CONTENT_OF: Final = attrgetter("row.value")  # of a `Stored`
 
 
 class NewDocument(NamedTuple):
@@ -40,19 +42,24 @@ class Stored:
     `is_complete` is False.
     """
 
-    __slots__ = ("_document", "bucket", "encoded_id", "header", "row")
+    __slots__ = ("_document", "_header", "bucket", "encoded_id", "row")
 
     def __init__(self, bucket: int, encoded_id: bytes, row: Row, header: bytes = b"") -> None:
         self.bucket = bucket
         self.encoded_id = encoded_id
         self.row = row
-        self.header = header or (row.value if is_header(row.value) else b"")
+        self._header = header
         self._document: Document | None = None
+
+    @property
+    def header(self) -> bytes:
+        """The header of a large document. It is empty for any other."""
+        return self._header or (self.row.value if is_header(self.row.value) else b"")
 
     @property
     def is_complete(self) -> bool:
         """Whether `row.value` is the document itself, and not just the header of its pieces."""
-        return not self.header or not is_header(self.row.value)
+        return not is_header(self.row.value)
 
     @property
     def is_decoded(self) -> bool:

@@ -14,6 +14,8 @@ The read first runs on the live table, and is checked afterwards. There are thre
 
 from collections.abc import Callable, Sequence
 from contextlib import closing
+from itertools import repeat
+from operator import attrgetter, itemgetter
 from typing import Any, Final, TypeVar, cast
 
 from zkv.core.client.request import READ, SCAN, KeyRequest, Request
@@ -253,10 +255,10 @@ class _Record:
             self._answers.setdefault(wanted, answer)
         if isinstance(wanted, ScanWindow):
             self._scanned += len(answer.rows)
-            self._bytes += sum([len(row[2]) for row in answer.rows])
+            self._bytes += sum(map(len, map(itemgetter(2), answer.rows)))
         else:
             self._read += len(wanted) - 1  # one is an index row
-            self._bytes += sum([len(row.value) for row in answer.values() if row is not None])
+            self._bytes += sum(map(len, map(attrgetter("value"), filter(None, answer.values()))))
 
     def _is_as_of_first(self) -> bool:
         """Whether all answers provably held at the moment of the first request, so that no second round is needed.
@@ -270,12 +272,19 @@ class _Record:
         if not self._is_first or not isinstance(first, ScanWindow) or self._alone[0] is None:
             return False
         rows: Sequence[ScanRow] = self._answers[first].rows
-        newest, prefix = max([row[1] for row in rows], default=0), key_group_of(first.start) + SLASH
-        return not any(isinstance(asked, ScanWindow) for asked in others) and all(
-            key == prefix + INDEXES or (key.startswith(prefix) and row is not None and row.version <= newest)
-            for asked in others
-            for key, row in self._answers[asked].items()
+        newest, prefix = max(map(itemgetter(1), rows), default=0), key_group_of(first.start) + SLASH
+        return all(
+            not isinstance(asked, ScanWindow) and _are_as_old(self._answers[asked], prefix, newest) for asked in others
         )
+
+
+def _are_as_old(answer: dict[bytes, Any], prefix: bytes, newest: int) -> bool:
+    """Whether all rows but the index row exist, lie in the bucket `prefix`, and have versions up to `newest`."""
+    rows = dict(answer)
+    rows.pop(prefix + INDEXES, None)
+    if None in rows.values() or not all(map(bytes.startswith, rows, repeat(prefix))):
+        return False
+    return bool(max(map(attrgetter("version"), rows.values()), default=0) <= newest)
 
 
 def _versions_in(answer: Any) -> object:

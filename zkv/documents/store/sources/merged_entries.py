@@ -27,9 +27,10 @@ class _Stream:
     def fill(self, least: int, most: int) -> Steps[None]:
         """Append the scan's next page to `entries`. Pages double in size, from `least` up to `most` rows."""
         self._rows = min(max(2 * self._rows, least), most)
-        for encoded in (yield from self.source.next_ids(self._rows)):
-            values, version = self.source.take_entry(encoded)
-            values = values[self._skipped :]
+        ids = yield from self.source.next_ids(self._rows)
+        entries, versions = self.source.take_entries(ids)
+        for encoded, whole, version in zip(ids, entries, versions, strict=True):
+            values = whole[self._skipped :]
             order = values + encoded  # none is the beginning of another, so flipped bytes reverse the order
             self.entries.append((order.translate(_FLIPPED) if self.source.reverse else order, encoded, values, version))
 

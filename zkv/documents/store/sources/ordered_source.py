@@ -1,7 +1,9 @@
 """Keeps documents in the order of an index, even if they change between the reads of the entry and the document."""
 
 from collections.abc import Sequence
-from itertools import groupby
+from itertools import compress, groupby
+from operator import add, attrgetter, gt, itemgetter
+from typing import Any
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import Hold, each, ordered
@@ -39,16 +41,20 @@ class OrderedSource:
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
         """Read a page, and return the documents whose position in the index order the read has reached."""
-        end = self._passed
-        for stored in (yield from self._source.next_page(limit)):
-            values, version = self._entries.take_entry(stored.encoded_id)
-            end = values + stored.encoded_id
-            # A document is written before its entries. So an older one has not changed since.
-            place = end if stored.row.version <= version else self._place(stored, values)
-            if place is not None and (place == end or self._passed is None or self._is_after(place, self._passed)):
-                self._waiting.append((place, stored))
+        page = yield from self._source.next_page(limit)
+        ids = list(map(attrgetter("encoded_id"), page))
+        values, versions = self._entries.take_entries(ids)
+        places: list[Any] = list(map(add, values, ids))
+        end = places[-1] if places else self._passed
+        # A document is written before its entries. So an older one has not changed since.
+        are_newer = map(gt, map(attrgetter("row.version"), page), versions)
+        for at in compress(range(len(page)), are_newer):
+            place = self._place(page[at], values[at])
+            is_ahead = place is not None and (self._passed is None or self._is_after(place, self._passed))
+            places[at] = place if is_ahead or place == places[at] else None
+        self._waiting += compress(zip(places, page, strict=True), places)
         self._passed = end
-        self._waiting.sort(key=lambda one: one[0], reverse=self._entries.reverse)
+        self._waiting.sort(key=itemgetter(0), reverse=self._entries.reverse)
         count = len(self._waiting)
         while count and end is not None and not self.is_finished and self._is_after(self._waiting[count - 1][0], end):
             count -= 1
@@ -80,12 +86,12 @@ class OrderedSource:
 
     def _sorted(self, ready: Sequence[tuple[Place, Stored]]) -> list[Stored]:
         sort_key = self._sort_key
+        if sort_key is None or max(map(len, map(itemgetter(0), ready)), default=0) <= self._kept:
+            return list(map(itemgetter(1), ready))
         found: list[Stored] = []
         for beginning, alike in groupby(ready, lambda one: self._beginning(one[0])):
             some = [stored for _, stored in alike]
-            found += (
-                some if beginning is None or sort_key is None else ordered(some, lambda one: sort_key(one.document))
-            )
+            found += some if beginning is None else ordered(some, lambda one: sort_key(one.document))
         return found
 
     def _place(self, stored: Stored, before: bytes) -> Place | None:

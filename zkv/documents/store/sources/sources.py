@@ -5,7 +5,8 @@ Each page is confirmed by its bucket's index row, which is read with the page or
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from itertools import takewhile
+from itertools import compress, filterfalse, starmap, takewhile
+from operator import getitem, itemgetter
 from typing import Any, Final, NamedTuple, Protocol
 
 from zkv.core.client.scan import ScanPage, ScanRow
@@ -23,7 +24,7 @@ from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.piece_headers import has_header, is_header
 from zkv.documents.store.layout.placement import locator_key
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.stored_documents import Stored, document_key
+from zkv.documents.store.layout.stored_documents import CONTENT_OF, Stored, document_key
 from zkv.documents.store.sources.bare_ids import BareId, has_exact_type
 from zkv.documents.store.sources.bson_prefilters import RawTest
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
@@ -153,7 +154,7 @@ class IndexSource:
     """A `Source` that reads the index entries of one bucket, scan by scan, and then their documents.
 
     Invariant: each document comes once, even if it has several entries or gets a new one during the read. `_seen` has
-    the `_id`s so far. With `keeps_entries`, the source remembers the entry of each document for `take_entry`.
+    the `_id`s so far. With `keeps_entries`, the source remembers the entry of each document for `take_entries`.
 
     A caller sets `needs_only_ids` if each entry belongs to a match, and a `BareId` suffices for it.
     """
@@ -279,14 +280,16 @@ class IndexSource:
             del self._ranges[0]
         return ids
 
-    def take_entry(self, encoded_id: bytes) -> tuple[bytes, int]:
-        """Return and forget the encoded values and the version of the entry by which a document was found.
+    def take_entries(self, ids: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[int]]:
+        """Return and forget the encoded values and the versions of the entries by which these documents were found.
 
-        The version is 0 if the bucket has a root, because the entry and the document can then be in different shards.
+        A version is 0 if the bucket has a root, because the entry and the document can then be in different shards.
         """
         assert self._entries is not None
-        values, version = self._entries.pop(encoded_id)
-        return values, 0 if self._opened.collection.has_roots else version
+        if not ids:
+            return (), ()
+        values, versions = zip(*map(self._entries.pop, ids), strict=True)
+        return values, [0] * len(ids) if self._opened.collection.has_roots else versions
 
     def _is_short(self, encoded_id: bytes) -> bool:
         """Whether the entry alone gives the document's place in the order, or no order is needed."""
@@ -312,24 +315,41 @@ class IndexSource:
         return page
 
     def _new_ids(self, scan: Scan, page: ScanPage) -> list[bytes]:
-        ids: list[bytes] = []
         index, test = scan.by, scan.test
         if test is not None:
             self._least_rows = min(max(2 * self._least_rows, limits.FIRST_PAGE_ROWS), limits.PAGE_ROWS)
-        start, is_unique = len(self._prefix) + len(index.prefix), index.is_unique
-        for key, version, value in page.rows:
-            end = len(key) if is_unique else start + int.from_bytes(value, "big")
-            encoded = value if is_unique else key[end:]
-            if encoded in self._seen or (test is not None and not test.passes(key[start:end], encoded)):
-                continue
-            self._seen.add(encoded)
-            ids.append(encoded)
-            if self._entries is not None:
-                self._entries[encoded] = key[start:end], version
+        if not page.rows:
+            return []
+        found, values, versions = _split_entries(page.rows, len(self._prefix) + len(index.prefix), index)
+        if test is not None:
+            passes = list(map(test.passes, values, found))
+            found, values = list(compress(found, passes)), list(compress(values, passes))
+            versions = list(compress(versions, passes))
+        ids = list(filterfalse(self._seen.__contains__, dict.fromkeys(found)))
+        self._seen.update(ids)
+        if self._entries is not None:
+            entries = list(zip(values, versions, strict=True))
+            if len(ids) < len(found):
+                first_entries = dict(zip(reversed(found), reversed(entries), strict=True))
+                entries = [first_entries[one] for one in ids]
+            self._entries.update(zip(ids, entries, strict=True))
         opened = self._opened
         if opened.collection.placement and len(opened.buckets) > 1 and not opened.collection.is_global(index):
             opened.found_in.update(dict.fromkeys(ids, self._bucket))
         return ids
+
+
+def _split_entries(
+    rows: Sequence[ScanRow], start: int, index: Index
+) -> tuple[Sequence[bytes], Sequence[bytes], Sequence[int]]:
+    """Return the encoded `_id`s, the encoded values and the versions of entries whose values begin at `start`."""
+    keys, versions, contents = zip(*rows, strict=True)
+    rests = list(map(itemgetter(slice(start, None)), keys))
+    if index.is_unique:
+        return contents, rests, versions
+    lengths = map(int.from_bytes, contents)
+    values: list[Any] = list(map(getitem, rests, map(slice, lengths)))
+    return list(map(bytes.removeprefix, rests, values)), values, versions
 
 
 class LookupSource:
@@ -425,14 +445,15 @@ def read_stored(opened: OpenCollection, wanted: Sequence[tuple[int, bytes]]) -> 
     Absent documents are left out. A large document has only its header: see `large_documents`.
     """
     collection = opened.collection
-    buckets = sorted({bucket for bucket, _ in wanted})
-    keys = {place: document_key(collection, *place) for place in wanted}
+    buckets = sorted(set(map(itemgetter(0), wanted)))
+    keys = dict(zip(wanted, starmap(partial(document_key, collection), wanted), strict=True))
     index_keys = index_row_keys([collection.roots[one] for one in buckets])
     rows = yield requests.read_rows([*index_keys, *keys.values()])
     for bucket, key in zip(buckets, index_keys, strict=True):
         yield from opened.confirm(bucket, rows[key])
-    found = [(bucket, encoded, rows[key]) for (bucket, encoded), key in keys.items()]
-    stored = [Stored(bucket, encoded, row) for bucket, encoded, row in found if row is not None]
+    found = list(map(rows.__getitem__, keys.values()))
+    present = list(compress(keys, found))
+    stored = list(map(Stored, map(itemgetter(0), present), map(itemgetter(1), present), filter(None, found)))
     if len(stored) < len(found):
         yield from opened.confirm_absence(buckets)
     return stored
@@ -447,5 +468,5 @@ class ReadSize:
     def learn(self, found: Sequence[Stored]) -> None:
         """Set `count` so that documents like these fill READ_BYTES. It grows by at most a factor of two."""
         if found:
-            average = sum(len(one.row.value) for one in found) // len(found) + 1
+            average = sum(map(len, map(CONTENT_OF, found))) // len(found) + 1
             self.count = max(1, min(limits.READ_BYTES // average, 2 * self.count, limits.READ_ROWS - BUCKETS))

@@ -1,4 +1,4 @@
-"""The loads of an application: an order in an app, the same order over three tables, and a miss of a cached result."""
+"""The loads of an application: an order in an app and over three tables, a miss of a cached result, and queries."""
 
 from functools import partial
 from typing import Any
@@ -19,8 +19,21 @@ async def application_loads(client: zkv.AsyncClient) -> dict[str, Load]:
     in_tables = partial(_order, client, client.documents("tables").orders, client.queue("mail"), page_in_table)
     for first in (in_app, in_tables, page, page_in_table):
         await first(-1)  # a cached result stays, so its shard needs a clock
+    sales = app.collection("sales")
+    await sales.create_index([("user", 1), ("at", -1)])
+    await sales.insert_many([{"_id": number, "user": f"user{number % 2}", "at": number} for number in range(50)])
     await gather_leaders(client)
-    return {"an app's order": in_app, "an order over three tables": in_tables, "a miss": page}
+    return {
+        "an app's order": in_app,
+        "an order over three tables": in_tables,
+        "a miss": page,
+        "the client's find by _id": lambda number: sales.find_one({"_id": number}),
+        "the client's page of 20": partial(_newest, sales),
+    }
+
+
+async def _newest(sales: AsyncCollection, number: int) -> None:
+    assert len(await sales.find({"user": f"user{number % 2}"}, sort=[("at", -1)], limit=20).to_list()) == 20
 
 
 async def _page(number: int) -> str:

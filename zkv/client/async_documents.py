@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Sequence
-from functools import partial
+from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
 from zkv.client.async_metering import run_metered
@@ -25,12 +25,15 @@ from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
 from zkv.documents.methods import CollectionMethods, CursorReader, Projection, QueryBuilder, SortSpec, Spec
+from zkv.documents.store.layout.bson_codec import decode
 from zkv.documents.store.layout.collection import Namespace
-from zkv.errors import AccessDeniedError
+from zkv.documents.store.layout.exact_bson import TOGETHER_BYTES
+from zkv.errors import AccessDeniedError, ZkvError
 
 if TYPE_CHECKING:
     from zkv.client.models.aio import AsyncCollectionOpener
 
+F = TypeVar("F", bound=Callable[..., Any])
 P = ParamSpec("P")
 T = TypeVar("T")
 
@@ -140,13 +143,34 @@ def _write(
     return awaited_before_commit("collection", _unawaited)(_awaited(source))
 
 
+def _by_id_first(general: F) -> F:
+    """Let `find_one` try `_id_read`. Its general steps continue also for a document that needs time slices."""
+
+    @wraps(general)
+    async def find_one(self: "AsyncCollection", *args: Any, **kwargs: Any) -> Any:
+        if kwargs or len(args) != 1 or (read := self._id_read(args[0])) is None:
+            return await general(self, *args, **kwargs)
+        outcome: Any
+        try:
+            outcome = await self._scope.ask(read.request)
+        except ZkvError as error:
+            outcome = error
+        else:
+            batch = read.checked_batch(outcome)
+            if batch is not None and (not batch or len(batch[0]) <= TOGETHER_BYTES):
+                return decode(batch[0]) if batch else None
+        return await _run(self._scope, read.continued(self._methods.find_one(*args), outcome))
+
+    return cast(F, find_one)
+
+
 @twin_of(Collection)
 class AsyncCollection(CollectionAttributes[AsyncAsk]):
     """A Collection for asyncio. The results of `find` and `aggregate` are read with `async for`; others are awaited."""
 
     insert_one = _write(CollectionMethods.insert_one)
     insert_many = _write(CollectionMethods.insert_many)
-    find_one = _awaited(CollectionMethods.find_one)
+    find_one = _by_id_first(_awaited(CollectionMethods.find_one))
     update_one = _write(CollectionMethods.update_one)
     update_many = _write(CollectionMethods.update_many)
     replace_one = _write(CollectionMethods.replace_one)
@@ -194,7 +218,10 @@ class AsyncDocumentCursor:
         self._reader = reader
 
     async def to_list(self) -> list[Document]:
-        return [document async for document in self]
+        found: list[Document] = []
+        async for first in self:
+            found += [first, *self._reader.take_all()]
+        return found
 
     async def close(self) -> None:
         self._reader.close()

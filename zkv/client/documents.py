@@ -33,8 +33,10 @@ from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.joined_documents import join
 from zkv.documents.store.layout.bson_codec import Document as Document
+from zkv.documents.store.layout.bson_codec import decode
 from zkv.documents.store.layout.collection import Namespace
-from zkv.errors import AccessDeniedError, InvalidRequest
+from zkv.documents.store.reading.id_cursor import IdRead
+from zkv.errors import AccessDeniedError, InvalidRequest, ZkvError
 from zkv.net import machine
 
 if TYPE_CHECKING:
@@ -151,6 +153,16 @@ class CollectionAttributes(Generic[A]):
     def _methods(self) -> CollectionMethods:
         return CollectionMethods(self._scope.store(), self._namespace, self._scope.types)
 
+    def _id_read(self, filter: object) -> IdRead | None:
+        """The one read that usually answers `find_one(filter)`, without a cursor or a meter, or None."""
+        scope = self._scope
+        if type(filter) is not dict or scope.buffer is not None or scope.types.has_options:
+            return None
+        try:
+            return scope.client_store().id_read(self._namespace, filter)
+        except LIMITS_OF_PYTHON as exceeded:
+            raise refusal_for(exceeded) from None
+
 
 class Database:
     """A database of documents. Its attributes and items are collections, which the first insert creates."""
@@ -238,6 +250,27 @@ def _blocking(
     return like(source, method)
 
 
+def _by_id_first(general: F) -> F:
+    """Let `find_one` try `_id_read`. Its general steps continue after anything but a whole answer."""
+
+    @wraps(general)
+    def find_one(self: "Collection", *args: Any, **kwargs: Any) -> Any:
+        if kwargs or len(args) != 1 or (read := self._id_read(args[0])) is None:
+            return general(self, *args, **kwargs)
+        guards.check_may_wait()
+        outcome: Any
+        try:
+            outcome = self._scope.ask(read.request).result()
+        except ZkvError as error:
+            outcome = error
+        else:
+            if (batch := read.checked_batch(outcome)) is not None:
+                return decode(batch[0]) if batch else None
+        return _run(self._scope, read.continued(self._methods.find_one(*args), outcome))
+
+    return cast(F, find_one)
+
+
 class Collection(CollectionAttributes[Ask]):
     """A collection of documents. The methods have the names of pymongo's, and their most common arguments.
 
@@ -246,7 +279,7 @@ class Collection(CollectionAttributes[Ask]):
 
     insert_one = _blocking(CollectionMethods.insert_one)
     insert_many = _blocking(CollectionMethods.insert_many)
-    find_one = _blocking(CollectionMethods.find_one)
+    find_one = _by_id_first(_blocking(CollectionMethods.find_one))
     update_one = _blocking(CollectionMethods.update_one)
     update_many = _blocking(CollectionMethods.update_many)
     replace_one = _blocking(CollectionMethods.replace_one)
@@ -304,7 +337,10 @@ class DocumentCursor:
 
     def to_list(self) -> list[Document]:
         """Return all documents that were not returned yet."""
-        return list(self)
+        found: list[Document] = []
+        for first in self:
+            found += [first, *self._reader.take_all()]
+        return found
 
     def close(self) -> None:
         """End the iteration, and drop the results that were not returned yet. No stored document is changed."""

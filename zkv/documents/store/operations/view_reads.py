@@ -61,7 +61,7 @@ class CursorOrView:
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
         """Return the next results. If the name turns out to be a view, first switch to a cursor on that view."""
 
-        def of_view(view: View) -> Steps[list[bytes]]:
+        def of_view(view: View) -> "Steps[list[bytes]]":  # without quotes, each call would build the type
             self._cursor = yield from self._of_view(view)
             return (yield from self._cursor.next_batch(count, byte_limit))
 

@@ -1,18 +1,21 @@
 """Cursors: the results of a query as BSON, in batches."""
 
-from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from bisect import bisect_right
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import accumulate, islice
 from typing import Any, Final, Protocol
 
 from zkv.documents.meter import tick
 from zkv.documents.store.layout.bson_codec import Document, encode, encode_result
+from zkv.documents.store.layout.pages import Page, as_page
 from zkv.documents.store.layout.parallel import at_once
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.reading.query_execution import Matches
 
 BATCH_BYTES_MAX: Final = 16 * 1024 * 1024
+_DECODED_BYTES_MAX: Final = 256 * 1024  # of the BSON in a batch; decoded documents take several times as much
+_NO_PAGE: Final = as_page(())
 
 Projection = Callable[[Mapping[str, Any]], Document]
 
@@ -30,13 +33,20 @@ class Cursor(Protocol):
         ...
 
 
+class Batch(list[bytes]):
+    """Results as BSON. `results` has the same ones, but decoded where a filter has done that. The caller owns these."""
+
+    def __init__(self) -> None:
+        self.results: list[bytes | Document] = []
+
+
 class FindCursor:
     """The `Cursor` of `find`. Without a projection, it returns documents as they are stored."""
 
     def __init__(self, matches: Matches, projection: Projection | None) -> None:
         self._matches = matches
         self._projection = projection
-        self._read: deque[Stored] = deque()
+        self._read = _NO_PAGE  # the matches that no batch has had yet
 
     @property
     def is_exhausted(self) -> bool:
@@ -50,29 +60,43 @@ class FindCursor:
         return self._batch(count, byte_limit)
 
     def _first_batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:
-        self._read.clear()
+        self._read = _NO_PAGE
         return self._batch(count, byte_limit)
 
     def _batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:
-        batch: list[bytes] = []
+        batch = Batch()
         size = 0
         while len(batch) < count and not self.is_exhausted:
-            if not self._read:
-                self._read.extend((yield from self._matches.next_page(count - len(batch))))
-                continue
-            content = self._content(self._read[0])
-            size += len(content)
+            page = self._read or as_page((yield from self._matches.next_page(count - len(batch))))
+            contents = self._contents(page, count - len(batch), byte_limit - size)
+            size += sum(map(len, contents))
+            if size > byte_limit and len(batch) + len(contents) > 1:
+                contents = contents[:-1]
+            decoded: Sequence[Document] = ()
+            if self._projection is None and size <= _DECODED_BYTES_MAX:
+                # An unfinished query keeps the last document of a page as its position, so the caller gets a copy.
+                decoded = page.documents if self._matches.is_finished else page.documents[:-1]
+            batch += contents
+            batch.results += [*decoded[: len(contents)], *contents[len(decoded) :]]
+            self._read = page[len(contents) :]
             if batch and size > byte_limit:
                 break
-            self._read.popleft()
-            batch.append(content)
         return batch
 
-    def _content(self, stored: Stored) -> bytes:
+    def _contents(self, page: Page, count: int, room: int) -> Sequence[bytes]:
+        """Return the first `count` results of the page, but none after the one that exceeds `room` bytes."""
         if self._projection is None:
-            return stored.row.value
-        tick()
-        return encode(self._projection(stored.exact))
+            stored = page.contents[:count]
+            return stored[: bisect_right(list(accumulate(map(len, stored))), room) + 1]
+        contents: list[bytes] = []
+        for one in islice(page, count):
+            tick()
+            contents.append(encode(self._projection(one.exact)))
+            one.forget_document()
+            room -= len(contents[-1])
+            if room < 0:
+                break
+        return contents
 
 
 class ResultCursor:

@@ -2,7 +2,9 @@
 
 from collections.abc import Mapping
 from functools import partial
+from typing import Any, TypeVar
 
+from zkv.core.client.request import KeyRequest
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store.catalogue.catalogue import is_current
 from zkv.documents.store.catalogue.state import StoreState
@@ -13,9 +15,12 @@ from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, FindCursor
+from zkv.documents.store.reading.intercepted_requests import with_answers
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection, read_checked
 from zkv.documents.store.sources.large_documents import complete_some, read_documents
+
+T = TypeVar("T")
 
 
 class IdCursor:
@@ -47,18 +52,6 @@ class IdCursor:
             found = yield from read_checked(self._state.catalogue, self._namespace, read, nothing)
         self.is_exhausted = self._rest is None or self._rest.is_exhausted
         return found
-
-    def only_read(self) -> "IdRead | None":
-        """Return the single read that usually answers the query, for a caller that wants to skip `next_batch`.
-
-        Returns None if the collection is not cached or has locators, or if its default collation affects this `_id`.
-        """
-        collection = self._state.catalogue.known(self._namespace)
-        return (
-            None
-            if collection is None or collection.placement or collection.folds_id(self._encoded_id)
-            else IdRead(self._state, collection, self._encoded_id)
-        )
 
     def _read(self, count: int, byte_limit: int, opened: OpenCollection) -> Steps[list[bytes]]:
         """Read the document with the `_id`, and return a list with its BSON, or an empty list if there is none.
@@ -96,13 +89,25 @@ class IdRead:
         self.request = requests.read_rows([self.index_key, self.key])
 
     def checked_batch(self, rows: Mapping[bytes, Row | None]) -> list[bytes] | None:
-        """Turn the reply to `request` into the batch, or return None if the caller needs `IdCursor.next_batch`.
+        """Turn the reply to `request` into the batch, or return None if the caller needs `DocumentStore.find`.
 
         That is so if the cached collection may be out of date, or if the document is stored in pieces.
         """
-        if self._collection.has_roots and rows[self.key] is None:
+        if rows[self.key] is None and self._collection.has_roots:
             return None
         return self.whole_batch(rows) if is_current(self._collection, self.bucket, rows[self.index_key]) else None
+
+    def continued(self, steps: Steps[T], outcome: object) -> Steps[T]:
+        """Run the steps of the same query. If they begin with `request`, its result or error `outcome` answers that."""
+        unused = [outcome]
+
+        def answer_to(request: Any) -> "Steps[Any]":
+            if unused and isinstance(request, KeyRequest) and request.items == self.request.items:
+                return unused.pop()
+            unused.clear()
+            return (yield request)
+
+        return with_answers(steps, answer_to)
 
     def whole_batch(self, rows: Mapping[bytes, Row | None]) -> list[bytes] | None:
         """Return the document as a batch, which is empty if there is none. Returns None if it is stored in pieces.

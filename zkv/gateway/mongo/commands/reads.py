@@ -97,8 +97,8 @@ async def _find_by_id(call: Call) -> Reply | None:
     """
     namespace = call.namespace
     call.number("limit", 0)  # refuses a negative one
-    cursor = call.store.find_by_id(namespace, call.document("filter"))
-    if cursor is None or (read := cursor.only_read()) is None:
+    read = call.store.id_read(namespace, call.document("filter"))
+    if read is None:
         return None
     timeout_s = min(call.allowance.next_timeout_s(), limits.REQUEST_S)
     try:

@@ -1,5 +1,7 @@
 """A shape of query is planned once, and its cached plans find what new ones do."""
 
+import sys
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from random import Random
 from typing import Any
@@ -10,6 +12,7 @@ from bson import Int64, Regex
 
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.test_plans import explained, ids_of, shop_with
+from zkv.core.shard.key_layout import Row
 from zkv.documents.query import compile_filter
 from zkv.documents.store.layout import limits
 from zkv.documents.store.planning import shapes
@@ -102,3 +105,25 @@ def test_a_frequent_value_does_not_keep_the_index_of_a_rare_one(planner: Mock) -
     for a in (1, 0, 1):
         assert explained(shop, filter={"a": a, "b": 1 - a})[1] < 300
     assert planner.call_count == 1
+
+
+def test_threads_share_full_caches(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("CACHED_PLANS", "CACHED_LOOKUPS", "CACHED_DOCUMENT_BYTES"):
+        monkeypatch.setattr(limits, name, 4)
+    state = Shop().client._state
+
+    def learn(_: int) -> None:
+        for number in range(5_000):
+            key = b"%d" % (number % 9)
+            state.plans.learn_shape(key, ())
+            state.entries.learn((key, key), [key])
+            state.recent.add(key, Row(number, b""))
+
+    interval_s = sys.getswitchinterval()
+    sys.setswitchinterval(1e-6)
+    try:
+        with ThreadPoolExecutor(4) as threads:
+            list(threads.map(learn, range(4)))
+    finally:
+        sys.setswitchinterval(interval_s)
+    assert len(state.plans.shapes) <= 4

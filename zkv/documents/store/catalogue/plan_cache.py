@@ -3,11 +3,10 @@
 A cached winner is a hint. The next query of that shape begins with it, and switches if it reads much in vain.
 """
 
-from collections import OrderedDict
 from collections.abc import Hashable
-from contextlib import suppress
 from typing import Any, NamedTuple
 
+from zkv.documents.store.catalogue.eviction import trim
 from zkv.documents.store.layout import limits
 
 
@@ -22,12 +21,12 @@ class RecentPlans:
     """The winners and the candidates of at most limits.CACHED_PLANS shapes each. A full cache drops its oldest entry.
 
     A winner is kept by a hash, so a large query needs no more. `planning.shapes` defines the entries of `shapes`.
-    Threads need no lock: no entry ever changes, and each use of a dict is a single call.
+    Threads need no lock, because no entry ever changes.
     """
 
     def __init__(self) -> None:
-        self._winners: OrderedDict[int, Winner] = OrderedDict()
-        self.shapes: OrderedDict[Hashable, Any] = OrderedDict()
+        self._winners: dict[int, Winner] = {}
+        self.shapes: dict[Hashable, Any] = {}
 
     def find(self, shape: Hashable) -> Winner | None:
         """The plan that has won for this shape of query, or None if none is cached."""
@@ -37,15 +36,10 @@ class RecentPlans:
         """Cache the winning plan for queries of this shape, or remove it if `winner` is None."""
         self._winners.pop(hash(shape), None)
         if winner is not None:
-            _keep(self._winners, hash(shape), winner)
+            self._winners[hash(shape)] = winner
+            trim(self._winners, limits.CACHED_PLANS)
 
     def learn_shape(self, shape: Hashable, candidates: object) -> None:
         """Cache the candidates for queries of this shape."""
-        _keep(self.shapes, shape, candidates)
-
-
-def _keep(cache: OrderedDict[Any, Any], key: Hashable, value: object) -> None:
-    cache[key] = value
-    if len(cache) > limits.CACHED_PLANS:
-        with suppress(KeyError):  # other threads have emptied it
-            cache.popitem(last=False)
+        self.shapes[shape] = candidates
+        trim(self.shapes, limits.CACHED_PLANS)

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from zkv.core.client.scan import ScanWindow
 from zkv.core.shard.key_layout import Row
+from zkv.documents.store.catalogue.eviction import oldest, trim
 from zkv.documents.store.layout import limits
 
 
@@ -24,16 +25,18 @@ class RecentDocuments:
         """
         row = self._rows.pop(key, None)
         if row is not None:
-            self._bytes -= len(row.value) + len(key)
+            size = len(row.value) + len(key)  # a call within `-=` could lose the change of another thread
+            self._bytes -= size
         return row
 
     def add(self, key: bytes, row: Row) -> None:
         """Cache a row that was just written or read, and drop the oldest rows if the cache is then too large."""
         self.take(key)
-        self._rows[key] = row
-        self._bytes += len(row.value) + len(key)
-        while self._bytes > limits.CACHED_DOCUMENT_BYTES:
-            self.take(next(iter(self._rows)))
+        size = len(row.value) + len(key)
+        if self._rows.setdefault(key, row) is row:  # unless another thread has just added its row
+            self._bytes += size
+        while self._bytes > limits.CACHED_DOCUMENT_BYTES and (keys := oldest(self._rows)):
+            self.take(keys[0])
 
 
 class RecentEntries:
@@ -55,8 +58,7 @@ class RecentEntries:
         self._found.pop(lookup, None)
         if 0 < len(ids) <= limits.CACHED_LOOKUP_IDS:
             self._found[lookup] = tuple(ids)
-            if len(self._found) > limits.CACHED_LOOKUPS:
-                del self._found[next(iter(self._found))]
+            trim(self._found, limits.CACHED_LOOKUPS)
 
 
 class RecentConflicts:
@@ -67,7 +69,8 @@ class RecentConflicts:
 
     def has(self, key: bytes, now_ms: int, within_ms: int = 0) -> bool:
         """Whether the key has had a conflict within this time, by default TURNS_MS."""
-        return key in self._times_ms and 0 <= now_ms - self._times_ms[key] < (within_ms or limits.TURNS_MS)
+        time_ms = self._times_ms.get(key)
+        return time_ms is not None and 0 <= now_ms - time_ms < (within_ms or limits.TURNS_MS)
 
     def add(self, key: bytes, now_ms: int) -> None:
         """Remember a conflict. Above CACHED_LOOKUPS searches, all others are forgotten."""
@@ -90,9 +93,9 @@ class LargeReads:
 
     def takes_snapshot(self, first: ScanWindow) -> bool:
         """Whether the read that now begins with the scan `first` should do so on a snapshot."""
-        if not self._firsts.get(first):
+        if not (left := self._firsts.get(first)):
             return False
-        self._firsts[first] -= 1
+        self._firsts[first] = left - 1
         return True
 
     def learn(self, first: ScanWindow, *, is_large: bool, snapshots: int = 0) -> None:
@@ -100,5 +103,4 @@ class LargeReads:
         self._firsts.pop(first, None)
         if is_large:
             self._firsts[first] = snapshots
-            if len(self._firsts) > limits.CACHED_LARGE_READS:
-                del self._firsts[next(iter(self._firsts))]
+            trim(self._firsts, limits.CACHED_LARGE_READS)

@@ -4,6 +4,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from typing import Final
 
+from zkv.documents.store.catalogue.eviction import oldest
 from zkv.documents.store.layout import limits
 
 _KEY_BYTES: Final = 50  # in memory, beside its own bytes
@@ -65,5 +66,6 @@ class RecentSegments:
         """Cache a map as the newest one, and drop the oldest maps above CACHED_SEGMENT_BYTES."""
         self._maps.pop(collection_id, None)
         self._maps[collection_id] = segments
-        while sum(one.bytes + _KEY_BYTES for one in self._maps.values()) > limits.CACHED_SEGMENT_BYTES:
-            del self._maps[next(iter(self._maps))]
+        while sum(one.bytes + _KEY_BYTES for one in list(self._maps.values())) > limits.CACHED_SEGMENT_BYTES:
+            for key in oldest(self._maps):
+                self._maps.pop(key, None)

@@ -64,3 +64,16 @@ class Shop:
         before = self.memory.requests
         call()
         return self.memory.requests - before
+
+
+def shop_with(documents: list[dict[str, Any]], *keys: dict[str, int], **options: Any) -> Shop:
+    """A shop whose users are these documents, with an index for each of the keys."""
+    shop = Shop()
+    shop.run(shop.client.create_indexes(USERS, [{"key": key, **options} for key in keys]))
+    shop.insert(*documents)
+    return shop
+
+
+def ids_of(found: list[dict[str, Any]]) -> list[Any]:
+    """The `_id` of each document."""
+    return [one["_id"] for one in found]

@@ -8,8 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 import zkv
-from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.test_plans import shop_with
+from tests.documents.store.shop import USERS, Shop, shop_with
 from zkv.client.async_documents import AsyncCollection
 from zkv.client.documents import Collection, Scope
 from zkv.documents import methods, python_types
@@ -37,8 +36,7 @@ def test_find_by_id_continues_after_each_unusual_reply(is_async: bool, monkeypat
     documents = [{"_id": n, "text": "x" * size} for n, size in enumerate((1, 100_000, 1_100_000))]
     shop.insert(*documents)
     assert list(map(find, range(4))) == [*documents, None]
-    general = shop.requests_of(lambda: [shop.find({"_id": n}) for n in range(4)])
-    assert shop.requests_of(lambda: list(map(find, range(4)))) == general
+    assert shop.requests_of(lambda: list(map(find, range(4)))) == 4 + 2  # the largest document has two pieces
     shop.run(shop.new_client().drop_collection(USERS))
     shop.run(shop.new_client().insert(USERS, [{"_id": 0}]))
     assert find(0) == {"_id": 0}

@@ -9,7 +9,7 @@ from bson import ObjectId
 
 from tests.documents.store.conditions import SHORT, VALUES, random_condition
 from tests.documents.store.paused import Paused
-from tests.documents.store.shop import USERS, Shop
+from tests.documents.store.shop import USERS, Shop, ids_of, shop_with
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter, compile_sort
 from zkv.documents.store.layout import limits
@@ -17,13 +17,6 @@ from zkv.documents.store.layout.collection import Index
 
 LONG = ["z" * 2_500 + end for end in "dacb"]
 KEYS = [{"a": 1, "c": 1}, {"b": 1, "c": 1}, {"d": -1, "c": 1, "_id": 1}, {"c": -1}, {"b": 1, "d": 1, "c": -1}]
-
-
-def shop_with(documents: list[dict[str, Any]], *keys: dict[str, int], **options: Any) -> Shop:
-    shop = Shop()
-    shop.run(shop.client.create_indexes(USERS, [{"key": key, **options} for key in keys]))
-    shop.insert(*documents)
-    return shop
 
 
 def posts() -> Shop:
@@ -40,10 +33,6 @@ def explained(shop: Shop, command: str = "find", **fields: Any) -> tuple[list[st
 def names_of(stage: dict[str, Any]) -> list[str]:
     inputs = [stage["inputStage"]] if "inputStage" in stage else stage.get("inputStages", [])
     return [stage["stage"], *[name for one in inputs for name in names_of(one)]]
-
-
-def ids_of(found: list[dict[str, Any]]) -> list[Any]:
-    return [one["_id"] for one in found]
 
 
 def test_everyday_queries_read_only_their_documents() -> None:

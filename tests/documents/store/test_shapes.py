@@ -10,8 +10,7 @@ from unittest.mock import Mock
 import pytest
 from bson import Int64, Regex
 
-from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.test_plans import explained, ids_of, shop_with
+from tests.documents.store.shop import USERS, Shop, ids_of, shop_with
 from zkv.core.shard.key_layout import Row
 from zkv.documents.query import compile_filter
 from zkv.documents.store.layout import limits
@@ -41,6 +40,11 @@ def planner(monkeypatch: pytest.MonkeyPatch) -> Mock:
     counted = Mock(wraps=vars(shapes)["make_plans"])
     monkeypatch.setattr(shapes, "make_plans", counted)
     return counted
+
+
+def examined(shop: Shop, spec: dict[str, Any]) -> int:
+    found = shop.run(shop.client.explain(USERS, {"find": "users", "filter": spec}, executes=True))
+    return int(found["executionStats"]["totalDocsExamined"])
 
 
 def condition(source: Random, operators: tuple[str, ...], pool: list[Any]) -> Any:
@@ -97,13 +101,13 @@ def test_a_range_of_one_value_does_not_lend_its_order_to_a_wider_one() -> None:
 def test_a_value_outside_a_partial_index_does_not_keep_others_from_it() -> None:
     shop = shop_with([{"_id": n, "a": 0, "b": n} for n in range(9)], {"a": 1})
     shop.run(shop.client.create_indexes(USERS, [{"key": {"a": 1, "b": 1}, "partialFilterExpression": {"b": 5}}]))
-    assert [explained(shop, filter={"a": 0, "b": b})[1] for b in (1, 5, 1)] == [9, 1, 9]
+    assert [examined(shop, {"a": 0, "b": b}) for b in (1, 5, 1)] == [9, 1, 9]
 
 
 def test_a_frequent_value_does_not_keep_the_index_of_a_rare_one(planner: Mock) -> None:
     shop = shop_with([{"_id": n, "a": int(n == 1), "b": int(n == 2)} for n in range(600)], {"a": 1}, {"b": 1})
     for a in (1, 0, 1):
-        assert explained(shop, filter={"a": a, "b": 1 - a})[1] < 300
+        assert examined(shop, {"a": a, "b": 1 - a}) < 300
     assert planner.call_count == 1
 
 

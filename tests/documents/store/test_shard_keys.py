@@ -12,11 +12,13 @@ from tests.documents.store.change_streams import all_events, kinds, watch
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import all_of, at_each_step, rest_of, tiny_pages  # noqa: F401
 from zkv.core.client.request import CommitRequest
+from zkv.core.node.app_rights.row_needs import RowNeeds
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import keys, limits
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.placement import bucket_of_values
 from zkv.documents.store.layout.retryable_writes import RetryId
+from zkv.documents.store.operations.ttl_indexes import expire
 from zkv.lab.loads.mongo_mirror import apply_event
 
 SESSION = b"s" * 16
@@ -289,3 +291,28 @@ def test_random_writes_have_the_results_of_an_unsharded_collection(unique: Any) 
         apply_event(copy, event)
     assert copy == {one["_id"]: one for one in shops[1].find()}
     assert is_valid(shops[0])
+
+
+def test_special_indexes_samples_and_large_inserts_find_their_buckets() -> None:
+    shop = placed()
+    indexes = [{"key": {"place": "2d"}}, {"key": {"words": "text"}}, {"key": {"due": 1}, "expireAfterSeconds": 1}]
+    shop.run(shop.client.create_indexes(USERS, indexes))
+    fields = {"words": "red fox", "due": bson.DatetimeMS(0)}
+    shop.insert(*[{"_id": str(n), "t": n % 50, "place": [n / 10, 0], **fields} for n in range(200)])
+    for spec in ({"place": {"$near": [0, 0]}}, {"$text": {"$search": "fox"}}):
+        assert (len(shop.find(spec)), len(shop.find(spec | {"t": 1}))) == (200, 4)
+    assert len(shop.find(sort={"$natural": 1})) == 200
+    assert len(shop.run(all_of(shop.client.aggregate(USERS, [{"$sample": {"size": 3}}])))) == 3
+    assert shop.run(expire(shop.client._state, layout(shop))) == 200
+    assert is_valid(shop)
+
+
+def test_the_user_of_an_app_may_store_all_rows_of_inserts_and_moves() -> None:
+    shop = placed()
+    shop.memory.writes.clear()
+    shop.insert({"_id": 7, "t": "a"})
+    move(shop, 7, "b")
+    needs = RowNeeds(lambda key: b"")
+    for operation in [one for write in shop.memory.writes for one in write if hasattr(one, "value")]:
+        needs.put(operation.key, operation.value)
+    assert {prefix[: keys.COLLECTION_ID_BYTES] for _, prefix in needs.collections} == {layout(shop).id}

@@ -163,3 +163,17 @@ def test_dry_run_prints_no_secret_and_writes_nothing(
     secrets += ["PRIVATE KEY", json.loads(as_json(host.bundle.first_user.verifier.stored_key))]
     assert [secret for secret in secrets if secret in output] == []
     assert list(host.root.iterdir()) == []
+
+
+def test_new_host_refuses_the_bundle_of_another(
+    host: Host, bundle: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    installed = []
+    monkeypatch.setattr(installation, "this_machine", lambda release: host.machine)
+    monkeypatch.setattr(installation, "require_systemd", lambda: None)
+    monkeypatch.setattr(installation, "has_address", lambda name: False)
+    monkeypatch.setattr(installation, "install", lambda plan: installed.append(plan) or [])
+    words = ["install", str(bundle), "--data", str(host.data)]
+    assert (run(words), installed) == (1, [])
+    assert "the bundle is for a, which is no address" in capsys.readouterr().err
+    assert (run([*words, "--behind-nat"]), len(installed)) == (0, 1)

@@ -10,7 +10,6 @@ from typing import Annotated
 import typer
 
 import zkv
-from zkv.cli.render import note
 from zkv.deploy import installation
 from zkv.deploy.bundle import parse_bundle
 from zkv.deploy.plan import Plan, Request, make_plan
@@ -73,6 +72,9 @@ def install(
     new_disk: Annotated[
         bool, typer.Option("--new-disk", help="Start without this host's earlier data, which is lost.")
     ] = False,
+    behind_nat: Annotated[
+        bool, typer.Option("--behind-nat", help="Accept a bundle whose name is no address of this new host.")
+    ] = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Print the files, except for secrets, and change nothing.")
     ] = False,
@@ -90,16 +92,18 @@ def install(
     if not dry_run:
         installation.require_systemd()
     plan = make_plan(request, installation.this_machine(zkv.__version__))
+    disk = "the root disk" if plan.record.mount == "/" else f"the disk at {plan.record.mount}"
     if dry_run:
         _print_files(plan)
+        print(f"The data would be in {plan.record.data}, on {disk}.")
         return
-    if not installation.has_address(name := request.bundle.host.name):
-        note(f"warning: {name} is no address of this host; unless it is behind NAT, check the bundle and DNS")
-    is_first = not plan.record.started
+    name, is_first = request.bundle.host.name, not plan.record.started
+    if is_first and not behind_nat and not installation.has_address(name):
+        advice = "give this host's own bundle, or correct DNS; if the name leads here through NAT, add --behind-nat"
+        raise StartError(f"the bundle is for {name}, which is no address of this host", advice=advice)
     for line in installation.install(plan):
         print(line, flush=True)
     nodes, workers = plan.settings["node"].get("nodes", 1), plan.settings["gateway"].get("workers", 1)
-    disk = "the root disk" if plan.record.mount == "/" else f"the disk at {plan.record.mount}"
     print(f"{name} runs with nodes = {nodes} and workers = {workers}.")
     print(f"Its data is in {plan.record.data}, on {disk}.")
     if is_first:

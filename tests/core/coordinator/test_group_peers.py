@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from zkv import limits
-from zkv.core.coordinator.group.peers import HELLO_MS, CoordinatorPeers
+from zkv.core.coordinator.group.peers import HELLO_MS, NO_LEADER_MS, CoordinatorPeers
 from zkv.core.protocol.coordinator_group import CoordinatorHello, CoordinatorInfo
 from zkv.core.raft.messages import Member, Membership
 from zkv.ids import NodeId, ReplicaId
@@ -93,3 +93,15 @@ def test_silent_coordinator_is_tried_at_each_known_address() -> None:
         peers.hellos(now_ms, ReplicaId(1), stored)
         tried.add(peers.addresses(stored)[B][0])
     assert tried == {"old:1", "new:1"}
+
+
+def test_recovery_is_advised_only_for_a_group_that_has_formed() -> None:
+    def advises(wanted: dict[NodeId, CoordinatorInfo], replica: int) -> bool:
+        peers = peers_of_a()
+        peers.hello_received(replace(HELLO, replica=replica), NO_MEMBERS, 0)
+        for now_ms in (0, NO_LEADER_MS):
+            peers.log_missing_leader(now_ms, has_leader=False, wanted=wanted)
+        (line,) = peers.drain_events()
+        return "zkv recover cluster" in line
+
+    assert (advises({}, 0), advises({}, 2), advises(INFO, 0)) == (False, True, True)

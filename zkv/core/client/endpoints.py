@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from zkv import limits
 from zkv.core.link_waits import ROUND_TRIP_MS_MAX, averaged, connect_ms
 from zkv.core.protocol import versions
+from zkv.core.protocol.cluster_recovery import NO_MAP
 from zkv.core.protocol.coordinator_selector import CoordinatorSelector
 from zkv.core.protocol.messages import Hello
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -354,7 +355,7 @@ class Endpoints:
             if one.role == "coordinator" and one.connected and one.reject_reason:
                 return f"coordinator {one.address} {one.reject_reason}"
             if one.role == "coordinator" and one.usable and one.protocol and not one.cluster:
-                return f"coordinator {one.address} has no shard map and waits for nodes (see `zkv recover cluster`)"
+                return f"coordinator {one.address} {NO_MAP}"
         return "no coordinator can be reached"
 
     def unreachable_reason(self) -> str:

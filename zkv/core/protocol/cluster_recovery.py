@@ -10,6 +10,7 @@ from zkv.core.shardmap.messages import MapSnapshot
 from zkv.ids import NodeId, ReplicaId, ShardId
 
 RECOVERY_ADVICE: Final = "if a majority is lost for good, run `zkv recover cluster`"
+NO_MAP: Final = "has no shard map yet, and waits for other coordinators or nodes; its log says what is missing"
 
 
 class SurveyRequest(StatsRequest, tag=240, frozen=True, gc=False):

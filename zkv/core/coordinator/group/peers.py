@@ -132,7 +132,9 @@ class CoordinatorPeers:
             active = self.active_incarnations(now_ms)
             silent = [name for name in self.addresses(wanted) if name not in active]
             missing = f"no answer from {', '.join(silent)}" if silent else "too few have data, or --group differs"
-            self._log(self.info.name, f"no coordinator leads the group: {missing}; {RECOVERY_ADVICE}")
+            has_formed = wanted or any(hello.replica for hello in self.known.values())
+            advice = RECOVERY_ADVICE if has_formed else "a new group forms once all its members run"
+            self._log(self.info.name, f"no coordinator leads the group: {missing}; {advice}")
 
     def active(self, now_ms: int) -> list[CoordinatorHello]:
         """Return the last hello of each other coordinator that is up."""

@@ -24,7 +24,7 @@ from zkv.core.message import Message
 from zkv.core.placement.shard_counts import DEFAULT_SHARDS
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyAnswer
-from zkv.core.protocol.cluster_recovery import RecoverCluster, SettingsCopy
+from zkv.core.protocol.cluster_recovery import NO_MAP, RecoverCluster, SettingsCopy
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.gathering import CpuReport
@@ -150,7 +150,7 @@ class ClusterSearch:
             case m.ReplicaDeleted() | ClosedShards() | m.MapRequest():
                 pass  # nodes and clients repeat a request for the map
             case _:
-                what = f"coordinator {self.name} has no shard map and waits for nodes (see `zkv recover cluster`)"
+                what = f"coordinator {self.name} {NO_MAP}"
                 return [(source, m.AdminError(message.id, "Unavailable", what, EFFECT_NONE))]
         return []
 

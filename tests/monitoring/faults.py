@@ -151,7 +151,7 @@ FAULTS = [
     Fault(Kind.LIMIT_USED_UP, gateway_says(used_up_limits=_LIMIT)),
     Fault(Kind.SLOW_NODE, says(LEADER, slow_nodes={"n1": _SLOW})),
     Fault(Kind.SLOW_DISK, says("n1", uptime_s=600), "ZkvSlowDisk", 15, series=_SLOW_FLUSHES),  # one flush is long
-    Fault(Kind.SHORT_ELECTION, says("n1", election_ms=600, round_trips={"n2": {"p50_ms": 400}})),
+    Fault(Kind.SHORT_ELECTION, says("n1", election_ms=600, round_trips={"n2": {"p50_ms": 400, "count": 60}})),
     Fault(Kind.WRONG_CLOCK, says("n1", clock=clock("n1", 3_600))),
     Fault(Kind.DAMAGE_FOUND, says("n1", damage_age_s=60), "ZkvDamageFound", series=_FINDINGS),
     Fault(Kind.SCRUB_OVERDUE, says("n1", scrub_overdue_s=7_200)),

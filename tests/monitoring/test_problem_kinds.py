@@ -107,3 +107,16 @@ def test_balancer_ends_the_majority_that_health_waits_for(layout: str, kind: Kin
     fake.join(last[0], zone=last[1])
     fake.run_until(lambda: kinds() == [kind])
     fake.run_until(lambda: not kinds(), 120_000)
+
+
+def test_majority_does_not_stop_an_upgrade() -> None:
+    placed("n1 n1+2 n2 n3")(reports := Reports())
+    assert [problem.kind for problem in majority_problems(reports.state())] == [Kind.MACHINE_MAJORITY]
+    for node, version in (("n1", "0.6.0"), ("n3", "0.5.0")):
+        reports.answers[node] = reports.answers[node] | {"version": version}
+    assert [problem.kind for problem in majority_problems(reports.state())] == [Kind.LASTING_MAJORITY]
+
+
+def test_repair_onto_two_machines_stops_a_rolling_restart() -> None:
+    placed("n1 n1+2 n2 n3", down="n3")(reports := Reports())
+    assert [problem.kind for problem in find_problems(reports.state()) if problem.kind.fails] == [Kind.MACHINE_MAJORITY]

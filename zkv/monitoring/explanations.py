@@ -79,7 +79,7 @@ class Explanations:
         row = next(row for row in self._state.node_rows() if row["id"] == name)
         lines = [
             f"{name} is {node.state.name.lower()} at {node.address}, weight {node.weight:g}, "
-            f"{f'zone {node.zone}' if node.zone else 'its own zone'}",
+            f"{f'zone {node.zone}' if node.zone else 'no zone'}",
             f"it has {row['shards']} replicas, {row['leaders']} of them leaders",
         ]
         lines += self._share(NodeId(name)) + avoided_nodes(self._state, [name]) + self.gathering([name])

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from zkv.core.coordinator.nodes.node_eligibility import zone_of_node
 from zkv.core.raft.quorum import majority
-from zkv.core.shardmap.messages import NodeInfo
+from zkv.core.shardmap.messages import NodeAdminState, NodeInfo
 from zkv.ids import NodeId, ShardId, machine_of
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.problem_kinds import Kind, Problem, listed
@@ -34,21 +34,43 @@ _LEVELS: Final = (
 def majority_problems(state: ClusterState) -> Iterator[Problem]:
     """Yield a problem for each zone and machine with majorities that the serving nodes could avoid.
 
-    It is a failure only if the balancer ends it, which needs a zone or machine for each replica. Otherwise
-    `zkv health --wait` would wait in vain.
+    It is a failure only if the balancer ends it, which needs a zone or machine for each replica, and equal releases:
+    no replica moves to an older node. Otherwise `zkv health --wait` would wait in vain.
     """
     voters = _voters(state)
+    is_mixed = len({status.version for status in state.answers.values() if status.version}) > 1
+    yield from _after_lost_machine(state, voters)
     for level in _LEVELS:
         sizes = Counter(level.domain(node) for node in state.map.nodes.values() if node.accepts_replicas)
         found: dict[tuple[str, bool], list[ShardId]] = {}
         for shard, name in _majorities(state, level, voters).items():
             replicas = state.live.wanted(state.map.shards[shard])
             if sum(min(size, majority(replicas) - 1) for size in sizes.values()) >= replicas:
-                will_end = state.map.tuning.balance and len(sizes) >= replicas
+                will_end = state.map.tuning.balance and len(sizes) >= replicas and not is_mixed
                 found.setdefault((name, will_end), []).append(shard)
         for (name, will_end), shards in sorted(found.items()):
             what = f"{level.noun} {name} has a majority of the copies of {listed('shard', shards)}"
-            yield Problem(level.kind if will_end else Kind.LASTING_MAJORITY, what)
+            if is_mixed:
+                yield Problem(Kind.LASTING_MAJORITY, what, "keep it running, and upgrade the other processes")
+            else:
+                yield Problem(level.kind if will_end else Kind.LASTING_MAJORITY, what)
+
+
+def _after_lost_machine(state: ClusterState, voters: Mapping[ShardId, Sequence[NodeId]]) -> Iterator[Problem]:
+    """Yield a failure for each machine that has majorities because too few other machines are up.
+
+    The repair has left no copy missing. But the nodes of a machine restart together, so a rolling restart must wait.
+    """
+    serving = [node for node in state.map.nodes.values() if node.admin_state == NodeAdminState.SERVING]
+    machines, up = set(map(_machine, serving)), {_machine(node) for node in serving if node.accepts_replicas}
+    if not len(up) < 3 <= len(machines):
+        return
+    majorities = _majorities(state, _LEVELS[1], voters)
+    advice = f"keep it running, and start or remove the nodes of {', '.join(sorted(machines - up))}"
+    for name in sorted(up.intersection(majorities.values())):
+        shards = [shard for shard, machine in majorities.items() if machine == name]
+        what = f"machine {name} has a majority of the copies of {listed('shard', shards)}"
+        yield Problem(Kind.MACHINE_MAJORITY, what, advice)
 
 
 def majority_risks(state: ClusterState, moves: Iterable[tuple[ShardId, NodeId, NodeId]]) -> Iterator[str]:

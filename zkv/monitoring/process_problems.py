@@ -27,6 +27,7 @@ _SLOW: Final = {
     "disk": "a log flush takes {0}",
     "network": "a round trip to the nearest node takes {0}",
 }
+_ROUND_TRIPS_MIN: Final = 5  # the first ones include the time to connect
 
 
 def process_problems(state: ClusterState) -> Iterator[Problem]:
@@ -166,6 +167,7 @@ def _short_election_timeout(state: ClusterState) -> Iterator[Problem]:
         (trips.p50_ms, name, peer)
         for name, status in state.statuses.items()
         for peer, trips in status.round_trips.items()
+        if trips.count >= _ROUND_TRIPS_MIN
         if trips.p50_ms and status.election_ms and status.election_ms < min(2 * trips.p50_ms, ELECTION_MS_MAX)
     ]
     if slow:

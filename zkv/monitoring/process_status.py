@@ -119,6 +119,7 @@ class LatencySummary(msgspec.Struct, frozen=True):
     p99_ms: float | None = None
     latest_p50_ms: float | None = None
     heard_ms_ago: int | None = None  # of round trips: when the last message of that node arrived
+    count: int = 0  # of the measurements since the start
 
 
 class CoordinatorStatus(msgspec.Struct, frozen=True):

@@ -34,10 +34,10 @@ def test_recovered_map_assumes_the_longest_promise() -> None:
 def test_status_names_the_setting_that_the_round_trips_need() -> None:
     cluster = serving_cluster(*NODES)
 
-    def advice(round_trip_ms: int, election_ms: int) -> list[str]:
+    def advice(round_trip_ms: int, election_ms: int, count: int = 60) -> list[str]:
         answers = answers_of(cluster)
-        answers["n1"] |= {"election_ms": election_ms, "round_trips": {"n2": {"p50_ms": round_trip_ms}}}
+        answers["n1"] |= {"election_ms": election_ms, "round_trips": {"n2": {"p50_ms": round_trip_ms, "count": count}}}
         return [line.partition("; ")[2] for line in problems(state_with(cluster, answers)) if "election" in line]
 
     assert advice(600, 600) == ["run `zkv tune --election 2`"]
-    assert advice(300, 600) == advice(600, 2_000) == []
+    assert advice(300, 600) == advice(600, 2_000) == advice(600, 600, count=1) == []

@@ -86,9 +86,9 @@ def http(port: int, method: str, path: str, body: bytes | None = None) -> tuple[
         connection.close()
 
 
-def is_ready(port: int) -> bool:
+def is_ready(port: int, probe: str = "/readyz") -> bool:
     try:
-        return http(port, "GET", "/readyz")[0] == 200
+        return http(port, "GET", probe)[0] == 200
     except OSError:
         return False
 

@@ -45,8 +45,11 @@ def test_nodes_are_added_restarted_and_never_dropped(tmp_path: Path, capfd: pyte
         assert subprocess.call(machine.command("node", 1), timeout=60) == Exit.START
         assert "the replicas of a+2" in capfd.readouterr().err
         shutil.rmtree(machine.directory / "node/log")
-        assert subprocess.call(machine.command("node"), timeout=60) == Exit.STORAGE
-        assert "the data of other nodes" in capfd.readouterr().err
+        machine.start("node")
+        wait_until(lambda: log.append(capfd.readouterr().err) or "fix the cause" in "".join(log), "the first ends")
+        assert "the data of other nodes" in "".join(log)
+        wait_until(lambda: is_ready(second, "/healthz"), "the second node runs")
+        assert machine.stop("node", by=signal.SIGTERM) == [Exit.STORAGE]
 
 
 def write(machine: Machine, key: str) -> None:

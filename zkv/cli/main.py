@@ -251,6 +251,8 @@ def run(arguments: list[str]) -> int:
         status = command.main(args=words or ["--help"], prog_name="zkv", standalone_mode=False)
     except errors.ZkvError as error:
         line = f"{error.what}; {error.advice}" if arguments and arguments[0] in _READING else str(error)
+        if arguments[:1] == ["gateway"] and isinstance(error, errors.StartError) and not error.is_temporary:
+            return _fail(line, Exit.START, arguments)  # so that its supervisor does not restart it
         return _fail(line, EXIT_CODES[type(error)], arguments)
     except typer.TyperException as error:
         context = getattr(error, "ctx", None)  # of the subcommand whose arguments are wrong

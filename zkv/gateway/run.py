@@ -3,7 +3,6 @@
 import asyncio
 import errno
 import logging
-import os
 import signal
 import socket
 import sys
@@ -33,6 +32,7 @@ from zkv.gateway.stopping import drain
 from zkv.gateway.workers.links import Workers
 from zkv.net import machine
 from zkv.net.dns import RESOLVER
+from zkv.net.listen_errors import listen_error
 from zkv.net.sockets import KEEPALIVE_S
 from zkv.server.metrics import machine_id
 from zkv.server.metrics_endpoint import metrics_endpoint
@@ -265,9 +265,7 @@ async def _new_server(
             return await _with_keepalives(connection, "127.0.0.1", address.port, is_shared=is_shared)
         if only_free and error.errno == errno.EADDRINUSE:
             return None
-        is_name_error = isinstance(error, socket.gaierror)
-        reason = error.strerror if is_name_error or error.errno is None else os.strerror(error.errno)
-        raise StartError(f"cannot listen on {address}: {reason}", advice="free the port or choose another") from error
+        raise listen_error(str(address), error) from error
 
 
 async def _with_keepalives(connection: NewProtocol, host: str | None, port: int, *, is_shared: bool) -> asyncio.Server:

@@ -19,6 +19,7 @@ from zkv.core.protocol.key_migration import KeyStep, secured_address
 from zkv.errors import StartError
 from zkv.net.dns import RESOLVER, is_numeric_address, look_up
 from zkv.net.keys import PROCESS_KEYS, Keys
+from zkv.net.listen_errors import TEMPORARY_ERRORS
 from zkv.net.own_descriptors import keep_connection_from_forks
 
 NOW = int(zmq.NOBLOCK)
@@ -33,9 +34,6 @@ _CLOSE_MS = 500  # time to send queued messages at a clean stop
 KEEPALIVE_S = (60, 10, 6)
 _UNACKNOWLEDGED_MS_MAX = 120_000
 _BROADCAST_KEEPALIVE_S = (5, 2, 3)  # there is a beacon every second, so probes are rare
-_TEMPORARY_ERRORS: Final = frozenset(
-    {errno.EADDRNOTAVAIL, errno.ENODEV, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
-)
 _REBIND_S, _REBIND_PAUSE_S = 1.0, 0.001
 _RECONNECT_MS, _RECONNECT_MS_MAX = 50, 500
 # No round trip is known before a connection exists. TCP repeats its first packet after a second and then ever more
@@ -377,4 +375,4 @@ def _set_ip_version(socket: zmq.Socket[bytes], address: str) -> None:
 
 def _start_error(what: str, error: zmq.ZMQError) -> StartError:
     assert error.errno is not None
-    return StartError(f"{what}: {zmq.strerror(error.errno)}", passes=error.errno in _TEMPORARY_ERRORS)
+    return StartError(f"{what}: {zmq.strerror(error.errno)}", passes=error.errno in TEMPORARY_ERRORS)

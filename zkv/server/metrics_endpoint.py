@@ -18,8 +18,8 @@ import msgspec
 from zkv.core import prometheus
 from zkv.core.protocol.addresses import is_wildcard
 from zkv.core.protocol.messages import StatsRequest, StatusAnswer
-from zkv.errors import StartError
 from zkv.net.direct_request import ask_directly
+from zkv.net.listen_errors import listen_error
 from zkv.server.probes import AskReadiness
 
 _TIMEOUT_S: Final = 5.0
@@ -56,8 +56,7 @@ def metrics_endpoint(address: str, metrics: ReadMetrics, readiness: AskReadiness
     try:
         server = _Server(address, metrics, readiness)
     except OSError as error:
-        what = f"cannot listen on {address} for metrics: {error.strerror}"
-        raise StartError(what, advice="free the port or choose another") from error
+        raise listen_error(f"{address} for metrics", error) from error
     Thread(target=server.serve_forever, name="metrics", daemon=True).start()
     try:
         yield

@@ -62,6 +62,7 @@ class _Child:
         self.name = name
         self.process: subprocess.Popen[bytes] | None = None
         self.start_s = 0.0
+        self.is_restarted = False
         self._environment = {**os.environ, _VARIABLE: json.dumps(place)}
         self._pause_s = 0.0
 
@@ -76,14 +77,18 @@ class _Child:
     def start_later(self, outcome: str) -> None:
         self._pause_s = next_pause_s(self._pause_s, time.monotonic() - self.start_s)
         self.process, self.start_s = None, time.monotonic() + self._pause_s
+        self.is_restarted = True
         log.warning("%s: %s; restarting in %.1f s", self.name, outcome, self._pause_s)
 
 
 class ProcessGroup:
     """The parent of one child for each name.
 
-    A child whose exit status asks for an operator is not restarted. Within STABLE_S of the start, that stops all
-    children. Later, the others run on. With `is_one_server`, each child that exits with an error stops all.
+    A child whose exit status asks for an operator is not restarted. Wrong settings within STABLE_S of the start stop
+    all children. An unusable data directory never does, since the others have their own.
+
+    With `is_one_server`, an error in a child's first run stops all. A failed restart is repeated instead, because the
+    others still serve with the files that they have read earlier.
     """
 
     def __init__(self, names: Sequence[str], *, is_one_server: bool, directory: str = "") -> None:
@@ -129,7 +134,7 @@ class ProcessGroup:
         status = child.process.poll()
         if status is None:
             return
-        is_final = status > 0 and (self._is_one_server or not may_restart(status))
+        is_final = status > 0 and (not child.is_restarted if self._is_one_server else not may_restart(status))
         if not self._is_stopping and not is_final:
             child.start_later(outcome_of(status))
             return
@@ -137,5 +142,5 @@ class ProcessGroup:
         self._status = self._status or max(status, 0)
         if not self._is_stopping:
             log.error("%s: %s; fix the cause, then restart this command", child.name, outcome_of(status))
-            if self._is_one_server or time.monotonic() < self._together_until_s:
+            if self._is_one_server or (status != Exit.STORAGE and time.monotonic() < self._together_until_s):
                 self._pass_on(signal.SIGTERM)

@@ -9,6 +9,7 @@ from tempfile import TemporaryDirectory
 
 from zkv.errors import StartError
 from zkv.gateway.service import Listener
+from zkv.net.listen_errors import listen_error
 from zkv.server.process_group import ProcessGroup
 
 
@@ -26,8 +27,7 @@ def run_workers(total: int, addresses: Iterable[Listener]) -> int:
             try:
                 _reserve(address, stack)
             except OSError as error:
-                what = f"cannot listen on {address}: {error.strerror}"
-                raise StartError(what, advice="free the port or choose another") from error
+                raise listen_error(str(address), error) from error
         directory = stack.enter_context(TemporaryDirectory(prefix="zkv-"))
         names = [worker_name("gateway", at + 1) for at in range(total)]
         return ProcessGroup(names, is_one_server=True, directory=directory).run()

@@ -1,4 +1,4 @@
-"""Joins, moved stages and groups read few rows, and have the results of a pipeline that nothing optimizes."""
+"""Joins and moved stages read few rows, and have the results of a pipeline that nothing optimizes."""
 
 import random
 from typing import Any
@@ -10,6 +10,7 @@ from tests.documents.store.shop import USERS, Shop
 from zkv.documents import limits
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.reading.intercepted_requests import with_requests
 from zkv.documents.store.reading.query_execution import Matches
 
 Document = dict[str, Any]
@@ -105,6 +106,65 @@ def test_condition_that_can_fail_stays_behind_what_protects_it(shop: Shop) -> No
     assert [one["_id"] for one in aggregated(shop, USERS, stages)] == [1]
 
 
+def test_array_of_one_value_is_a_group_of_its_own() -> None:
+    """Its index entry is that of the value, and the index is not multikey. So a group cannot skip equal entries."""
+    shop = Shop()
+    shop.run(shop.client.create_indexes(USERS, [{"key": {"a": 1}}]))
+    shop.insert(*({"_id": n, "a": [5] if n == 20 else 5} for n in range(40)))
+    assert aggregated(shop, USERS, [{"$group": {"_id": "$a"}}]) == [{"_id": 5}, {"_id": [5]}]
+
+
+@pytest.mark.parametrize("kind", ["plain", "sharded", "view", "collation", "transaction"])
+def test_queries_of_single_documents_run_together(kind: str, read: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkv.documents.aggregation.lookups.QUERY_DOCUMENTS", 0)
+    shop, collation = Shop(), {"collation": {"locale": "en", "strength": 2}} if kind == "collation" else {}
+    source, field = (Namespace("shop", "stored"), "author") if kind == "view" else (POSTS, "user")
+    shop.run(shop.client.create_collection(USERS, collation))
+    if kind == "sharded":
+        shop.run(shop.client.shard_collection(POSTS, {"user": 1}))
+    if kind == "view":
+        shop.run(
+            shop.client.create_collection(POSTS, {"viewOn": "stored", "pipeline": [{"$set": {"user": "$author"}}]})
+        )
+    shop.insert(*({"_id": f"U{n:02}" if collation else f"u{n:02}"} for n in range(16)))
+    shop.run(shop.client.create_indexes(source, [{"key": {field: 1, "at": -1}, **collation}]))
+    shop.run(shop.client.insert(source, [{field: f"u{n % 16:02}", "at": n} for n in range(144)]))
+    if kind == "transaction":
+        transaction = shop.client.begin_transaction()
+        shop.client = transaction.store
+        monkeypatch.setattr(shop, "run", lambda steps: shop.memory.run(transaction.within(steps)))
+    shop.run(shop.client.insert(source, [{field: "u00", "at": 999}]))
+    trips: list[object] = []
+    run = shop.run
+    monkeypatch.setattr(shop, "run", lambda steps: run(with_requests(steps, lambda one: trips.append(one) or one)))
+    found = aggregated(shop, USERS, [joined(where(OWN), *NEWEST)])
+    assert [one["posts"][0]["at"] for one in found] == [999, *range(129, 144)]
+    assert sum(read) < 144
+    assert kind == "transaction" or len(trips) < 16
+
+
+@pytest.mark.parametrize(("seats", "queries"), [(1, 1), (40, 5)])
+def test_join_by_two_keys_uses_the_first_alone_unless_that_finds_much(
+    read: list[int], seats: int, queries: int
+) -> None:
+    shop = Shop()
+    shop.insert(*({"_id": n, "site": n} for n in range(4)))
+    shop.run(shop.client.create_indexes(POSTS, [{"key": {"site": 1, "user": 1}}]))
+    shop.run(shop.client.insert(POSTS, [{"site": n, "user": n + seat} for n in range(4) for seat in range(seats)]))
+    found = aggregated(shop, USERS, [joined(where({"$eq": ["$site", "$$site"]}, OWN))])
+    assert [[post["user"] for post in one["posts"]] for one in found] == [[0], [1], [2], [3]]
+    assert len(read) == 1 + queries
+
+
+def test_array_does_not_take_the_place_of_a_match() -> None:
+    shop = Shop()
+    shop.insert({"_id": 1})
+    shop.run(shop.client.create_indexes(POSTS, [{"key": {"user": 1, "at": -1}}]))
+    shop.run(shop.client.insert(POSTS, [{"user": 1, "at": 1}, {"user": [1], "at": 2}]))
+    (user,) = aggregated(shop, USERS, [joined(where(OWN), *NEWEST)])
+    assert [post["at"] for post in user["posts"]] == [1]
+
+
 VALUES: list[Any] = [1, 1, 1, 1.0, 2, 2, "x", None, {"b": 1}, ..., [1], [1, 2], [], [{"b": 1}]]
 
 
@@ -142,7 +202,7 @@ def drawn_stages(draw: random.Random) -> list[Document]:
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 7))])
 def test_drawn_pipelines_keep_their_results(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zkv.documents.aggregation.lookups._QUERY_DOCUMENTS", 1)
+    monkeypatch.setattr("zkv.documents.aggregation.lookups.QUERY_DOCUMENTS", 1)
     shop, draw = Shop(), random.Random(seed)
     values = VALUES[:10] if seed % 2 else VALUES
     for source, count in ((USERS, 20 if seed else 8), (POSTS, 40)):

@@ -6,6 +6,7 @@ table does not fit into memory and there is no disk, each batch queries the coll
 """
 
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence
+from itertools import count
 from typing import Any, Final, NamedTuple
 
 from zkv.core.client.steps import Steps
@@ -20,6 +21,7 @@ from zkv.documents.spilling.table import Table, key_bytes
 Links = Callable[[Document], Iterable[Any]]
 Keep = Callable[[int, Document], bool]  # takes the number of a query and a result, and returns whether to go on
 
+QUERY_DOCUMENTS: Final = 12  # a query costs about as much as reading this many documents
 _FEW_VALUES: Final = 8  # for no more, one scan with a filter is cheaper than a table
 _QUERIES_AT_ONCE: Final = 16
 
@@ -100,6 +102,7 @@ class Joined:
         self._disk = context.disk
         self._all: Table | None = None
         self._is_too_large = False
+        self._needs_all_keys = False  # `_by_one_key` has failed
         self._indexed: list[int] | None = None
         self._count: int | None = None
         self._searched = 0
@@ -128,6 +131,10 @@ class Joined:
         a limit if `depth` is None. If reading the whole collection becomes cheaper meanwhile, the result is the table
         of all its documents.
         """
+        places = yield from self._places_by_variety(values)
+        equal = places[:-1]  # a query names one value for each of these keys, so it reads no unwanted combination
+        if equal and (by_one := (yield from self._by_one_key(values, places))) is not None:
+            return by_one
         table, asked, level, found = Table(self._disk), _Asked(), 0, 0
         following: Values = {}
 
@@ -145,7 +152,6 @@ class Joined:
             return table.add(document, keys)
 
         while values:
-            equal = yield from self._equal_places(values)
             queries = (
                 (number, self.join.query(some)._replace(limit=most)) for number, some in asked.parts(values, equal)
             )
@@ -206,12 +212,38 @@ class Joined:
             self._indexed = max(served, key=len, default=[])
         return self._indexed
 
-    def _equal_places(self, values: Values) -> Generator[Wait, None, list[int]]:
-        """Return the keys for which a query names only one value, so that it reads no unwanted combination of them."""
+    def _by_one_key(self, values: Values, places: list[int]) -> Generator[Wait, None, Table | None]:
+        """Search by the first key of an index alone, if that spares many queries. Returns None if it finds too much."""
+        spared = len({tuple([key[1][one] for one in places[:-1]]) for key in each(values)}) - 1
+        if self._needs_all_keys or spared < max(len(values) // _FEW_VALUES, 2) or len(values) > limits.JOIN_VALUES:
+            return None
+        if (place := (yield from self._leading_place(places))) is None:
+            return None
+        wanted = self.join.keys[place].filter([one[place] for one in values.values()])
+        query = Find(all_of([self.join.filter, wanted]), limit=spared * QUERY_DOCUMENTS)
+        table, found = Table(self._disk), count(1)
+
+        def keep(_: int, document: Document) -> bool:
+            return next(found) < query.limit and table.add(document, self.keys(document))
+
+        self._needs_all_keys = not (yield from self.run([(0, query)], keep))
+        return None if self._needs_all_keys else table
+
+    def _leading_place(self, places: list[int]) -> Generator[Wait, None, int | None]:
+        """Return the last of these places whose key an index serves without the other keys."""
+        without = yield from self.rows_read(Find(self.join.filter))
+        for place in reversed(places):
+            sample = Find(all_of([self.join.filter, self.join.keys[place].filter(["a"])]))
+            if (yield from self.rows_read(sample)) != without:
+                return place
+        return None
+
+    def _places_by_variety(self, values: Values) -> Generator[Wait, None, list[int]]:
+        """Return the places of the keys that a compound index serves, the one with the most different values last."""
         if len(self.join.keys) < 2 or len(values) < 2:
             return []
         places = yield from self.indexed_places()
-        return sorted(places, key=lambda place: len({key[1][place] for key in each(values)}))[:-1]
+        return sorted(places, key=lambda place: len({key[1][place] for key in each(values)}))
 
     def _needs_all(self, values: Values) -> Generator[Wait, None, bool]:
         is_first, self._searched = not self._searched, self._searched + len(values)

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from zkv.documents import limits
 from zkv.documents.aggregation.conditions import Spec, query_part
 from zkv.documents.aggregation.join_keys import Equality, Values, combined, equal_fields, equality_in
-from zkv.documents.aggregation.joins import Join, Joined
+from zkv.documents.aggregation.joins import QUERY_DOCUMENTS, Join, Joined
 from zkv.documents.aggregation.pushdown import leading_find
 from zkv.documents.aggregation.stage import Context, Document, Find, Item, Stages, Wait
 from zkv.documents.expressions import Variables
@@ -19,7 +19,6 @@ from zkv.documents.meter import Hold, each
 from zkv.documents.query.normal_form import all_of, conditions_of
 from zkv.documents.spilling.table import Table
 
-_QUERY_DOCUMENTS: Final = 12  # a query costs about as much as reading this many documents
 _NO_QUERY: Final = -1  # in place of a query's number: the table lacks the documents
 _EQUALITIES: Final = 8  # further ones are tested as other conditions are
 
@@ -70,7 +69,7 @@ class Lookup(NamedTuple):
             table = yield from joined.all_if_cheaper(values)
             return (yield from joined.some(values)) if table is None and len(batch) > 1 else table
         if not joined.is_narrowed and len(batch) > 1:
-            most = len(batch) * (_QUERY_DOCUMENTS + self.page.limit)
+            most = len(batch) * (QUERY_DOCUMENTS + self.page.limit)
             table = (yield from joined.all_if_cheaper(values)) or (yield from joined.some(values, most=most))
             if table is not None:
                 return table

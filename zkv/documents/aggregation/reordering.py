@@ -137,13 +137,15 @@ def _add_sort(done: ParsedStages, spec: Spec, wanted: int, variables: Variables,
     An earlier sort can get more or larger documents. So it moves only if an index, a limit or a join makes up for that.
     """
     near, sort = _earliest_sort(done, spec, _ONE_FOR_ONE)
+    is_cheap = 0 < wanted <= _FEW_SORTED or _has_join(done[near:])
     far, first_sort = _earliest_sort(done, spec, _IN_ORDER)
     if not far and is_ordered is not None:
         query, rest = leading_find(done[:near], variables)
-        if (not rest or (wanted and _has_join(done))) and is_ordered(Find(query.filter, first_sort)):
+        needs_index = wanted > 0 and _has_join(done) if rest else not is_cheap
+        if needs_index and is_ordered(Find(query.filter, first_sort)):
             done.insert(0, ("$sort", first_sort))
             return
-    if 0 < wanted <= _FEW_SORTED or _has_join(done[near:]):
+    if is_cheap:
         done.insert(near, ("$sort", sort))
     else:
         done.append(("$sort", spec))

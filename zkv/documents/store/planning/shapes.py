@@ -12,10 +12,11 @@ from typing import Any, Final, NamedTuple
 from bson import Int64, ObjectId
 
 from zkv.documents.query import intervals
+from zkv.documents.query.normal_form import conjuncts
 from zkv.documents.store.catalogue.plan_cache import RecentPlans
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.planning.candidate_plans import make_plans
-from zkv.documents.store.planning.index_ranges import COMPARISONS, WHOLE_LENGTH_MAX, conjuncts, key_ranges_for
+from zkv.documents.store.planning.index_ranges import COMPARISONS, WHOLE_LENGTH_MAX, key_ranges_for
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.special_indexes import Spec
 from zkv.documents.store.sources.sources import Scan

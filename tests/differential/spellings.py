@@ -88,8 +88,13 @@ class _Speller:
     def filter(self, term: Term, prefix: str = "") -> Document:
         if self.source.random() < 0.4:
             return self.wrapped({"$expr": self.expression(term, prefix)})
+        return self.condition(term, prefix)
+
+    def condition(self, term: Term, prefix: str) -> Document:
         if not term.path:
-            return self.wrapped({term.name: [self.filter(one, prefix) for one in term.operand]})
+            is_range = [one.name for one in term.operand] == ["$gte", "$lt"]  # one end alone can be open to arrays
+            spell = self.condition if is_range else self.filter
+            return self.wrapped({term.name: [spell(one, prefix) for one in term.operand]})
         path = prefix + term.path
         ways: list[Document] = [{path: {term.name: term.operand}}]
         if term.name == "$eq":

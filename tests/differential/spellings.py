@@ -170,9 +170,9 @@ def draw_write(source: Random) -> Case:
     return Case([one | {"let": speller.let} for one in commands], sum(map(term.holds, BOOKS)))
 
 
-def draw_join(source: Random) -> Case:
+def draw_join(source: Random, limits: tuple[int, ...] = (1, 3, 100)) -> Case:
     """Draw a join of each shelf with its newest books that satisfy a condition."""
-    term, speller, limit = _wide_term(source), _Speller(source), source.choice((1, 3, 100))
+    term, speller, limit = _wide_term(source), _Speller(source), source.choice(limits)
     last = [{"$sort": {"at": -1}}, {"$limit": limit}, {"$project": {"_id": 1}}]
 
     def join(*filters: Document, **fields: str) -> Document:

@@ -42,6 +42,7 @@ from zkv.documents.store.layout.retryable_writes import (
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.layout.uploads import Uploads, is_large
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
+from zkv.documents.store.writing.bucket_turns import in_turn
 from zkv.documents.store.writing.capped_writes import capped_write, in_queue
 from zkv.documents.store.writing.optional_copies import written_with_roots
 from zkv.documents.store.writing.reservation_after_conflicts import Contention
@@ -286,7 +287,8 @@ def _commit_all(
             *conditions,
             *operations_of(collection, changes, owners, fields if journal is None else None, number),
         ]
-        result = yield from commit(state, collection, buckets, operations, recorded, in_parts=in_parts)
+        steps = commit(state, collection, buckets, operations, recorded, in_parts=in_parts)
+        result = yield from (in_turn(state, collection, buckets, steps) if homes else steps)
     except (OutOfDiskSpace, QuotaExceeded) as error:
         if recorded and error.effect == "none":
             raise NoRoom(error, recorded) from error

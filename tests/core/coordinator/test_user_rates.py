@@ -24,6 +24,13 @@ def test_a_limit_outlasts_new_passwords_and_a_restart(cluster: FakeCluster) -> N
     assert cluster.state.access.users == (User("ann", (), OLD),)
 
 
+def test_a_stored_limit_keeps_older_coordinators_out(cluster: FakeCluster) -> None:
+    change(cluster, ANN)
+    assert cluster.state.protocol_needed < 7
+    change(cluster, LIMIT)
+    assert cluster.state.protocol_needed == 7
+
+
 def test_an_administrator_cannot_lift_its_own_limit(cluster: FakeCluster) -> None:
     change(cluster, a.ChangeGrant(9, "root", Right.ADMIN, "*", True), a.PutUser(1, "ann", OLD, ("root",), True), LIMIT)
     cluster.ask(a.UserRequest(AccessRules(cluster.state.access).token("ann"), a.LimitUser(3, "ann", 0, 0)))

@@ -1,7 +1,7 @@
 """One client uses up a limit of a node, and another is still served."""
 
 import pytest
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from tests.core.node import users
 from tests.core.node.requests import ME, read, write
@@ -12,6 +12,7 @@ from zkv.core.access.rules import AccessRules, Grant, Right, Role
 from zkv.core.load.owner import Owner
 from zkv.core.node.read_views.pin import account_of
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
+from zkv.core.shard.atomic_batch import PartGroup
 from zkv.core.shard.commands import MAJORITY, Put, Rejected
 from zkv.core.shard.grants.reservations import Reserve, Reserved
 from zkv.core.shard.read_views.messages import KEPT_MS, PauseWrites, RenewSnapshot
@@ -91,6 +92,16 @@ def test_full_write_queue_takes_another_client(leader: Leader, limit: str, monke
     writes = [write(number, Put(b"k", bytes(10_000))) for number in range(1, 7)]
     assert [one.id for one in leader.refusals("bulk", *writes)] == [5, 6]
     assert [one.id for one in leader.refusals("shop", *[replace(one, client=OTHER) for one in writes[:2]])] == [2]
+
+
+def test_large_transactions_of_one_client_leave_room(leader: Leader, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "PREPARED_BYTES_PER_NODE_MAX", 20_000)
+    refused = []
+    for number, client in enumerate([ME, ME, ME, OTHER, OTHER], 1):
+        puts, home = (Put(b"%d" % number, bytes(10_000)),), CommitShard(9, b"", number, 9)
+        group = atomic_group(number, SHARD, 1, 900, client, number, 1, MAJORITY, False, puts, home)
+        refused += leader.refusals("shop", PartGroup(*astuple(group), 2))
+    assert [one.id for one in refused] == [3, 5]
 
 
 def test_locks_of_one_client_leave_room(leader: Leader, monkeypatch: pytest.MonkeyPatch) -> None:

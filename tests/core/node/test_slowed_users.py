@@ -1,5 +1,7 @@
 """The rate limit of a user at a node: the pace, the order, the memory, and rights that change meanwhile."""
 
+from random import Random
+
 import pytest
 from msgspec.structs import replace
 
@@ -13,10 +15,14 @@ from zkv.core.node.clients.slowed_users import SlowedUsers
 from zkv.core.protocol.access_messages import UserRequest
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.messages import Hello
-from zkv.core.shard.commands import Reason
-from zkv.core.shard.grants.reservations import EndReservation
+from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, AtomicOperation, CheckVersion, ExtendTtl, ReleaseLocks
+from zkv.core.shard.commands import MAJORITY, Delete, Put, Reason
+from zkv.core.shard.grants.reservations import EndReservation, Reserve
 from zkv.core.shard.read_views.messages import PauseWrites
 from zkv.core.shard.request_groups import Group
+from zkv.core.shard.transactions.records import CommitShard, Participant
+from zkv.core.shard.waiting.messages import WaitForChange
+from zkv.ids import ShardId, TableId
 
 START_MS = 10_000
 LIMITED = replace(POLICY, users=(changed_user(POLICY.users[0], rate=Rate(1)),))
@@ -68,6 +74,94 @@ def test_what_other_users_wait_for_goes_first_but_overtakes_no_write_of_its_conn
     send(slowed, put(1, b""), origin=b"other")
     assert send(slowed, put(2, b""), PauseWrites(3, SHARD, 1, 100, 1), end) == ([end], [])
     assert released(slowed, 1) == [2, 3]
+
+
+def atomic(number: int, *operations: AtomicOperation) -> AtomicGroup:
+    return AtomicGroup(number, SHARD, 1, 5_000, bytes(16), 1, MAJORITY, False, (AtomicBatch(number, operations),))
+
+
+def prepare(number: int, *keys: bytes) -> AtomicGroup:
+    batch = AtomicBatch(number, tuple(Put(key, b"") for key in keys), CommitShard(TableId(1), b"", number, 1))
+    return replace(atomic(number), batches=(batch,))
+
+
+def commit(number: int, *keys: bytes) -> AtomicGroup:
+    batch = AtomicBatch(number, tuple(Put(key, b"") for key in keys), None, (Participant(TableId(1), b"", b""),))
+    return replace(atomic(number), batches=(batch,))
+
+
+def in_debt(seconds: int) -> SlowedUsers:
+    slowed = slowed_to(Rate(10))
+    slowed.paces["ann"].charge(10 * seconds, 0, START_MS / 1_000)
+    return slowed
+
+
+@pytest.mark.parametrize(
+    "groups",
+    [
+        [atomic(2, ExtendTtl(b"lock", 3_000, 7))],
+        [atomic(2, Delete(b"lock", 7))],
+        [atomic(2, ReleaseLocks(b"a", 9))],
+        [commit(2, b"b")],
+        [WaitForChange(2, SHARD, 1, 900, (CheckVersion(b"lock", 7),))],
+        [EndReservation(0, SHARD, 1, 0, 1, bytes(16), 2), atomic(2, Put(b"b", b""))],
+    ],
+)
+def test_the_steps_of_a_lock_do_not_wait_for_the_other_load(groups: list[Group]) -> None:
+    slowed = in_debt(60)
+    send(slowed, put(1, b""))
+    assert send(slowed, *groups) == (groups, [])
+
+
+def test_urgent_requests_keep_to_the_rate() -> None:
+    for groups in ([atomic(n, ExtendTtl(b"k", 1)) for n in range(300)], [commit(n, b"k") for n in range(300)]):
+        slowed = in_debt(0)
+        assert 95 <= len(send(slowed, *groups)[0]) + len(released(slowed, 10_000)) <= 125
+
+
+@pytest.mark.parametrize("debt_s", [0, 1])
+def test_a_transaction_locks_all_its_shards_together(debt_s: int) -> None:
+    slowed = in_debt(debt_s)
+    admitted, _ = send(slowed, *[replace(prepare(1, b"k"), shard=ShardId(shard)) for shard in range(40)])
+    assert len(admitted) + len(released(slowed, 150)) == 40
+
+
+def test_transactions_take_turns_with_older_requests() -> None:
+    slowed = in_debt(1)
+    for group in (put(1, b""), put(2, b""), *[prepare(number, b"k") for number in (3, 4, 5)]):
+        send(slowed, group)
+    assert released(slowed, 600) == [3, 1, 4, 2, 5]
+
+
+def test_no_lock_or_reservation_begins_after_its_release() -> None:
+    slowed = in_debt(2)
+    send(slowed, Reserve(1, SHARD, 1, 3_000, 77, 0, (), (b"a",), ()), prepare(2, b"b"))
+    send(slowed, EndReservation(0, SHARD, 1, 0, 77), atomic(3, ReleaseLocks(b"c", 2)))
+    assert released(slowed, 3_000) == [2, 3]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_writes_of_any_urgency_keep_their_order_on_each_key(seed: int) -> None:
+    rng, slowed = Random(seed), in_debt(1)
+    begun: list[Group | None] = []
+    for number in range(300):
+        now_ms, keys = START_MS + 100 * number, [bytes([key]) for key in rng.sample(range(20), 2)]
+        if number < 100:
+            usual = atomic(number, *[Put(key, b"") for key in keys])
+            urgent = [prepare(number, *keys), commit(number, *keys), atomic(number, ExtendTtl(keys[0], 1))]
+            frame = RequestFrame(CLUSTER, 1, (rng.choice([usual, usual, usual, *urgent]),))
+            begun += slowed.admit("ann", CLIENT, TOKEN, frame, now_ms)[0]
+        while (one := slowed.take_due(now_ms)) is not None:
+            begun.append(one.group)
+    writes = [(operation.key, group.id) for group in begun for operation in group.operations]
+    assert sorted(writes, key=lambda write: write[0]) == sorted(writes)
+    assert (len(begun), slowed.memory) == (100, 0)
+
+
+def test_the_wait_counts_against_the_timeout() -> None:
+    slowed = in_debt(0)
+    send(slowed, put(1, b""))
+    assert slowed.take_due(START_MS + 600).message.request.groups[0].budget_ms == 400
 
 
 def test_one_user_takes_half_of_the_memory_until_its_deadlines(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -44,6 +44,7 @@ class ClientFrames:
         self._follower = follower
         self._access = access
         self._pending = pending
+        self._owners = pending.owners.known
         self._backlogged = service.queued.backlogged = backlogged
 
     def submit(self, frame: RequestFrame, origin: bytes, cluster: int) -> None:
@@ -74,10 +75,12 @@ class ClientFrames:
         clients = self._access.clients
         if isinstance(message, Login):
             return [clients.login(origin, message)], None
-        replies, frame = clients.refusals(origin, message), message.request
+        frame, user = message.request, clients.rules.user_of(message.token)
+        # The rights of a valid login's frame are checked for each of its groups.
+        replies: list[Message] = [] if user and isinstance(frame, RequestFrame) else clients.refusals(origin, message)
         if not isinstance(frame, RequestFrame):
             return replies, None if replies else frame
-        user, route = clients.rules.user_of(message.token), ReplyRoute(_THIS_NODE, origin)
+        route = ReplyRoute(_THIS_NODE, origin)
         refusal = frame_refusal(frame, cluster, backlogged=origin in self._backlogged and not self._has_line(origin))
         if refusal is not None:
             self._refuse(frame.groups, route, refusal)
@@ -85,6 +88,9 @@ class ClientFrames:
             self._refuse(frame.groups, route, LOGGED_OUT if message.token else NOT_LOGGED_IN)
         else:
             self.users[origin] = user
+            owner = self._owners.get(origin)
+            if owner is None or owner.user != user:
+                self._pending.owners.set_user(route, user)
             groups: Iterable[Group] = frame.groups
             slowed = self._access.slowed
             if (user in slowed.paces or user in slowed.lines) and not has_waited:
@@ -141,13 +147,13 @@ class ClientFrames:
         """Handle requests that another node has forwarded. The rights of their user are checked again."""
         route = ReplyRoute(sender, message.origin)
         if isinstance(message, UserForward):
+            self._pending.owners.set_user(route, message.user)
             self._submit_permitted(message.groups, route, message.user, forward=False)
             return
         for group in message.groups:
             self._submit(group, route, forward=False)
 
     def _submit_permitted(self, groups: Iterable[Group], route: ReplyRoute, user: str, *, forward: bool) -> None:
-        self._pending.owners.set_user(route, user)
         for group in groups:
             if self.meter is not None and not route.node:
                 self.meter.begin(route.origin, group)

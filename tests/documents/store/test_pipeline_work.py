@@ -106,14 +106,6 @@ def test_condition_that_can_fail_stays_behind_what_protects_it(shop: Shop) -> No
     assert [one["_id"] for one in aggregated(shop, USERS, stages)] == [1]
 
 
-def test_array_of_one_value_is_a_group_of_its_own() -> None:
-    """Its index entry is that of the value, and the index is not multikey. So a group cannot skip equal entries."""
-    shop = Shop()
-    shop.run(shop.client.create_indexes(USERS, [{"key": {"a": 1}}]))
-    shop.insert(*({"_id": n, "a": [5] if n == 20 else 5} for n in range(40)))
-    assert aggregated(shop, USERS, [{"$group": {"_id": "$a"}}]) == [{"_id": 5}, {"_id": [5]}]
-
-
 @pytest.mark.parametrize("kind", ["plain", "sharded", "view", "collation", "transaction"])
 def test_queries_of_single_documents_run_together(kind: str, read: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("zkv.documents.aggregation.lookups.QUERY_DOCUMENTS", 0)

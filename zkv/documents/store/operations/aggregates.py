@@ -1,10 +1,12 @@
 """Runs pipelines: reads the documents that they need, and passes the results on."""
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
 from zkv.core.access.rules import Right
+from zkv.documents.aggregation.group_firsts import Firsts, group_firsts
 from zkv.documents.aggregation.pipeline import Pipeline, compile_pipeline
 from zkv.documents.aggregation.stage import Find
 from zkv.documents.aggregation.stages.selecting import parse_sample
@@ -21,11 +23,13 @@ from zkv.documents.store.operations.foreign_collections import Foreign
 from zkv.documents.store.operations.index_statistics import index_stats
 from zkv.documents.store.operations.out_and_merge import merge, replace_collection
 from zkv.documents.store.operations.statistics_stages import scaled, stage_scale
+from zkv.documents.store.planning.distinct_plans import array_guards, jumps_far
 from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
 from zkv.documents.store.reading.pipeline_cursor import PipelineCursor, PipelineRun, all_results
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.bare_ids import ID_PROJECTION
+from zkv.errors import NoSuchTable
 
 NO_COLLECTION: Final = "$cmd.aggregate"  # the source of a pipeline on a database
 
@@ -54,6 +58,8 @@ def aggregate(
     foreign = Foreign(state, namespace.database)
     start = partial(pipeline.run, foreign=foreign, environment=environment, disk=state.disk)
     has_documents = bool(stages) and "$documents" in stages[0]  # then the collection is not read
+    if pipeline.source is None and (firsts := group_firsts(pipeline.pushed, pipeline.stages.parsed)) is not None:
+        query = yield from _with_jumps(state, namespace, query, firsts)
     if verbosity is not None:
         read = None if has_documents or pipeline.source is not None else query
         return ResultCursor(iter([(yield from explain_pipeline(state, namespace, read, pipeline, start, verbosity))]))
@@ -99,6 +105,26 @@ def _is_ordered(state: StoreState, namespace: Namespace, query: Find) -> bool:
         return Matches(state, namespace, Query(*query, collation=state.collation)).plans_for(collection)[0].is_sorted
     except DocumentError:  # the cached collection can lack an index that the query needs
         return False
+
+
+def _with_jumps(state: StoreState, namespace: Namespace, query: Query, firsts: Firsts) -> Steps[Query]:
+    """Let the query read only the first document of each group, if that is likely to be cheaper.
+
+    Those documents are sorted in memory, which without a disk could fail where the order of an index would not.
+    """
+    collection = state.catalogue.known(namespace)
+    if collection is None or array_guards(collection, firsts.paths) is None or (query.sort and state.disk is None):
+        return query
+    jumping = query._replace(distinct=firsts, needs_only_ids=False)
+    try:
+        matches = Matches(state, namespace, jumping)
+        plan = matches.plans_for(collection)[0]
+    except DocumentError:  # as in `_is_ordered`
+        return query
+    with suppress(NoSuchTable):
+        if (yield from jumps_far(plan, collection, matches.buckets or range(len(collection.prefixes)), state.run_all)):
+            return jumping
+    return query
 
 
 def _needs_only_ids(pipeline: Pipeline) -> bool:

@@ -9,6 +9,7 @@ from functools import partial
 from math import inf
 from typing import Any, NamedTuple, TypeVar
 
+from zkv.documents.aggregation.group_firsts import Firsts
 from zkv.documents.collation import Collation, effective
 from zkv.documents.collation.scopes import filter_in, for_each_collation, is_ambient, run_in
 from zkv.documents.errors import DocumentError
@@ -66,7 +67,8 @@ class Query(NamedTuple):
     - `variables`: the variables that `$expr` can use.
     - `collation`: None means the collation of the command, or else the default of the collection.
     - `sample`: if not 0, that many random documents suffice. Such a query has no filter, sort or hint.
-    - `distinct`: if it is a path, any documents suffice that together have each value at the path.
+    - `distinct`: if it is a path, any documents suffice that together have each value at the path. With `Firsts`,
+      any suffice that include the first of each group.
     - `needs_only_ids`: the matches may lack their other fields.
     """
 
@@ -78,7 +80,7 @@ class Query(NamedTuple):
     variables: Mapping[str, Any] = NO_VARIABLES
     collation: Collation | None = None
     sample: int = 0
-    distinct: str = ""
+    distinct: str | Firsts = ""
     needs_only_ids: bool = False
 
     @property

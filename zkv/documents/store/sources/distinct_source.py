@@ -8,9 +8,10 @@ from zkv.documents.meter import each
 from zkv.documents.query.intervals import SCALAR_RANKS
 from zkv.documents.store.indexes.entries import KEPT_BYTES, entries_of
 from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.collection import Index
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
+from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection, OpenCollection
 from zkv.documents.store.sources.sources import ReadSize, Scan, read_stored
 from zkv.documents.values.keys import encoded_size
 
@@ -18,7 +19,7 @@ _AFTER: Final = b"\xff"  # more than any byte that follows an encoded value in a
 
 
 class _Entry(NamedTuple):
-    """The first index entry with a value. The entries from it up to the key `end` have the same value."""
+    """The first index entry with a value. The entries between it and the key `end` have the same value."""
 
     key: bytes
     version: int
@@ -27,22 +28,40 @@ class _Entry(NamedTuple):
     end: bytes
 
 
+class Jumps(NamedTuple):
+    """How to read the first entry for each combination of values at these `places` of an index's fields.
+
+    Entries are skipped only in a bucket where the indexes `guards` are empty. `is_ordered` says that the first entry
+    must stand for the first document in the order of the later fields, which a multikey index cannot promise.
+    """
+
+    scan: Scan
+    places: tuple[int, ...]
+    reverse: bool = False
+    guards: tuple[Index, ...] = ()
+    is_ordered: bool = False
+
+
 class DistinctSource:
-    """A `Source` of one document for each value of the field at `place` of a non-unique index, in one bucket.
+    """A `Source` of one document for each value that `jumps` names, in a bucket that has its own entries.
 
     It skips further entries only for numbers, short strings and similar values. Other equal entries can stand for
     different values: the entry of null also stands for a missing field. A document with several entries can come
     several times.
     """
 
-    def __init__(self, opened: OpenCollection, bucket: int, scan: Scan, place: int) -> None:
+    def __init__(self, opened: OpenCollection, bucket: int, jumps: Jumps) -> None:
+        scan = jumps.scan
+        self._jumps = jumps
+        self._can_skip: bool | None = None
         self._opened = opened
         self._bucket = bucket
         self._index = scan.by
-        self._descending = [descending for _, descending in scan.by.fields[: place + 1]]
+        self._descending = [descending for _, descending in scan.by.fields[: max(jumps.places) + 1]]
         self._prefix = prefix = opened.collection.prefixes[bucket] + scan.by.prefix
         self._ranges = [(prefix + low, prefix + high if high else after_prefix(prefix)) for low, high in scan.ranges]
-        self._position = b""
+        if jumps.reverse:
+            self._ranges.reverse()
         self._rows = limits.FIRST_PAGE_ROWS
         self._size = ReadSize()
 
@@ -53,42 +72,82 @@ class DistinctSource:
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
         """Scan a page of index entries, and return the first document for each value in it."""
-        low, high = self._ranges[0]
-        page: ScanPage = yield requests.scan_page(max(low, self._position), high, limit=self._rows)
-        self._opened.keys_examined += len(page.rows)
-        firsts = self._firsts(page)
-        end = firsts[self._size.count].key if len(firsts) > self._size.count else page.position or high
-        del firsts[self._size.count :]
+        page = yield from self._scan()
+        firsts, reverse = self._firsts(page), self._jumps.reverse
+        position = page.position or self._ranges[0][0 if reverse else 1]
+        if len(firsts) > self._size.count:
+            del firsts[self._size.count :]
+            position = firsts[-1].end
+        elif firsts:
+            position = min(position, firsts[-1].end) if reverse else max(position, firsts[-1].end)
         self._rows = min(max(4 * len(firsts), limits.FIRST_PAGE_ROWS), limits.PAGE_ROWS)
         found = yield from self._read([entry.encoded_id for entry in firsts])
+        if self._jumps.is_ordered and self._index not in self._opened.collection.indexes:
+            raise ChangedCollection  # it may have become multikey
         by_id = {stored.encoded_id: stored for stored in found}
-        self._position = max(end, firsts[-1].end) if firsts else end
         for entry in each(firsts):
             if not self._has(by_id.get(entry.encoded_id), entry):  # the next document with the value takes its place
-                self._position = entry.key + b"\0"
+                position = self._past(entry.key)
                 break
-        while self._ranges and self._ranges[0][1] <= self._position:
-            del self._ranges[0]
+        self._go_to(position)
         return found
+
+    def sample(self) -> Steps[tuple[int, int]]:
+        """Return the number of entries in the first page, and the number of those that cannot be skipped."""
+        page = yield from self._scan()
+        return len(page.rows), len(self._firsts(page))
+
+    def _scan(self) -> Steps[ScanPage]:
+        if self._can_skip is None:
+            self._can_skip = yield from self._has_empty_guards()
+        page: ScanPage = yield requests.scan_page(*self._ranges[0], limit=self._rows, reverse=self._jumps.reverse)
+        self._opened.keys_examined += len(page.rows)
+        return page
+
+    def _has_empty_guards(self) -> Steps[bool]:
+        for index in self._jumps.guards:
+            prefix = self._opened.collection.entry_prefix(self._bucket, index)
+            start: bytes | None = prefix
+            while start is not None:
+                page: ScanPage = yield requests.scan_page(start, after_prefix(prefix), limit=1)
+                if page.rows:
+                    return False
+                start = page.position
+        return True
+
+    def _past(self, key: bytes) -> bytes:
+        return key if self._jumps.reverse else key + b"\0"
+
+    def _go_to(self, position: bytes) -> None:
+        while self._ranges:
+            low, high = self._ranges[0]
+            low, high = (low, min(high, position)) if self._jumps.reverse else (max(low, position), high)
+            if low < high:
+                self._ranges[0] = low, high
+                return
+            del self._ranges[0]
 
     def _firsts(self, page: ScanPage) -> list[_Entry]:
         firsts: list[_Entry] = []
+        reverse, is_unique = self._jumps.reverse, self._index.is_unique
         for key, version, value in each(page.rows):
-            if not firsts or key >= firsts[-1].end:
-                size = len(self._prefix) + int.from_bytes(value, "big")
+            if not firsts or (key < firsts[-1].end if reverse else key >= firsts[-1].end):
+                size = len(key) if is_unique else len(self._prefix) + int.from_bytes(value, "big")
                 values = key[len(self._prefix) : size]
-                firsts.append(_Entry(key, version, values, key[size:], self._after_value(values) or key + b"\0"))
+                end = self._past_value(values) or self._past(key)
+                firsts.append(_Entry(key, version, values, value if is_unique else key[size:], end))
         return firsts
 
-    def _after_value(self, values: bytes) -> bytes | None:
-        """The key after all entries that equal these values up to the field, or None if they cannot be skipped."""
-        if len(values) >= KEPT_BYTES:
+    def _past_value(self, values: bytes) -> bytes | None:
+        """The position past all entries that begin with these values, or None if they cannot be skipped."""
+        if len(values) >= KEPT_BYTES or not self._can_skip:
             return None
-        size = rank = 0
-        for descending in self._descending:
-            rank = 255 - values[size] if descending else values[size]
+        size = 0
+        for place, descending in enumerate(self._descending):
+            if place in self._jumps.places and (255 - values[size] if descending else values[size]) not in SCALAR_RANKS:
+                return None
             size += encoded_size(values[size:], descending=descending)
-        return self._prefix + values[:size] + _AFTER if rank in SCALAR_RANKS else None
+        return self._prefix + values[:size] + (b"" if self._jumps.reverse else _AFTER)
 
     def _read(self, ids: list[bytes]) -> Steps[list[Stored]]:
         if not ids:

@@ -108,7 +108,8 @@ def _check_collection(collection: Collection, key: ShardKey) -> None:
     for index in [index for index in collection.indexes if index.name != ID_INDEX]:
         if index.is_unique and list(index.key_pattern)[: len(paths)] != paths:
             what = f"can't shard collection '{collection.namespace}' with the unique index {index.name}"
-            raise DocumentError(f"{what}: the shard key must be its prefix; zkv needs no key", Code.InvalidOptions)
+            advice = "drop the index, and create it again after sharding"
+            raise DocumentError(f"{what}: the shard key must be its prefix; {advice}", Code.InvalidOptions)
         if key.is_unique and not index.is_unique and dict(index.key_pattern) == dict(key.pattern):
             raise DocumentError(f"the index {index.name} is not unique, but the shard key is", Code.InvalidOptions)
 

@@ -35,6 +35,14 @@ FAULTS = (
         "for move in ():",
     ),
     _fault(
+        "answers of a check used after a move",
+        "an update of many documents misses one that moves",
+        "reading/read_consistency",
+        "if any(map(_shows_moves, changed)):",
+        "if False:",
+        why="a move rarely commits during the check before the last attempt of a read",
+    ),
+    _fault(
         "locator followed only once",
         "a look-up by _id misses a document that moves",
         "sources/sources",

@@ -11,7 +11,8 @@ from bson import Decimal128, Int64, Regex
 from tests.documents.store.change_streams import all_events, kinds, watch
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import all_of, at_each_step, rest_of, tiny_pages  # noqa: F401
-from zkv.core.client.request import CommitRequest
+from zkv.core.client.request import SCAN, CommitRequest
+from zkv.core.client.steps import Together
 from zkv.core.node.app_rights.row_needs import RowNeeds
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import keys, limits
@@ -186,6 +187,47 @@ def test_a_cursor_meets_each_moving_document_once(options: Any) -> None:
         for _ in range(3):
             move(shop, rng.randrange(24), rng.choice("abc"))
     assert found == wanted if "sort" in options else sorted(found) == sorted(wanted)
+
+
+def run_while_moving(shop: Shop, steps: Any, moves: int) -> Any:
+    """Answer parallel requests in reverse order. Document 0 leaves its bucket just before that bucket is scanned."""
+    tenants = ["ab"[number % 2] for number in range(moves + 1)]
+    buckets = {tenant: bucket_of_values(layout(shop), [tenant]) for tenant in "ab"}
+
+    def ask(request: Any) -> Any:
+        if isinstance(request, Together):
+            return [ask(part) for part in reversed(request.requests)][::-1]
+        may_move = len(tenants) > 1 and getattr(request, "kind", None) == SCAN
+        if may_move and keys.bucket_number_of(request.items[0].start) == buckets[tenants[0]]:
+            del tenants[0]
+            move(shop, 0, tenants[0])
+        return shop.memory.ask(request)
+
+    answer = None
+    while True:
+        try:
+            answer = ask(steps.send(answer))
+        except StopIteration as end:
+            return end.value
+
+
+@pytest.mark.parametrize("command", ["count", "update", "distinct", "skip"])
+def test_a_repeated_read_misses_no_moving_document(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MOMENT_ATTEMPTS", 2)
+    shop, where = placed(2, "ac"), {"at": {"$gte": 0}}
+    shop.run(shop.client.create_indexes(USERS, [{"key": {"at": 1}}]))
+    for moves in (3, 10_000):
+        move(shop, 0, "a")
+        if command == "count":
+            assert run_while_moving(shop, shop.client.count(USERS, where), moves) == 2
+        elif command == "distinct":
+            assert run_while_moving(shop, shop.client.distinct(USERS, "at", where), moves) == [0, 1]
+        elif command == "update":
+            steps = shop.client.update(USERS, [{"q": where, "u": {"$inc": {"n": 1}}, "multi": True}])
+            assert run_while_moving(shop, steps, moves)["nModified"] == 2
+        else:
+            steps = all_of(shop.client.find(USERS, filter=where, sort={"at": 1}, skip=1))
+            assert [one["_id"] for one in run_while_moving(shop, steps, moves)] == [1]
 
 
 @pytest.mark.usefixtures("tiny_pages")

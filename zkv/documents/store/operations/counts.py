@@ -10,6 +10,7 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import COUNT, DOCUMENT, INDEXES
+from zkv.documents.store.layout.moves import count_moves
 from zkv.documents.store.layout.piece_headers import size_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.index_statistics import index_sizes
@@ -106,6 +107,8 @@ def _count_entries(state: StoreState, matches: Matches, most: int | None, opened
 
 def entries_in(state: StoreState, plan: Plan, opened: OpenCollection, most: int | None) -> Steps[int]:
     """Count the documents that have entries in the plan's scans. Counting may stop once it has reached `most`."""
+    if opened.collection.placement and len(opened.buckets) > 1 and not state.is_at_one_moment:
+        yield from count_moves(opened.collection)  # so the check notices a document that both of its rounds miss
     sources = plan._replace(is_sorted=False).entries(opened, state.run_all)
     return max((yield from state.run_all([source.count(most) for source in sources])))  # they count together
 

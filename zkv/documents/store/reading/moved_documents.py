@@ -52,9 +52,13 @@ class MovesSource:
         """Whether the source has returned all of its documents."""
         return self._source.is_finished
 
+    def begin(self) -> Steps[None]:
+        """Note where the lists of moves end, before any entry or document is read. Later calls do nothing."""
+        self._counts = self._counts or (yield from count_moves(self._opened.collection))
+
     def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
         """Return the next documents, with the moved ones that belong among them. Raises MovedDocument."""
-        self._counts = self._counts or (yield from count_moves(self._opened.collection))
+        yield from self.begin()
         page = yield from self._source.next_page(limit)
         moved = CompleteSource(self._opened, IdSource(self._opened, (yield from self._unmet_ids())))
         while not moved.is_finished:

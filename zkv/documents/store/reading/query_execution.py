@@ -428,6 +428,8 @@ class Matches:
         opened.is_confirmed = False  # so the read begins again if the index becomes multikey meanwhile
         before = opened.keys_examined
         rows = min(wanted, limits.PAGE_ROWS, wanted if contest is None else contest.page_rows)
+        if isinstance(self._source, MovesSource):
+            yield from self._source.begin()
         passed = yield from source.skip(self._skip, rows)
         self._skip -= len(passed)
         if isinstance(self._source, MovesSource):

@@ -30,15 +30,17 @@ from zkv.documents.store.layout.keys import (
     CATALOGUE,
     INDEXES,
     MARKERS,
+    MOVES,
     PIECE,
     SLASH,
     TABLE,
+    is_locator,
     key_group_of,
     kind_of,
 )
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.snapshot_rows import SnapshotRows
-from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection, OpenCollection
+from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection, MovedDocument, OpenCollection
 from zkv.errors import SnapshotGone, Unavailable, ZkvError
 
 T = TypeVar("T")
@@ -75,6 +77,10 @@ def at_one_moment(
             with closing(read()) as steps:
                 result = yield from _run(steps, record.answer)
         except _Contended:
+            break
+        except MovedDocument:
+            if may_mix:
+                raise
             break
         record.remember_size()
         if not needs_check(result) or (may_mix and record.is_large) or (yield from record.is_one_moment()):
@@ -221,7 +227,9 @@ class _Record:
         if unsure:
             answers = yield from self._state.run_all([_ask(wanted) for wanted in unsure])
             self.new_answers = dict(zip(unsure, answers, strict=True))
-            if any(self._answers[wanted] != answer for wanted, answer in self.new_answers.items()):
+            if changed := [wanted for wanted, answer in self.new_answers.items() if self._answers[wanted] != answer]:
+                if any(map(_shows_moves, changed)):
+                    self.new_answers = {}
                 return False
         if not self.is_large or (yield from self._read_markers()) == self._markers:
             return True
@@ -304,6 +312,14 @@ def _wanted(request: Request[Any]) -> Wanted | None:
         return None
     keys = cast(tuple[bytes, ...], request.items)
     return None if keys[-1].startswith(CATALOGUE) or kind_of(keys[-1]) in _UNCHECKED_KINDS else keys
+
+
+def _shows_moves(wanted: Wanted) -> bool:
+    """Whether the request reads locators or lists of moves.
+
+    These must be read before the documents and entries, but the requests of a second round have no order.
+    """
+    return not isinstance(wanted, ScanWindow) and (kind_of(wanted[-1]) == MOVES or is_locator(wanted[-1]))
 
 
 def _is_of_one_shard(wanted: Wanted) -> bool:

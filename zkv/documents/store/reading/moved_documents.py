@@ -5,7 +5,9 @@ reverse. So after each page, the query reads the new moves (`layout.moves`). Fro
 its pages, and reads by `_id` those that it has not met yet.
 """
 
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
+from operator import attrgetter
 
 from zkv.documents.meter import each, ordered
 from zkv.documents.store.indexes.entries import entries_of
@@ -64,7 +66,8 @@ class MovesSource:
         while not moved.is_finished:
             self._waiting += filter(self._is_wanted, (yield from moved.next_page(limit)))
         if self._is_scan:
-            self._passed.update([(one.bucket, one.encoded_id) for one in page if one.encoded_id not in self._moved])
+            ends = page if self._moved or self._sort_key is not None else _last_of_buckets(page)
+            self._passed.update([(one.bucket, one.encoded_id) for one in ends if one.encoded_id not in self._moved])
         else:
             self.met.update([stored.encoded_id for stored in page])
         if self._moved:
@@ -112,6 +115,15 @@ class MovesSource:
             count = found.index(page[-1]) + 1 if page else 0
         self._waiting = found[count:]
         return found[:count]
+
+
+def _last_of_buckets(page: Sequence[Stored]) -> list[Stored]:
+    """The last document of each bucket in an unsorted page, whose buckets ascend. A `Page` creates few others."""
+    found, end = [], len(page)
+    while end:
+        found.append(page[end - 1])
+        end = bisect_left(page, found[-1].bucket, 0, end - 1, key=attrgetter("bucket"))
+    return found
 
 
 def _is_within(plan: Plan, stored: Stored) -> bool:

@@ -2,7 +2,7 @@
 
 from tests.mutants.mutant import Edit, Mutant
 
-_TESTS = ("tests/documents/store/test_shard_keys.py",)
+_TESTS = ("tests/documents/store/test_shard_keys.py", "tests/documents/store/test_shared_inserts.py")
 
 
 def _fault(name: str, breaks: str, module: str, old: str, new: str, why: str = "") -> Mutant:
@@ -26,6 +26,14 @@ FAULTS = (
         "changes/journal",
         "if root not in self._last:",
         "if False:",
+    ),
+    _fault(
+        "shared insert with other indexes",
+        "a document lacks its entry in a new index",
+        "writing/shared_inserts",
+        "return other.collection == first.collection",
+        "return True",
+        why="the load builds no index while it inserts",
     ),
     _fault(
         "cursor ignores moves",

@@ -5,7 +5,9 @@ The methods are defined in `zkv.documents.methods`.
 
 import inspect
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import wraps
+from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, NamedTuple, ParamSpec, TypeVar, cast, get_args
 
 from bson import ObjectId
@@ -102,12 +104,33 @@ def require_kind(txn: object, kind: type) -> None:
         raise InvalidRequest(f"within needs a transaction of the same kind of client, not {type(txn).__name__}")
 
 
+class _ThreadMeter(Meter):
+    """Lets an operation wait for that of another thread."""
+
+    can_block = True
+
+    def wake(self) -> None:
+        """End the present or the next call of `block`."""
+        self._signals().put(None)
+
+    def block(self, most_s: float) -> None:
+        """Wait for `wake`, for at most this time."""
+        guards.check_may_wait()
+        with suppress(Empty):
+            self._signals().get(timeout=most_s)
+
+    def _signals(self) -> SimpleQueue[None]:
+        """Few operations wait, so the first thread that needs the queue creates it."""
+        signals: SimpleQueue[None] = vars(self).setdefault("signals", SimpleQueue())
+        return signals
+
+
 def run(ask: Ask, steps: Steps[T], timeout_s: Duration | None = None) -> T:
     """Run the steps of an operation on documents in this thread, and return its result.
 
     If the operation exceeds a limit of Python, such as the depth of recursion, this raises DocumentError.
     """
-    token = CURRENT.set(Meter())
+    token = CURRENT.set(_ThreadMeter())
     try:
         return runners.run(ask, steps, timeout_s)
     except LIMITS_OF_PYTHON as exceeded:

@@ -45,6 +45,7 @@ class Meter:
     is_brief = False  # other callers wait for the computation: `pause` raises NotBrief
     has_time_limit = False  # the runner can end a request of the operation early
     writes_for_others = False  # other callers need the outcome of the present request
+    can_block = False  # the operation has its own thread, which `block` stops
     is_evaluating = False
     used = 0  # bytes, by the evaluation in progress
     grown = 0  # bytes that the operation has added to the count of the process
@@ -60,6 +61,9 @@ class Meter:
 
     def wake(self) -> None:
         """Let the operation continue if it waits in the step UNTIL_WOKEN. This base class does nothing."""
+
+    def block(self, most_s: float) -> None:
+        """With `can_block`, stop the thread until `wake`, which may have come earlier. This base class does nothing."""
 
     def must_end(self) -> bool:
         """Whether the runner would refuse the next request of the operation, for example because of its time limit."""

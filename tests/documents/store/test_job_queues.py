@@ -12,16 +12,16 @@ from typing import Any
 import pytest
 
 from tests.documents.store.change_streams import all_events, watch
+from tests.documents.store.concurrent_calls import together
 from tests.documents.store.shop import USERS, Shop
 from zkv.client.async_metering import run_metered
-from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.access_rights import NO_RIGHTS
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.reading.intercepted_requests import with_answers
 from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.writing.jobs import Job
 from zkv.documents.store.writing.query_shapes import shape_of
-from zkv.errors import AccessDeniedError, Timeout, ZkvError
+from zkv.errors import AccessDeniedError, Timeout
 
 TAKE = {"query": {"state": "new"}, "sort": {"rank": 1}, "update": {"$set": {"state": "taken"}}}
 
@@ -38,31 +38,6 @@ def with_jobs(count: int, *, is_sharded: bool = False, is_indexed: bool = True) 
     shop.run(shop.client.create_indexes(USERS, indexes))
     shop.insert(*[{"_id": n, "state": "new", "rank": n, "due": at(n * 7 % 5), "token": n} for n in range(count)])
     return shop
-
-
-def together(shop: Shop, calls: list[Any], checks: dict[int, Any] | None = None) -> list[Any]:
-    """Run operations at once. Returns the document of each, the code of its DocumentError, or its error's type."""
-
-    async def ask(check, request):
-        check()
-        turn = asyncio.get_running_loop().create_future()
-        asyncio.get_running_loop().call_soon(turn.set_result, None)
-        await turn
-        answer = shop.memory.ask(request)
-        check()
-        return answer
-
-    async def one(place, steps):
-        check = (checks or {}).get(place, bool)
-        try:
-            return (await run_metered(steps, partial(ask, check), check, has_time_limit=check is not bool))["value"]
-        except ZkvError as error:
-            return error.code if isinstance(error, DocumentError) else type(error)
-
-    async def run():
-        return await asyncio.gather(*map(one, range(len(calls)), calls))
-
-    return asyncio.run(run())
 
 
 @pytest.fixture(autouse=True)

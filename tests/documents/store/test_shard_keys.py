@@ -1,6 +1,5 @@
 """Collections whose shard key places the documents: which buckets are asked, and what a move must keep."""
 
-from collections.abc import Callable
 from random import Random
 from typing import Any
 
@@ -9,9 +8,10 @@ import pytest
 from bson import Decimal128, Int64, Regex
 
 from tests.documents.store.change_streams import all_events, kinds, watch
+from tests.documents.store.placed_shop import asked, is_valid, placed
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import all_of, at_each_step, rest_of, tiny_pages  # noqa: F401
-from zkv.core.client.request import SCAN, CommitRequest
+from zkv.core.client.request import SCAN
 from zkv.core.client.steps import Together
 from zkv.core.node.app_rights.row_needs import RowNeeds
 from zkv.documents.errors import Code, DocumentError
@@ -25,13 +25,6 @@ from zkv.lab.loads.mongo_mirror import apply_event
 SESSION = b"s" * 16
 
 
-def placed(count: int = 0, tenants: str = "ab", key: Any = None, **options: Any) -> Shop:
-    shop = Shop()
-    shop.run(shop.client.shard_collection(USERS, key or {"t": 1, "at": 1}, **options))
-    shop.insert(*[{"_id": n, "t": tenants[n % len(tenants)], "at": n} for n in range(count)])
-    return shop
-
-
 def layout(shop: Shop) -> Collection:
     return shop.run(shop.client._state.catalogue.current(USERS))
 
@@ -42,25 +35,6 @@ def update(shop: Shop, where: Any, change: Any, retry: RetryId | None = None, **
 
 def move(shop: Shop, identity: int, tenant: str) -> None:
     assert shop.run(shop.new_client().update(USERS, [{"q": {"_id": identity}, "u": {"$set": {"t": tenant}}}]))["n"]
-
-
-def asked(shop: Shop, call: Callable[[], object]) -> list[set[int]]:
-    """The buckets of each request of a call. Each bucket can be a shard."""
-    found = []
-
-    def note(request: Any) -> None:
-        items = [item for _, item in request.items] if isinstance(request, CommitRequest) else request.items
-        rows = [one if isinstance(one, bytes) else getattr(one, "key", None) or one.start for one in items]
-        found.append(set(map(keys.bucket_number_of, rows)))
-
-    shop.memory.before = note
-    call()
-    shop.memory.before = lambda request: None
-    return found
-
-
-def is_valid(shop: Shop) -> bool:
-    return shop.run(shop.client.validate(USERS))["valid"]
 
 
 @pytest.mark.parametrize("is_unique", [False, True])

@@ -18,9 +18,9 @@ class MongoLoad(Load):
     hasty_share = 0.4  # the share of the writes that are sent again while the first attempt may still run
 
     @asynccontextmanager
-    async def session(self, *, is_hasty: bool = False) -> AsyncIterator[MongoSession]:
-        """Open a session at a random gateway, for the block."""
-        session = await self.driver.mongo(self.gateway(), is_hasty=is_hasty)
+    async def session(self, gateway: int | None = None, *, is_hasty: bool = False) -> AsyncIterator[MongoSession]:
+        """Open a session at this gateway or a random one, for the block."""
+        session = await self.driver.mongo(self.gateway() if gateway is None else gateway, is_hasty=is_hasty)
         try:
             yield session
         finally:
@@ -35,12 +35,12 @@ class MongoLoad(Load):
         """Create a sharded collection, unless it exists."""
         await self.command({"shardCollection": f"{DATABASE}.{collection}", "key": {"_id": "hashed"}, "$db": "admin"})
 
-    async def write(self, command: Document) -> Document:
-        """Send a retryable write to a random gateway, and return its reply.
+    async def write(self, command: Document, gateway: int | None = None) -> Document:
+        """Send a retryable write to this gateway or a random one, and return its reply.
 
         The share `hasty_share` of the writes have so short a timeout that a retry may overlap the first attempt.
         """
-        async with self.session(is_hasty=self.rng.random() < self.hasty_share) as session:
+        async with self.session(gateway, is_hasty=self.rng.random() < self.hasty_share) as session:
             return await session.write(command)
 
     async def read(self, command: Document) -> list[Document]:

@@ -77,7 +77,8 @@ def with_fields(description: bytes, fields: bytes) -> bytes:
 
 def with_key(description: bytes, values: Document) -> bytes:
     """Add the values of a shard key to a description, unless they are too large."""
-    content = encode_exactly(values)
+    is_plain = "_id" not in values and not any(isinstance(value, dict | list) for value in values.values())
+    content = encode(values) if is_plain else encode_exactly(values)  # the first is several times quicker
     if len(content) > limits.SHARD_KEY_BYTES_MAX:
         return description
     return with_fields(description, b"%ckey\0%b" % (OBJECT_TYPE, content))

@@ -22,9 +22,10 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.validators import WriteCheck
 from zkv.documents.store.catalogue.view import IsView
 from zkv.documents.store.layout import limits, requests
-from zkv.documents.store.layout.bson_codec import decode, encode_exactly
+from zkv.documents.store.layout.bson_codec import decode, encode, encode_exactly
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.id_field import encoded_id, new_document
+from zkv.documents.store.layout.placement import bucket_of_document
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer, Outcome, RetryableWrite, RetryId
 from zkv.documents.store.layout.stored_documents import NewDocument
@@ -40,11 +41,13 @@ from zkv.documents.store.writing.commits import (
 )
 from zkv.documents.store.writing.retries_after_drop import require_first_attempt
 from zkv.documents.store.writing.row_operations import Change, change_of
+from zkv.documents.store.writing.shared_inserts import Sharing, commit_inserts
 from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
 
 Errors = dict[int, DocumentError]  # by the place of the document
 _INSERTED: Answer = {"n": 1}
+_PLACED_BATCHES = 10  # with a placement, a batch is so much longer, because even its last commit needs all buckets
 
 
 def insert(
@@ -107,7 +110,7 @@ def _insert(
             try:
                 entry = yield from until_done(state, namespace, batch.attempt, creates=True, retry=write)
             except FAILURES as error:
-                after_writes(error, inserted > 0)
+                after_writes(error, inserted > 0 or batch.sharing.may_have_written)
                 raise
             assert entry is not None
             inserted += entry.done - len(entry.errors)
@@ -127,6 +130,17 @@ def _with_time(new: NewDocument, environment: Environment) -> NewDocument:
     """Replace the empty timestamps of a document by the present time, which rises from one document to the next."""
     content = encode_exactly(with_timestamps(new.exact, environment, new.place + 1))
     return new._replace(document=decode(content), content=content)
+
+
+def id_at_home(state: StoreState, namespace: Namespace, document: Mapping[str, Any]) -> object:
+    """Generate an `_id` whose home is probably the document's bucket, so that its insert needs only one shard."""
+    new_id, collection = state.environment().new_object_id, state.catalogue.known(namespace)
+    if collection is not None and collection.placement:
+        with suppress(*FAILURES):  # the insert converts or refuses such a key
+            fields = [path.partition(".")[0] for path in collection.placement]
+            key = decode(encode({name: document[name] for name in fields if name in document}))
+            return _id_in_bucket(new_id, collection, bucket_of_document(collection, key, b""))
+    return new_id()
 
 
 def _id_in_bucket(new_id: Callable[[], object], collection: Collection, bucket: int) -> object:
@@ -149,12 +163,13 @@ def _batches(collection: Collection, documents: Iterable[NewDocument], *, ordere
         parts: Iterable[Iterable[NewDocument]] = by_bucket.values()
     else:
         parts = (documents,)
+    most = limits.WRITE_OPERATIONS * (_PLACED_BATCHES if collection.placement else 1)
     for part in parts:
         batch: list[NewDocument] = []
         size = 0
         for document in part:
             size += len(document.content)
-            if batch and (size > limits.WRITE_BYTES or len(batch) >= limits.WRITE_OPERATIONS):
+            if batch and (size > limits.WRITE_BYTES or len(batch) >= most):
                 yield batch
                 batch, size = [], len(document.content)
             batch.append(document)
@@ -219,7 +234,7 @@ class _Batch:
     `pending` has the documents that have no outcome yet.
     """
 
-    __slots__ = ("_first", "_layout", "_most", "_ordered", "_retry", "_state", "_taken", "pending")
+    __slots__ = ("_first", "_layout", "_most", "_ordered", "_retry", "_state", "_taken", "pending", "sharing")
 
     def __init__(
         self,
@@ -231,12 +246,13 @@ class _Batch:
         layout: tuple[bool, bool],
     ) -> None:
         self.pending = documents
+        self.sharing = Sharing()
         self._layout = layout
         self._state = state
         self._retry = retry
         self._ordered = ordered
         self._first = documents[0].encoded_id
-        self._most = len(documents)
+        self._most = min(len(documents), limits.WRITE_OPERATIONS)
         self._taken: set[bytes] = set()  # keys that the last attempt has found to exist
 
     def attempt(self, collection: Collection) -> Steps[_Entry]:
@@ -254,7 +270,10 @@ class _Batch:
         if not entry.changes and not recorded and len(entry.duplicates) < len(entry.new):
             yield from confirm(collection)
         try:
-            yield from commit_changes(state, collection, entry.changes, recorded, conditions)
+            if collection.placement and not conditions:
+                yield from commit_inserts(state, collection, entry.changes, recorded, self.sharing)
+            else:
+                yield from commit_changes(state, collection, entry.changes, recorded, conditions)
             return entry
         except Refused as refused:
             if refused.key:

@@ -5,6 +5,7 @@ only move, so each cursor must return them exactly once. A change stream builds 
 of each `_id` in order.
 """
 
+import asyncio
 from collections.abc import Sequence
 from functools import partial
 from random import Random
@@ -21,7 +22,7 @@ from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.layout import keys
 from zkv.documents.store.operations.restores import SavedRow
 from zkv.lab.loads.backups import restore
-from zkv.lab.loads.driver import DATABASE, Document, Driver, MongoSession
+from zkv.lab.loads.driver import DATABASE, Document, Driver, MongoSession, Unanswered
 from zkv.lab.loads.load import Scale, Step, expect, persist
 from zkv.lab.loads.mongo_indexes import allowed, validate
 from zkv.lab.loads.mongo_load import MongoLoad, all_of, create_indexes, update
@@ -37,6 +38,7 @@ SHARD_KEYS: Final = "shard keys"
 _NAME: Final = "placed"
 _TENANTS: Final = ("a", "b", "c", "d")
 _RESIDENTS: Final = (-3, -2, -1)
+_BURSTS: Final = 1_000_000  # the first `_id` of the documents that are only inserted
 _EXCLUDED: Final = (matrix.EVICTION, matrix.DROP, matrix.RESTORE)
 _PLACES: Final = (Place(keys.TABLE),)
 _KEY: Final = (_NAME, "")  # of a family's only document in the model, whose value is its tenant and its counter
@@ -52,6 +54,7 @@ class ShardKeys(Use, MongoLoad):
         super().__init__(driver, rng, scale, scene)
         self._borders: list[bytes] = []
         self._index = create_indexes(_NAME, "name", unique="name" if rng.random() < 0.25 else "")
+        self._bursts: list[Family] = []
         self._token: Document = {}
         self._copy: dict[Any, Document] = {}
 
@@ -75,12 +78,32 @@ class ShardKeys(Use, MongoLoad):
 
     def steps(self) -> Sequence[Step]:
         """Return the steps of two writers, and of a client that reads documents and events."""
-        return [self.call_alone, self.call_alone, self._read]
+        return [self.call_alone, self._write, self._read]
 
     async def call_alone(self) -> None:
         """Insert, move or delete the document of a family."""
         with self.scene.coverage.using(self.name, _PLACES):
             await (self._insert if self.rng.random() < 0.35 else self._modify)(self.family())
+
+    async def _write(self) -> None:
+        """Write as `call_alone` does, or send one gateway so many inserts at once that they share commits."""
+        if self.rng.random() < 0.7:
+            await self.call_alone()
+            return
+        gateway = self.gateway()
+        families = [Family(_BURSTS + len(self._bursts) + place) for place in range(8)]
+        self._bursts += families
+        families += self.rng.choice(([], [], [families[-1]], [self.family()]))
+        with self.scene.coverage.using(self.name, _PLACES):
+            results = await asyncio.gather(*[self._insert(one, gateway) for one in families], return_exceptions=True)
+        for result in results:
+            if result is not None and not isinstance(result, Unanswered):
+                raise result
+
+    def check_histories(self) -> None:
+        """Also check the documents that concurrent inserts have written."""
+        self.families += self._bursts
+        super().check_histories()
 
     async def _read(self) -> None:
         with self.scene.coverage.using(self.name, _PLACES):
@@ -95,12 +118,12 @@ class ShardKeys(Use, MongoLoad):
         names_tenant = self.rng.random() < (0.3 if "_id" in where else 0.8)
         return where | {"tenant": family.guess.get(_KEY, "a")} if names_tenant else where
 
-    async def _insert(self, family: Family) -> None:
+    async def _insert(self, family: Family, gateway: int | None = None) -> None:
         new = self._new(family.number)
         operation = self.begin(family.operations, f"{new} was inserted", partial(_inserted, new["tenant"]))
         with self.writing(family, operation, _PLACES):
             with allowed(Code.DuplicateKey):
-                await self.write({"insert": _NAME, "documents": [new]})
+                await self.write({"insert": _NAME, "documents": [new]}, gateway)
                 family.guess[_KEY] = new["tenant"]
                 return
             operation.text, operation.change = f"{new} was a duplicate", lambda state: _KEY in state
@@ -179,7 +202,7 @@ class ShardKeys(Use, MongoLoad):
         return {document["_id"]: document for document in await self.read({"find": _NAME})}
 
     def _record_all(self, documents: dict[Any, Document], began_ns: int, ended_ns: int) -> None:
-        for family in self.families:
+        for family in [*self.families, *self._bursts]:
             found = [documents[family.number]] if family.number in documents else []
             self._record(family, {"_id": family.number}, found, began_ns, ended_ns)
 

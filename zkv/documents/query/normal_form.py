@@ -25,7 +25,7 @@ from zkv.documents.meter import Hold, each
 from zkv.documents.query.comparisons import RANGES
 from zkv.documents.query.conditions import is_operators
 from zkv.documents.query.expression_ranges import NO_VALUE, implied_conditions, is_field, operation, value_of
-from zkv.documents.query.used_paths import expression_paths
+from zkv.documents.query.used_paths import expression_paths, has_expression
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.scalars.sizes import hold
 from zkv.documents.text.search import search_of
@@ -58,7 +58,7 @@ def normal_form(spec: Spec, variables: Variables = NO_VARIABLES) -> Spec:
 def conditions_of(spec: Spec, variables: Variables = NO_VARIABLES) -> list[Spec]:
     """Return the normal form as filters of one entry each, without the implied conditions. Each `$expr` is one test.
 
-    They keep their order, so a pipeline can run them in place of `spec`.
+    Those with `$expr` come last and keep their order, so a pipeline can run them in place of `spec`.
     """
     return _as_conditions(_of_filter(spec, variables))
 
@@ -129,7 +129,8 @@ def _as_filter(found: Sequence[Conjunct]) -> Spec:
 
 def _of_filter(spec: Spec, variables: Variables) -> list[Conjunct]:
     found: list[Conjunct] = []
-    for name, value in conjuncts(spec):
+    # `$match` tests the other conditions first, so they can prevent the error of an expression.
+    for name, value in sorted(conjuncts(spec), key=lambda one: one[0] in REWRITTEN and has_expression(dict([one]))):
         if name == "$expr":
             found += _of_expression(value, variables, is_negated=False)
         elif name == "$or":

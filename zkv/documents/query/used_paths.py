@@ -34,6 +34,14 @@ def filter_paths(spec: Mapping[str, Any]) -> Paths:
     return united(_condition_paths(name, value) for name, value in each(spec.items()))
 
 
+def has_expression(spec: Any) -> bool:
+    """Return whether a filter, which need not be valid, has `$expr`, at the top or in `$and`, `$or` and `$nor`."""
+    if not isinstance(spec, Mapping):
+        return False
+    parts = [item for name in _LOGICAL if isinstance(spec.get(name), list) for item in spec[name]]
+    return "$expr" in spec or any(map(has_expression, each(parts)))
+
+
 def sort_paths(spec: Mapping[str, Any]) -> Paths:
     """Return the paths by which an order sorts, or None if it uses `$natural` or `$meta`."""
     is_plain = not any(path.startswith("$") or isinstance(direction, Mapping) for path, direction in spec.items())

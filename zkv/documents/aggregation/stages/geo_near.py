@@ -16,7 +16,7 @@ from zkv.documents.aggregation.stage import (
     Wait,
     waiting,
 )
-from zkv.documents.aggregation.stages.selecting import Matches, compile_match, has_expression, parse_limit
+from zkv.documents.aggregation.stages.selecting import Matches, compile_match, parse_limit
 from zkv.documents.aggregation.stages.shaping import with_value
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Evaluate, Variables, is_true
@@ -24,6 +24,7 @@ from zkv.documents.expressions.compiler import check_path
 from zkv.documents.geo.near import parse_near
 from zkv.documents.geo.points import distance_of
 from zkv.documents.query.path_search import values_at
+from zkv.documents.query.used_paths import has_expression
 from zkv.documents.scalars.numbers import is_number
 from zkv.documents.values.metadata import Metadata
 from zkv.documents.values.order import is_string

@@ -10,6 +10,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import RANDOM, Variables, is_true
 from zkv.documents.meter import each
 from zkv.documents.query import compile_filter, compile_sort
+from zkv.documents.query.used_paths import has_expression
 from zkv.documents.scalars.numbers import is_number, to_integer
 from zkv.documents.scalars.types import shown
 from zkv.documents.spilling.sorter import Sorter
@@ -22,14 +23,6 @@ _LOGICAL: Final[dict[str, Callable[[Iterable[bool]], bool]]] = {
     "$nor": lambda results: not any(results),
 }
 SORT_MEMORY = "Sort exceeded memory limit of 104857600 bytes, but did not opt in to external sorting."
-
-
-def has_expression(spec: Any) -> bool:
-    """Return whether a filter has `$expr`, at the top or in `$and`, `$or` and `$nor`."""
-    if not isinstance(spec, Mapping):
-        return False
-    parts = [item for name in _LOGICAL if isinstance(spec.get(name), list) for item in spec[name]]
-    return "$expr" in spec or any(map(has_expression, each(parts)))
 
 
 def compile_match(spec: Any, scope: Scope) -> Matches:

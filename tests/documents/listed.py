@@ -13,6 +13,7 @@ class Listed:
 
     def __init__(self, documents: Mapping[str, list[Document]], *, is_indexed: bool = True) -> None:
         self.queries: list[tuple[str, Find]] = []
+        self.documents_examined = 0
         self._documents = documents
         self._is_indexed = is_indexed
 
@@ -23,6 +24,7 @@ class Listed:
         if query.sort:
             found.sort(key=compile_sort(query.sort))
         for document in found[query.skip :][: query.limit or None]:
+            self.documents_examined += 1
             yield Wait(at_once(list))
             yield document
 

@@ -72,7 +72,7 @@ WORK: dict[str, tuple[Namespace, list[Document], int]] = {
     "converted": (USERS, [joined(where({"$eq": [{"$toInt": "$$text"}, "$user"]}), BY_ID)], 52),
     "two equalities": (USERS, [joined(where({"$eq": ["$site", "$$site"]}, {"$eq": ["$seat", "$$user"]}))], 12),
     "list": (USERS, [joined(where({"$in": ["$at", ["$$user", 7]]}))], 5),
-    "range": (USERS, [joined(where({"$gte": ["$at", "$$user"]}, {"$lt": ["$at", {"$add": ["$$user", 3]}]}))], 35),
+    "range": (USERS, [joined(where({"$gte": ["$at", "$$user"]}, {"$lt": ["$at", {"$add": ["$$user", 3]}]}))], 60),
     "newest": (USERS, [joined(where(OWN), {"$project": {"at": 1}}, *NEWEST)], 30),
     "newest by fields": (USERS, [joined(*NEWEST, localField="_id", foreignField="user")], 30),
     "no index": (USERS, [joined(where({"$eq": ["$plain", "$$user"]}), *NEWEST)], 502),
@@ -208,3 +208,23 @@ def test_drawn_pipelines_keep_their_results(seed: int, monkeypatch: pytest.Monke
         with monkeypatch.context() as patch:
             patch.setattr(limits, "SPILL_BYTES", limits.SPILL_BYTES if number % 4 else 5_000)
             assert sorted(map(bson.encode, aggregated(shop, USERS, stages))) == expected, stages
+
+
+@pytest.mark.parametrize("order", [[], [{"$sort": {"plain": -1}}]])
+def test_documents_with_equal_values_share_their_reads(shop: Shop, read: list[int], order: list[Document]) -> None:
+    others = where(OWN, {"$ne": ["$_id", "$$id"]})
+    stages = [{"$limit": 112}, joined(others, *order, {"$limit": 2}, let={"user": "$user", "id": "$_id"})]
+    assert [len(one["posts"]) for one in aggregated(shop, POSTS, stages)] == [2] * 112
+    assert len(read) < 80
+
+
+def test_condition_in_a_branch_prevents_the_error_of_its_expression(shop: Shop) -> None:
+    branch = {"$expr": {"$divide": [1, "$_id"]}, "_id": {"$ne": 0}}
+    stages: list[Document] = [BARRIER, {"$match": {"$or": [branch, {"site": 9}]}}]
+    assert [one["_id"] for one in aggregated(shop, USERS, stages)] == [1]
+
+
+@pytest.mark.parametrize(("field", "examined"), [("at", 2), ("plain", 500)])
+def test_explain_counts_what_a_join_reads(shop: Shop, field: str, examined: int) -> None:
+    command = {"aggregate": "users", "pipeline": [joined(localField="_id", foreignField=field)]}
+    assert shop.run(shop.client.explain(USERS, command, executes=True))["stages"][-1]["totalDocsExamined"] == examined

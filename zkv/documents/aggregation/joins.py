@@ -87,13 +87,7 @@ class Joined:
 
     It searches for values with queries until reading the whole collection becomes cheaper. From then on, `_all` has all
     documents. `_searched` counts the values so far. `_is_too_large` says that the collection did not fit.
-
-    `$lookup` notes here whether a query for each outer document would read less than one for its values alone
-    (`can_narrow`), and whether it has changed to such queries (`is_narrowed`).
     """
-
-    can_narrow: bool | None = None
-    is_narrowed = False
 
     def __init__(self, join: Join, context: Context) -> None:
         self.join = join

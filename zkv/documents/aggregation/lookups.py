@@ -2,10 +2,11 @@
 
 The queries of a batch of outer documents normally become one, which names all their values. If that finds many
 documents for each, and the inner pipeline's limit or other conditions would spare reads, each runs by itself instead.
+Outer documents with equal values then read the same documents again, so the join changes back if that costs more.
 """
 
 from collections.abc import Generator, Iterable, Sequence
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Any, Final, NamedTuple
 
 from zkv.documents import limits
@@ -16,11 +17,15 @@ from zkv.documents.aggregation.pushdown import leading_find
 from zkv.documents.aggregation.stage import Context, Document, Find, Item, Stages, Wait
 from zkv.documents.expressions import Variables
 from zkv.documents.meter import Hold, each
+from zkv.documents.query import compile_filter
 from zkv.documents.query.normal_form import all_of, conditions_of
 from zkv.documents.spilling.table import Table
 
 _NO_QUERY: Final = -1  # in place of a query's number: the table lacks the documents
 _EQUALITIES: Final = 8  # further ones are tested as other conditions are
+_OWN_QUERY: Final = 4  # a query that is compiled for one document costs as much as this many searches for a value
+_TESTS_PER_READ: Final = 6  # reading a document costs as much as testing this many in memory
+_SAMPLES: Final = 3  # outer documents of a batch
 
 
 class Wanted:
@@ -36,6 +41,22 @@ class Wanted:
         self.variables = variables
         self.values = values
         self.number: int | None = None
+
+
+class _Choice:
+    """What a run of a `$lookup` has learned about its two ways to read. Costs count in documents read.
+
+    - `can_narrow`: a query for one outer document can read less than one for its values alone.
+    - `own_cost`: the recent cost of such queries, for each outer document.
+    - `tried`: the budget with which a shared query has lost against them, or 0 while the join uses shared queries.
+    - `outer`: the number of outer documents so far.
+    """
+
+    can_narrow: bool | None = None
+    tried = outer = 0
+
+    def __init__(self) -> None:
+        self.own_cost = _OWN_QUERY * QUERY_DOCUMENTS
 
 
 class Lookup(NamedTuple):
@@ -63,18 +84,24 @@ class Lookup(NamedTuple):
     def load(self, batch: Sequence[Wanted], values: Values, context: Context) -> Generator[Wait, None, Table | None]:
         """Return a table with the documents for a batch that has these values, or None to let `found` read them."""
         joined = self.join.start(context)
-        if joined.can_narrow is None:
-            joined.can_narrow = yield from self._can_narrow(joined, batch)
-        if not joined.can_narrow:
+        choice: _Choice = context.shared.setdefault(id(self), _Choice())
+        choice.outer += len(batch)
+        if choice.outer == 1 and self.page.limit and not self.others:  # the choice would cost more than the query
+            return (yield from self._load_each(joined, batch, choice, context))
+        if choice.can_narrow is None:
+            choice.can_narrow = yield from self._can_narrow(joined, batch)
+        if not choice.can_narrow:
             table = yield from joined.all_if_cheaper(values)
             return (yield from joined.some(values)) if table is None and len(batch) > 1 else table
-        if not joined.is_narrowed and len(batch) > 1:
-            most = len(batch) * (QUERY_DOCUMENTS + self.page.limit)
-            table = (yield from joined.all_if_cheaper(values)) or (yield from joined.some(values, most=most))
-            if table is not None:
+        most = self._budget(choice, len(batch), len(values))
+        if most > 2 * choice.tried:
+            table = None if choice.tried else (yield from joined.all_if_cheaper(values))
+            table = table or (yield from joined.some(values, most=most))
+            if table is not None and self._is_quick(table, batch, choice.own_cost * _TESTS_PER_READ):
+                choice.tried = 0
                 return table
-            joined.is_narrowed = True
-        return (yield from self._load_each(joined, batch, Table(context.disk)))
+            choice.tried, table = most, None
+        return (yield from self._load_each(joined, batch, choice, context))
 
     def found(self, wanted: Wanted, table: Table | None, context: Context) -> Iterable[Item]:
         """Return the input of `stages` for an outer document. `table` is the result of `load` for its batch."""
@@ -82,6 +109,33 @@ class Lookup(NamedTuple):
         if table is None or wanted.number == _NO_QUERY:
             return self.join.start(context).stream(wanted.values)
         return map(table.value, table.find(wanted.values if wanted.number is None else [(0, wanted.number)]))
+
+    def _budget(self, choice: _Choice, documents: int, values: int) -> int:
+        """Return how many documents a shared query may find for a batch with that many documents and values."""
+        if choice.outer == 1:
+            return 0
+        served = documents if self.equalities else choice.outer  # without keys, one table serves all batches
+        repeated = max(served - values, 0) if self.others else 0  # queries that would read for a value again
+        if choice.tried:
+            return repeated * choice.own_cost
+        query = _OWN_QUERY * QUERY_DOCUMENTS if self.others and self.equalities else QUERY_DOCUMENTS
+        return max(repeated * choice.own_cost, documents * (query + self.page.limit))
+
+    def _is_quick(self, table: Table, batch: Sequence[Wanted], tests: int) -> bool:
+        """Estimate whether the inner pipeline takes at most `tests` documents from the table for each outer one."""
+        samples = [one for one in batch[:: len(batch) // _SAMPLES + 1] if one.values]
+        left = tests * len(samples)
+        for wanted in samples:
+            ids = list(islice(table.find(wanted.values or ()), left + 1))
+            taken = len(ids)
+            if taken > tests and self.page.limit and not self.page.sort:
+                matches = compile_filter(query_part(self.others, wanted.variables)[0]).matches
+                places = (place for place, one in enumerate(each(ids)) if matches(table.value(one)))
+                taken = next(islice(places, min(self.page.limit - 1, taken), None), taken)
+            left -= taken
+            if left < 0:
+                return False
+        return True
 
     def _query(self, wanted: Wanted) -> Find:
         assert wanted.values is not None
@@ -98,23 +152,26 @@ class Lookup(NamedTuple):
             if own.limit and (yield from joined.indexed_places()):
                 return True
             if own.filter != plain.filter:
-                return (yield from joined.rows_read(Find(own.filter))) != (yield from joined.rows_read(plain))
+                shared = yield from joined.rows_read(plain)
+                return any(rows not in shared for rows in (yield from joined.rows_read(Find(own.filter))))
         return False
 
-    def _load_each(self, joined: Joined, batch: Sequence[Wanted], table: Table) -> Generator[Wait, None, Table | None]:
+    def _load_each(
+        self, joined: Joined, batch: Sequence[Wanted], choice: _Choice, context: Context
+    ) -> Generator[Wait, None, Table | None]:
         """Run the query of each document, and keep the results under its number. Equal queries run once."""
         numbers: dict[object, int] = {}
         queries: dict[int, Find] = {}
         incomplete: set[int] = set()
-        held = Hold()
+        table, held = Table(context.disk), Hold()
         for place, wanted in enumerate(each(batch)):
             wanted.number = _NO_QUERY
             if wanted.values and len(wanted.values) <= limits.JOIN_VALUES:
-                query = self._query(wanted)
                 others = repr(query_part(self.others, wanted.variables))
                 held.add(len(others))
                 wanted.number = numbers.setdefault((tuple(wanted.values), others), place)
-                queries.setdefault(wanted.number, query)
+                if wanted.number == place:
+                    queries[place] = self._query(wanted)
 
         def keep(number: int, document: Document) -> bool:
             if any(key in (batch[number].values or ()) for key in joined.keys(document)):
@@ -123,7 +180,10 @@ class Lookup(NamedTuple):
                 incomplete.add(number)
             return True
 
-        fits = yield from joined.run(queries.items(), keep, at_once=True)
+        before = context.foreign.documents_examined
+        fits = yield from joined.run(queries.items(), keep, at_once=len(queries) > 1)
+        read = context.foreign.documents_examined - before
+        choice.own_cost = (len(queries) * _OWN_QUERY * QUERY_DOCUMENTS + read) // len(batch)
         for wanted in each(batch):
             if wanted.number in incomplete:
                 wanted.number = _NO_QUERY

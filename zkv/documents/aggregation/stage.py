@@ -119,6 +119,10 @@ class Find(NamedTuple):
 class Collections(Protocol):
     """The interface through which stages read other collections of the database."""
 
+    @property
+    def documents_examined(self) -> int:
+        """The number of documents that all queries have read so far, including those that did not match."""
+
     def find(self, name: str, query: Find) -> Iterator[Item]:
         """Yield the documents of the collection `name` that the query finds, and a Wait wherever a read is needed."""
 
@@ -139,7 +143,7 @@ class Context(NamedTuple):
     """What all stages share during one run of a pipeline.
 
     `foreign` reads other collections. `disk` is None if stages may not use temporary files. `shared` has the readers of
-    joins: see `Join.start`.
+    joins and their choices of how to read: see `Join.start`.
     """
 
     foreign: Collections

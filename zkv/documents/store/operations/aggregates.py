@@ -62,7 +62,8 @@ def aggregate(
         query = yield from _with_jumps(state, namespace, query, firsts)
     if verbosity is not None:
         read = None if has_documents or pipeline.source is not None else query
-        return ResultCursor(iter([(yield from explain_pipeline(state, namespace, read, pipeline, start, verbosity))]))
+        explained = yield from explain_pipeline(state, namespace, read, pipeline, start, foreign, verbosity)
+        return ResultCursor(iter([explained]))
     if has_documents:
         run = PipelineRun(None, start)
     elif pipeline.source is not None:

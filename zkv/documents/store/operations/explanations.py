@@ -7,7 +7,7 @@ from typing import Any
 from bson import Int64
 
 from zkv.documents.aggregation.pipeline import Pipeline
-from zkv.documents.aggregation.stage import Item, Wait
+from zkv.documents.aggregation.stage import Collections, Item, Wait
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.bson_codec import Document
@@ -35,6 +35,7 @@ def explain_pipeline(
     query: Query | None,
     pipeline: Pipeline,
     start: Callable[[Iterable[Item]], Iterator[Item]],
+    foreign: Collections,
     verbosity: Verbosity,
 ) -> Steps[Document]:
     """Explain a pipeline: the plan of its query, and the later stages. `query` is None if it reads no collection."""
@@ -54,6 +55,8 @@ def explain_pipeline(
     statistics = _statistics(matches, counts.documents, state.environment().now_ms - started_ms)
     first = _explained(namespace, query, matches, lambda plan: stages(plan, query, {}), statistics)
     later[-1]["nReturned"] = Int64(0 if pipeline.last else counts.results)
+    if pipeline.foreign:
+        later[-1]["totalDocsExamined"] = Int64(foreign.documents_examined)
     return {"stages": [{"$cursor": first}, *later]}
 
 

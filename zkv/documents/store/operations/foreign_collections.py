@@ -32,12 +32,20 @@ class Foreign:
         self._database = database
         self._depth = depth  # of the views whose pipelines read these collections
         self._views: dict[str, tuple[Resolved, Foreign]] = {}
+        self._examined = 0
+
+    @property
+    def documents_examined(self) -> int:
+        """The number of documents that `find` has read, also through views."""
+        return self._examined + sum(inner.documents_examined for _, inner in self._views.values())
 
     def find(self, name: str, query: Find) -> Iterator[Item]:
         """Yield the documents of the named collection or view that match the query, and a `Wait` for each read."""
         if name not in self._views:
-            matches = self._matches(name, query)
+            matches, counted = self._matches(name, query), 0
             while (page := (yield from waiting(self._unless_view(name, matches.next_page())))) is not None:
+                self._examined += matches.documents_examined - counted
+                counted = matches.documents_examined
                 yield from exact_page(page)
                 if matches.is_finished:
                     return
@@ -76,7 +84,7 @@ class Foreign:
             view = found.view
         require_collation(view, self._state.collation)
         resolved = yield from resolve(self._state, view, self._depth)
-        self._views[name] = resolved, Foreign(resolved.state, self._database, resolved.depth)
+        self._views.setdefault(name, (resolved, Foreign(resolved.state, self._database, resolved.depth)))
         return None
 
     def location_key(self, name: str) -> Steps[str]:

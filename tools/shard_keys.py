@@ -1,6 +1,6 @@
 """Measures the CPU time of one tenant's commands in a collection with a shard key, over that in an unsharded one.
 
-Inserts and scans gain nothing from the key. Their cost is compared with that in a collection that `_id` places.
+Inserts, scans and writes by `_id` gain nothing from the key. They are compared with a collection that `_id` places.
 
 python -m tools.shard_keys [CALLS]      # of all servers; 1,000 calls of each kind take about a minute
 """
@@ -8,8 +8,10 @@ python -m tools.shard_keys [CALLS]      # of all servers; 1,000 calls of each ki
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from itertools import product
 from pathlib import Path
 
 import pymongo
@@ -21,6 +23,7 @@ from zkv.testing import Cluster
 TENANTS, DOCUMENTS, ROUND = 20, 4_000, 20
 PROCESSES = ("node1", "node2", "node3", "gateway1")
 Orders = Collection[dict[str, int]]
+Loads = dict[str, Callable[[Orders], object]]
 
 
 def key(number: int) -> dict[str, int]:
@@ -41,7 +44,21 @@ def insert_singly(orders: Orders, writers: int) -> None:
         list(pool.map(orders.insert_one, map(key, range(writers * ROUND))))
 
 
-LOADS: dict[str, Callable[[Orders], object]] = {
+# Each round runs these in order, so the upserts find no documents.
+BY_ID: dict[str, Callable[[Orders, int], object]] = {
+    "upsert": lambda orders, number: orders.update_one({"_id": number, **key(number)}, {"$inc": {"n": 1}}, upsert=True),
+    "update": lambda orders, number: orders.update_one({"_id": number}, {"$inc": {"n": 1}}),
+    "deletion": lambda orders, number: orders.delete_one({"_id": number}),
+}
+
+
+def write_by_id(kind: str, writers: int, orders: Orders) -> None:
+    """Let so many threads write ROUND different documents each, one at a time."""
+    with ThreadPoolExecutor(writers) as pool:
+        list(pool.map(partial(BY_ID[kind], orders), range(writers * ROUND)))
+
+
+LOADS: Loads = {
     "scan": lambda orders: list(orders.find()),
     "1 writer": lambda orders: insert_singly(orders, 1),
     "16 writers": lambda orders: insert_singly(orders, 16),
@@ -68,19 +85,19 @@ def measure(cluster: Cluster, collections: list[Orders], name: str, calls: int) 
     return [total / (calls - calls % ROUND) / 1e6 for total in totals.values()]
 
 
-def compare(cluster: Cluster, placed: Orders, hashed: Orders, name: str, rounds: int) -> str:
-    """Run a load on both collections in turns, and describe the ratios. The first two rounds do not count."""
-    cpu: Counter[str] = Counter()
-    elapsed: Counter[str] = Counter()
-    for number in range(-2, rounds):
-        for orders in (placed, hashed):
-            used_ns, began_ns = cpu_ns(cluster), time.monotonic_ns()
-            LOADS[name](orders)
-            if number >= 0:
-                elapsed[orders.name] += time.monotonic_ns() - began_ns
-                cpu[orders.name] += cpu_ns(cluster) - used_ns
-    cost, duration = (totals[placed.name] / totals[hashed.name] for totals in (cpu, elapsed))
-    return f"{name}: {cost:.2f} times the CPU time and {duration:.2f} times the duration of placement by _id"
+def compare(cluster: Cluster, placed: Orders, hashed: Orders, loads: Loads, rounds: int) -> Iterator[str]:
+    """Run loads on both collections in turns, and describe the ratios. The first two rounds do not count."""
+    cpu: Counter[tuple[str, str]] = Counter()
+    elapsed: Counter[tuple[str, str]] = Counter()
+    for number, name, orders in product(range(-2, rounds), loads, (placed, hashed)):
+        used_ns, began_ns = cpu_ns(cluster), time.monotonic_ns()
+        loads[name](orders)
+        if number >= 0:
+            elapsed[name, orders.name] += time.monotonic_ns() - began_ns
+            cpu[name, orders.name] += cpu_ns(cluster) - used_ns
+    for name in loads:
+        cost, duration = (totals[name, placed.name] / totals[name, hashed.name] for totals in (cpu, elapsed))
+        yield f"{name}: {cost:.2f} times the CPU time and {duration:.2f} times the duration of placement by _id"
 
 
 def main() -> int:
@@ -97,8 +114,13 @@ def main() -> int:
             plain, sharded = measure(cluster, collections, name, calls)
             criteria.log(f"{name}: {plain:.2f} ms unsharded, {sharded:.2f} ms sharded")
             criteria.at_most(f"{name}: sharded over unsharded", sharded / plain, 1.3)
-        for name in LOADS:
-            criteria.log(compare(cluster, client.shop.sharded, client.shop.hashed, name, max(4, calls // 100)))
+        series: list[Loads] = [
+            {f"{kind} by _id, {writers} at once": partial(write_by_id, kind, writers) for kind in BY_ID}
+            for writers in (1, 16)
+        ]
+        for loads in series + [{name: load} for name, load in LOADS.items()]:
+            for line in compare(cluster, client.shop.sharded, client.shop.hashed, loads, max(4, calls // 100)):
+                criteria.log(line)
     return criteria.status()
 
 

@@ -2,7 +2,7 @@
 
 from tests.mutants.mutant import Edit, Mutant
 
-_TESTS = ("tests/documents/store/test_shard_keys.py", "tests/documents/store/test_shared_inserts.py")
+_TESTS = ("tests/documents/store/test_shard_keys.py", "tests/documents/store/test_shared_commits.py")
 
 
 def _fault(name: str, breaks: str, module: str, old: str, new: str, why: str = "") -> Mutant:
@@ -30,7 +30,7 @@ FAULTS = (
     _fault(
         "shared insert with other indexes",
         "a document lacks its entry in a new index",
-        "writing/shared_inserts",
+        "writing/shared_commits",
         "return other.collection == first.collection",
         "return True",
         why="the load builds no index while it inserts",

@@ -41,7 +41,7 @@ from zkv.documents.store.writing.commits import (
 )
 from zkv.documents.store.writing.retries_after_drop import require_first_attempt
 from zkv.documents.store.writing.row_operations import Change, change_of
-from zkv.documents.store.writing.shared_inserts import Sharing, commit_inserts
+from zkv.documents.store.writing.shared_commits import Sharing, commit_shared
 from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
 
@@ -271,7 +271,7 @@ class _Batch:
             yield from confirm(collection)
         try:
             if collection.placement and not conditions:
-                yield from commit_inserts(state, collection, entry.changes, recorded, self.sharing)
+                yield from commit_shared(state, collection, entry.changes, recorded, self.sharing)
             else:
                 yield from commit_changes(state, collection, entry.changes, recorded, conditions)
             return entry

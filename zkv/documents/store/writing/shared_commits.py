@@ -4,7 +4,7 @@ Each caller checks its own rights, validates its own documents and computes thei
 of the collection. The first caller commits the changes behind it too, each with the row of its own session. If that
 commit is refused, each caller tries again alone, and so gets its own error.
 
-Threads share a queue without a lock. So it is read from a copy, and `_Insert.take` decides who commits an insert.
+Threads share a queue without a lock. So it is read from a copy, and `_Write.take` decides who commits an insert.
 """
 
 from collections.abc import Sequence
@@ -40,7 +40,7 @@ class Sharing:
         self.may_have_written = False
 
 
-class _Insert:
+class _Write:
     """One attempt in the queue.
 
     - `error`: what its caller must raise, or None if it was written. Another caller sets `has_ended` after it.
@@ -64,12 +64,12 @@ class _Insert:
         return self._permits.pop("commit", False)
 
 
-def commit_inserts(
+def commit_shared(
     state: StoreState, collection: Collection, changes: Sequence[Change], recorded: Sequence[Recorded], sharing: Sharing
 ) -> Steps[None]:
     """Commit new documents as `commit_changes` does, if possible together with those of other callers."""
     if sharing.tries and _should_share(state, collection, changes) and (yield from _store_sessions(recorded)):
-        own = _Insert(collection, changes, recorded, sharing)
+        own = _Write(collection, changes, recorded, sharing)
         yield from _pass_queue(state, own)
         if own.error is not None:
             raise own.error
@@ -85,7 +85,7 @@ def _should_share(state: StoreState, collection: Collection, changes: Sequence[C
     if homes_of(collection, changes):
         return True
     # A document in its own home needs no two phases. But it would meet the locks of those that do.
-    queue: list[_Insert] = state.queues.get((collection.id, _QUEUE), [])
+    queue: list[_Write] = state.queues.get((collection.id, _QUEUE), [])
     return any(homes_of(one.collection, one.changes) for one in queue.copy())
 
 
@@ -103,10 +103,10 @@ def _store_sessions(recorded: Sequence[Recorded]) -> Steps[bool]:
     return True
 
 
-def _pass_queue(state: StoreState, own: _Insert) -> Steps[None]:
+def _pass_queue(state: StoreState, own: _Write) -> Steps[None]:
     """Wait until another caller has tried to commit the insert, or commit it. `own.error` then has the outcome."""
     name = own.collection.id, _QUEUE
-    queue: list[_Insert] = state.queues.setdefault(name, [])
+    queue: list[_Write] = state.queues.setdefault(name, [])
     is_alone = len(queue) < _ALONE_MAX and own.take()
     group = [own]
     queue.append(own)
@@ -135,7 +135,7 @@ def _pass_queue(state: StoreState, own: _Insert) -> Steps[None]:
             state.queues.pop(name, None)
 
 
-def _wait(queue: list[_Insert], own: _Insert) -> Steps[bool]:
+def _wait(queue: list[_Write], own: _Write) -> Steps[bool]:
     """Wait until the attempt has ended, or until its own caller has taken it. Returns True in the second case."""
     pauses = 0
     try:
@@ -156,7 +156,7 @@ def _wait(queue: list[_Insert], own: _Insert) -> Steps[bool]:
     return False
 
 
-def _add_others(group: list[_Insert], queue: list[_Insert]) -> None:
+def _add_others(group: list[_Write], queue: list[_Write]) -> None:
     """Take the waiting inserts that fit into the commit of the first. No two have the same new key or session row."""
     [first] = group
     claimed: set[bytes] = set()
@@ -172,7 +172,7 @@ def _add_others(group: list[_Insert], queue: list[_Insert]) -> None:
             group.append(one)
 
 
-def _can_join(first: _Insert, other: _Insert) -> bool:
+def _can_join(first: _Write, other: _Write) -> bool:
     if other.meter.must_end():
         return False
     if not other.recorded and first.meter.has_time_limit:
@@ -180,7 +180,7 @@ def _can_join(first: _Insert, other: _Insert) -> bool:
     return other.collection == first.collection  # the commit checks only these versions of the indexes and validator
 
 
-def _commit_group(state: StoreState, group: list[_Insert]) -> Steps[None]:
+def _commit_group(state: StoreState, group: list[_Write]) -> Steps[None]:
     """Commit the changes of several callers, and set the `error` of each."""
     first, *others = group
     changes = [change for one in group for change in one.changes]

@@ -27,7 +27,7 @@ both_kinds = pytest.mark.parametrize("retries", [False, True])
 @pytest.fixture(autouse=True)
 def no_time_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("zkv.documents.limits.SLICE_S", 1_000)
-    monkeypatch.setattr("zkv.documents.store.writing.shared_inserts._PAUSES_MAX", 10_000)
+    monkeypatch.setattr("zkv.documents.store.writing.shared_commits._PAUSES_MAX", 10_000)
 
 
 def insert(store: Any, number: int, retries: bool = False, **fields: Any) -> Any:
@@ -160,7 +160,7 @@ def test_a_lost_reply_gives_no_false_duplicate(retries: bool, monkeypatch: pytes
 
 
 def test_inserts_pass_a_commit_that_does_not_end(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in ("shared_inserts", "bucket_turns"):
+    for module in ("shared_commits", "bucket_turns"):
         monkeypatch.setattr(f"zkv.documents.store.writing.{module}._PAUSES_MAX", 1)
     shop = placed(1)
 

@@ -36,6 +36,14 @@ FAULTS = (
         why="the load builds no index while it inserts",
     ),
     _fault(
+        "shared commit with two writes of a document",
+        "an update is lost",
+        "writing/shared_commits",
+        "[change.encoded_id for change in self.changes] + entries",
+        "entries",
+        why="the load's updates of one document rarely wait in two queues at once",
+    ),
+    _fault(
         "cursor ignores moves",
         "a cursor misses a document that moves, or returns it twice",
         "reading/moved_documents",

@@ -45,6 +45,7 @@ class Meter:
     is_brief = False  # other callers wait for the computation: `pause` raises NotBrief
     has_time_limit = False  # the runner can end a request of the operation early
     writes_for_others = False  # other callers need the outcome of the present request
+    has_reservation = False  # a commit of another caller would wait for the keys of the present attempt
     can_block = False  # the operation has its own thread, which `block` stops
     is_evaluating = False
     used = 0  # bytes, by the evaluation in progress

@@ -1,5 +1,6 @@
-"""Concurrent inserts into a collection with a placement share commits, and each caller gets its own outcome."""
+"""Concurrent writes in a collection with a placement share commits, and each caller gets its own outcome."""
 
+import asyncio
 from concurrent.futures import Future, ThreadPoolExecutor
 from threading import Lock, Semaphore
 from typing import Any
@@ -11,8 +12,9 @@ from tests.documents.store.concurrent_calls import together
 from tests.documents.store.placed_shop import asked, is_valid, placed
 from tests.documents.store.shop import USERS, Shop
 from zkv.client import documents
+from zkv.client.async_metering import run_metered
 from zkv.core.client.request import CommitRequest
-from zkv.core.shard.commands import PutIf
+from zkv.core.shard.commands import Delete, PutIf
 from zkv.documents.errors import Code
 from zkv.documents.meter import CURRENT
 from zkv.documents.methods import CollectionMethods
@@ -48,7 +50,7 @@ def documents_in(request: Any) -> int:
     items = getattr(request, "items", ())
     if isinstance(request, CommitRequest):
         items = [item for _, item in items]
-    return sum(isinstance(item, PutIf) and keys.kind_of(item.key) == keys.DOCUMENT for item in items)
+    return sum(isinstance(item, PutIf | Delete) and keys.kind_of(item.key) == keys.DOCUMENT for item in items)
 
 
 def sent(shop: Shop) -> list[int]:
@@ -176,3 +178,95 @@ def test_inserts_pass_a_commit_that_does_not_end(monkeypatch: pytest.MonkeyPatch
 
     sizes = sent(shop)
     assert together(shop, [stuck(), *inserts(shop.client)]) == [8] + [1] * 8
+
+
+ADD = {"update": {"$inc": {"n": 1}}, "new": True}
+
+
+def modify(store: Any, session: int, retries: bool, query: Any, **command: Any) -> Any:
+    """Run findAndModify, for `together`. The value is the number of documents, or an error's type and effect."""
+    retry = RetryId(bytes([session]) * 16, 1) if retries else None
+    try:
+        reply = yield from store.find_and_modify(USERS, {"query": query, **command}, retry=retry)
+    except ZkvError as error:
+        return {"value": (type(error), error.effect)}
+    return {"value": reply["lastErrorObject"]["n"]}
+
+
+def writes(store: Any, kind: str, retries: bool) -> list[Any]:
+    """Eight writes of different documents, for `placed(9)`."""
+    if kind == "upsert":
+        return [modify(store, n, retries, {"_id": -n, "t": "a", "at": 0}, upsert=True, **ADD) for n in range(1, 9)]
+    return [modify(store, n, retries, {"_id": n}, **(ADD if kind == "update" else {"remove": True})) for n in range(8)]
+
+
+@pytest.mark.parametrize(
+    ("kind", "retries"), [("upsert", False), ("upsert", True), ("delete", False), ("delete", True), ("update", True)]
+)
+def test_writes_of_different_documents_share_a_commit(kind: str, retries: bool) -> None:
+    shop = placed(9)
+    stream, sizes = watch(shop), sent(shop)
+    assert together(shop, writes(shop.client, kind, retries)) == [1] * 8
+    assert max(sizes) >= 4
+    if retries:
+        assert together(shop, writes(shop.new_client(), kind, retries)) == [1] * 8
+    assert [event["operationType"] for event in all_events(shop, stream)] == [kind.replace("upsert", "insert")] * 8
+    assert is_valid(shop)
+    assert not shop.client._state.queues
+
+
+@pytest.mark.parametrize("removes", [False, True])
+def test_two_writes_of_one_document_share_no_commit(removes: bool) -> None:
+    shop, command = placed(1), {"remove": True} if removes else ADD
+    calls = [modify(shop.client, n, True, {"at": {"$lt": n}}, **command) for n in range(1, 9)]
+    assert sum(together(shop, calls)) == (1 if removes else 8)
+    assert [document["n"] for document in shop.find({})] == ([] if removes else [8])
+    assert is_valid(shop)
+
+
+def test_a_move_shares_no_commit() -> None:
+    shop = placed(9)
+    calls = [modify(shop.client, n, False, {"_id": n}, update={"$set": {"t": "c"}}) for n in range(9)]
+    assert together(shop, calls) == [1] * 9
+    assert [document["t"] for document in shop.find({})] == ["c"] * 9
+    assert is_valid(shop)
+
+
+@both_kinds
+@pytest.mark.parametrize("kind", ["insert", "upsert", "delete"])
+@pytest.mark.parametrize("fault", ["cancelled", "reply lost", "request lost", "outage"])
+def test_no_caller_gets_a_false_outcome_of_a_shared_commit(kind: str, retries: bool, fault: str) -> None:
+    shop, hit = placed(1 if kind == "insert" else 9), []
+    stream = watch(shop)
+
+    async def ask(request: Any, caller: Any) -> Any:
+        await asyncio.create_task(nothing())
+        if hit and fault == "outage":
+            raise Unavailable("no leader", effect="none")
+        if hit or documents_in(request) < 3:
+            return shop.memory.ask(request)
+        hit.append(documents_in(request))
+        answer = shop.memory.ask(request) if fault != "request lost" else None
+        if fault != "cancelled":
+            raise Timeout("no reply", effect="unknown")
+        caller.cancel()
+        await asyncio.create_task(nothing())
+        return answer
+
+    async def nothing() -> None:
+        """A task of this lets the other callers run."""
+
+    async def run() -> Any:
+        calls = inserts(shop.client, retries) if kind == "insert" else writes(shop.client, kind, retries)
+        tasks = [run_metered(steps, lambda request: ask(request, asyncio.current_task())) for steps in calls]
+        return await asyncio.gather(*tasks, return_exceptions=True)
+
+    outcomes = [one["value"] for one in asyncio.run(run()) if not isinstance(one, asyncio.CancelledError)]
+    done, refused = outcomes.count(1), outcomes.count((Unavailable, "none"))
+    written = [event["documentKey"]["_id"] for event in all_events(shop, stream)]
+    assert hit
+    assert set(outcomes) <= {1, (Timeout, "unknown"), (Unavailable, "unknown"), (Unavailable, "none")}
+    assert len(set(written)) == len(written) == (done if fault == "request lost" else 8 - refused)
+    if fault == "cancelled" or (retries and fault != "outage"):
+        assert done == 7
+    assert is_valid(shop)

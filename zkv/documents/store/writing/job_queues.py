@@ -7,6 +7,8 @@ Each change is a `Job`. Jobs share a commit in two cases:
   the caller of the first job also commits the jobs behind it. A job that computes for long leaves the queue, so that it
   delays no other caller and runs under its own limits.
 
+With a placement, a job that is left alone can still join the writes of other documents: see `shared_commits`.
+
 Threads share the queues without a lock. So a queue is read from a copy, and the first job gets its outcome last: until
 then, no other caller finds its own job to be the first.
 """
@@ -18,7 +20,7 @@ from itertools import takewhile
 from typing import Final
 
 from zkv.core.client.steps import Pause
-from zkv.documents.errors import LIMITS_OF_PYTHON, Changed, DocumentError, after_writes
+from zkv.documents.errors import FAILURES, LIMITS_OF_PYTHON, Changed, DocumentError, after_writes
 from zkv.documents.meter import CURRENT, NotBrief, can_pause, tick
 from zkv.documents.store.catalogue.catalogue import check
 from zkv.documents.store.catalogue.state import StoreState
@@ -45,6 +47,7 @@ from zkv.documents.store.writing.job_documents import DocumentsById, FirstMatche
 from zkv.documents.store.writing.jobs import NEEDS_QUERY, Job
 from zkv.documents.store.writing.reservation_after_conflicts import Contention
 from zkv.documents.store.writing.row_operations import Change, NewMultikey
+from zkv.documents.store.writing.shared_commits import Sharing, commit_shared
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
 from zkv.errors import Conflict, NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
 
@@ -135,15 +138,19 @@ class _Runner:
 
     def run(self, first: Job) -> Steps[None]:
         """Repeat attempts until the first job has an outcome. Further jobs can end with it."""
-        yield from until_done(
-            self._state,
-            self._namespace,
-            self._attempt,
-            creates=first.modification.is_upsert,
-            retry=first.retry,
-            if_missing=partial(self._without_collection, first),
-            contention=Contention(self._state, first.target) if first.shape is not None else None,
-        )
+        try:
+            yield from until_done(
+                self._state,
+                self._namespace,
+                self._attempt,
+                creates=first.modification.is_upsert,
+                retry=first.retry,
+                if_missing=partial(self._without_collection, first),
+                contention=Contention(self._state, first.target) if first.shape is not None else None,
+            )
+        except FAILURES as error:
+            after_writes(error, first.sharing is not None and first.sharing.may_have_written)
+            raise
 
     def _without_collection(self, first: Job) -> Steps[None]:
         """End the first job with "no match", because the collection does not exist.
@@ -384,6 +391,10 @@ def _commit(
         if job.retry is not None:
             by_write.setdefault((job.retry, job.session_key(collection)), {})[job.statement] = outcome
     recorded = [Recorded(write, key, found) for (write, key), found in by_write.items()]
+    if collection.placement and len(outcomes) == 1 and not conditions:
+        sharing = jobs[0].sharing = jobs[0].sharing or Sharing()
+        yield from commit_shared(state, collection, changes, recorded, sharing)
+        return
     meter = jobs[0].meter
     if len(outcomes) > 1:
         meter.writes_for_others = any(job.retry is None and job.meter is not meter for job in jobs[: len(outcomes)])

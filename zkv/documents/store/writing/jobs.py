@@ -11,6 +11,7 @@ from zkv.documents.store.layout.placement import named_bucket
 from zkv.documents.store.layout.retryable_writes import Answer, OutdatedNumber, RetryableWrite, StoredRefusal
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.writing.query_shapes import Shape
+from zkv.documents.store.writing.shared_commits import Sharing
 from zkv.documents.store.writing.update_and_upsert_effects import Effect, Modification, effect_of
 from zkv.errors import ZkvError
 
@@ -21,7 +22,7 @@ class Job:
     """An update or delete of one document. `target` is its encoded `_id`, or the name of the `shape` of its search.
 
     `outcome` is None until the job has ended, and then its answer or its error. `is_taken` is true while the attempt
-    of an earlier job can write it. `meter` is that of its own caller.
+    of an earlier job can write it. `meter` is that of its own caller. `sharing` is only for a placement.
     """
 
     __slots__ = (
@@ -32,6 +33,7 @@ class Job:
         "outcome",
         "retry",
         "shape",
+        "sharing",
         "statement",
         "target",
         "validates",
@@ -55,6 +57,7 @@ class Job:
         self.validates = validates
         self.meter = CURRENT.get()
         self.outcome: Answer | ZkvError | None = None
+        self.sharing: Sharing | None = None
         self.is_taken = self.has_left = False
 
     def take(self) -> bool:

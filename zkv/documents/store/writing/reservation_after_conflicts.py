@@ -10,6 +10,7 @@ from zkv.core.client.request import WRITE, CommitRequest, KeyRequest, Request
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.shard.atomic_batch import AtomicOperation, PutLarge
 from zkv.core.shard.commands import Delete, PutIf
+from zkv.documents.meter import CURRENT
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import DESCRIPTION, DOCUMENT, TABLE, TURN, kind_of
@@ -61,6 +62,8 @@ class Contention:
     def _reserving(self, keys: list[bytes], attempt: Steps[T], now_ms: int) -> Steps[T]:
         self._began_ms = self._began_ms or now_ms
         reservation = Reservation(max(now_ms - self._began_ms, 0) / 1_000)
+        meter = CURRENT.get()
+        meter.has_reservation = True
         try:
             yield from reservation.keys(TABLE, keys, to_write=True)
             result = yield from with_answers(attempt, lambda request: self._answer(request, reservation))
@@ -68,6 +71,7 @@ class Contention:
             yield from reservation.release()
             raise
         finally:
+            meter.has_reservation = False
             attempt.close()
         yield from reservation.release()
         return result

@@ -1,10 +1,10 @@
-"""Lets concurrent inserts into a collection with a placement share one two-phase commit.
+"""Lets concurrent writes of different documents in a collection with a placement share one two-phase commit.
 
 Each caller checks its own rights, validates its own documents and computes their changes. It then waits in the queue
 of the collection. The first caller commits the changes behind it too, each with the row of its own session. If that
 commit is refused, each caller tries again alone, and so gets its own error.
 
-Threads share a queue without a lock. So it is read from a copy, and `_Write.take` decides who commits an insert.
+Threads share a queue without a lock. So it is read from a copy, and `_Write.take` decides who commits a write.
 """
 
 from collections.abc import Sequence
@@ -23,20 +23,20 @@ from zkv.documents.store.writing.commits import Interfered, NoRoom, Recorded, Re
 from zkv.documents.store.writing.row_operations import Change, homes_of
 from zkv.errors import OutOfDiskSpace, QuotaExceeded, Timeout, Unavailable, ZkvError
 
-_QUEUE: Final = "inserts"
+_QUEUE: Final = "writes"
 _ALONE_MAX: Final = 2  # so few callers do not wait for each other, because their buckets usually differ
 _PAUSES_MAX: Final = 10  # after so many, the first commit counts as slow
-_CHANGES_MAX: Final = 50  # a larger insert gains little from sharing
+_CHANGES_MAX: Final = 50  # a larger write gains little from sharing
 
 
 class Sharing:
-    """What the attempts of one insert have learned from shared commits.
+    """What the attempts of one write have learned from shared commits.
 
     `may_have_written` says that such a commit is under way or has an unknown outcome, which any error must report.
     """
 
     def __init__(self) -> None:
-        self.tries = 10  # after so many failed shared commits, the insert commits alone
+        self.tries = 10  # after so many failed shared commits, the write commits alone
         self.may_have_written = False
 
 
@@ -44,7 +44,7 @@ class _Write:
     """One attempt in the queue.
 
     - `error`: what its caller must raise, or None if it was written. Another caller sets `has_ended` after it.
-    - `is_slow`: it may wait for a shard that is down, so other inserts neither wait for it nor share commits.
+    - `is_slow`: it may wait for a shard that is down, so other writes neither wait for it nor share commits.
     """
 
     def __init__(
@@ -60,16 +60,27 @@ class _Write:
         self._permits = {"commit": True}
 
     def take(self) -> bool:
-        """Return True for the first caller in any thread, who alone may commit the insert."""
+        """Return True for the first caller in any thread, who alone may commit the write."""
         return self._permits.pop("commit", False)
+
+    def spans_buckets(self) -> bool:
+        """Whether a locator or the session's row lies in another bucket than its document."""
+        root = self.collection.roots[self.changes[0].bucket]
+        has_distant_session = any(not item.key.startswith(root) for item in self.recorded)
+        return has_distant_session or bool(homes_of(self.collection, self.changes))
+
+    def claims(self) -> list[bytes]:
+        """The `_id`s and the keys that no other write in the same commit may have."""
+        entries = [entry.key for change in self.changes for entry in change.entries]
+        return [change.encoded_id for change in self.changes] + entries + [item.key for item in self.recorded]
 
 
 def commit_shared(
     state: StoreState, collection: Collection, changes: Sequence[Change], recorded: Sequence[Recorded], sharing: Sharing
 ) -> Steps[None]:
-    """Commit new documents as `commit_changes` does, if possible together with those of other callers."""
-    if sharing.tries and _should_share(state, collection, changes) and (yield from _store_sessions(recorded)):
-        own = _Write(collection, changes, recorded, sharing)
+    """Commit changes as `commit_changes` does, if possible together with those of other callers."""
+    own = _Write(collection, changes, recorded, sharing)
+    if sharing.tries and _should_share(state, own) and (yield from _store_sessions(own)):
         yield from _pass_queue(state, own)
         if own.error is not None:
             raise own.error
@@ -77,26 +88,34 @@ def commit_shared(
         yield from commit_changes(state, collection, changes, recorded)
 
 
-def _should_share(state: StoreState, collection: Collection, changes: Sequence[Change]) -> bool:
-    if state.is_in_transaction or not (can_pause() or CURRENT.get().can_block) or not 0 < len(changes) <= _CHANGES_MAX:
+def _should_share(state: StoreState, own: _Write) -> bool:
+    changes = own.changes
+    if state.is_in_transaction or own.meter.has_reservation or not (can_pause() or own.meter.can_block):
+        return False
+    if not 0 < len(changes) <= _CHANGES_MAX:
         return False
     if sum(len(change.after.content) for change in changes if change.after is not None) > limits.ROW_BYTES:
         return False
-    if homes_of(collection, changes):
+    before, after = changes[0].before, changes[0].after  # only an insert has several changes
+    if changes[0].departure is not None or (before is not None and before.header):
+        return False
+    if own.spans_buckets():
         return True
+    if before is not None and after is not None:
+        return False  # an update that names its shard key depends on no other bucket
     # A document in its own home needs no two phases. But it would meet the locks of those that do.
-    queue: list[_Write] = state.queues.get((collection.id, _QUEUE), [])
-    return any(homes_of(one.collection, one.changes) for one in queue.copy())
+    queue: list[_Write] = state.queues.get((own.collection.id, _QUEUE), [])
+    return any(one.spans_buckets() for one in queue.copy())
 
 
-def _store_sessions(recorded: Sequence[Recorded]) -> Steps[bool]:
+def _store_sessions(own: _Write) -> Steps[bool]:
     """Store the placeholder of a new session, which would make a shared commit begin again. Raises Interfered.
 
     Returns False if there is no room for it. The caller's own commit then decides about that refusal.
     """
-    absent = [(item.write, item.key) for item in recorded if not item.write.has_row(item.key)]
+    absent = [(item.write, item.key) for item in own.recorded if not item.write.has_row(item.key)]
     try:
-        if absent and not (yield from store_placeholders(absent, only_deletes=False)):
+        if absent and not (yield from store_placeholders(absent, only_deletes=own.changes[0].after is None)):
             raise Interfered
     except (OutOfDiskSpace, QuotaExceeded):
         return False
@@ -104,7 +123,7 @@ def _store_sessions(recorded: Sequence[Recorded]) -> Steps[bool]:
 
 
 def _pass_queue(state: StoreState, own: _Write) -> Steps[None]:
-    """Wait until another caller has tried to commit the insert, or commit it. `own.error` then has the outcome."""
+    """Wait until another caller has tried to commit the write, or commit it. `own.error` then has the outcome."""
     name = own.collection.id, _QUEUE
     queue: list[_Write] = state.queues.setdefault(name, [])
     is_alone = len(queue) < _ALONE_MAX and own.take()
@@ -157,12 +176,12 @@ def _wait(queue: list[_Write], own: _Write) -> Steps[bool]:
 
 
 def _add_others(group: list[_Write], queue: list[_Write]) -> None:
-    """Take the waiting inserts that fit into the commit of the first. No two have the same new key or session row."""
+    """Take the waiting writes that fit into the commit of the first."""
     [first] = group
     claimed: set[bytes] = set()
     room = CommitRoom(first.collection)
     for one in queue:
-        keys = [key for change in one.changes for key in change.new_keys] + [item.key for item in one.recorded]
+        keys = one.claims()
         if one is not first and not (claimed.isdisjoint(keys) and _can_join(first, one)):
             continue
         if not all(room.takes(change, len(one.recorded)) for change in one.changes):
@@ -209,4 +228,4 @@ def _commit_group(state: StoreState, group: list[_Write]) -> Steps[None]:
 
 
 def _interrupted() -> Unavailable:
-    return Unavailable("the insert of another caller with this one was interrupted", effect="unknown")
+    return Unavailable("the write of another caller with this one was interrupted", effect="unknown")

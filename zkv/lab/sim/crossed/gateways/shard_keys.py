@@ -38,7 +38,7 @@ SHARD_KEYS: Final = "shard keys"
 _NAME: Final = "placed"
 _TENANTS: Final = ("a", "b", "c", "d")
 _RESIDENTS: Final = (-3, -2, -1)
-_BURSTS: Final = 1_000_000  # the first `_id` of the documents that are only inserted
+_BURSTS: Final = 1_000_000  # the first `_id` of the documents that bursts of writes use
 _EXCLUDED: Final = (matrix.EVICTION, matrix.DROP, matrix.RESTORE)
 _PLACES: Final = (Place(keys.TABLE),)
 _KEY: Final = (_NAME, "")  # of a family's only document in the model, whose value is its tenant and its counter
@@ -86,22 +86,26 @@ class ShardKeys(Use, MongoLoad):
             await (self._insert if self.rng.random() < 0.35 else self._modify)(self.family())
 
     async def _write(self) -> None:
-        """Write as `call_alone` does, or send one gateway so many inserts at once that they share commits."""
+        """Write as `call_alone` does, or send one gateway so many writes at once that they share commits."""
         if self.rng.random() < 0.7:
             await self.call_alone()
             return
         gateway = self.gateway()
-        families = [Family(_BURSTS + len(self._bursts) + place) for place in range(8)]
-        self._bursts += families
-        families += self.rng.choice(([], [], [families[-1]], [self.family()]))
+        new = [Family(_BURSTS + len(self._bursts) + place) for place in range(6)]
+        old = self._bursts[-6:] + self.rng.choice(([], self._bursts[-1:], [self.family()]))
+        self._bursts += new
+        new += self.rng.choice(([], [], [new[-1]], [self.family()]))
+        calls = [self.rng.choice((self._insert, self._upsert))(one, gateway) for one in new]
+        calls += [self._modify(one, gateway) for one in old]
+        self.rng.shuffle(calls)
         with self.scene.coverage.using(self.name, _PLACES):
-            results = await asyncio.gather(*[self._insert(one, gateway) for one in families], return_exceptions=True)
+            results = await asyncio.gather(*calls, return_exceptions=True)
         for result in results:
             if result is not None and not isinstance(result, Unanswered):
                 raise result
 
     def check_histories(self) -> None:
-        """Also check the documents that concurrent inserts have written."""
+        """Also check the documents that bursts have written."""
         self.families += self._bursts
         super().check_histories()
 
@@ -128,7 +132,19 @@ class ShardKeys(Use, MongoLoad):
                 return
             operation.text, operation.change = f"{new} was a duplicate", lambda state: _KEY in state
 
-    async def _modify(self, family: Family) -> None:
+    async def _upsert(self, family: Family, gateway: int) -> None:
+        new = self._new(family.number)
+        where, fields = {"_id": new["_id"], "tenant": new["tenant"]}, {"name": new["name"], "n": 0}
+        command = {"update": _NAME, "updates": [{"q": where, "u": {"$setOnInsert": fields}, "upsert": True}]}
+        operation = self.begin(family.operations, f"{new} was upserted", partial(_inserted, new["tenant"]))
+        with self.writing(family, operation, _PLACES):
+            with allowed(Code.DuplicateKey):
+                if (await self.write(command, gateway)).get("upserted"):
+                    family.guess[_KEY] = new["tenant"]
+                    return
+            operation.text, operation.change = f"the _id of {new} existed", lambda state: _KEY in state
+
+    async def _modify(self, family: Family, gateway: int | None = None) -> None:
         """Give the document a tenant or delete it, by a retryable write or in a transaction."""
         where, tenant = self._filter(family), self.rng.choice((*_TENANTS, "", ""))
         command: Document = {"findAndModify": _NAME, "query": where}
@@ -140,7 +156,7 @@ class ShardKeys(Use, MongoLoad):
             return await session.command(command)
 
         with self.writing(family, operation, _PLACES):
-            found = (await (self.transact(run) if self.rng.random() < 0.2 else self.write(command)))["value"]
+            found = (await (self.transact(run) if self.rng.random() < 0.2 else self.write(command, gateway)))["value"]
             read = _found(where, [found] if found else [])
             operation.text, operation.change = f"{command} found {found}", lambda state: read(state) and change(state)
             if found and tenant:

@@ -2,7 +2,7 @@
 
 Inserts, scans and writes by `_id` gain nothing from the key. They are compared with a collection that `_id` places.
 
-python -m tools.shard_keys [CALLS]      # of all servers; 1,000 calls of each kind take about a minute
+python -m tools.shard_keys [CALLS]      # of all servers; 1,000 calls of each kind take several minutes
 """
 
 import sys

@@ -120,7 +120,7 @@ def test_a_hundred_callers_are_slowed_and_not_refused(site: Site, protocol: str)
     with site.reader(protocol, "counted") as read, ThreadPoolExecutor(100) as pool:
         began_s = time.monotonic()
         assert all(pool.map(lambda _: read() == VALUE, range(250)))
-        assert 250 - 110 <= RATES["counted"].requests_per_s * (time.monotonic() - began_s), "but for the last batch"
+        assert RATES["counted"].requests_per_s * (time.monotonic() - began_s) >= 250 - 110, "but for the last batch"
 
 
 @pytest.mark.parametrize("protocol", TABLES)

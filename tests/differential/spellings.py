@@ -27,7 +27,10 @@ BOOKS = [
 SHELVES = [{"_id": n, "text": str(n)} for n in range(3)]
 INDEXES = [{"shelf": 1, "at": 1}, {"price": 1}, {"title": -1}, {"at": 1}]
 _HOLDS: dict[str, Callable[[Any, Any], bool]] = {
-    "$eq": operator.eq, "$ne": operator.ne, "$gte": operator.ge, "$lt": operator.lt,
+    "$eq": operator.eq,
+    "$ne": operator.ne,
+    "$gte": operator.ge,
+    "$lt": operator.lt,
     "$in": lambda value, values: value in values,
 }
 _MIRRORED = {"$eq": "$eq", "$ne": "$ne", "$gte": "$lte", "$lt": "$gt"}

@@ -6,7 +6,7 @@ of each `_id` in order.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from random import Random
 from typing import Any, Final
@@ -110,8 +110,9 @@ class ShardKeys(Use, MongoLoad):
         super().check_histories()
 
     async def _read(self) -> None:
+        reads: list[Callable[[], Awaitable[object]]] = [self._find, self._follow, self._scan]
         with self.scene.coverage.using(self.name, _PLACES):
-            await self.rng.choices([self._find, self._follow, self._scan], [6, 2, 2])[0]()
+            await self.rng.choices(reads, [6, 2, 2])[0]()
 
     def _new(self, identity: int) -> Document:
         return {"_id": identity, "name": identity, "tenant": self.rng.choice(_TENANTS), "n": 0}

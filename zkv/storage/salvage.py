@@ -8,6 +8,15 @@ A crash may interrupt each step:
   rows.part/      the copy while it is written; a start begins it again
   rows.new/       the complete copy, in which the damaged replicas are marked; a start renames it
   rows.damaged/   the replaced engines, until their replicas are whole again (`zkv.server.replaced_rows`)
+
+The place of the damage decides which replicas need a snapshot:
+
+- A block of rows, sessions or changes affects those with keys between its readable neighbours, also of another table.
+- Sizes, expiry indexes and filters affect none. Nor does RocksDB's manifest, which has a copy.
+- One wrong bit in a RocksDB file's index, footer or records of replicas is corrected. More damage to the index or
+  footer affects the replicas in the file's range, which for a recent file are all.
+- More damage to those records, to both manifests or to SQLite's structure can affect all. So can rows that are older
+  than the log allows.
 """
 
 import logging

@@ -201,6 +201,7 @@ def test_lock_belongs_to_its_user(access: Access) -> None:
     asyncio.run(run())
 
 
+_OWN_TABLES = ("redis-0", "documents", "queues", "gateway-settings")
 _TABLES = ("default", "another", "http-requests", "", "*", "default\n", "x" * 300)
 _VALUES = (*_TABLES, "a", "1", "0", "-1", "true", "1s", "9" * 5_000, "²", "get", "put", "delete", "\r\nX: y")
 _FIELDS = ("table", "key", "key_base64", "op", "value", "by", "then", "else", "if", "operations", "node", "user")
@@ -258,7 +259,7 @@ def _random_request(rng: Random) -> tuple[str, bytes, list[str]]:
     [
         ((Right.ADMIN, "unused"), set()),
         ((Right.READ, "default"), {("read", "default")}),
-        ((Right.READ, "*"), {("read", table) for table in (*_TABLES, *_VALUES, "redis-0", "documents", "queues")}),
+        ((Right.READ, "*"), {("read", table) for table in (*_TABLES, *_VALUES, *_OWN_TABLES)}),
         ((Right.WRITE, "default"), {(use, table) for use in ("read", "write") for table in _TABLES[:3:2]}),
     ],
 )

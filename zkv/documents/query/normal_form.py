@@ -164,7 +164,7 @@ def _none_of(branches: Sequence[Spec], variables: Variables) -> list[Conjunct]:
     found: list[Conjunct] = []
     for branch in each(branches):
         parts = list(conjuncts(branch))
-        name, value = parts[0] if len(parts) == 1 else ("$and", parts)
+        name, value = parts[0] if len(parts) == 1 else ("$and", [branch])
         if name == "$expr":
             found += _of_expression(value, variables, is_negated=True)
         elif name == "$or":

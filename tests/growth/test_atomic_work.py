@@ -1,4 +1,7 @@
-"""What large scripts and transactions cost, and how Redis gateways share a key."""
+"""What large scripts and transactions cost, and how Redis gateways share a key.
+
+The cost must be linear. `python -m tools.growth.atomic_work` measures it with django-redis, SAQ and RQ.
+"""
 
 import asyncio
 from collections import Counter

@@ -2,6 +2,8 @@
 
 `catches.json` records what has caught each mutant, and a run tries that first. The record is only a hint: if it is out
 of date, the search takes longer. The exit status is 1 if a mutant survives or no longer fits the tree.
+
+A test is recorded only if it fails with the bug, passes without it, and fails with it again.
 """
 
 import json

@@ -3,6 +3,9 @@
 Frames have one body. Messages on a ROUTER are [routing id | body]; on DEALER, PUB and SUB they are [body].
 ZMQ_HEARTBEAT stays off, because libzmq aborts the process if the receive queue is full. zkv's own messages detect dead
 peers.
+
+libzmq frees a queue in steps of half its size, so a queue of 512 messages may refuse from the 257th on. Broadcasts are
+stored once for all subscribers, 512 at most.
 """
 
 import errno

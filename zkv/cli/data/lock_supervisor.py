@@ -74,7 +74,7 @@ class Supervisor:
     """Runs one command, and ends it with all its descendants before the lock can expire.
 
     `zkv lock` keeps sending the time at which the lock can expire; `expires_ms` is the first such time. When that time
-    comes near, or the lock is lost, the processes get SIGTERM, and SIGKILL after a grace period.
+    comes near, or the lock is lost, the processes get SIGTERM, and SIGKILL after a stop timeout.
     """
 
     def __init__(self, channel: Channel, ttl_ms: int, expires_ms: int) -> None:
@@ -176,7 +176,7 @@ class Supervisor:
     def _end_all(self) -> None:
         """Send SIGTERM to all processes of the command, and return when none is left.
 
-        Those that remain get SIGKILL after the grace period, or earlier if the lock is about to expire.
+        Those that remain get SIGKILL after the stop timeout, or earlier if the lock is about to expire.
         """
         kill_ms = now_ms() + self._grace_ms
         send_signal(self._processes(), signal.SIGTERM)

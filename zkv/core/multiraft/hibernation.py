@@ -17,7 +17,7 @@ from zkv.ids import NodeId
 class HibernationMonitor:
     """Watches the leaders of one node's hibernating replicas.
 
-    A node that is silent for an election timeout and the grace counts as down.
+    A node that is silent for an election timeout and its extension counts as down.
     """
 
     def __init__(self, links: LinkMonitor, timing: Timing) -> None:

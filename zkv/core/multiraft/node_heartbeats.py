@@ -56,7 +56,7 @@ class _Rotation:
 
 
 class NodeHeartbeats:
-    """Sends and receives the heartbeats of one node, and keeps the grace of its `ElectionGate` current.
+    """Sends and receives the heartbeats of one node, and keeps the election extension of its `ElectionGate` current.
 
     They are sent at whole multiples of their interval, so that they share a turn with other periodic work.
     """
@@ -134,7 +134,7 @@ class NodeHeartbeats:
         self._host.effects.messages.setdefault(address, []).append(heartbeat)
 
     def _update_grace(self) -> None:
-        """Derive the grace from the third longest recent delay: one or two pauses of the process are no overload."""
+        """Derive the election extension from the third longest recent delay: one or two pauses are no overload."""
         host, delays, most_ms = self._host, self._delays, limits.ELECTION_GRACE_MS_MAX
         if self.due_ms and host.now_ms - self.due_ms > host.timing.heartbeat_ms:
             delays.append((host.now_ms, host.now_ms - self.due_ms))

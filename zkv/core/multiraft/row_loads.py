@@ -2,6 +2,9 @@
 
 A load only fills the engine's caches, and returns no rows. The work reads its rows itself when it continues. So a late
 or failed load costs time, and never changes a result.
+
+Large entries also wait, once a turn has applied many of them. The shard that has waited longest gets one further step
+in each turn.
 """
 
 from collections.abc import Callable

@@ -1,4 +1,8 @@
-"""Snapshot streams: to members that the log cannot catch up any more, and from leaders to this node (rules 20-22)."""
+"""Snapshot streams: to members that the log cannot catch up any more, and from leaders to this node (rules 20-22).
+
+A node sends at most two snapshots at a time to another. With all at once, each would finish too late for the retained
+log. So the last shard waits longer for its copy.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterable

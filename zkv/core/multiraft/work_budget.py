@@ -1,6 +1,9 @@
 """The budget that all background work of a process shares, and the record of its use.
 
 The core reads no clock within a turn, so work is measured in units: one for each row and for each KiB that it reads.
+
+Some work must keep up with writes: finding due rows and unused uploads, evicting, and a leader's count for a quota. It
+is charged but does not wait. The other work then still gets ten steps a second.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,8 @@
-"""Reads that wait until their rows are in memory, or until a turn has time for their scan."""
+"""Reads that wait until their rows are in memory, or until a turn has time for their scan.
+
+A read that continues gets all checks, like a new one. A scan counts as one parked key. Large reads are refused at half
+of the limit of parked keys.
+"""
 
 from collections.abc import Callable, Hashable
 from functools import partial

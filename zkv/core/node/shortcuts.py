@@ -7,6 +7,8 @@ applies, and otherwise changes nothing. The turn then continues as a full one.
 The checks list what is allowed, so a new kind of request, entry or effect gets a full turn. Writes are admitted,
 proposed and applied by the general code, so no rule about them is stated twice. The simulator compares each shortcut
 turn with a full turn of a second copy of the node, its twin.
+
+For the shortcuts of a write, the shard must have three voters and no learner.
 """
 
 from collections.abc import Callable

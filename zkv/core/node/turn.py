@@ -5,6 +5,8 @@ after a wait without messages, or because a request waits for them. "Timers" is 
 deadlines, periodic and background work, and the committed entries of followers.
 
 A shortcut turn (`shortcuts.py`) has the same result as a full turn without timers, for the most frequent messages.
+
+The timers also run in each turn while a snapshot, a merge, a split or a transaction across shards waits for them.
 """
 
 from zkv.core.multiraft.bulk.transfers import send_bulk

@@ -12,9 +12,9 @@ from zkv.ids import NodeId, ReplicaId
 
 
 class ElectionGate:
-    """The running and waiting campaigns of one node, and its grace: the time that it adds to election timeouts.
+    """The running and waiting campaigns of one node, and its election extension, which it adds to election timeouts.
 
-    `NodeHeartbeats` sets the grace, and `start_waiting_campaigns` serves the queue.
+    `NodeHeartbeats` sets the extension (`grace_ms`), and `start_waiting_campaigns` serves the queue.
     """
 
     def __init__(self, timing: Timing) -> None:

@@ -194,7 +194,7 @@ class LeaderState:
         return now_ms < self._check_quorum_from_ms or self.is_followed(now_ms)
 
     def is_followed(self, now_ms: int) -> bool:
-        """Whether a majority has answered, or the leader has woken, within an election timeout and the grace."""
+        """Whether a majority has answered, or the leader has woken, within an election timeout and its extension."""
         replies_ms = [peer.last_reply_ms for peer in self._voting_peers]
         if self._is_voter:
             replies_ms.append(now_ms)

@@ -1,4 +1,11 @@
-"""Decides which messages to other servers go at once, and which in a stream of pieces over the bulk link."""
+"""Decides which messages to other servers go at once, and which in a stream of pieces over the bulk link.
+
+- The appends for one replica keep their order. An empty piece on the Raft link keeps a stream behind the earlier
+  messages.
+- A heartbeat that passes appends names the entry before the first of them. So the follower accepts it, and commits no
+  later entry.
+- A repeated chunk of a snapshot or merge is dropped while the first is in the stream.
+"""
 
 from collections import defaultdict
 from collections.abc import Callable

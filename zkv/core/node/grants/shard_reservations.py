@@ -9,6 +9,11 @@ wait for at most half of the time. Only writes of clients wait. The leader's own
 leadership ignore reservations. The times grow with the distance, because an attempt takes many round trips.
 
 A holder with long work can renew its reservation. Writes are then refused, because they cannot wait that long.
+
+A write outside a transaction waits at the leader while its key is reserved. Later writes of the same client can
+overtake it, unless they have one of its keys or meet a reservation themselves. The commit of another transaction is
+first rejected with OVERLOADED and the key. Its client then either repeats the transaction with a reservation of its
+own, or sends the commit again, which then waits.
 """
 
 from collections.abc import Callable

@@ -2,6 +2,8 @@
 
 It reads a sample of adjacent rows, and takes the first quarter of them in the order of eviction. The next sample begins
 where this one has ended. So the memory and the work for each evicted row do not grow with the shard.
+
+LRU eviction skips rows that were read since their sample, and a few samples that are much newer than the earlier ones.
 """
 
 from collections.abc import Iterator

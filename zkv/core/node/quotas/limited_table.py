@@ -1,4 +1,9 @@
-"""A table with a quota, as one node sees it: its led shards, and what the coordinator has last reported of all."""
+"""A table with a quota, as one node sees it: its led shards, and what the coordinator has last reported of all.
+
+With LRU eviction, each shard reports the age of its next row to evict. Its share of the excess follows its size times
+the fourth power of that age, so the ages stay close. A new leader or range counts ages from its start, so the other
+shards evict more at first. Shares follow only the size once the table has been 5 % above its quota for 2 s.
+"""
 
 from math import ceil
 from typing import Final, NamedTuple

@@ -6,6 +6,9 @@ uses a hint therefore reads its rows. A hint is *stale* if it names no row with 
 
 A *build* scans the rows that lack hints, in the background. When stale hints take much space, a build of all rows
 begins a new *generation* of hints. The earlier generation stays in use until that build ends, so deletions continue.
+
+Such a build begins when the hints exceed both half of the shard's bytes and twice the hints of the last build, by 1
+MiB. A shard that has never had a TTL needs no build. Each replica deletes its stale hints when they are due.
 """
 
 from collections.abc import Iterable

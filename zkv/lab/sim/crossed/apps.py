@@ -1,4 +1,8 @@
-"""The crossed load of an app. It runs `AppOrders` with the shipped asyncio client and `AppTasks`, without gateways."""
+"""The crossed load of an app. It runs `AppOrders` with the shipped asyncio client and `AppTasks`, without gateways.
+
+Its transactions store an order, queue a job and invalidate a page, while the app is split and merged between its key
+groups. Each order must have one job, and no page may be stale.
+"""
 
 import asyncio
 from collections.abc import Mapping, Sequence

@@ -1,4 +1,8 @@
-"""The settings of some crossed runs: large data, and users and quotas, with which shortcuts must work too."""
+"""The settings of some crossed runs: large data, and users and quotas, with which shortcuts must work too.
+
+With large data, nodes run the real memtable, which ingests a few rows at a time. Its files fail on a full disk. A crash
+between its steps must leave whole batches in order.
+"""
 
 from functools import partial
 from random import Random

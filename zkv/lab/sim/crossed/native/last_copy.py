@@ -1,4 +1,7 @@
-"""The native load while all copies of a shard are damaged, and an operator continues from one (rule 77)."""
+"""The native load while all copies of a shard are damaged, and an operator continues from one (rule 77).
+
+Each row outside the listed ranges must then have its acknowledged value, and no version may be used twice.
+"""
 
 from collections.abc import Sequence
 from contextlib import suppress

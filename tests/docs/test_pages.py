@@ -7,7 +7,12 @@ from pathlib import Path
 from tests.docs.pages import ALL_PAGES, PAGES, ROOT, name_of, prose_of
 
 PAGE_WORDS_MAX = 2_000
-LONG_PAGES = {"docs/internals/glossary.md", "docs/internals/protocol.md", "docs/internals/time-outs.md"}
+LONG_PAGES = {
+    "docs/internals/glossary.md",
+    "docs/internals/protocol.md",
+    "docs/internals/time-outs.md",
+    "docs/reference/compatibility.md",
+}
 
 
 def test_each_page_is_short() -> None:

@@ -6,6 +6,10 @@ replies, writes and errors alike.
 
 The cache can change during a run, because a script waits for a worker and a long run pauses. That does no harm: a
 working set keeps each row as it first saw it, and the commit requires those versions.
+
+A run that pauses for its loads still takes unknown keys as absent, because one run then finds thousands of them. If a
+run finds only a few, the next one pauses for as many keys as are known. After a conflict, it also pauses for unknown
+keys for half of the execution's time so far, so that a few keys that other writers have added need no further run.
 """
 
 import asyncio

@@ -42,9 +42,8 @@ def test_each_rule_is_on_one_page() -> None:
 
 @pytest.mark.parametrize("page", RULE_PAGES)
 def test_invariants_list_the_rules_of_the_page(page: str) -> None:
-    titles = re.findall(r"^### (Rule .+)", text_of([page]), re.MULTILINE)
-    listed = text_of(["invariants.md"]).partition(f"]({page}):\n\n")[2].partition("\n\n")[0]
-    assert listed.splitlines() == [f"- {title}" for title in titles]
+    numbers = sorted(_HEADING.findall(text_of([page])), key=int)
+    assert f"]({page}) | {', '.join(numbers)} |" in text_of(["invariants.md"])
 
 
 def test_each_rule_names_the_failure_that_it_prevents() -> None:

@@ -8,7 +8,9 @@ from zkv.core.formats.redis import is_redis_database
 from zkv.core.protocol.quotas import Quota
 from zkv.errors import Timeout, Unavailable
 
-_TIMEOUT_S = 5.0  # rows can be saved without a coordinator
+# Rows can be saved without a coordinator. After this time, the backup lacks the quotas, and says so. A missing quota
+# deletes no row.
+_TIMEOUT_S = 5.0
 
 
 def present_quotas(client: zkv.Client, timeout_s: float) -> list[Quota]:

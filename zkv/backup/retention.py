@@ -14,7 +14,9 @@ from zkv.backup.names import Backup, backup_of_log, backups_in, named
 from zkv.errors import InvalidRequest
 from zkv.storage.whole_files import UNFINISHED
 
-_ABANDONED_S: Final = 86_400  # an unfinished file without a write for so long has no writer
+# An unfinished file without a write for so long has no writer. If the writer of a deleted file was only slow, it fails,
+# and reports no backup.
+_ABANDONED_S: Final = 86_400
 
 
 class Policy(NamedTuple):

@@ -20,7 +20,10 @@ from zkv.backup.interruptions import call_interruptibly
 T = TypeVar("T")
 log = logging.getLogger(__name__)
 
-REPLY_S = 10.0  # of each deadline, beside the time for the bytes
+# This is the fixed part of each deadline, beside the time for the bytes. A request without a reply is repeated with the
+# same name and bytes. If S3 refuses to complete an upload again, the upload's id in the stored object shows whether the
+# first attempt has succeeded.
+REPLY_S = 10.0
 BYTES_PER_S = 64 * 1024  # the slowest transfer that succeeds
 ATTEMPTS: Final = 3
 _SMALL_BYTES: Final = 128 * 1024

@@ -28,7 +28,9 @@ from zkv.net import machine
 T = TypeVar("T")
 _LOOP_PASSES: Final = 4  # between two slices; a request of another client needs several
 _CHECK_S: Final = 0.05  # between two checks of an operation that waits for a thread
-_FINISH_S: Final = 1.0  # for which a cancelled operation waits for a reply that other callers need
+# This is the time for which a cancelled operation waits for a reply that other callers need. After this wait, the other
+# callers whose writes are not retryable get an error with the effect `unknown`.
+_FINISH_S: Final = 1.0
 
 
 async def run_metered(

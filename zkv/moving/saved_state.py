@@ -21,6 +21,7 @@ from zkv.errors import Conflict, NoSuchTable, NotPossible, Timeout
 
 T = TypeVar("T")
 TABLE: Final = "imports"
+# After this time without a renewal, another import can take over. The writes of the first one then fail (rule 62).
 _LOCK_TTL_S: Final = 10
 
 

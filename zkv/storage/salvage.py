@@ -17,6 +17,12 @@ The place of the damage decides which replicas need a snapshot:
   footer affects the replicas in the file's range, which for a recent file are all.
 - More damage to those records, to both manifests or to SQLite's structure can affect all. So can rows that are older
   than the log allows.
+
+With RocksDB, the new engine shares the sound files. In the damaged file's range, it is made equal to the old engine's
+readable rows. A lost range keeps each row that a get can still read. After a scrub's finding, the rows are read from
+the running engine. A start restores the manifest from its copy, and opens the engine read-only first: one that is older
+than the log allows is damaged. With SQLite, each read and write compares the rows with a second table of keys and
+checksums.
 """
 
 import logging

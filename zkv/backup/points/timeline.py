@@ -13,7 +13,9 @@ from typing import Final, NamedTuple
 from zkv.errors import InvalidRequest
 
 NO_PARENT: Final = "0"
-_LATE_MS: Final = 10_000  # a point that is later than planned by more than this follows a gap
+# A point that is later than planned by more than this follows a gap. A restore to a time in a gap is refused, and
+# deletes nothing.
+_LATE_MS: Final = 10_000
 _SHOWN_RANGES: Final = 5
 _NAME: Final = re.compile(r"(.+)\.log/([0-9]{13})-([0-9a-f]{16})-([0-9a-f]{16}|0)-([0-9]{1,12})\.point")
 

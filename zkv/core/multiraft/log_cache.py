@@ -13,7 +13,9 @@ from zkv.core.raft.replica import Replica
 from zkv.core.shard import records
 from zkv.ids import ReplicaId
 
-_SPLIT_KEPT_MS = 600_000  # how long a split entry is kept for voters that may lack it
+# This is how long a split entry is kept for voters that may lack it. A voter that lags for longer gets a snapshot
+# instead of the split (rule 22).
+_SPLIT_KEPT_MS = 600_000
 
 
 class LogCache(Generic[M]):

@@ -11,6 +11,7 @@ from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.multiraft.turn_state import M
 from zkv.ids import ReplicaId
 
+# An empty learner has no rows and no vote. If its leader was only slow, the next message creates it again (rule 22).
 SILENT_MS: Final = 5_000  # an election takes far less
 
 

@@ -36,7 +36,9 @@ from zkv.core.snapshot.row_stream import PinnedRows
 from zkv.core.snapshot.sender import SenderState, SnapshotSender
 from zkv.ids import NodeId, ReplicaId, ShardId
 
-_CATCH_UP_MS: Final = 60_000  # how long the log is kept for a member after its snapshot
+# This is how long the log is kept for a member after its snapshot. A member that needs longer to catch up gets another
+# snapshot.
+_CATCH_UP_MS: Final = 60_000
 _STREAMS_MAX: Final = 2  # outgoing streams to one node at a time
 _SPLIT_APPLY_MS: Final = 1_000  # how long a voter of a new shard may take to apply the split
 

@@ -1,4 +1,10 @@
-"""Limits the bytes of rows that a node sends in one turn, and keeps the other reads in order for later turns."""
+"""Limits the bytes of rows that a node sends in one turn, and keeps the other reads in order for later turns.
+
+Clients take turns, and small reads pass. A read that has waited gets all checks again, and a change of rights ends it.
+A client asks for about ASKED_REPLY_BYTES of a table's batches, pages and pieces at a time. Its other large reads wait
+in order, but one with less than a quarter of its timeout left lets the others pass. Once a leader's write queue is
+full, the client's large writes outside transactions wait in the same way.
+"""
 
 from collections import deque
 from collections.abc import Callable, Container

@@ -12,7 +12,9 @@ from zkv.core.protocol.messages import CreateTable
 from zkv.core.shardmap.messages import Name
 from zkv.ids import TableId
 
-STAGING_LEASE_MS: Final = 300_000  # the tables of a restore that is silent for so long are dropped
+# The tables of a restore that is silent for so long are dropped. If a silent restore continues later, its switch is
+# refused (rule 76).
+STAGING_LEASE_MS: Final = 300_000
 
 _Version = Annotated[int, Meta(ge=0, le=2**62)]
 

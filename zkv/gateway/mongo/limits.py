@@ -59,7 +59,9 @@ PROFILED_DATABASES_MAX: Administered = 1_000
 # This limits the number of pairs of a collection and a command that `top` counts. Above it, the oldest are dropped.
 TOP_ROWS_MAX: Evicting = 10_000
 
-REQUEST_S = 20.0  # the timeout of one request to the cluster; a failover of a shard takes 2 s
+# This is the timeout of one request to the cluster; a failover of a shard takes 2 s. A time-out rolls nothing back, so
+# its error does not claim that nothing was written.
+REQUEST_S = 20.0
 ORPHANED_WRITE_S = 600.0  # how long a write continues after its connection has closed
 BUILD_PROGRESS_S = 1.0  # `currentOp` waits this long for the progress of index builds. Then it leaves them out.
 HOUSEKEEPING_S = 10.0  # between two rounds of expiry, of index builds and of garbage collection
@@ -68,13 +70,16 @@ SESSION_MINUTES: Final = 30
 # This limits the time of one attempt of a retryable write or a commit. Above it, the attempt ends with HostUnreachable,
 # because the stored outcome of another attempt could expire. A repetition continues the write.
 ATTEMPT_S_MAX = 1_200.0
-STALL_S: Final = 300.0  # a pause this long is a stall; its sum with ATTEMPT_S_MAX is below SESSION_MINUTES
+# A pause this long is a stall; its sum with ATTEMPT_S_MAX is below SESSION_MINUTES. After a stall, a gateway refuses
+# retryable writes on its earlier connections, whose outcomes may have expired.
+STALL_S: Final = 300.0
 # This limits the time that `hello` waits for a change, whatever its maxAwaitTimeMS. Then it replies.
 HELLO_WAIT_S_MAX = 60.0
 HELLO_STREAM_S = 0.5  # the least time between two replies of a streamed `hello` without a change
 
 # This limits the number of open transactions of one gateway. Above it, a new one fails with ExceededMemoryLimit.
 TRANSACTIONS_MAX: Halved = 3_000
+# The writes of an idle transaction are only in memory, so the gateway can discard them. A later commit fails.
 TRANSACTION_IDLE_S: Final = 60.0
 REPETITION_S: Final = 10.0  # so long after a conflict, the next transaction of the session counts as its repetition
 

@@ -40,7 +40,9 @@ from zkv.net import machine
 NAME: Final = "rs0"
 _PRIMARY: Final = GATEWAYS + b"primary"
 _NUMBER_IN_KEY: Final = re.compile(GATEWAY_MARK + b"([0-9a-f]{16})$")
-_TTL_S: Final = 6.0  # of the rows that show a running gateway
+# This is the TTL of the rows that show a running gateway. These rows only direct drivers. The writes of all gateways
+# have the same conditions, so two primaries do no harm.
+_TTL_S: Final = 6.0
 _RENEWAL_S: Final = _TTL_S / 3
 _LISTING: Final = Renewal(ttl_s=180.0, every_s=60.0, timeout_s=10.0)
 _RETRY_S: Final = 0.5

@@ -46,7 +46,9 @@ T = TypeVar("T")
 COMMIT_BYTES = 2 * 1024 * 1024  # a larger collection is built under another name, and then renamed
 _COMMIT_KEYS: Final = 499  # each has a check and a write, and with the check of the lock they fit one batch
 _COMMITS_MAX: Final = 4  # at the same time
-_UNFINISHED_MS: Final = 600_000  # the TTL of a collection that is being built, renewed by each commit
+# This is the TTL of a collection that is being built, renewed by each commit. Each further commit checks the key's
+# length or existence, so a slow import notices an expiry and builds it again.
+_UNFINISHED_MS: Final = 600_000
 _FEW_ITEMS: Final = 100  # encoding them is the quickest way to their size
 _YOUNG_OBJECTS: Final = 200_000  # between two garbage collections; batches make many objects, and few cycles
 _PAUSE_S: Final = 0.2  # before a repetition

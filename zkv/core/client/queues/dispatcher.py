@@ -1,4 +1,9 @@
-"""Fills the idle slots of a worker from its queues, and stores how their jobs have ended."""
+"""Fills the idle slots of a worker from its queues, and stores how their jobs have ended.
+
+A worker reads a block of ready records ahead, which reserves nothing. One batch then acknowledges its finished jobs and
+claims one job for each idle slot. If that batch fails, the worker sends each acknowledgement alone, and chooses its
+next block at random. Tasks and plain queues use the same batches.
+"""
 
 from collections.abc import Sequence
 from contextlib import suppress

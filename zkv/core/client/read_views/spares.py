@@ -1,4 +1,8 @@
-"""Pins the shards of a backup on their followers too, and reads each from a node that still has it (rule 35)."""
+"""Pins the shards of a backup on their followers too, and reads each from a node that still has it (rule 35).
+
+Each request for a page names the pinned entry and the last key that was read, so any such node can continue. The client
+releases each finished shard, and reminds restarted nodes to keep replaced large values.
+"""
 
 from collections.abc import Callable
 from functools import partial

@@ -27,7 +27,9 @@ from zkv.ids import NodeId, TableId
 from zkv.limits import DEFAULT_REPLICAS, SHARD_MAP_BYTES
 
 ADMIN_WAIT_MS: Final = 10_000  # then the reply is Timeout; the change itself continues
-FIRST_NODES_MS: Final = 3_000  # the default table waits this long for DEFAULT_REPLICAS nodes
+# The default table waits this long for DEFAULT_REPLICAS nodes. If the nodes join later, the table begins with fewer
+# replicas, and gets the others then.
+FIRST_NODES_MS: Final = 3_000
 
 
 def requested_ranges(request: CreateTable, nodes: int = 1) -> tuple[KeyRange, ...]:

@@ -14,6 +14,7 @@ from zkv.core.slow_nodes import FACTOR, SLOW_LEADER_MS, Slowness
 from zkv.ids import NodeId
 
 SLOW_REPORTS: Final = 4  # in a row
+# Leaders may return to a node that has been fast for this long. Meanwhile it keeps its votes, and can be elected.
 RECOVERY_MS: Final = 30_000
 _RECOVERY_MS_MAX: Final = 32 * RECOVERY_MS  # a node that is slow again within twice this time has a relapse
 _VALID_MS: Final = 3 * FAST_REPORT_MS  # of a measurement; an idle node tests its disk more often

@@ -26,7 +26,9 @@ from zkv.core.shardmap.messages import MapDelta
 from zkv.ids import ShardId, TableId
 
 RESEND_MS: Final = 500
-SLOWED_MS: Final = 2_000  # if writes are slowed for longer, the shards share the excess by size
+# If writes are slowed for longer, the shards share the excess by size. This time-out changes only which rows are
+# evicted.
+SLOWED_MS: Final = 2_000
 _NO_SHARD: Final = ShardId(0)
 
 

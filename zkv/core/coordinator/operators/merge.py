@@ -12,7 +12,9 @@ from zkv.core.protocol import settings
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shard.merge.entries import Merge
 
-MERGE_MS_MAX: Final = 60_000  # a merge plan older than this is aborted
+# A merge plan older than this is aborted. The coordinator only asks for the abort. The target's log decides, and the
+# plan stays until the outcome is reported.
+MERGE_MS_MAX: Final = 60_000
 
 
 def plan_merge(

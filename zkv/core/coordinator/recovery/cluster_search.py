@@ -36,7 +36,9 @@ from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, P
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, TableId, machine_of
 
-SEARCH_MS: Final = 3_000  # how long nodes have to register before the cluster begins
+# This is how long nodes have to register before the cluster begins. One registration of a node with data prevents a new
+# cluster. If it comes later, the node is refused and keeps its data.
+SEARCH_MS: Final = 3_000
 TELL_MS: Final = 6_000  # after this time without a decision, the log says what is missing
 LOOK_MS: Final = 250  # interval of the decisions
 TOLD_MAX: Final = 100  # log lines kept until they are drained

@@ -17,6 +17,7 @@ _PIECES_PER_WINDOW: Final = 8
 _PIECE_BYTES_MAX: Final = 512 * 1024
 _BURST_BYTES: Final = 24 * 1024
 _BURST_MS: Final = 25
+# A stream without a receipt for this long drops its messages. Raft or the client repeats them, as after any loss.
 _STALLED_MS: Final = SILENT_MS + 500  # a silent link was replaced by then
 
 

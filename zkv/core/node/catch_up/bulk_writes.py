@@ -2,6 +2,9 @@
 
 A write waits before it is accepted, and passes all checks afterwards. So to its shard, the wait is like a slow network.
 The wait is bounded, which slows a writer and never stops it. The idea is CockroachDB's replication admission control.
+
+Smaller writes and parts of transactions pass a waiting write. If they have a key of the same client's waiting write,
+that one proceeds first. No write waits for a member that is silent, has a full disk or receives a snapshot.
 """
 
 from collections.abc import Callable

@@ -2,6 +2,10 @@
 
 The messages are ordinary appends, so the member checks them as usual, and may be of an earlier release. To its leader,
 the member is in the phase SNAPSHOT, which ends when it has acknowledged all entries before those in memory.
+
+A thread reads the files, which have checksums and are never flushed. The member gets a snapshot instead if an entry is
+missing or damaged, if its disk is full, or if the entries exceed both CATCH_UP_LOG_BYTES_MAX and twice the size of
+the shard.
 """
 
 from collections.abc import Callable

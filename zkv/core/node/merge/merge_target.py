@@ -26,7 +26,9 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ShardId
 
 RETRY_MS: Final = 200  # an unanswered request is sent again
-MERGE_STALL_MS: Final = 10_000  # a merge without progress for so long is aborted
+# A merge without progress for so long is aborted. The abort is an entry of the target's log, and a slow source stays
+# frozen until it learns the outcome (rule 23).
+MERGE_STALL_MS: Final = 10_000
 _NEVER_MS: Final = -(10**15)
 
 Shard = LocalReplica[ShardStateMachine]

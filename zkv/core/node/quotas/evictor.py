@@ -24,6 +24,7 @@ from zkv.core.shardmap.partitioner import after_prefix
 
 _ENTRY_KEY_BYTES: Final = 256 * 1024
 _ENTRIES_MAX: Final = 4  # that are not applied yet
+# An old candidate is safe: an eviction names each row's version and skips locked rows (rule 53).
 _CANDIDATES_MS: Final = 30_000  # older candidates would pass over rows that expire earlier
 _SEARCH_AGAIN_MS: Final = 1_000  # at least, after a search of the whole shard has found nothing
 WAITS: Final = -1  # the entry must be proposed again: read caches have some of its rows (rule 58)

@@ -38,7 +38,9 @@ from zkv.ids import TableId
 
 REPORT_MS: Final = 1_000
 FAST_REPORT_MS: Final = 25  # while sizes change quickly
-VALID_MS: Final = 2_000  # of the sums in a reply, since its report
+# This is the lifetime of the sums in a reply, since its report. Without valid sums, eviction stops and a full table
+# keeps refusing writes, so a slow coordinator causes no deletion.
+VALID_MS: Final = 2_000
 _FAST_MS: Final = 3_000  # after a large excess: all nodes report equally often, so they evict in proportion
 _PARTS: Final = 64  # a change of the quota divided by this is large
 _STEPS: Final = 8  # of one turn; each takes about a millisecond

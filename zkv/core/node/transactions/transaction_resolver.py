@@ -20,7 +20,9 @@ from zkv.core.shard.transactions.records import Outcome, TransactionId, parts_ms
 from zkv.core.shard.transactions.resolution import outcome_of
 from zkv.ids import NodeId, ReplicaId, ShardId
 
-ABANDONED_MS: Final = 1_000  # locks older than this are ended by a question to the commit shard
+# Locks older than this are ended by a question to the commit shard. The commit shard stores its abort, so a late commit
+# fails (rule 26). Without its reply, the locks stay.
+ABANDONED_MS: Final = 1_000
 REPEAT_MS: Final = 100  # until a message without an effect is sent again
 _SCAN_MS: Final = 100  # how often all replicas are checked for transactions
 _TURN_MS: Final = 5

@@ -19,8 +19,12 @@ from zkv.core.shard.large_values.messages import StoredValue
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.ids import NodeId, ShardId, TableId
 
-KEPT_MS: Final = 60_000  # a node drops the rows of a snapshot that its client has not renewed for this long
-PAUSE_MS: Final = 250  # the limit of a pause on fast links
+# A node drops the rows of a snapshot that its client has not renewed for this long. A reader that renews too late gets
+# SnapshotGone, and never an incomplete result.
+KEPT_MS: Final = 60_000
+# This is the limit of a pause on fast links. If writes continue before a slow client has finished, the log grows, and
+# the client begins again (rule 35).
+PAUSE_MS: Final = 250
 PAUSE_MS_MAX: Final = 2_400  # writes wait no longer for one read view, whatever its client does
 REPLY_MS: Final = 150  # of the budget of PauseWrites; the rest limits the pause
 NOT_PAUSED: Final = "the writes could not be paused in time"

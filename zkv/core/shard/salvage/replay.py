@@ -1,6 +1,12 @@
 """Applies log entries to a state machine that has lost a part of its state.
 
 The machine gets only the writes whose outcome follows from what is known. The keys of every other write become lost.
+
+- A key stays lost until an unconditional write replaces it.
+- From the first step that takes an unknown number of versions, rows get versions above all that the log can have given.
+- An undecided prepare leaves unknown locks. Without sessions or metadata no condition is decided, and all rows are
+  listed as doubtful.
+- The new shard of a split inherits what is unknown. All sessions end, and the kept changes are dropped.
 """
 
 from collections.abc import Iterable

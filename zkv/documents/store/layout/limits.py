@@ -103,7 +103,9 @@ PRESENT_TIME_MS = 86_400_000  # Writes share a search if their filters differ on
 TURNS_MS = 3_000  # After a conflict, writes with the same query take turns with other processes for this long.
 BUILD_PAGE_ROWS = 950  # documents whose index entries are built together
 BUILD_CONFLICTS = 8  # After this many changed documents in one page, an index build reads a new and smaller page.
-BUILD_LEASE_MS = 5_000  # After this long without its builder, another client can continue an index build.
+# After this long without its builder, another client can continue an index build. Each step has its own conditions, so
+# a slow client that has lost its lease replaces nothing (rule 43).
+BUILD_LEASE_MS = 5_000
 EXPIRY_COLLECTIONS = 250  # One round of a gateway checks this many collections for writes that affect a TTL index.
 TIDIED_COLLECTIONS = 50  # One round of a gateway checks this many collections for abandoned work.
 GARBAGE_PAGE_ROWS = 100  # dropped collections and indexes that are listed at once

@@ -4,6 +4,7 @@ from typing import Final
 
 SESSION_TTL_MS: Final = 1_800_000  # drivers end a session that was not used for this time
 # The TTL of a transaction's outcome. An application can repeat a commit by itself, also after its session has ended.
+# An attempt ends much sooner, and requires a version of the outcome's row. So no commit follows an expired abort.
 OUTCOME_TTL_MS: Final = 86_400_000
 # The TTL of a session's row before its first commit. It is short: each commit that a full table refuses leaves one.
 PLACEHOLDER_TTL_MS: Final = 60_000

@@ -46,6 +46,7 @@ from zkv.errors import ZkvError
 _NO_UNIQUE_INDEX: Final = 51183
 # Release 0.2.0 names its temporary collections by an ObjectId, which begins with the time, and takes no lease.
 _UNLEASED_NAME: Final = re.compile(r"tmp\.agg_out\.([0-9a-f]{8})[0-9a-f]{16}")
+# Dropping a temporary collection without a lease is safe: each process that can join the cluster holds one.
 _UNLEASED_S: Final = 86_400
 
 

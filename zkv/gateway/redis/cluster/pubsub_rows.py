@@ -17,7 +17,9 @@ from zkv.gateway.redis.commands.registry import Message
 from zkv.gateway.redis.protocol import limits
 from zkv.net import machine
 
-_PARTS_S: Final = 600.0  # how long parts are kept whose sender has not sent the others
+# This is how long parts are kept whose sender has not sent the others. A gateway that reads the parts too late misses
+# the message, and disconnects its subscribers (rule 44).
+_PARTS_S: Final = 600.0
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder(tuple[str, list[tuple[bytes, bytes]]]).decode
 

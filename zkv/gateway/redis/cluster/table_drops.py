@@ -27,7 +27,9 @@ from zkv.net import machine
 _TABLE: Final = table_name(SYSTEM_DATABASE)
 _FLUSHES: Final = b"flushes/"
 _KEPT_S: Final = 30 * 86_400.0  # of a row that its first gateway has not deleted
-_DROPPING_S: Final = 30.0  # nodes delete a table of any size at once, so a longer wait is an outage
+# Nodes delete a table of any size at once, so a longer wait is an outage. After this wait, the reply is UNKNOWN. The
+# drop continues, and its closed shards refuse writes.
+_DROPPING_S: Final = 30.0
 _POLL_S: Final = 0.05
 
 

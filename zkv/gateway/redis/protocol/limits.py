@@ -39,7 +39,10 @@ UNPAGED_CONSUMERS_MAX: Single = 32  # a consumer group with more consumers keeps
 CACHE_BYTES = 32 * 1024 * 1024  # the size of the rows that a gateway keeps
 CACHED_ROW_BYTES_MAX: Single = 64 * 1024  # A gateway does not cache a row that is larger than this.
 
-REQUEST_S = 4.0  # the wait for a reply of the cluster; clients give up after 5 s and send the command again
+# This is the wait for a reply of the cluster; clients give up after 5 s and send the command again. After this time-
+# out, the error is LOADING only if nothing was written, and otherwise UNKNOWN. Large strings, large commits and replies
+# that are still arriving get more time.
+REQUEST_S = 4.0
 QUEUED_S = 0.5  # after a time-out, the commands that have waited longer than this for the same key fail too
 LOAD_ROWS_MAX: Single = 1_000  # A gateway loads at most this many rows in one request.
 # Commands that found keys absent share one transaction that confirms it, for at most this many rows.
@@ -109,9 +112,13 @@ FLUSH_ROWS_MAX: Single = 900
 FLUSH_BYTES_MAX: Single = 16 * 1024 * 1024
 # After this many conflicts with other writes, FLUSHDB and FLUSHALL drop the tables even of a small database.
 FLUSH_CONFLICTS_MAX: Single = 10
-FLUSH_CLAIM_S = 10.0  # after one to two such intervals, a gateway finishes the FLUSHALL of another
+# After one to two such intervals, a gateway finishes the FLUSHALL of another. Each drop names the id of its table, so a
+# slow gateway drops no later table (rule 43). It replies UNKNOWN.
+FLUSH_CLAIM_S = 10.0
 
-WATCH_S = 600.0  # how long the marker of a watched key that does not exist is kept at least
+# This is how long the marker of a watched key that does not exist is kept at least. The deletion of a marker changes
+# the key's version, so the EXEC of a slower client fails.
+WATCH_S = 600.0
 CUT_INTERVAL_S = 10.0  # between two searches for keys that have outgrown their shard
 SWEEP_INTERVAL_S = 300.0  # between two checks whether a database needs a pass of the sweeper
 SWEEP_BYTES_PER_S = (
@@ -175,15 +182,24 @@ CLOCK_MARGIN = 1.1  # a factor for waits and leases, because the clocks of two m
 MESSAGE_ROW_BYTES = 256 * 1024  # The published messages of different commands share a row up to this size.
 # A row that carries published messages between gateways has at most this size. A larger message is sent in parts.
 MESSAGE_BYTES_MAX: Single = 1_040_000
-GATEWAY_TTL_S = 60.0  # the TTL of the row by which a gateway asks for messages
-GATEWAYS_KNOWN_S = 1.0  # how long the list of gateways is used; the same for all gateways of a cluster
+# This is the TTL of the row by which a gateway asks for messages. A gateway that renews its row too late can miss
+# messages, so it disconnects its subscribers (rule 44).
+GATEWAY_TTL_S = 60.0
+# This is how long the list of gateways is used; the same for all gateways of a cluster. A change counts as known to all
+# gateways after this time. Each trusts its copy only so long, counted from the beginning of its own read, so a slow
+# gateway reads again. SCRIPTS_KNOWN_S and EVENT_SETTING_S work in the same way.
+GATEWAYS_KNOWN_S = 1.0
 SUBSCRIBERS_KNOWN_S = 10.0  # how long the subscribers of a gateway are counted after its last report
-CLUSTER_NODE_TTL_S = 1.5  # the TTL of the row by which a gateway has slots of the Redis Cluster
+# This is the TTL of the row by which a gateway has slots of the Redis Cluster. Each gateway can serve each key, so one
+# whose row has expired still answers correctly (rule 69).
+CLUSTER_NODE_TTL_S = 1.5
 SLOTS_SETTLE_S = 1.0  # after a change of the slots, no client is redirected for so long
 EVENT_SETTING_S = 1.5  # how long a read of notify-keyspace-events is used; the same for all gateways of a cluster
 EVENT_ROW_BYTES = 64 * 1024
 EVENT_ROW_TTL_MS = 1_000
-EVENTS_KEPT_S = 60.0  # how long the shards keep events for a gateway that lags
+# This is how long the shards keep events for a gateway that lags. A gateway that lags for longer disconnects its
+# subscribers, and invalidates all tracked keys (rules 67 and 73).
+EVENTS_KEPT_S = 60.0
 SENTINEL_TTL_S = 6.0  # the TTL of the row by which the other Sentinels know a gateway
 
 # This limits the number of arguments of one ACL SETUSER. With more, the command is refused.

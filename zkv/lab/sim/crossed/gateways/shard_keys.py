@@ -198,11 +198,12 @@ class ShardKeys(Use, MongoLoad):
 
     async def check(self) -> None:
         """Add the final documents to the histories, and compare them with the copy from the stream."""
-        for _ in range(_EMPTY_WAITS_MAX):  # a write of unknown effect can still arrive
+        for attempt in range(_EMPTY_WAITS_MAX):  # a write of unknown effect can still arrive
             began_ns = self.scene.now_ns()
             documents = await persist(self._contents)
             self._record_all(documents, began_ns, self.scene.now_ns())
-            while await persist(self._follow):
+            wait_ms = 100 + 1_000 * attempt  # a resumed stream needs several round trips, which can be long
+            while await persist(partial(self._follow, wait_ms)):
                 pass
             if self._copy == documents:
                 return

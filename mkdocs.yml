@@ -1,6 +1,6 @@
 # The site of the manual: `bin/docs`.
 site_name: zkv
-site_description: A sharded, replicated, durable key-value store in Python
+site_description: One durable store for a Python application's documents, tasks and cache
 site_dir: build/site
 use_directory_urls: false
 
@@ -37,29 +37,24 @@ nav:
   - Start:
       - start/getting-started.md
       - start/interfaces.md
-      - start/course.md
-      - start/course-questions.md
-      - start/course-code.md
-      - start/course.es.md
-      - start/course-questions.es.md
-      - start/course-code.es.md
-      - start/tour.md
-      - start/tour.es.md
-  - Guides:
+  - Build an app:
       - guides/app.md
-      - guides/python.md
-      - guides/shop.md
-      - guides/tables.md
-      - guides/transactions.md
-      - guides/ttl-and-locks.md
-      - guides/caching.md
-      - guides/queues.md
+      - guides/models.md
       - guides/tasks.md
       - guides/workers.md
-      - guides/changefeeds.md
+      - guides/caching.md
+      - guides/transactions.md
+      - guides/testing-programs.md
+      - guides/shop.md
       - guides/documents.md
       - guides/document-queries.md
-      - guides/models.md
+  - The layer below:
+      - guides/python.md
+      - guides/tables.md
+      - guides/queues.md
+      - guides/ttl-and-locks.md
+      - guides/changefeeds.md
+  - Other clients:
       - guides/redis.md
       - guides/redis-guarantees.md
       - guides/redis-features.md
@@ -68,7 +63,6 @@ nav:
       - guides/mongodb-reads.md
       - guides/change-streams.md
       - guides/http.md
-      - guides/testing-programs.md
   - Operate:
       - operate/deploy.md
       - operate/processes.md
@@ -91,6 +85,15 @@ nav:
       - operate/emergencies.md
       - operate/performance.md
       - operate/capacity.md
+  - Course and tour:
+      - start/course.md
+      - start/course-questions.md
+      - start/course-code.md
+      - start/course.es.md
+      - start/course-questions.es.md
+      - start/course-code.es.md
+      - start/tour.md
+      - start/tour.es.md
   - Reference:
       - reference/python.md
       - reference/cli.md

@@ -31,7 +31,7 @@ def with_headline(readme: str, results: list[RowResult]) -> str:
         sys.exit(f"the README needs the rows {missing} of the interpreted build; no file was changed")
     for name, label in _HEADLINE.items():
         cells = [_rounded(value, rows[name].unit) for value in (rows[name].figure, rows[name].other)]
-        readme = _replaced(readme, rf"\| {label} \|.*", f"| {label} | {' | '.join(cells)} |")
+        readme = _replaced(readme, rf"\| {label} \|[^|]*\|[^|]*\|", f"| {label} | {' | '.join(cells)} |")
     slower = (1 / rows["get"].ratio + 1 / rows["put"].ratio) / 2
     return _replaced(readme, r"about [\d.]+ times as long", f"about {slower:.1f} times as long")
 

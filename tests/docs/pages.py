@@ -34,6 +34,12 @@ class Block(NamedTuple):
     def runs(self) -> bool:
         return not self.mark and self.language not in ("text", "json", "mermaid")
 
+    @property
+    def file_name(self) -> str:
+        """The name under which the reader saves a block that begins with `# NAME.py`, or ""."""
+        found = re.match(r"# (\w+\.py)\n", self.code)
+        return found[1] if found else ""
+
     def steps(self) -> list[tuple[str, str]]:
         """The commands of a `console` block, with their output."""
         return _STEP.findall(self.code)

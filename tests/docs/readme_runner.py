@@ -45,12 +45,16 @@ def until_ctrl_c(code: str) -> Iterator[Path]:
 
 
 def run_blocks(shell: Shell) -> None:
+    assert f"`{ACTIVATE}`" in prose_of(README)
+    shell.run(ACTIVATE, must_succeed=True)
     for block in blocks_of(README):
         for command, shown in block.steps():
             printed = shell.run(command, must_succeed=True)
             sys.stdout.write(f"$ {command}\n{printed}")
             assert is_shown(printed, shown), f"the README shows:\n{shown}"
-        if block.language == "python":
+        if block.file_name:
+            Path(block.file_name).write_text(block.code)
+        elif block.language == "python":
             subprocess.run([".venv/bin/python", "-c", block.code], check=True)
     [console] = re.findall(r"<(http://127\.0\.0\.1:\d+/)>", prose_of(README))
     with build_opener(ProxyHandler({})).open(console) as response:

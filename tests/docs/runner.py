@@ -1,7 +1,7 @@
 """Runs the blocks of one page in their order, in the current directory: `python -m tests.docs.runner PAGE PORTS`.
 
 - `python`: one namespace, with `zkv` and a connected `client`. `await` works at the top level. Pytest runs a block that
-  defines a test.
+  defines a test. A block that begins with `# NAME.py` is only saved as that file, for later commands.
 - `sh`: one shell. Each command must exit with 0, and curl fails on an error status.
 - `console`: the same shell. The output of each `$ COMMAND` is compared; `...` stands for any text.
 """
@@ -70,7 +70,9 @@ def run_page(page: Path, ports: dict[str, int]) -> None:
                 continue
             block = written._replace(code=with_ports(written.code, ports))
             sys.stderr.write(f"{page.name}:{block.line}\n")
-            if block.language == "python":
+            if block.file_name:
+                Path(block.file_name).write_text(block.code)
+            elif block.language == "python":
                 run_python(page, block, vars(module), loop)
             elif block.language == "sh":
                 shell.run(block.code, must_succeed=True)

@@ -181,13 +181,15 @@ class ShardKeys(Use, MongoLoad):
             await self.write(move)
             expect([one["_id"] for one in await all_of(session, first)], list(_RESIDENTS), command)
 
-    async def _follow(self, wait_ms: int = 100) -> int:
+    async def _follow(self, wait_ms: int = 100, polls: int = 1) -> int:
         """Resume the stream, apply some events to the copy, and return their number."""
         async with self.session() as session:
             cursor = (await session.command(_watch({"resumeAfter": self._token})))["cursor"]
             more = {"getMore": Int64(cursor["id"]), "collection": _NAME, "batchSize": self.rng.choice((1, 3, 50, 50))}
-            last = (await session.command(more | {"maxTimeMS": wait_ms}))["cursor"]
-            events = last["nextBatch"]
+            for _ in range(polls):
+                last = (await session.command(more | {"maxTimeMS": wait_ms}))["cursor"]
+                if events := last["nextBatch"]:
+                    break
             self._token = events[-1]["_id"] if events else last["postBatchResumeToken"]
             for event in events:
                 known = self._copy.get(event["documentKey"]["_id"]) or event.get("fullDocument", {})
@@ -202,8 +204,8 @@ class ShardKeys(Use, MongoLoad):
             began_ns = self.scene.now_ns()
             documents = await persist(self._contents)
             self._record_all(documents, began_ns, self.scene.now_ns())
-            wait_ms = 100 + 1_000 * attempt  # a resumed stream needs several round trips, which can be long
-            while await persist(partial(self._follow, wait_ms)):
+            wait_ms = 100 + 1_000 * attempt  # a resumed stream needs round trips for each bucket, which can be long
+            while await persist(partial(self._follow, wait_ms, polls=max(attempt, 1))):
                 pass
             if self._copy == documents:
                 return

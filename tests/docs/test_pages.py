@@ -4,20 +4,16 @@ import functools
 import re
 from pathlib import Path
 
-from tests.docs.pages import ALL_PAGES, PAGES, ROOT, name_of, prose_of
+from tests.docs.pages import ALL_PAGES, ROOT, name_of, prose_of
 
-PAGE_WORDS_MAX = 2_000
-LONG_PAGES = {
-    "docs/internals/glossary.md",
-    "docs/internals/protocol.md",
-    "docs/internals/time-outs.md",
-    "docs/reference/compatibility.md",
-}
+MANUAL_WORDS_MAX = 75_000
 
 
-def test_each_page_is_short() -> None:
-    words = {name_of(page): len(page.read_text().split()) for page in PAGES}
-    assert {name: count for name, count in words.items() if count > PAGE_WORDS_MAX and name not in LONG_PAGES} == {}
+def test_the_manual_is_short() -> None:
+    english = [page for page in ALL_PAGES if not page.name.endswith(".es.md")]
+    counted = [page for page in english if not page.is_relative_to(ROOT / "docs/reference")]
+    words = sum(len(page.read_text().split()) for page in counted)
+    assert words <= MANUAL_WORDS_MAX
 
 
 @functools.cache

@@ -8,14 +8,18 @@ side by side, so each position has a part for each range of keys.
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from operator import itemgetter
+from typing import Final
 
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
 from zkv.core.shard.changefeed.records import position_of
+from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event
 from zkv.documents.store.changes.feed import moved
 from zkv.documents.store.layout.keys import SLASH, key_group_of
+
+_START_OF: Final = itemgetter(0)
 
 
 class Progress:
@@ -117,8 +121,12 @@ class Progress:
 
     def _with(self, change: Change) -> Sequence[RangePosition]:
         """The returned positions, with the bucket of this change moved past the change."""
-        position = {key_group_of(change.key) + SLASH: position_of(change.version + 1)}
-        return moved(encode_cursor(self._table, self._returned), position, max)
+        start, ranges = key_group_of(change.key) + SLASH, self._returned
+        bucket = RangePosition(start, after_prefix(start), position_of(change.version + 1))
+        place = bisect_right(ranges, start, key=_START_OF) - 1
+        if ranges[place][:2] == bucket[:2]:  # as after each earlier change of this bucket
+            return [*ranges[:place], max(ranges[place], bucket), *ranges[place + 1 :]]
+        return _furthest(ranges, [RangePosition(b"", start, b""), bucket, RangePosition(bucket.end, b"", b"")])
 
 
 def _text(place: str | Change) -> str:
@@ -127,13 +135,20 @@ def _text(place: str | Change) -> str:
 
 def position_at(ranges: Sequence[RangePosition], key: bytes) -> bytes:
     """Return the changefeed position of the range that contains this key. `ranges` must be sorted."""
-    return ranges[bisect_right(ranges, key, key=itemgetter(0)) - 1].position
+    return ranges[bisect_right(ranges, key, key=_START_OF) - 1].position
 
 
 def _furthest(some: Sequence[RangePosition], others: Sequence[RangePosition]) -> list[RangePosition]:
-    """Merge two lists of positions, and take the later position for each range of keys."""
-    starts = sorted({one.start for one in (*some, *others)})
-    return [
-        RangePosition(start, end, max(position_at(some, start), position_at(others, start)))
-        for start, end in zip(starts, (*starts[1:], b""), strict=True)
-    ]
+    """Merge two lists of positions, and take the later position for each range of keys. Equal neighbours are joined."""
+    first = {start: position for start, _, position in some}
+    second = {start: position for start, _, position in others}
+    starts: list[bytes] = []
+    positions: list[bytes] = []
+    one = other = b""
+    for start in sorted(first | second):
+        one, other = first.get(start, one), second.get(start, other)
+        later = one if one > other else other
+        if not positions or later != positions[-1]:
+            starts.append(start)
+            positions.append(later)
+    return list(map(RangePosition, starts, [*starts[1:], b""], positions))

@@ -149,6 +149,7 @@ class ChangeStream:
                 self._behind, self._batch = batch.cursor, batch.changes
             elif not (yield from queue.read()):
                 self._detours.pop()
+                return  # no change has arrived, so what is known about names and rights still holds
             self._readable.clear()
             self._proven.begin_batch()
             self._last_names.begin_batch()

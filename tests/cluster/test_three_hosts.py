@@ -57,6 +57,7 @@ def local(block: str, ports: dict[str, int]) -> str:
 def run(block: str, directory: Path) -> tuple[str, list[int]]:
     """Run the commands. Returns their output, and the processes that still run in the background."""
     environment = os.environ | {"PATH": f"{directory / 'bin'}{os.pathsep}{os.environ['PATH']}"}
+    (directory / "output").unlink(missing_ok=True)  # the processes of earlier blocks still log into that file
     with (directory / "output").open("w") as output:
         script = f"set -e\n{block}\njobs -p > jobs"
         subprocess.run(

@@ -32,6 +32,7 @@ SMALL = {
     "redis_import": ("redis-server --keys 10000", ""),
     "rolling_restart": ("--missed-mb 10", ""),
     "rolling_upgrade": ("--mb 20 --missed-mb 2", ""),
+    "shop": ("DIRECTORY --rounds 5 --round-s 4 --orders 40", "growth"),
     "ttl_keys": ("--keys 20000", "rate of writes|memory|before their expiry"),
 }
 

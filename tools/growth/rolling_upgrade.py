@@ -1,32 +1,50 @@
 """A rolling upgrade from the last release by the manual, under writes: `python -m tools.growth.rolling_upgrade`.
 
-Three coordinators, three nodes and two gateways of that release get 2 GB. A Python client and a MongoDB driver then
-write while each process restarts with this release. No write may be refused, and each row is compared at the end.
+Three coordinators, three nodes and two gateways of that release get 2 GB, half of it with long TTLs. Then each process
+restarts with this release. Meanwhile a Python client and a MongoDB driver write, rows with short TTLs expire, and a
+worker of each release serves one queue. No write may be refused. At the end, each row, TTL and job is checked.
 """
 
 import argparse
+import os
 import random
 import subprocess
 import sys
 import tempfile
 import time
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pymongo
 
 import zkv
-from tests.cluster.released_cluster import GATEWAYS, LAST_RELEASE, Load, ReleasedCluster, extract_release
+from tests.cluster.released_cluster import GATEWAYS, LAST_RELEASE, ROOT, Load, ReleasedCluster, extract_release
+from tests.cluster.waits import wait_until
+from tools.criteria import report
+from zkv.core.client import operations as ops
 from zkv.testing.gateway import replica_set_uri
 
 _WAIT_S = 600
+_LONG_TTL_S = 86_400
+_LATE_S_MAX = 60  # by how much failovers may extend a TTL
+_SHORT_TTLS_S = (1, 3, 10, 30)
+_ZKV = (sys.executable, "-m", "zkv")
+
+app = zkv.App("upgraded")
+
+
+@app.task
+def double(number: int) -> int:
+    """The task that runs after the upgrade."""
+    return 2 * number
 
 
 class Batches:
-    """Numbered batches of random rows. A batch follows from its number, so none stays in memory."""
+    """Numbered batches of random rows; the odd ones have a long TTL. A batch follows from its number."""
 
     def __init__(self, client: zkv.Client, rows: int, value_bytes: int) -> None:
-        self.written = 0
+        self.sent_s: list[float] = []
         self._client = client
         self._rows = rows
         self._value_bytes = value_bytes
@@ -34,36 +52,163 @@ class Batches:
     def write(self, count: int = 1, timeout_s: float | None = None) -> None:
         """Write the next batches. Raises ZkvError if one is refused."""
         for _ in range(count):
-            self._client.mput(self._batch(self.written), timeout_s=timeout_s)
-            self.written += 1
+            number, sent_s = len(self.sent_s), time.monotonic()
+            self._client.mput(self._batch(number), ttl_s=_LONG_TTL_S if number % 2 else None, timeout_s=timeout_s)
+            self.sent_s.append(sent_s)
 
     def count_wrong(self) -> int:
-        """Return the number of written batches with a lost or changed row."""
-        batches = map(self._batch, range(self.written))
-        return sum(self._client.mget(list(rows), timeout_s=_WAIT_S) != rows for rows in batches)
+        """Return the number of written rows that are lost, or have another value or TTL."""
+        wrong = 0
+        for number in range(len(self.sent_s)):
+            rows = self._batch(number)
+            reads = [self._client.ask(ops.get_entry(key), timeout_s=_WAIT_S) for key in rows]
+            for read, value in zip(reads, rows.values(), strict=True):
+                entry = read.result()
+                wrong += entry is None or entry.value != value or not self._is_right_ttl(number, entry.ttl_s)
+        return wrong
+
+    def _is_right_ttl(self, number: int, ttl_s: float | None) -> bool:
+        if number % 2 == 0:
+            return ttl_s is None
+        age_s = time.monotonic() - self.sent_s[number]
+        return ttl_s is not None and _LONG_TTL_S - age_s <= ttl_s <= _LONG_TTL_S + _LATE_S_MAX
 
     def _batch(self, number: int) -> dict[bytes, bytes]:
         source = random.Random(f"{self._value_bytes} {number}")
         return {source.randbytes(16): source.randbytes(self._value_bytes) for _ in range(self._rows)}
 
 
-def run_command(cluster: ReleasedCluster, *words: str) -> None:
+class ExpiringRows:
+    """Rows with short TTLs. `late_s` has, for each expired one, how long after its time a read first missed it."""
+
+    def __init__(self, client: zkv.Client) -> None:
+        self.late_s: list[float] = []
+        self._client = client
+        self._due_s: dict[bytes, float] = {}
+
+    def write(self) -> None:
+        """Write a row, and read the earlier ones."""
+        number = len(self.late_s) + len(self._due_s)
+        key, ttl_s = b"short/%d" % number, _SHORT_TTLS_S[number % len(_SHORT_TTLS_S)]
+        self._due_s[key] = time.monotonic() + ttl_s
+        self._client.put(key, b"value", ttl_s=ttl_s)
+        self.count_left()
+
+    def count_left(self) -> int:
+        """Record the rows that have expired, and return the number of the others."""
+        for key, value in self._client.mget(list(self._due_s)).items():
+            if value is None:
+                self.late_s.append(time.monotonic() - self._due_s.pop(key))
+        return len(self._due_s)
+
+
+class Jobs:
+    """The numbered jobs of one queue, which `upgrade_job` counts."""
+
+    def __init__(self, client: zkv.Client, releases: tuple[str, str]) -> None:
+        self.queued = 0
+        self._client = client
+        self._releases = releases
+        self._queue = client.queue("upgrade", codec=int)
+
+    def put(self) -> None:
+        """Queue the next job."""
+        self._queue.put(self.queued)
+        self.queued += 1
+
+    def by_release(self) -> dict[str, int]:
+        """Return how many jobs the worker of each release has finished."""
+        return {release: int(self._client.get(f"release/{release}") or 0) for release in self._releases}
+
+    def wait_for_both_workers(self) -> None:
+        """Return when each worker has finished a further job."""
+        before = self.by_release()
+        wait_until(lambda: all(done > before[one] for one, done in self.by_release().items()), "both workers work")
+
+    def count_wrong(self) -> int:
+        """Wait for the last job, and return the number of jobs that were not counted exactly once."""
+        wait_until(lambda: not any(self._queue.counts()._replace(dead=0)), "all jobs end", within_s=_WAIT_S)
+        counts = self._client.mget([f"job/{number}" for number in range(self.queued)], timeout_s=_WAIT_S)
+        return sum(count != b"1" for count in counts.values())
+
+
+@contextmanager
+def worker(directory: Path) -> Iterator[None]:
+    """Run a worker, whose processes all import the package `zkv` of this directory."""
+    command = [*_ZKV, "worker", "tools.growth.upgrade_job:count", "--queue", "upgrade"]
+    with subprocess.Popen(command, cwd=directory, env=os.environ | {"PYTHONPATH": str(ROOT)}) as process:
+        try:
+            yield
+        finally:
+            process.terminate()
+    assert process.returncode == 0, f"the worker in {directory} has ended with {process.returncode}"
+
+
+def run_command(*words: str) -> None:
     """Run a command of this release, which must succeed."""
-    subprocess.run([sys.executable, "-m", "zkv", *words, "--address", ",".join(cluster.addresses())], check=True)
+    subprocess.run([*_ZKV, *words], cwd=ROOT, check=True)
 
 
-def upgrade_all(cluster: ReleasedCluster, bulk: Batches, missed_mb: int, loads: list[Load]) -> None:
-    """Upgrade each process. Raises the first error of a write."""
+def upgrade_all(cluster: ReleasedCluster, bulk: Batches, missed_mb: int, wait_for_loads: Callable[[], None]) -> None:
+    """Upgrade each process. The loads must continue before and after each step."""
+    wait_for_loads()
     for name in (*cluster.names, *GATEWAYS):
         began_s = time.monotonic()
         cluster.terminate(name)
         bulk.write(missed_mb if name.startswith("node") else 1)
         cluster.start_upgraded(name)
-        run_command(cluster, "health", "--wait", str(_WAIT_S))
+        run_command("health", "--wait", str(_WAIT_S))
+        wait_for_loads()
+        print(f"{name} is upgraded after {time.monotonic() - began_s:.0f} s", flush=True)
+    run_command("upgrade", "finish")
+    wait_for_loads()
+
+
+def run_task() -> bool:
+    """Return whether a worker runs the task of a new app."""
+    with app.client:
+        job = double.enqueue(21)
+        run_command("worker", "tools.growth.rolling_upgrade", "--burst")
+        return job.result(timeout_s=_WAIT_S) == double(21)
+
+
+def measure(stack: ExitStack, cluster: ReleasedCluster, mb: int, missed_mb: int) -> dict[str, bool]:
+    """Fill and upgrade the cluster. Returns each result, and whether it meets its target."""
+    client = stack.enter_context(cluster.client())
+    bulk, small = Batches(stack.enter_context(cluster.client()), 250, 4_000), Batches(client, 10, 100)
+    last_version = subprocess.check_output(cluster.released("--version"), text=True).split()[1]
+    expiring, jobs = ExpiringRows(client), Jobs(client, (last_version, zkv.__version__))
+    url = replica_set_uri([cluster.gateway(name) for name in GATEWAYS])
+    notes = stack.enter_context(pymongo.MongoClient[dict[str, object]](url)).upgrade.notes
+    bulk.write(mb, _WAIT_S)
+    run_command("health", "--wait", str(_WAIT_S))
+    stack.enter_context(worker(cluster.code))
+    stack.enter_context(worker(ROOT))
+    inserts = Load(lambda: notes.insert_one({}))
+    loads = [inserts, Load(small.write), Load(expiring.write, 0.1), Load(jobs.put, 0.1)]
+
+    def wait_for_loads() -> None:
         for load in loads:
             load.wait_for_progress()
-        print(f"{name} is upgraded after {time.monotonic() - began_s:.0f} s", flush=True)
-    run_command(cluster, "upgrade", "finish")
+        jobs.wait_for_both_workers()
+
+    try:
+        upgrade_all(cluster, bulk, missed_mb, wait_for_loads)
+    finally:
+        for load in loads:
+            load.stop()
+    wait_until(lambda: not expiring.count_left(), "all short TTLs expire", within_s=max(_SHORT_TTLS_S) + _LATE_S_MAX)
+    refused, late_s = [error for load in loads for error in load.errors], expiring.late_s
+    wrong, documents = bulk.count_wrong() + small.count_wrong(), len(list(notes.find()))
+    miscounted, batches = jobs.count_wrong(), f"{len(bulk.sent_s):,} batches of 1 MB, {len(small.sent_s):,} small ones"
+    return {
+        f"refused writes: {refused or 0}": not refused,
+        f"documents: {documents:,} of {inserts.done:,}": documents == inserts.done,
+        f"rows with a wrong value or TTL: {wrong} ({batches})": not wrong,
+        f"{len(late_s):,} short TTLs expired {min(late_s):.3f} to {max(late_s):.1f} s late": min(late_s) >= 0,
+        f"jobs not counted once: {miscounted} of {jobs.queued:,}; by release: {jobs.by_release()}": not miscounted,
+        "the task of an app returns its result": run_task(),
+    }
 
 
 def main() -> int:
@@ -75,24 +220,8 @@ def main() -> int:
     with ExitStack() as stack:
         code = extract_release(LAST_RELEASE, Path(stack.enter_context(tempfile.TemporaryDirectory())))
         cluster = stack.enter_context(ReleasedCluster(code, coordinators=3))
-        bulk = Batches(stack.enter_context(cluster.client()), 250, 4_000)
-        small = Batches(stack.enter_context(cluster.client()), 10, 100)
-        url = replica_set_uri([cluster.gateway(name) for name in GATEWAYS])
-        notes = stack.enter_context(pymongo.MongoClient[dict[str, object]](url)).upgrade.notes
-        bulk.write(options.mb, _WAIT_S)
-        run_command(cluster, "health", "--wait", str(_WAIT_S))
-        inserts = Load(lambda: notes.insert_one({}))
-        loads = [Load(small.write), inserts]
-        try:
-            upgrade_all(cluster, bulk, options.missed_mb, loads)
-        finally:
-            for load in loads:
-                load.stop()
-        refused = [error for load in loads for error in load.errors]
-        wrong, documents = bulk.count_wrong() + small.count_wrong(), len(list(notes.find()))
-    print(f"refused writes: {refused or 0}; documents: {documents:,} of {inserts.done:,}")
-    print(f"batches with a lost row: {wrong} of {bulk.written:,} of 1 MB and {small.written:,} small ones")
-    return 1 if refused or wrong or documents != inserts.done else 0
+        os.environ["ZKV_ADDRESS"] = ",".join(cluster.addresses())  # for the commands, the workers and the app
+        return report(measure(stack, cluster, options.mb, options.missed_mb))
 
 
 if __name__ == "__main__":

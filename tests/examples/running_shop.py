@@ -86,7 +86,7 @@ class Shop:
 
     def _kill_application(self, victim: str) -> bool:
         log = self.log.read_text()
-        started = {name: int(pid) for name, pid in re.findall(r"(\w+)\.1 started \(pid=(\d+)\)", log)}
+        started = {name: int(pid) for name, pid in re.findall(r"\| (\w+)\.1 started \(pid=(\d+)\)", log)}
         workers = children(started["worker"])
         pids = {
             "web": [pid for pid in children(started["web"]) if f"Started server process [{pid}]" in log],

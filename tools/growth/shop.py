@@ -31,7 +31,7 @@ from zkv.local.health import unhealthy_reason
 _VICTIMS = ("node2", "web", "worker", "node3", "runner")
 _WAIT_S = 300
 _GROWTH_MAX = 1.25
-_EMAIL_BYTES = 1_500  # so that logs and caches reach their bounds early in the run
+_EMAIL_BYTES = 3_000  # so that logs and caches reach their bounds early in the run
 _SCHEDULED_TASK = """
 
 ticks = shop.collection("ticks")
@@ -143,7 +143,7 @@ def main() -> int:
     parser.add_argument("directory", type=lambda text: Path(text).resolve())
     parser.add_argument("--rounds", type=int, default=120)
     parser.add_argument("--round-s", type=float, default=60)
-    parser.add_argument("--orders", type=int, default=400, help="in each round")
+    parser.add_argument("--orders", type=int, default=200, help="in each round")
     options = parser.parse_args()
     if options.rounds < len(_VICTIMS):
         parser.error(f"--rounds must be at least {len(_VICTIMS)}, one for each process that is killed")

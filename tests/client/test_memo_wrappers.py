@@ -270,3 +270,10 @@ def test_id_is_in_the_group_of_its_text() -> None:
     for value in (7, UUID(int=7), ObjectId()):
         assert digest(value) == digest(str(value)) != digest("8")
     assert digest(Level.LOW) == digest(1)
+
+
+@pytest.mark.parametrize("arguments", [(), (60,), (len,)])
+def test_memoize_without_its_options_is_refused(arguments: tuple[Any, ...]) -> None:
+    for owner in zkv.App("a"), zkv.AsyncApp("a"), zkv.LazyClient().table("t"), zkv.AsyncLazyClient().table("t"):
+        with pytest.raises(zkv.InvalidRequest, match=r"memoize\(ttl_s=60\)"):
+            owner.memoize(*arguments)

@@ -120,3 +120,9 @@ def test_name_is_unique_in_both_forms_of_the_app() -> None:
 def test_unclear_time_is_refused(options: dict[str, Any]) -> None:
     with pytest.raises(zkv.InvalidRequest, match="at"):
         task_of("def f(): ...").using(**options)
+
+
+def test_key_that_lacks_a_parameter_is_refused() -> None:
+    task = defined("def f(a: str, b: int = 1): ...", key=lambda a: a, concurrency=1)
+    with pytest.raises(zkv.InvalidRequest, match=r"key of task f.*all arguments"):
+        task.key_of(Call(("x",), {}, {}))

@@ -8,7 +8,7 @@ from zkv.client.app_connections import AppConnection
 from zkv.client.arguments import Given, KeyFile
 from zkv.client.client import Client
 from zkv.client.lazy import AsyncLazyClient, LazyClient, connecting_like
-from zkv.client.memoized import Memoized, result_codec
+from zkv.client.memoized import Memoized, needs_options, result_codec
 from zkv.client.queues import PolicyOptions, Queue, work_queue
 from zkv.client.tasks.decorators import TaskDecorator
 from zkv.client.tasks.definitions import AppTasks, Hook
@@ -37,7 +37,8 @@ H = TypeVar("H", bound=Hook)
 P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
-START_WAIT_S: Final = 30
+# With the timeouts of the last attempt and of the request, this stays below the 30 s at which gunicorn kills a worker.
+START_WAIT_S: Final = 15
 
 
 class App:
@@ -179,6 +180,7 @@ class App:
         queue: WorkQueue[Any] = work_queue(name, apps.TABLE, codec, policy, lambda: client._connection, app=self._name)
         return Queue(self._connection.ask, queue)
 
+    @needs_options
     def memoize(
         self,
         *,

@@ -11,7 +11,7 @@ from zkv.client.arguments import Given, KeyFile
 from zkv.client.async_queues import AsyncQueue
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.lazy import AsyncLazyClient, LazyClient, connecting_like
-from zkv.client.memoized import AsyncMemoized, result_codec
+from zkv.client.memoized import AsyncMemoized, needs_options, result_codec
 from zkv.client.queues import PolicyOptions, work_queue
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.decorators import AsyncTaskDecorator
@@ -148,6 +148,7 @@ class AsyncApp:
         queue: WorkQueue[Any] = work_queue(name, apps.TABLE, codec, policy, lambda: client._connection, app=self._name)
         return AsyncQueue(self._connection.ask, queue)
 
+    @needs_options
     def memoize(
         self,
         *,

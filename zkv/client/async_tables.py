@@ -6,7 +6,7 @@ from typing import Any, Generic, ParamSpec, Protocol, TypeVar, overload
 from zkv.client.async_batches import all_keys, converted, is_short, merged, row_slices
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.iterators import AsyncChangeIterator
-from zkv.client.memoized import AsyncMemoized
+from zkv.client.memoized import AsyncMemoized, needs_options
 from zkv.client.scan_iterators import AsyncScanIterator
 from zkv.client.shared_methods import twin_of
 from zkv.client.tables import Bound, Table, TableScan, TableTransaction, TableWatch, TableWrites
@@ -155,6 +155,7 @@ class AsyncTable(Generic[T]):
         txn._admit(self._client.ask)
         return joined
 
+    @needs_options
     def memoize(
         self,
         *,

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
 from zkv.client.iterators import ChangeIterator
-from zkv.client.memoized import Memoized
+from zkv.client.memoized import Memoized, needs_options
 from zkv.client.scan_iterators import ScanIterator
 from zkv.client.transaction import Transaction
 from zkv.core.client.changefeeds.changefeed import KEEP_S
@@ -205,6 +205,7 @@ class Table(Generic[T]):
         txn._admit(self._client.ask)
         return joined
 
+    @needs_options
     def memoize(
         self,
         *,

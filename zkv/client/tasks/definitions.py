@@ -128,7 +128,11 @@ class TaskDefinition:
         if self._key is None:
             return ""
         whole = self.signature.with_defaults(call)
-        key = self._key(*whole.args, **whole.kwargs)
+        try:
+            key = self._key(*whole.args, **whole.kwargs)
+        except TypeError as error:
+            advice = "let `key` take all arguments of the task, also those with defaults, but no transaction"
+            raise InvalidRequest(f"the key of task {self.name} cannot be computed: {error}", advice=advice) from error
         if not isinstance(key, str | int):
             raise InvalidRequest(f"the key of task {self.name} must be a str or an int, not {type(key).__name__}")
         return str.__str__(key) if isinstance(key, str) else str(int(key))  # an enum counts as its value

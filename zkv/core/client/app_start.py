@@ -45,14 +45,21 @@ class AppStart:
 
     def steps(self) -> Steps[None]:
         """Return when the app's shard answers. After `wait_s`, raise the error of the last attempt."""
-        end_ms = self._clock() + self._wait_ms
+        began_ms = self._clock()
+        end_ms = began_ms + self._wait_ms
         while True:
             try:
                 return (yield from self._attempt(end_ms))
             except ZkvError as error:
                 can_end = is_temporary(error) or isinstance(error, NoSuchTable | NotPossible)
-                if not can_end or self._clock() >= end_ms:
-                    raise error.with_effect("none") from None  # the caller's own request was not sent
+                failure = error.with_effect("none")  # the caller's own request was not sent
+                if not can_end:
+                    raise failure from None
+                if self._clock() >= end_ms:
+                    waited_s = (self._clock() - began_ms) / 1_000
+                    failure.what = f"the app has waited {waited_s:.1f} s for its cluster; last attempt: {error.what}"
+                    failure.args = (failure.what,)
+                    raise failure from None
             yield Pause(_PAUSE_S)
 
     def _attempt(self, end_ms: float) -> Steps[None]:

@@ -33,6 +33,19 @@ def test_id_is_taken_until_the_result_expires(site: TaskSite) -> None:
     assert state_and_is_new() == ("absent", True)
 
 
+@pytest.mark.parametrize("concurrency", [None, 1])
+def test_job_has_its_error_while_it_waits_for_a_retry(site: TaskSite, concurrency: int | None) -> None:
+    task = task_options("flaky", concurrency=concurrency)
+    jobs, dispatcher = site.jobs(task), site.dispatcher(task)
+    (job_id,) = site.enqueue(task)
+    for ending, error in (Ending(Way.RETRY, "é" * 1_000), "é" * 200), (Ending(Way.POSTPONED, delay_ms=1_000), ""):
+        (job,) = site.claim(dispatcher)
+        dispatcher.finish(job, ending)
+        site.claim(dispatcher)
+        assert site.do(jobs.status(job_id)) == ("delayed", None, error, "", 1)
+        site.pass_ms(1_500)
+
+
 def test_duplicate_in_a_transaction_leaves_its_other_writes(site: TaskSite) -> None:
     jobs, first, second = site.jobs(SERIAL), TransactionBuffer(), TransactionBuffer()
     site.enqueue(SERIAL, id="a")

@@ -76,3 +76,10 @@ def test_daily_job_ticks_once_on_a_day_with_a_change_of_the_clocks(cron: str, zo
     assert all(tick_ms > time_ms for tick_ms, time_ms in zip(ticks_ms, times_ms, strict=True))
     days = [datetime.fromtimestamp(tick_ms / 1_000, noon.tzinfo).date() for tick_ms in sorted(set(ticks_ms))]
     assert days == [noon.date() + timedelta(days=1), noon.date() + timedelta(days=2)]
+
+
+@pytest.mark.parametrize(
+    ("cron", "hours"), [("@hourly", 1), ("@daily", 24), ("@weekly", 72), ("@monthly", 31 * 24), ("@yearly", 365 * 24)]
+)
+def test_named_schedule_ticks_when_its_period_begins(cron: str, hours: int) -> None:
+    assert next_tick_ms(cron, "UTC", 0) == hours * 3_600_000  # 1970 began on a Thursday

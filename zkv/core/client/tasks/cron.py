@@ -2,8 +2,19 @@
 
 from datetime import UTC, datetime
 from math import inf
+from typing import Final
 
 from zkv.errors import InvalidRequest
+
+_NAMED: Final = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
 
 
 def next_tick_ms(cron: str, timezone: str, after_ms: int) -> float:
@@ -20,13 +31,14 @@ def next_tick_ms(cron: str, timezone: str, after_ms: int) -> float:
     except (KeyError, ValueError, OSError) as error:
         advice = 'use a name such as "Europe/Madrid"; a system without time zones needs `pip install tzdata`'
         raise InvalidRequest(f"the time zone {timezone!r} is unknown", advice=advice) from error
-    fields, second = cron.split(), 0
+    fields, second = _NAMED.get(cron, cron).split(), 0
     if len(fields) == 6 and fields[0].isdecimal() and int(fields[0]) < 60:
         second = int(fields.pop(0))  # cronsim applies the rules of daylight saving only to five fields
     try:
         ticks = CronSim(" ".join(fields), datetime.fromtimestamp(after_ms // 1_000 - second, zone))
     except CronSimError as error:
-        raise InvalidRequest(f"cron={cron!r} is invalid: {error}", advice='write five fields: "0 3 * * *"') from error
+        advice = f'write five fields, such as "0 3 * * *", six with the seconds first, or one of {", ".join(_NAMED)}'
+        raise InvalidRequest(f"cron={cron!r} is invalid: {error}", advice=advice) from error
     for tick in ticks:
         tick_ms = (int(tick.timestamp()) + second) * 1_000
         if tick_ms > after_ms:  # in a repeated hour, cronsim begins with the ticks of its first pass

@@ -10,6 +10,7 @@ from typing import Final, cast
 import msgspec
 from msgspec.structs import replace
 
+from zkv import limits
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.queues.endings import Ending, Way
@@ -151,7 +152,9 @@ class HeldTasks:
     def _held(self, record: Record, wall_ms: int) -> Record:
         is_counted = self._known[record.task].concurrency is not None
         attempts, worker = record.attempts + 1, self._lease.name
-        return replace(record, attempts=attempts, time_ms=wall_ms, data=None, worker=worker, is_counted=is_counted)
+        return replace(
+            record, attempts=attempts, time_ms=wall_ms, data=None, worker=worker, is_counted=is_counted, retry_error=""
+        )
 
     def drop_cancelled(self, waiting: Sequence[ScanRow]) -> Steps[bool]:
         """Delete those of the records whose jobs were cancelled, and return whether there were any."""
@@ -192,6 +195,7 @@ class HeldTasks:
         if way is Way.POSTPONED:
             return (yield from self._again(record.uncharged(), options, ending.delay_ms))
         if way is Way.RETRY and record.attempts < options.policy.max_attempts:
+            record = replace(record, retry_error=ending.error[: limits.RETRY_ERROR_CHARACTERS_MAX])
             factor = 1 + _JITTER * (2 * self._around.random() - 1)
             return (yield from self._again(record, options, round(factor * options.policy.retry_ms(record.attempts))))
         letter = dead_letter(rows, record, ending.error, self._around.wall_ms(), ending.traceback)

@@ -46,7 +46,8 @@ class Enqueued(NamedTuple):
 class JobStatus(NamedTuple):
     """What is stored of a job. It is "absent" without a result, after its result has expired, or if it never existed.
 
-    `attempts` is 0 for a job that is queued, cancelled or absent.
+    `attempts` is 0 for a job that is queued, cancelled or absent. A dead job has the `error` of its last attempt.
+    A job that is delayed for its retry has the beginning of that text.
     """
 
     state: State
@@ -271,7 +272,8 @@ class TaskJobs:
         if row is None or state == "queued":
             return JobStatus(state)
         record = self._rows.record(row)
-        return JobStatus(state, None, record.note if state == "dead" else "", record.traceback, record.attempts)
+        error = record.note if state == "dead" else record.retry_error
+        return JobStatus(state, None, error, record.traceback, record.attempts)
 
     def _find(self, job_id: str) -> Steps[tuple[State, ScanRow | None]]:
         """Return the state of a job that has a body, and its record if the id leads to it."""

@@ -45,7 +45,7 @@ HOT_IN_REDIS: Final = (
 )
 # Parts of these that do not run for each request.
 _COLD: Final = re.compile(
-    r"node/merge/|/(changefeeds|models|users|read_views)/|^zkv/client/async_(?!io)"
+    r"node/merge/|/(changefeeds|users|read_views)/|^zkv/client/async_(?!io)"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|probes|readiness|reloads)\.py"
     r"|/(machine_nodes|memory_limit|process_group)\.py"
     r"|/(replica_lifecycle|restart|settings|snapshot_requests)\.py"
@@ -64,6 +64,7 @@ _INTERPRETED: Final = re.compile(
     re.MULTILINE,
 )
 _WITH_ASYNCIO: Final = ("zkv/lab/sim/gateways", "zkv/lab/sim/crossed")  # they have or use heirs of asyncio's classes
+_MODELS: Final = "zkv/client/models"  # it takes any values from callers, and has an heir of `list`
 # Not compiled: instances of these classes are weakly referenced, or the modules take values from callers and report a
 # wrong type as InvalidRequest, or the simulator replaces their functions.
 _CALLED: Final = (
@@ -146,7 +147,7 @@ def compilable(tree: Path, *, everything: bool = False) -> list[str]:
     }
     packages = (*_HOT, "zkv/core", "zkv/lab/sim") if everything else _HOT
     files = {name for name in able if name.startswith(packages) and (everything or not _COLD.search(name))}
-    files = {name for name in files if not name.startswith(_WITH_ASYNCIO)}
+    files = {name for name in files if not name.startswith((*_WITH_ASYNCIO, _MODELS))}
     files |= able & {f"zkv/gateway/redis/{name}.py" for name in HOT_IN_REDIS}
     while heirs := {name for name in able - files if bases[name] & files}:
         files |= heirs

@@ -261,6 +261,8 @@ FAULTS = (
                 "    now_ms = io.now_ms()\n    received = io.receive()",
             ),
         ),
-        seeds=80,
+        seeds=0,
+        tests=("tests/core/node/test_turn.py",),
+        why="a pause must fall between two adjacent lines, which few seeds have",
     ),
 )

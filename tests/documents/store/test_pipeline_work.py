@@ -2,11 +2,12 @@
 
 import random
 from typing import Any
+from unittest import mock
 
 import bson
 import pytest
 
-from tests.documents.store.shop import USERS, Shop
+from tests.documents.store.shop import USERS, Shop, shop_with
 from zkv.documents import limits
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.layout.collection import Namespace
@@ -228,3 +229,39 @@ def test_condition_in_a_branch_prevents_the_error_of_its_expression(shop: Shop) 
 def test_explain_counts_what_a_join_reads(shop: Shop, field: str, examined: int) -> None:
     command = {"aggregate": "users", "pipeline": [joined(localField="_id", foreignField=field)]}
     assert shop.run(shop.client.explain(USERS, command, executes=True))["stages"][-1]["totalDocsExamined"] == examined
+
+
+def test_join_without_equalities_keeps_the_collection_that_it_has_read(shop: Shop, read: list[int]) -> None:
+    earlier = joined(where({"$lte": ["$at", "$$user"]}), {"$limit": 1})
+    totals = []
+    for outer in (20, 60):  # a batch that is too small to read all posts, then one that is large enough, then a third
+        read.clear()
+        stages = [{"$match": {"_id": {"$in": [0, *range(400, 400 + outer)]}}}, earlier]
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("zkv.documents.aggregation.stages.joining._FIRST_BATCH", 8)
+            assert all(len(one["posts"]) == 1 for one in aggregated(shop, POSTS, stages))
+        totals.append(sum(read))
+    assert totals[1] - totals[0] < 100
+
+
+@pytest.mark.parametrize(("page", "plans"), [([], 3), (NEWEST, 2)])
+def test_join_of_one_document_plans_each_query_once(shop: Shop, page: list[Document], plans: int) -> None:
+    inner = joined(where(OWN, {"$lt": ["$at", {"$add": ["$$user", 5]}]}), *page)
+    with mock.patch.object(Matches, "plans_for", autospec=True, side_effect=Matches.plans_for) as planned:
+        [user] = aggregated(shop, USERS, [{"$match": {"_id": 1}}, inner])
+    assert ([one["at"] for one in user["posts"]], planned.call_count) == ([1], plans)
+
+
+def test_join_plans_again_if_its_index_was_dropped() -> None:
+    shop = shop_with([{"_id": 1}], {"site": 1})
+    shop.run(shop.client.create_indexes(POSTS, [{"key": {"user": 1, "at": 1}}]))
+    shop.run(shop.client.insert(POSTS, [{"user": 1, "at": n} for n in range(3)]))
+    shop.run(shop.new_client().drop_indexes(POSTS, "*"))
+    [user] = aggregated(shop, USERS, [joined(where(OWN, {"$lt": ["$at", "$$user"]}))])
+    assert [one["at"] for one in user["posts"]] == [0]
+
+
+def test_graph_refuses_an_operator_as_its_field(shop: Shop) -> None:
+    graph = {"from": "posts", "startWith": list(range(20)), "connectFromField": "at", "as": "posts"}
+    with pytest.raises(DocumentError):
+        aggregated(shop, USERS, [{"$graphLookup": {**graph, "connectToField": "$expr"}}])

@@ -38,11 +38,12 @@ def query_part(spec: Spec, variables: Variables) -> tuple[Spec, bool]:
     """
     if not any(True for _ in _expressions(spec)):
         return spec, True
-    parts = [_for_query(one, variables) for one in conditions_of(spec, variables)]
+    parts = [query_condition(one, variables) for one in conditions_of(spec, variables)]
     return all_of([part for part, _ in parts]), all(is_whole for _, is_whole in parts)
 
 
-def _for_query(condition: Spec, variables: Variables) -> tuple[Spec, bool]:
+def query_condition(condition: Spec, variables: Variables) -> tuple[Spec, bool]:
+    """Return the `query_part` of one result of `conditions_of` with the same variables."""
     ((name, value),) = condition.items()
     if name == "$expr":
         compared = _compared(value)

@@ -125,6 +125,8 @@ class Joined:
         a limit if `depth` is None. If reading the whole collection becomes cheaper meanwhile, the result is the table
         of all its documents.
         """
+        if self._all is not None:
+            return self._all
         places = yield from self._places_by_variety(values)
         equal = places[:-1]  # a query names one value for each of these keys, so it reads no unwanted combination
         if equal and (by_one := (yield from self._by_one_key(values, places))) is not None:
@@ -151,6 +153,8 @@ class Joined:
             )
             if not (yield from self.run(queries, keep, at_once=bool(equal))):
                 return None
+            if not self.join.keys:  # the query has found all documents
+                self._all = table
             values, following, level = following, {}, level + 1
             if values and (whole := (yield from self.all_if_cheaper(values))) is not None:
                 return whole

@@ -10,7 +10,7 @@ from itertools import islice, takewhile
 from typing import Any, Final, NamedTuple
 
 from zkv.documents import limits
-from zkv.documents.aggregation.conditions import Spec, query_part
+from zkv.documents.aggregation.conditions import Spec, query_condition, query_part
 from zkv.documents.aggregation.join_keys import Equality, Values, combined, equal_fields, equality_in
 from zkv.documents.aggregation.joins import QUERY_DOCUMENTS, Join, Joined
 from zkv.documents.aggregation.pushdown import leading_find
@@ -31,16 +31,19 @@ _SAMPLES: Final = 3  # outer documents of a batch
 class Wanted:
     """An outer document, with the variables of the inner pipeline and the `values` to search for.
 
-    `values` is None if they could not be computed. `number` is that of its own query, if it has one.
+    `values` is None if they could not be computed. `number` is that of its own query, if it has one. `others` and
+    `query` keep what `Lookup` has computed for the document.
     """
 
-    __slots__ = ("document", "number", "values", "variables")
+    __slots__ = ("document", "number", "others", "query", "values", "variables")
 
     def __init__(self, document: Document, variables: dict[str, Any], values: Values | None) -> None:
         self.document = document
         self.variables = variables
         self.values = values
         self.number: int | None = None
+        self.others: tuple[Spec, bool] | None = None
+        self.query: Find | None = None
 
 
 class _Choice:
@@ -86,7 +89,7 @@ class Lookup(NamedTuple):
         joined = self.join.start(context)
         choice: _Choice = context.shared.setdefault(id(self), _Choice())
         choice.outer += len(batch)
-        if choice.outer == 1 and self.page.limit and not self.others:  # the choice would cost more than the query
+        if choice.outer == 1 and self.page.limit and self._others(batch[0])[1]:  # a choice costs more than the query
             return (yield from self._load_each(joined, batch, choice, context))
         if choice.can_narrow is None:
             choice.can_narrow = yield from self._can_narrow(joined, batch)
@@ -129,7 +132,7 @@ class Lookup(NamedTuple):
             ids = list(islice(table.find(wanted.values or ()), left + 1))
             taken = len(ids)
             if taken > tests and self.page.limit and not self.page.sort:
-                matches = compile_filter(query_part(self.others, wanted.variables)[0]).matches
+                matches = compile_filter(self._others(wanted)[0]).matches
                 places = (place for place, one in enumerate(each(ids)) if matches(table.value(one)))
                 taken = next(islice(places, min(self.page.limit - 1, taken), None), taken)
             left -= taken
@@ -137,11 +140,19 @@ class Lookup(NamedTuple):
                 return False
         return True
 
+    def _others(self, wanted: Wanted) -> tuple[Spec, bool]:
+        """Return the `query_part` of `others` with the variables of this document."""
+        if wanted.others is None:
+            wanted.others = query_part(self.others, wanted.variables)
+        return wanted.others
+
     def _query(self, wanted: Wanted) -> Find:
         assert wanted.values is not None
-        others, is_whole = query_part(self.others, wanted.variables)
-        spec = all_of([self.join.query(wanted.values.values()).filter, others])
-        return self.page._replace(filter=spec) if is_whole else Find(spec)
+        if wanted.query is None:
+            others, is_whole = self._others(wanted)
+            spec = all_of([self.join.query(wanted.values.values()).filter, others])
+            wanted.query = self.page._replace(filter=spec) if is_whole else Find(spec)
+        return wanted.query
 
     def _can_narrow(self, joined: Joined, batch: Sequence[Wanted]) -> Generator[Wait, None, bool]:
         """Return whether an index serves the whole query of a document better than that for its values alone."""
@@ -153,7 +164,8 @@ class Lookup(NamedTuple):
                 return True
             if own.filter != plain.filter:
                 shared = yield from joined.rows_read(plain)
-                return any(rows not in shared for rows in (yield from joined.rows_read(Find(own.filter))))
+                narrowed = yield from joined.rows_read(Find(own.filter) if own.limit else own)
+                return any(rows not in shared for rows in narrowed)
         return False
 
     def _load_each(
@@ -167,7 +179,7 @@ class Lookup(NamedTuple):
         for place, wanted in enumerate(each(batch)):
             wanted.number = _NO_QUERY
             if wanted.values and len(wanted.values) <= limits.JOIN_VALUES:
-                others = repr(query_part(self.others, wanted.variables))
+                others = repr(self._others(wanted))
                 held.add(len(others))
                 wanted.number = numbers.setdefault((tuple(wanted.values), others), place)
                 if wanted.number == place:
@@ -198,7 +210,7 @@ def plan_lookup(
     equalities = [equal_fields(*fields)] if fields else []
     fixed, others = [], []
     for condition in conditions_of(all_of(filters)):
-        if query_part(condition, {})[1]:
+        if query_condition(condition, {})[1]:
             fixed.append(condition)
         elif joins_by_variables and (equality := equality_in(condition, names)) and _can_add(equality, equalities):
             equalities.append(equality)

@@ -36,12 +36,16 @@ class Metadata:
 
         Pipelines on other collections are not searched.
         """
+        if isinstance(spec, str):
+            return False
         if isinstance(spec, list):
             return any(map(self.is_used, each(spec)))
         if not isinstance(spec, Mapping) or "$literal" in spec:
             return False
-        inner = (_own_part(name, value) for name, value in each(spec.items()))
-        return spec == self.operator or any(map(self.is_used, inner))
+        for name, value in each(spec.items()):
+            if self.is_used(_own_part(name, value)):
+                return True
+        return spec == self.operator
 
     def unavailable(self) -> DocumentError:
         """Return the error for a query that asks for this value where nothing provides it."""

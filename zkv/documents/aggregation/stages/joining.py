@@ -308,7 +308,8 @@ def _compile_let(spec: Any, scope: Scope) -> Callable[[Document, Context], dict[
     if not isinstance(spec, Mapping):
         message = f"BSON field '$lookup.let' is the wrong type '{type_name(spec)}', expected type 'object'"
         raise DocumentError(message, Code.TypeMismatch)
-    scope.compile({"$let": {"vars": spec, "in": None}})  # checks the names
+    if not scope.is_checked:
+        scope.compile({"$let": {"vars": spec, "in": None}})  # checks the names
     values = {name: scope.compile(value) for name, value in spec.items()}
     return lambda document, context: {name: value(document, context.variables) for name, value in values.items()}
 
@@ -328,6 +329,8 @@ def _compile_graph_lookup(spec: Any, scope: Scope) -> Stage:
     target, first = check_path(_string("$graphLookup", spec, "as")), scope.compile(spec["startWith"])
     link, key = (_string("$graphLookup", spec, part) for part in ("connectFromField", "connectToField"))
     depth_path = check_path(_string("$graphLookup", spec, "depthField")) if "depthField" in spec else None
+    if key.startswith("$"):  # a filter would take it for an operator
+        check_path(key)
     max_depth = _max_depth(spec["maxDepth"]) if "maxDepth" in spec else None
     restriction = spec.get("restrictSearchWithMatch", {})
     matches = compile_match(restriction, scope)

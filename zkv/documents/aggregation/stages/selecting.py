@@ -29,6 +29,9 @@ def compile_match(spec: Any, scope: Scope) -> Matches:
     """Compile a filter into a test of a document and variables. Its `$expr` may use the variables of `scope`."""
     if not isinstance(spec, Mapping):
         raise DocumentError("the match filter must be an expression in an object", 15959)
+    if len(spec) == 1 and has_expression(spec):
+        [(operator, operand)] = spec.items()
+        return _compile_part(operator, operand, scope)
     plain = {name: value for name, value in spec.items() if not has_expression({name: value})}
     matches = compile_filter(plain).matches
     if len(plain) == len(spec):

@@ -32,6 +32,7 @@ class Foreign:
         self._database = database
         self._depth = depth  # of the views whose pipelines read these collections
         self._views: dict[str, tuple[Resolved, Foreign]] = {}
+        self._planned: dict[str, tuple[Find, Matches]] = {}  # the last query of `rows_read`, which often runs next
         self._examined = 0
 
     @property
@@ -42,7 +43,8 @@ class Foreign:
     def find(self, name: str, query: Find) -> Iterator[Item]:
         """Yield the documents of the named collection or view that match the query, and a `Wait` for each read."""
         if name not in self._views:
-            matches, counted = self._matches(name, query), 0
+            planned, counted = self._planned.pop(name, None), 0
+            matches = planned[1] if planned and planned[0] is query else self._matches(name, query)
             while (page := (yield from waiting(self._unless_view(name, matches.next_page())))) is not None:
                 self._examined += matches.documents_examined - counted
                 counted = matches.documents_examined
@@ -55,10 +57,12 @@ class Foreign:
         yield from pipeline.run(documents, inner, self._state.environment(), self._state.disk)
 
     def rows_read(self, name: str, query: Find) -> Steps[list[object]]:
-        """Describe the rows that each plan of the query would read. An absent collection has no plans."""
+        """Describe the rows that each plan of a valid query would read. An absent collection has no plans."""
         collection = yield from self._unless_view(name, self._state.catalogue.find(Namespace(self._database, name)))
         if collection is not None:
-            return list(map(_rows_of, self._matches(name, query).plans_for(collection)))
+            matches = self._matches(name, query, is_valid=True)
+            self._planned[name] = query, matches
+            return list(map(_rows_of, matches.plan_ahead(collection)))
         if name not in self._views:
             return []
         view, inner = self._views[name]
@@ -100,8 +104,9 @@ class Foreign:
             return stages
         return [{**first, GEO_NEAR: {**spec, "key": (yield from self.location_key(name))}}, *stages[1:]]
 
-    def _matches(self, name: str, query: Find) -> Matches:
-        return Matches(self._state, Namespace(self._database, name), Query(*query, collation=self._state.collation))
+    def _matches(self, name: str, query: Find, *, is_valid: bool = False) -> Matches:
+        collated = Query(*query, collation=self._state.collation)
+        return Matches(self._state, Namespace(self._database, name), collated, is_valid=is_valid)
 
 
 def _rows_of(plan: Plan) -> object:

@@ -123,13 +123,14 @@ class Matches:
     placed: Collection | None = None  # the collection, if it has a placement
     buckets: Sequence[int] = ()  # those of `placed` that can have matches
     _normal_form: Mapping[str, Any] | None = None  # of the filter, if it can differ
+    _planned_for: Collection | None = None  # see `plan_ahead`
     _contest: Contest | None = None
     _progress: Progress | None = None  # only with a contest
     _entries: Sequence[IndexSource] = ()  # those of `_source`, while the skip can use them
     _is_reported = False
     _names_command = False  # its plan is that of the command in `state.reads`
 
-    def __init__(self, state: StoreState, namespace: Namespace, query: Query) -> None:
+    def __init__(self, state: StoreState, namespace: Namespace, query: Query, *, is_valid: bool = False) -> None:
         self._filter: Filter | None = None
         self._search: TextSearch | None = None
         self._given_collation = query.collation or state.collation
@@ -137,7 +138,8 @@ class Matches:
             query = query._replace(collation=effective(self._given_collation, None))
         if not is_plain(query.filter):
             query = query._replace(filter=with_search(query.filter))
-            self._filter, self._search = query.compile_filter(), search_of(query.filter)
+            self._filter = None if is_valid else query.compile_filter()
+            self._search = search_of(query.filter)
         self.is_finished = False
         self._examined = 0  # documents that were read
         self.keys_counted = 0  # index entries that a count has read in place of documents
@@ -192,7 +194,7 @@ class Matches:
     def plans_for(self, collection: Collection) -> Sequence[Plan]:
         """List the candidate plans for this collection, and adopt its default collation. Raises DocumentError.
 
-        The planner needs a valid filter, which the constructor has checked.
+        The planner needs a valid filter, which the constructor has checked unless its caller passed `is_valid`.
         """
         collation = effective(self._given_collation, collection.collation)
         if collation != self._query.collation:
@@ -215,6 +217,11 @@ class Matches:
             plan = distinct_plan(collection, query.distinct, spec, collation, plans)
             return plans if plan is None else [plan]
         return plans
+
+    def plan_ahead(self, collection: Collection) -> Sequence[Plan]:
+        """Return `plans_for`, and keep them for a read that finds the same state of the collection."""
+        self.plans, self._planned_for = self.plans_for(collection), collection
+        return self.plans
 
     def choose(self, collection: Collection) -> Steps[None]:
         """Set `plans`, and set `plan` to the plan with which a read would begin. Raises DocumentError."""
@@ -241,7 +248,9 @@ class Matches:
 
     def _list_plans(self, collection: Collection) -> bool:
         """Set `plans`, and return whether there are several. A single plan is adopted at once."""
-        plans = self.plans = self.plans_for(collection)
+        if collection is not self._planned_for:
+            self.plans, self._planned_for = self.plans_for(collection), None
+        plans = self.plans
         if len(plans) > 1:
             return True
         self._contest = self._progress = None

@@ -269,7 +269,7 @@ class MemoryStore:
         for place, one in enumerate(feed.ranges):
             found = () if is_start else tuple(self.changes_of(feed.prefix, one.start, one.end, one.position))
             pages.append((place, ChangePage(found, behind, one.end, 1, Partitioner.RANGE)))
-        full = [page for page in pages if page[1].changes]
+        full = [page for page in pages if page[1].changes and feed.is_wanted(feed.ranges[page[0]])]
         some = [page for page in full if self.random.random() < 1 / 2] if self.cuts else full
         for place, page in pages if is_start else some or full or pages:
             feed.add_page(place, page)

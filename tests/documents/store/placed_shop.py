@@ -6,6 +6,7 @@ from typing import Any
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.request import CommitRequest
 from zkv.documents.store.layout import keys
+from zkv.documents.store.layout.collection import Collection
 
 
 def placed(count: int = 0, tenants: str = "ab", key: Any = None, **options: Any) -> Shop:
@@ -13,6 +14,10 @@ def placed(count: int = 0, tenants: str = "ab", key: Any = None, **options: Any)
     shop.run(shop.client.shard_collection(USERS, key or {"t": 1, "at": 1}, **options))
     shop.insert(*[{"_id": n, "t": tenants[n % len(tenants)], "at": n} for n in range(count)])
     return shop
+
+
+def layout(shop: Shop) -> Collection:
+    return shop.run(shop.client._state.catalogue.current(USERS))
 
 
 def asked(shop: Shop, call: Callable[[], object]) -> list[set[int]]:

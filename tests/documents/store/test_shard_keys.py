@@ -8,7 +8,7 @@ import pytest
 from bson import Decimal128, Int64, Regex
 
 from tests.documents.store.change_streams import all_events, kinds, watch
-from tests.documents.store.placed_shop import asked, is_valid, placed
+from tests.documents.store.placed_shop import asked, is_valid, layout, placed
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import all_of, at_each_step, rest_of, tiny_pages  # noqa: F401
 from zkv.core.client.request import SCAN
@@ -16,17 +16,13 @@ from zkv.core.client.steps import Together
 from zkv.core.node.app_rights.row_needs import RowNeeds
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import keys, limits
-from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.placement import bucket_of_values
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.operations.ttl_indexes import expire
 from zkv.lab.loads.mongo_mirror import apply_event
 
 SESSION = b"s" * 16
-
-
-def layout(shop: Shop) -> Collection:
-    return shop.run(shop.client._state.catalogue.current(USERS))
 
 
 def update(shop: Shop, where: Any, change: Any, retry: RetryId | None = None, **options: Any) -> dict[str, Any]:

@@ -162,16 +162,19 @@ class Changefeed:
         self.table_id, ranges = (0, (RangePosition(b"", b"", b""),)) if after is None else decode_cursor(after)
         self.ranges = [FeedRange(*key_range) for key_range in ranges]
         self.is_resumed = after is not None
+        self._only: bytes | None = None
 
     def start_request(self) -> "ChangesRequest":
         """Return the request that opens the feed. It ends when each shard that can have the prefix has a position."""
         return ChangesRequest(self, is_start=True)
 
-    def next_request(self) -> "ChangesRequest":
+    def next_request(self, only: bytes | None = None) -> "ChangesRequest":
         """Return the request that waits for the next changes.
 
         At its deadline, its result is an empty batch, or the error of a shard whose last poll has failed.
+        With a partition key in `only`, it takes only the changes of that key's range. The others wait in their pages.
         """
+        self._only = only
         return ChangesRequest(self, is_start=False)
 
     def add_page(self, place: int, page: ChangePage) -> None:
@@ -188,12 +191,17 @@ class Changefeed:
         else:
             key_range.position = page.position
 
+    def is_wanted(self, key_range: FeedRange) -> bool:
+        """Whether the last request takes the changes of this range."""
+        key = self._only
+        return key is None or (key_range.start <= key and (not key_range.end or key < key_range.end))
+
     def take_batch(self) -> ChangeBatch:
         """Remove and return the changes that have arrived, and move the feed's positions past them."""
         changes: list[Change] = []
         causes = b""
         for place, key_range in enumerate(self.ranges):
-            if key_range.page is not None:
+            if key_range.page is not None and self.is_wanted(key_range):
                 causes += key_range.page.causes.ljust(len(key_range.page.changes), b"\0") if self.wants_causes else b""
                 changes += self._changes(place, key_range.page)
                 key_range.position, key_range.page = key_range.page.position, None

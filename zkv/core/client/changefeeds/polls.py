@@ -102,7 +102,7 @@ class ChangefeedPolls:
         if request.is_start:
             is_ready = table is not None and self._has_begun(feed, table)
         else:
-            is_ready = any(key_range.page is not None for key_range in feed.ranges)
+            is_ready = any(key_range.page is not None and feed.is_wanted(key_range) for key_range in feed.ranges)
         if is_ready:
             self._complete(feed, feed.take_batch())
         self._cut(feed, table)

@@ -81,7 +81,10 @@ class Progress:
     def begin_detour(self) -> str:
         """Record the present position as returned, and return the cursor from which a detour reads."""
         if self._merged is not self._last or not self._returned:
-            ranges, self._merged = decode_cursor(_text(self._last))[1], self._last
+            last = _text(self._last)  # the tokens of the detour need these texts again
+            self._restart = last if self._restart is self._last else _text(self._restart)
+            self._last = self._merged = last
+            ranges = decode_cursor(last)[1]
             self._returned = _furthest(self._returned, ranges) if self._returned else ranges
         return _text(self._restart)
 
@@ -113,7 +116,9 @@ class Progress:
 
     def _token(self, cursor: str, returned: str, ahead: Sequence[RangePosition] = ()) -> ResumeToken:
         if ahead := ahead or self._returned:
-            returned = encode_cursor(self._table, _furthest(ahead, decode_cursor(returned)[1]))
+            if returned is not self._merged:
+                ahead = _furthest(ahead, decode_cursor(returned)[1])
+            returned = encode_cursor(self._table, ahead)
             if self._held:
                 held = {key_group_of(key) + SLASH: position_of(version) for key, version in self._held.items()}
                 returned = encode_cursor(self._table, moved(returned, held, min))
@@ -124,9 +129,14 @@ class Progress:
         start, ranges = key_group_of(change.key) + SLASH, self._returned
         bucket = RangePosition(start, after_prefix(start), position_of(change.version + 1))
         place = bisect_right(ranges, start, key=_START_OF) - 1
-        if ranges[place][:2] == bucket[:2]:  # as after each earlier change of this bucket
-            return [*ranges[:place], max(ranges[place], bucket), *ranges[place + 1 :]]
-        return _furthest(ranges, [RangePosition(b"", start, b""), bucket, RangePosition(bucket.end, b"", b"")])
+        low, high, position = ranges[place]
+        if high and high < bucket.end:  # the bucket is cut
+            return _furthest(ranges, [RangePosition(b"", start, b""), bucket, RangePosition(bucket.end, b"", b"")])
+        if position >= bucket.position:
+            return ranges
+        before = [RangePosition(low, start, position)] if low != start else []
+        after = [RangePosition(bucket.end, high, position)] if high != bucket.end else []
+        return [*ranges[:place], *before, bucket, *after, *ranges[place + 1 :]]
 
 
 def _text(place: str | Change) -> str:

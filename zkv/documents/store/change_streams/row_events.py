@@ -1,8 +1,9 @@
 """Turns the changed rows of a changefeed into events: what has happened to which document or collection."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
+from zkv.core.client.changefeeds.changefeed import Change
 from zkv.documents.store.changes.collection_event_notes import GATE
 from zkv.documents.store.changes.copies import copies_in
 from zkv.documents.store.changes.descriptions import (
@@ -24,16 +25,26 @@ from zkv.documents.store.layout.keys import (
     CATALOGUE_NOTES,
     COLLECTION_ID_BYTES,
     COPIES,
+    COUNT,
     DESCRIPTION,
     DOCUMENT,
+    ENTRY,
     INDEXES,
     NOTES,
     ROOT,
+    SESSION,
     SLASH,
+    UNIQUE_ENTRY,
     bucket_prefix_of,
 )
 
 _OF_COMMIT: Final = ("at", "lsid", "txn", "user")
+_WITHOUT_EVENTS: Final = frozenset((ENTRY, UNIQUE_ENTRY, COUNT, SESSION))
+
+
+def needed_changes(changes: Iterable[Change]) -> list[Change]:
+    """Leave out the index entries, counts and sessions, which are most of the rows and belong to no event."""
+    return [change for change in changes if change.key.partition(SLASH)[2][:1] not in _WITHOUT_EVENTS]
 
 
 class Event(NamedTuple):

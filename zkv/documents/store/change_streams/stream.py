@@ -25,16 +25,16 @@ from zkv.documents.store.change_streams.event_fields import (
 from zkv.documents.store.change_streams.last_names import LastNames
 from zkv.documents.store.change_streams.options import FINAL, Scope, StreamOptions, history_lost
 from zkv.documents.store.change_streams.order_across_buckets import NO_LIMIT, ChangeQueue, Detour, detours_at
+from zkv.documents.store.change_streams.own_feed import OwnFeed
 from zkv.documents.store.change_streams.progress import Progress
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
 from zkv.documents.store.change_streams.rights_after_rename import ProvenNames
-from zkv.documents.store.change_streams.row_events import Event, RowEvents
+from zkv.documents.store.change_streams.row_events import Event, RowEvents, needed_changes
 from zkv.documents.store.change_streams.start_at_time import present_cursor, start_at, store_checkpoint
 from zkv.documents.store.change_streams.transaction_order import CommitDetour, Commits
 from zkv.documents.store.changes.cluster_time import reading_time, timestamp_of, wall_ms
 from zkv.documents.store.changes.collection_event_notes import gate_in
 from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME, SHARD
-from zkv.documents.store.changes.feed import RowFeed
 from zkv.documents.store.changes.reused_names import successor_of
 from zkv.documents.store.changes.transaction_steps import Step, step_in
 from zkv.documents.store.layout import limits
@@ -78,9 +78,9 @@ class ChangeStream:
         self._options = options
         self._prefix = start.prefix
         self._progress = Progress(start)
-        self._feed = RowFeed(start.prefix, start.cursor)
+        self._feed = OwnFeed(start.prefix, start.cursor)
         self._main = ChangeQueue(RowEvents())
-        self._commits = Commits(self._main, self._progress, is_own=bool(start.prefix))
+        self._commits = Commits(self._main, self._feed, self._progress, is_own=bool(start.prefix))
         self._behind = ""  # the cursor after the changes in `_main`
         self._detours: list[Detour | CommitDetour] = []  # the last one is read first
         self._detours += [CommitDetour(self._commits, *commit, NO_LIMIT) for commit in start.commits]
@@ -145,7 +145,7 @@ class ChangeStream:
         if not queue.changes:
             if not isinstance(queue, Detour | CommitDetour):
                 batch = yield from self._feed.next_batch(timeout_s)
-                queue.changes.extend(batch.changes)
+                queue.changes.extend(needed_changes(batch.changes))
                 self._behind, self._batch = batch.cursor, batch.changes
             elif not (yield from queue.read()):
                 self._detours.pop()

@@ -12,27 +12,40 @@ transaction that waits for it.
 """
 
 from collections import deque
+from typing import Final
 
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.client.changefeeds.cursor import decode_cursor
 from zkv.core.shard.changefeed.records import position_of
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.change_streams.order_across_buckets import ChangeQueue
+from zkv.documents.store.change_streams.own_feed import OwnFeed
 from zkv.documents.store.change_streams.progress import Progress, position_at
+from zkv.documents.store.change_streams.row_events import needed_changes
 from zkv.documents.store.changes.collection_event_notes import Gate
 from zkv.documents.store.changes.feed import RowFeed, present_position
 from zkv.documents.store.changes.transaction_steps import Step, step_in
-from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, SLASH, bucket_prefix_of, is_in_root, key_group_of
+from zkv.documents.store.layout.keys import (
+    COLLECTION_ID_BYTES,
+    SLASH,
+    bucket_prefix_of,
+    is_in_root,
+    key_group_of,
+    root_of,
+)
 from zkv.documents.store.layout.requests import Steps
+
+_OWN_READS_MAX: Final = 10  # for one step; it may lie before the cursor, and only a separate feed finds the present
 
 
 class _Ahead(ChangeQueue):
     """The changes of one bucket that were read ahead of the stream. All detours of transactions share them.
 
+    They come from the stream's `own` feed while that brings them soon, and from then on from a separate feed.
     `version` is that of the last change that a detour has passed.
     """
 
-    def __init__(self, main: ChangeQueue, root: bytes, cursor: str) -> None:
+    def __init__(self, main: ChangeQueue, own: OwnFeed, root: bytes, cursor: str) -> None:
         super().__init__(main.rows.beside())
         self.version = 0
         self.end = ""  # the present, as it was last read
@@ -40,11 +53,24 @@ class _Ahead(ChangeQueue):
         self._cursor = cursor
         # The changes of a bucket from before it got its root have another prefix.
         self._prefix = root[:COLLECTION_ID_BYTES] if is_in_root(root) else root
-        self._feed = RowFeed(self._prefix, cursor)
+        self._feed: RowFeed | None = None
+        self._own = own
+        # If the stream is settled, the changes after `cursor` are exactly those that it has not passed.
+        self.is_following = main.rows.is_settled and self._bucket not in own.followers
+        if self.is_following:
+            own.followers[self._bucket], prefixes = self.changes, (self._bucket, root_of(root))
+            arrived = [*main.changes, *own.kept_changes()]
+            self.changes.extend(needed_changes([one for one in arrived if one.key.startswith(prefixes)]))
+
+    def stop_following(self) -> None:
+        """Take no further changes from the stream's own feed. A separate feed can continue from there."""
+        if self.is_following:
+            del self._own.followers[self._bucket]
+            self.is_following, self._cursor = False, self._own.cursor
 
     def read(self) -> Steps[bool]:
-        """Read the next changes into the queue. Returns False if there are none before `end`."""
-        batch = (yield from self._feed.batch_before(self.end)) if self.end else None
+        """Read the next changes of the separate feed. Returns False if there are none before `end`."""
+        batch = (yield from self._feed.batch_before(self.end)) if self._feed is not None else None
         if batch is not None:
             self._cursor = batch.cursor
             self.changes.extend(one for one in batch.changes if bucket_prefix_of(one.key) == self._bucket)
@@ -52,6 +78,7 @@ class _Ahead(ChangeQueue):
 
     def extend_to(self, key: bytes) -> Steps[None]:
         """Move `end` to the present, after waiting until a committed write of this key has reached its shard."""
+        self.stop_following()
         yield from read_rows([key])  # waits until the commit has reached it
         self.end = yield from present_position(self._prefix)
         self._feed = RowFeed(self._prefix, self._cursor)
@@ -63,8 +90,9 @@ class Commits:
     `is_own` says that the stream reads only one collection, so that it follows only the steps in that collection.
     """
 
-    def __init__(self, main: ChangeQueue, progress: Progress, *, is_own: bool) -> None:
+    def __init__(self, main: ChangeQueue, feed: OwnFeed, progress: Progress, *, is_own: bool) -> None:
         self.is_own = is_own
+        self.feed = feed
         self._main = main
         self._progress = progress
         self._buckets: dict[bytes, _Ahead] = {}  # by root
@@ -85,15 +113,15 @@ class Commits:
         """Return the shared queue of changes for the bucket that has this key."""
         root, cursor = key_group_of(key) + SLASH, self._progress.begin_detour()
         if root not in self._buckets:
-            self._buckets[root] = _Ahead(self._main, root, cursor)
+            self._buckets[root] = _Ahead(self._main, self.feed, root, cursor)
         return self._buckets[root]
 
     def end_batch(self, cursor: str) -> None:
         """Forget the buckets in which the stream's own feed, now at `cursor`, has overtaken all detours."""
         ranges = decode_cursor(cursor)[1] if self._buckets else ()
-        self._buckets = {
-            root: one for root, one in self._buckets.items() if position_at(ranges, root) <= position_of(one.version)
-        }
+        for root, one in list(self._buckets.items()):
+            if position_at(ranges, root) > position_of(one.version):
+                self._buckets.pop(root).stop_following()
 
 
 class CommitDetour(ChangeQueue):
@@ -108,12 +136,17 @@ class CommitDetour(ChangeQueue):
         self._step: Step | None = None  # the present step, or None until its first row has come
         self._awaited = first  # the key of that row, and then of the step's last one
         self._is_before_end = False  # whether that row is known to precede the `end` of its bucket
+        self._own_reads = 0  # for the present step
         self._begin(first)
 
     def read(self) -> Steps[bool]:
         """Read further changes of the present step's bucket. Returns False if the detour has ended."""
         if not self._awaited:
             return False
+        if self._bucket.is_following and self._own_reads < _OWN_READS_MAX:
+            self._own_reads += 1
+            if (yield from self._commits.feed.read_ahead(self._awaited)):
+                return True
         if (yield from self._bucket.read()):
             return True
         if self._is_before_end:
@@ -153,6 +186,7 @@ class CommitDetour(ChangeQueue):
     def _begin(self, key: bytes) -> None:
         """Go on with the step that begins with the row under `key`. An empty key ends the detour."""
         self._step, self._awaited, self._is_before_end = None, key, False
+        self._own_reads = 0
         if key:
             self._bucket = self._commits.bucket_of(key)
         self.rows, self.changes = self._bucket.rows, self._bucket.changes if key else deque()

@@ -60,11 +60,14 @@ class RowFeed:
         self._ended: list[FeedRange] = []  # for `batch_before`: the ranges without further changes
         self._lagging: list[bytes] = []  # buckets with unread changes from before they got their roots
 
-    def next_batch(self, timeout_s: float) -> Steps[ChangeBatch]:
-        """Return the next changes, and wait up to `timeout_s` if there are none. An empty batch can come earlier."""
+    def next_batch(self, timeout_s: float, only: bytes | None = None) -> Steps[ChangeBatch]:
+        """Return the next changes, and wait up to `timeout_s` if there are none. An empty batch can come earlier.
+
+        With a key in `only`, wait for the shard with that key alone.
+        """
         batch: ChangeBatch | None = None
         if not self._lagging:
-            batch = yield TimeLimited(self._feed.next_request(), timeout_s)
+            batch = yield TimeLimited(self._feed.next_request(only), timeout_s)
         return (yield from self._in_order(batch))
 
     def batch_before(self, end: str) -> Steps[ChangeBatch | None]:

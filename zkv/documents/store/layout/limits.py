@@ -87,6 +87,7 @@ VALIDATION_SLOTS = 65_536  # `validate` compares indexes with documents by this 
 VALIDATION_ENTRIES = 10_000  # `validate` keeps this many entries in memory to name the differences.
 RUN_BYTES = 16 * 1024 * 1024  # A change stream computes this much of a document's states from one stored state.
 CHECKPOINT_MS = 60_000  # A change stream stores a position for `startAtOperationTime` at this interval.
+CHANGES_AHEAD_BYTES = 8 * 1024 * 1024  # A change stream stops reading its own feed ahead once it holds this much.
 CHANGES_AT_ONCE = 25  # After this many changes of a change stream, other operations of the process go on.
 
 # Writing. A log entry also has conditions, counts and the rows of sessions.

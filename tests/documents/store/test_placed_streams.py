@@ -1,0 +1,78 @@
+"""In a collection with a placement, a change stream orders the events of each `_id` by reading its own feed ahead."""
+
+from random import Random
+from typing import Any
+
+import pytest
+
+from tests.documents.store.change_streams import all_events, events, watch
+from tests.documents.store.placed_shop import layout, placed
+from tests.documents.store.shop import USERS, Shop
+from zkv.core.client.changefeeds.changefeed import Changefeed, ChangePage, ChangesRequest
+from zkv.core.client.request import WATCH
+from zkv.core.shardmap.messages import Partitioner
+from zkv.documents.store.layout import limits
+from zkv.errors import Unavailable
+
+
+def in_three_shards(*, has_roots: bool = False) -> Shop:
+    shop = placed(key={"t": 1})
+    if has_roots:
+        shop.run(shop.client.create_indexes(USERS, [{"key": {"name": 1}, "unique": True, "sparse": True}]))
+    shop.memory.cuts = list(layout(shop).roots[5::6])
+    return shop
+
+
+def insert_and_delete(shop: Shop, identity: int, tenant: int) -> None:
+    shop.insert({"_id": identity, "t": tenant})
+    shop.run(shop.client.delete(USERS, [{"q": {"_id": identity}, "limit": 1}]))
+
+
+@pytest.mark.parametrize("is_live", [False, True])
+def test_the_events_of_inserts_and_deletions_need_no_second_feed(is_live: bool) -> None:
+    shop, found, sent = in_three_shards(), [], []
+    stream = watch(shop)
+    shop.memory.before = sent.append
+    for number in range(20):
+        insert_and_delete(shop, number, 7 * number)
+        found += events(shop, stream) if is_live else []
+    assert len(found + all_events(shop, stream)) == 40
+    assert not [request for request in sent if getattr(request, "kind", None) == WATCH]
+    polls = [request for request in sent if isinstance(request, ChangesRequest)]
+    assert len({request.feed for request in polls}) == 1
+    assert len(polls) <= (41 if is_live else 4)
+
+
+@pytest.mark.parametrize("has_roots", [False, True])
+@pytest.mark.parametrize("obstacle", ["no room", "errors", "resumes"])
+def test_the_events_of_an_id_keep_their_order(obstacle: str, has_roots: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    shop, rng, found = in_three_shards(has_roots=has_roots), Random(1), []
+    stream = watch(shop)
+
+    def refuse_to_read_ahead(request: Any) -> None:
+        if isinstance(request, ChangesRequest) and not all(map(request.feed.is_wanted, request.feed.ranges)):
+            raise Unavailable("no leader", effect="none")
+
+    if obstacle == "errors":
+        shop.memory.before = refuse_to_read_ahead
+    elif obstacle == "no room":
+        monkeypatch.setattr(limits, "CHANGES_AHEAD_BYTES", 1)
+    for tenant in range(18):
+        insert_and_delete(shop, tenant % 3, tenant)
+        if rng.random() < 0.5:
+            found += events(shop, stream, rng.randint(1, 4))
+            stream = watch(shop, resumeAfter=found[-1]["_id"]) if obstacle == "resumes" else stream
+    found = sorted(found + all_events(shop, stream), key=lambda event: event["documentKey"]["_id"])
+    wanted = [(kind, tenant) for first in range(3) for tenant in range(first, 18, 3) for kind in ("insert", "delete")]
+    assert [(event["operationType"], event["documentKey"]["t"]) for event in found] == wanted
+
+
+def test_a_request_for_one_range_leaves_the_other_changes_for_later() -> None:
+    feed = Changefeed("table", prefix=None, keep_s=1, after=None)
+    for place, (key, end) in enumerate([(b"a", b"m"), (b"m", b"")]):
+        feed.add_page(place, ChangePage(((key, 1, b""),), b"after", end, 1, Partitioner.RANGE))
+    feed.next_request(b"m")
+    assert [change.key for change in feed.take_batch().changes] == [b"m"]
+    assert [one.position for one in feed.ranges] == [b"", b"after"]
+    feed.next_request()
+    assert [change.key for change in feed.take_batch().changes] == [b"a"]

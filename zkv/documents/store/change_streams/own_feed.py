@@ -1,0 +1,67 @@
+"""Reads the changefeed of a stream, also ahead of the stream, so that detours of transactions need no other feed."""
+
+from collections import deque
+from collections.abc import Sequence
+from typing import Final
+
+from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch
+from zkv.documents.store.change_streams.row_events import needed_changes
+from zkv.documents.store.changes.feed import RowFeed
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.keys import ROOT, SLASH
+from zkv.documents.store.layout.requests import Steps
+from zkv.errors import HistoryGone, Timeout, Unavailable
+
+_WAIT_S: Final = 0.1  # a commit usually reaches all of its shards within this time
+_CHANGE_BYTES: Final = 300  # of the Python objects of a change
+
+
+class OwnFeed:
+    """Gives a stream its batches in order, and keeps those that were read ahead until their turn.
+
+    - `cursor`: the position after all changes that have arrived.
+    - `followers`: queues that get each arriving change of a bucket, by the prefix of that bucket.
+    """
+
+    def __init__(self, prefix: bytes, cursor: str) -> None:
+        self.cursor = cursor
+        self.followers: dict[bytes, deque[Change]] = {}
+        self._feed = RowFeed(prefix, cursor)
+        self._kept: deque[ChangeBatch] = deque()
+        self._kept_bytes = 0
+
+    def next_batch(self, timeout_s: float) -> Steps[ChangeBatch]:
+        """Return the stream's next batch, as `RowFeed.next_batch` does."""
+        if not self._kept:
+            return (yield from self._read(timeout_s, None))
+        self._kept_bytes -= _bytes_of(self._kept[0])
+        return self._kept.popleft()
+
+    def read_ahead(self, key: bytes) -> Steps[bool]:
+        """Wait briefly for further changes of the shard with this key. Returns whether any have arrived."""
+        if self._kept_bytes >= limits.CHANGES_AHEAD_BYTES:
+            return False
+        try:
+            batch = yield from self._read(_WAIT_S, key)
+        except (HistoryGone, Timeout, Unavailable):
+            return False  # the error can be that of another shard; the stream meets it in its turn
+        self._kept.append(batch)
+        self._kept_bytes += _bytes_of(batch)
+        return bool(batch.changes)
+
+    def kept_changes(self) -> Sequence[Change]:
+        """The changes that have arrived, and that `next_batch` has not returned yet."""
+        return [change for batch in self._kept for change in batch.changes]
+
+    def _read(self, timeout_s: float, only: bytes | None) -> Steps[ChangeBatch]:
+        batch = yield from self._feed.next_batch(timeout_s, only)
+        self.cursor = batch.cursor
+        for change in needed_changes(batch.changes) if self.followers else ():
+            queue = self.followers.get(change.key.partition(SLASH)[0].replace(ROOT, b"") + SLASH)
+            if queue is not None:
+                queue.append(change)
+        return batch
+
+
+def _bytes_of(batch: ChangeBatch) -> int:
+    return sum([_CHANGE_BYTES + len(change.key) + change.size for change in batch.changes])

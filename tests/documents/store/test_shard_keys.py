@@ -61,9 +61,24 @@ def test_the_commands_of_one_tenant_ask_one_bucket(is_unique: bool) -> None:
 def test_an_insert_asks_two_buckets_and_a_lookup_by_id_takes_two_requests() -> None:
     shop = placed(2)
     [both] = asked(shop, lambda: shop.insert({"_id": 7, "t": "a"}))
+    shop.client = shop.new_client()
+    shop.find({"_id": 0})
     home, own = asked(shop, lambda: shop.find({"_id": 7}))
     assert (len(home), len(own), len(both), home | own) == (1, 1, 2, both)
     assert len(asked(shop, lambda: shop.find({"_id": 8}))) == 1
+
+
+def test_a_remembered_bucket_saves_the_read_of_the_locator() -> None:
+    shop, add = placed(1), {"$inc": {"n": 1}}
+    assert len(asked(shop, lambda: update(shop, {"_id": 0}, add))) == 1
+    move(shop, 0, "b")
+    assert [len(asked(shop, lambda: shop.find({"_id": 0}))) for _ in range(2)] == [3, 1]
+    for tenant in "cad":
+        move(shop, 0, tenant)
+        assert update(shop, {"_id": 0}, add, upsert=True)["nModified"] == 1
+    move(shop, 0, "a")
+    assert shop.find({"_id": 0}) == [{"_id": 0, "t": "a", "at": 0, "n": 4}]
+    assert is_valid(shop)
 
 
 def test_an_id_is_unique_across_buckets() -> None:
@@ -139,7 +154,7 @@ def test_an_update_searches_once_although_its_commit_returns_no_versions() -> No
 def test_a_lookup_by_id_follows_a_document_that_moves(row_bytes: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ROW_BYTES", row_bytes)
     for shop, running in at_each_step(
-        lambda: placed(1), lambda shop: all_of(shop.client.find(USERS, filter={"_id": 0}))
+        lambda: placed(1), lambda shop: all_of(shop.new_client().find(USERS, filter={"_id": 0}))
     ):
         move(shop, 0, "b")
         assert len(running.finish()) == 1

@@ -12,11 +12,26 @@ from zkv.documents.store.layout import limits
 
 
 class RecentDocuments:
-    """Recently written or read rows of documents, by key. Above CACHED_DOCUMENT_BYTES, the oldest are dropped."""
+    """Recently written or read rows of documents, by key. Above CACHED_DOCUMENT_BYTES, the oldest are dropped.
+
+    For collections with a placement, it also remembers in which bucket an `_id` was last seen. That is only a guess.
+    """
 
     def __init__(self) -> None:
         self._rows: dict[bytes, Row] = {}
         self._bytes = 0
+        self._buckets: dict[bytes, int] = {}
+
+    def bucket_of(self, collection_id: bytes, encoded_id: bytes) -> int | None:
+        """The bucket in which this document was last seen, or None."""
+        return self._buckets.get(collection_id + encoded_id)
+
+    def learn_bucket(self, collection_id: bytes, encoded_id: bytes, bucket: int | None) -> None:
+        """Remember the bucket of a document, or forget it if the document does not exist."""
+        self._buckets.pop(collection_id + encoded_id, None)
+        if bucket is not None:
+            self._buckets[collection_id + encoded_id] = bucket
+            trim(self._buckets, limits.CACHED_LOOKUPS)
 
     def take(self, key: bytes) -> Row | None:
         """Remove the cached row with this key and return it, or return None if it is not cached.

@@ -66,7 +66,7 @@ class IdCursor:
             self._rest = None if is_unique else cursor
             return (yield from cursor.next_batch(count, byte_limit))
         if opened.collection.placement:
-            return [stored.row.value for stored in (yield from read_documents(opened, [self._encoded_id]))]
+            return (yield from self._read_placed(opened))
         read = IdRead(self._state, opened.collection, self._encoded_id)
         rows = yield read.request
         yield from opened.confirm(read.bucket, rows[read.index_key])
@@ -75,6 +75,14 @@ class IdCursor:
                 yield from opened.confirm_absence([read.bucket])
             return batch
         found, _ = yield from complete_some(opened, [Stored(read.bucket, self._encoded_id, rows[read.key])])
+        return [stored.row.value for stored in found]
+
+    def _read_placed(self, opened: OpenCollection) -> Steps[list[bytes]]:
+        """Read a document that its shard key places, first in the bucket in which it was last seen."""
+        recent, collection_id, encoded = self._state.recent, opened.collection.id, self._encoded_id
+        bucket = recent.bucket_of(collection_id, encoded)
+        found = yield from read_documents(opened, [encoded], None if bucket is None else {encoded: bucket})
+        recent.learn_bucket(collection_id, encoded, found[0].bucket if found else None)
         return [stored.row.value for stored in found]
 
 

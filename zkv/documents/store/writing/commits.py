@@ -300,6 +300,10 @@ def _commit_all(
     if result is CommitStatus.COMMITTED:
         if journal is not None:
             record(journal, collection, changes)
+        elif collection.placement and len(operations) <= limits.CACHED_WRITE_OPERATIONS:
+            for change in changes:
+                bucket = change.bucket if change.after is not None else None
+                state.recent.learn_bucket(collection.id, change.encoded_id, bucket)
         return
     if isinstance(result, DuplicateRow):
         for change in changes:

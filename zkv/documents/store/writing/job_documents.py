@@ -76,9 +76,11 @@ class DocumentsById:
         self._changes[change.encoded_id] = change
 
     def _likely_bucket(self, job: Job) -> int | None:
-        if self._collection.placement:
-            return named_bucket(self._collection, job.modification.query.filter)
-        return self._collection.bucket(job.target)
+        collection = self._collection
+        if not collection.placement:
+            return collection.bucket(job.target)
+        named = named_bucket(collection, job.modification.query.filter)
+        return named if named is not None else self._state.recent.bucket_of(collection.id, job.target)
 
 
 class FirstMatches:

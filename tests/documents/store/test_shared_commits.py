@@ -224,6 +224,13 @@ def test_two_writes_of_one_document_share_no_commit(removes: bool) -> None:
     assert is_valid(shop)
 
 
+def test_two_updates_of_one_document_that_wait_behind_others_both_count() -> None:
+    shop = placed(5)
+    calls = [modify(shop.client, n, True, {"at": min(n, 4), "other": {"$ne": n}}, **ADD) for n in range(8)]
+    assert together(shop, calls) == [1] * 8
+    assert [document["n"] for document in shop.find(sort={"at": 1})] == [1, 1, 1, 1, 4]
+
+
 def test_a_move_shares_no_commit() -> None:
     shop = placed(9)
     calls = [modify(shop.client, n, False, {"_id": n}, update={"$set": {"t": "c"}}) for n in range(9)]

@@ -12,7 +12,7 @@ from zkv.documents.store.layout.keys import ROOT, SLASH
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import HistoryGone, Timeout, Unavailable
 
-_WAIT_S: Final = 0.1  # a commit usually reaches all of its shards within this time
+_WAIT_S: Final = 0.3  # a commit usually reaches all of its shards within this time, also on busy nodes
 _CHANGE_BYTES: Final = 300  # of the Python objects of a change
 
 

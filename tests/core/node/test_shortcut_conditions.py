@@ -204,8 +204,13 @@ def for_other_replica(leader: TrioIo, follower: TrioIo) -> None:
     follower.deliver(frame_of(leader, structs.replace(take_append(follower), target=ReplicaId(99))))
 
 
+def after_recovery(_leader: TrioIo, follower: TrioIo) -> None:
+    follower.node.notices.is_active = True
+
+
 @pytest.mark.parametrize(
-    "change", [installing, before_checkpoint, with_second_message, from_other_cluster, for_other_replica]
+    "change",
+    [installing, before_checkpoint, with_second_message, from_other_cluster, for_other_replica, after_recovery],
 )
 def test_append_takes_no_shortcut(change: Callable[[TrioIo, TrioIo], None]) -> None:
     _, leader, follower, _ = settled()

@@ -40,7 +40,7 @@ def test_large_data_reaches_its_mechanisms(monkeypatch: pytest.MonkeyPatch) -> N
         original = getattr(owner, name)
         monkeypatch.setattr(owner, name, watched)
 
-    missed = {_StoredRows: "ingest", LogStreams: "_read_ahead", ParkedReads: "takes", ExpiryIndex: "sort_some"}
+    missed = {_StoredRows: "ingest", LogStreams: "_read_ahead", ParkedReads: "takes", ExpiryIndex: "build"}
     for owner, name in missed.items():
         watch(owner, name)
     kinds = (LARGE_DATA, matrix.PLAIN_WRITES, matrix.TTLS, matrix.SPLIT, matrix.FULL_DISK, matrix.LEADER_CHANGE)

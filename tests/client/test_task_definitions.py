@@ -126,3 +126,9 @@ def test_key_that_lacks_a_parameter_is_refused() -> None:
     task = defined("def f(a: str, b: int = 1): ...", key=lambda a: a, concurrency=1)
     with pytest.raises(zkv.InvalidRequest, match=r"key of task f.*all arguments"):
         task.key_of(Call(("x",), {}, {}))
+
+
+def test_error_within_a_key_reaches_the_caller_unchanged() -> None:
+    task = defined("def f(a: int): ...", key=lambda a: "user" + a, concurrency=1)
+    with pytest.raises(TypeError, match="concatenate"):
+        task.key_of(Call((7,), {}, {}))

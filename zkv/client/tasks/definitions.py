@@ -131,6 +131,8 @@ class TaskDefinition:
         try:
             key = self._key(*whole.args, **whole.kwargs)
         except TypeError as error:
+            if error.__traceback__ and error.__traceback__.tb_next:
+                raise  # the arguments fit, and the code of `key` has failed
             advice = "let `key` take all arguments of the task, also those with defaults, but no transaction"
             raise InvalidRequest(f"the key of task {self.name} cannot be computed: {error}", advice=advice) from error
         if not isinstance(key, str | int):

@@ -40,15 +40,15 @@ class Shop:
             words = [sys.executable, "-um", "honcho", "start"]
             self.honcho = subprocess.Popen(words, cwd=source, env=environment, stdout=log, stderr=log)
 
-    def request(self, method: str, path: str, body: object = None) -> str:
+    def request(self, method: str, path: str, body: dict[str, object] | None = None) -> str:
         """Repeat a request after a lost connection or the status 503, and return the body of its reply."""
-        replies = []
+        replies, content = [], json.dumps(body) if body else None
 
         def succeeds() -> bool:
             assert self.honcho.poll() is None, self.log.read_text()[-5_000:]
             with closing(HTTPConnection("127.0.0.1", self._port + WEB_OFFSET, timeout=60)) as web:
                 try:
-                    web.request(method, path, body and json.dumps(body), {"Content-Type": "application/json"})
+                    web.request(method, path, content, {"Content-Type": "application/json"})
                     reply = web.getresponse()
                     replies.append(reply.read().decode())
                 except (OSError, HTTPException) as error:

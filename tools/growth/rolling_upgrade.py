@@ -169,7 +169,7 @@ def run_task() -> bool:
     with app.client:
         job = double.enqueue(21)
         run_command("worker", "tools.growth.rolling_upgrade", "--burst")
-        return job.result(timeout_s=_WAIT_S) == double(21)
+        return bool(job.result(timeout_s=_WAIT_S) == double(21))
 
 
 def measure(stack: ExitStack, cluster: ReleasedCluster, mb: int, missed_mb: int) -> dict[str, bool]:

@@ -1,7 +1,9 @@
 """In a collection with a placement, a change stream orders the events of each `_id` by reading its own feed ahead."""
 
+from itertools import count, cycle
 from random import Random
 from typing import Any
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -12,6 +14,9 @@ from zkv.core.client.changefeeds.changefeed import Changefeed, ChangePage, Chang
 from zkv.core.client.request import WATCH
 from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.id_field import encoded_id
+from zkv.documents.store.layout.placement import bucket_of_values
 from zkv.errors import Unavailable
 
 
@@ -76,3 +81,23 @@ def test_a_request_for_one_range_leaves_the_other_changes_for_later() -> None:
     assert [one.position for one in feed.ranges] == [b"", b"after"]
     feed.next_request()
     assert [change.key for change in feed.take_batch().changes] == [b"a"]
+
+
+def test_two_busy_shards_do_not_hold_back_the_events_of_a_third() -> None:
+    shop, orders, numbers = placed(key={"t": 1}), Namespace("shop", "orders"), count()
+    users = layout(shop)
+    shop.memory.cuts = [users.roots[0], users.roots[8], users.id + b"g"]
+    shop.memory.random = Mock(random=lambda: 0)  # each wanted shard replies
+    in_upper_half = (one for one in numbers if users.bucket(encoded_id(one)) >= 8)
+    tenant = next(one for one in numbers if bucket_of_values(users, [one]) < 8)
+    stream = watch(shop, collection="")
+
+    def insert_before_each_poll(request: Any) -> None:
+        if isinstance(request, ChangesRequest):  # so each page has a step that the other shard's last page lacks
+            shop.insert({"_id": next(in_upper_half), "t": tenant})
+
+    shop.memory.before = insert_before_each_poll
+    with patch.object(shop.memory, "random", Mock(random=cycle((0, 1)).__next__)):  # only one of the two replies
+        assert events(shop, stream, 1)
+    shop.run(shop.client.insert(orders, [{}]))
+    assert any(event["ns"]["coll"] == "orders" for _ in range(30) for event in events(shop, stream, 1))

@@ -13,6 +13,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.errors import HistoryGone, Timeout, Unavailable
 
 _WAIT_S: Final = 0.3  # a commit usually reaches all of its shards within this time, also on busy nodes
+_SINGLE_READS_MAX: Final = 20  # reads of one shard each, between two reads of all shards
 _CHANGE_BYTES: Final = 300  # of the Python objects of a change
 
 
@@ -29,6 +30,7 @@ class OwnFeed:
         self._feed = RowFeed(prefix, cursor)
         self._kept: deque[ChangeBatch] = deque()
         self._kept_bytes = 0
+        self._single_reads = 0
 
     def next_batch(self, timeout_s: float) -> Steps[ChangeBatch]:
         """Return the stream's next batch, as `RowFeed.next_batch` does."""
@@ -38,11 +40,15 @@ class OwnFeed:
         return self._kept.popleft()
 
     def read_ahead(self, key: bytes) -> Steps[bool]:
-        """Wait briefly for further changes of the shard with this key. Returns whether any have arrived."""
+        """Wait briefly for further changes of the shard with this key. Returns whether any have arrived.
+
+        Some calls read all shards instead. Otherwise two busy shards whose steps need each other could always leave a
+        kept batch, and the stream would never read a third one.
+        """
         if self._kept_bytes >= limits.CHANGES_AHEAD_BYTES:
             return False
         try:
-            batch = yield from self._read(_WAIT_S, key)
+            batch = yield from self._read(_WAIT_S, key if self._single_reads < _SINGLE_READS_MAX else None)
         except (HistoryGone, Timeout, Unavailable):
             return False  # the error can be that of another shard; the stream meets it in its turn
         self._kept.append(batch)
@@ -54,6 +60,7 @@ class OwnFeed:
         return [change for batch in self._kept for change in batch.changes]
 
     def _read(self, timeout_s: float, only: bytes | None) -> Steps[ChangeBatch]:
+        self._single_reads = 0 if only is None else self._single_reads + 1
         batch = yield from self._feed.next_batch(timeout_s, only)
         self.cursor = batch.cursor
         for change in needed_changes(batch.changes) if self.followers else ():

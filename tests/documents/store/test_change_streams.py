@@ -145,3 +145,11 @@ def test_what_a_stream_cannot_give_is_refused(
     with pytest.raises(DocumentError) as refused:
         watch(shop, stage, **options)
     assert refused.value.code == code
+
+
+def test_a_stream_that_does_not_wait_returns_events() -> None:
+    shop = Shop()
+    shop.insert({"_id": 0})
+    stream = watch(shop)
+    shop.insert({"_id": 1})
+    assert len(shop.run(stream.next_batch(5, wait_ms=0))) == 1

@@ -115,7 +115,7 @@ class ChangeStream:
         """
         if not self._is_ended:
             yield from store_checkpoint(self._state, self._options.scope, self._prefix)
-        until_ms = self._state.environment().now_ms + wait_ms
+        until_ms = self._state.environment().now_ms + max(wait_ms, 1)  # without any time, it would never poll
         while not self._is_ended and len(self._ready) < count and self._ready_bytes < byte_limit:
             left_ms = until_ms - self._state.environment().now_ms
             if not self._main.changes and (self._ready or left_ms <= 0):

@@ -14,6 +14,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol import settings
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId
+from zkv.lab.sim.faults.swarm import small_limits
 
 MIB = 1024 * 1024
 
@@ -105,3 +106,9 @@ def test_fourth_node_gets_its_share_of_few_shards(shards: int) -> None:
         cluster.turn(300)
     held = [voter.node for info in cluster.shards_of("t") for voter in info.membership.voters]
     assert held.count(NodeId("n4")) >= 0.9 * len(held) / 4
+
+
+def test_simulator_can_lower_the_least_split_size() -> None:
+    assert settings.SPLIT_BYTES.reject_reason(1_000)
+    with small_limits({"SPLIT_BYTES_MIN": 1_000}):
+        assert not settings.SPLIT_BYTES.reject_reason(1_000)

@@ -5,7 +5,7 @@ reads it by `CoordinatorState.setting`, and a node from `SettingsCopy.chosen`. C
 the recovery of a lost map follow from the declaration.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Annotated, Final, NamedTuple
 
 from msgspec import Meta
@@ -39,7 +39,7 @@ class Setting(NamedTuple):
     default: int
     row: bytes
     since: int
-    least: int = 0
+    least: int | Callable[[], int] = 0  # a function, for a limit that the simulator lowers
     most: int = 2**63 - 1
     allows_zero: bool = False
 
@@ -67,15 +67,14 @@ class Setting(NamedTuple):
         """Return why the value is invalid. Empty: it is valid."""
         if self.is_switch:
             return "" if value in (0, 1) else f"{self.text} is on or off, not {value!r}"
+        least = self.least() if callable(self.least) else self.least
         is_number = self.is_in_ms or type(value) is int
-        if is_number and (self.least <= value <= self.most or (self.allows_zero and value == 0)):
+        if is_number and (least <= value <= self.most or (self.allows_zero and value == 0)):
             return ""
         start = f"{self.text} must be 0, or" if self.allows_zero else f"{self.text} must be"
         if self.is_in_ms:
-            return (
-                f"{start} from {self.least / 1_000:.10g} to {self.most / 1_000:.10g} seconds, not {value / 1_000:.10g}"
-            )
-        return f"{start} a number from {self.least} to {self.most}, not {value!r}"
+            return f"{start} from {least / 1_000:.10g} to {self.most / 1_000:.10g} seconds, not {value / 1_000:.10g}"
+        return f"{start} a number from {least} to {self.most}, not {value!r}"
 
 
 SETTINGS: Final[dict[str, Setting]] = {}
@@ -108,7 +107,9 @@ SNAPSHOT_RATE: Final = _declare(
 # A shard is split above SPLIT_BYTES, or after HOT_MS above SPLIT_REQUESTS a second. Neighbours up to MERGE_BYTES are
 # merged after they were idle for COLD_MS. A size or rate of 0 turns that kind of change off.
 SPLIT_BYTES: Final = _declare(
-    Setting("split_bytes", "the split size", limits.SPLIT_BYTES, b"cb", 6, limits.SPLIT_BYTES_MIN, allows_zero=True)
+    Setting(
+        "split_bytes", "the split size", limits.SPLIT_BYTES, b"cb", 6, lambda: limits.SPLIT_BYTES_MIN, allows_zero=True
+    )
 )
 SPLIT_REQUESTS: Final = _declare(Setting("split_requests", "the rate of a hot shard", limits.SPLIT_REQUESTS, b"cq", 6))
 MERGE_BYTES: Final = _declare(

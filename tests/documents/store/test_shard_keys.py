@@ -20,6 +20,7 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.placement import bucket_of_values
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.operations.ttl_indexes import expire
+from zkv.errors import Unavailable
 from zkv.lab.loads.mongo_mirror import apply_event
 
 SESSION = b"s" * 16
@@ -79,6 +80,25 @@ def test_a_remembered_bucket_saves_the_read_of_the_locator() -> None:
     move(shop, 0, "a")
     assert shop.find({"_id": 0}) == [{"_id": 0, "t": "a", "at": 0, "n": 4}]
     assert is_valid(shop)
+
+
+@pytest.mark.parametrize("is_write", [False, True])
+def test_a_remembered_bucket_is_not_asked_again_after_its_failure(is_write: bool) -> None:
+    def refuse(_request: object) -> None:
+        raise Unavailable("the shard has no leader")
+
+    def call() -> object:
+        return update(shop, {"_id": 0}, {"$inc": {"n": 1}}) if is_write else shop.find({"_id": 0})
+
+    shop = placed(1)
+    move(shop, 0, "b")
+    remembered = asked(shop, call)[-1]
+    move(shop, 0, "a")
+    shop.memory.before = refuse
+    for _ in range(2):  # a write first tries the cached document
+        with pytest.raises(Unavailable):
+            call()
+    assert remembered not in asked(shop, call)
 
 
 def test_an_id_is_unique_across_buckets() -> None:

@@ -26,6 +26,10 @@ class RecentDocuments:
         """The bucket in which this document was last seen, or None."""
         return self._buckets.get(collection_id + encoded_id)
 
+    def take_bucket(self, collection_id: bytes, encoded_id: bytes) -> int | None:
+        """As `bucket_of`, but forget the bucket. So a read that fails there asks the locator at its next attempt."""
+        return self._buckets.pop(collection_id + encoded_id, None)
+
     def learn_bucket(self, collection_id: bytes, encoded_id: bytes, bucket: int | None) -> None:
         """Remember the bucket of a document, or forget it if the document does not exist."""
         self._buckets.pop(collection_id + encoded_id, None)

@@ -80,7 +80,7 @@ class IdCursor:
     def _read_placed(self, opened: OpenCollection) -> Steps[list[bytes]]:
         """Read a document that its shard key places, first in the bucket in which it was last seen."""
         recent, collection_id, encoded = self._state.recent, opened.collection.id, self._encoded_id
-        bucket = recent.bucket_of(collection_id, encoded)
+        bucket = recent.take_bucket(collection_id, encoded)
         found = yield from read_documents(opened, [encoded], None if bucket is None else {encoded: bucket})
         recent.learn_bucket(collection_id, encoded, found[0].bucket if found else None)
         return [stored.row.value for stored in found]

@@ -53,6 +53,7 @@ class DocumentsById:
     def read(self, job: Job) -> Steps[None]:
         """Read the document for jobs that all name the same `_id` as this one."""
         bucket = self._likely_bucket(job)
+        self._state.recent.take_bucket(self._collection.id, job.target)
         guesses = None if bucket is None else {job.target: bucket}
         stored = yield from read_documents(OpenCollection(self._collection), [job.target], guesses)
         self._stored = {document.encoded_id: document for document in stored}

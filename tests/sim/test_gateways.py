@@ -51,8 +51,11 @@ def test_loads_reserve_after_conflicts(
 
     for path in paths:
         count(*path)
-    report = simulate(11, Plan(gateways=3, burst_ms=3_000, include=(load, "pause gateway", "quiet")))
-    assert (report.result, report.failures) == ("passed", [])
+    for seed in range(11, 21):  # not each seed has enough conflicts
+        report = simulate(seed, Plan(gateways=3, burst_ms=3_000, include=(load, "pause gateway", "quiet")))
+        assert (report.result, report.failures) == ("passed", [])
+        if len(calls) == len(paths):
+            break
     assert set(calls) == {name for _, name in paths}
 
 

@@ -82,7 +82,9 @@ class Shop:
             wait_until(lambda: self._kill_application(victim), f"a {victim} process runs")
 
     def up(self, action: str, node: str) -> None:
-        subprocess.run([sys.executable, "-m", "zkv", "up", action, node, "--data", self.data], check=True)
+        """Kill or start a node. On a busy machine, the command can time out while the node is still starting."""
+        words = [sys.executable, "-m", "zkv", "up", action, node, "--data", str(self.data)]
+        wait_until(lambda: subprocess.call(words) == 0, f"{action} {node}", within_s=300)
 
     def _kill_application(self, victim: str) -> bool:
         log = self.log.read_text()

@@ -3,10 +3,9 @@
 import json
 import os
 import shutil
-import socket
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 from secrets import token_hex
@@ -15,6 +14,7 @@ import pytest
 
 from tests.cluster.waits import wait_until
 from zkv.backup.locations import open_location
+from zkv.testing.ports import ClaimedPorts
 
 BUCKET = "backups"
 _ACCESS_KEY, _SECRET = "zkv-test", "a-secret-of-this-test"
@@ -33,7 +33,8 @@ def s3_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 @contextmanager
 def seaweedfs(folder: Path) -> Iterator[str]:
     """As `s3_server`, in an empty directory."""
-    program, ports = shutil.which("weed"), _free_ports()
+    claimed = ClaimedPorts(len(_PORTS))
+    program, ports = shutil.which("weed"), dict(zip(_PORTS, claimed.ports, strict=True))
     credentials = [{"accessKey": _ACCESS_KEY, "secretKey": _SECRET}]
     identity = {"name": "test", "credentials": credentials, "actions": ["Admin", "Read", "Write", "List"]}
     (folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
@@ -56,6 +57,7 @@ def seaweedfs(folder: Path) -> Iterator[str]:
     finally:
         server.kill()
         server.wait()
+        claimed.release()
     shutil.rmtree(folder)
 
 
@@ -76,11 +78,6 @@ def configure(patch: pytest.MonkeyPatch, url: str) -> None:
         patch.delenv(name)
     for name, text in s3_variables(url).items():
         patch.setenv(name, text)
-
-
-def _free_ports() -> dict[str, int]:
-    with ExitStack() as stack:
-        return {name: stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for name in _PORTS}
 
 
 def _answers(port: int, method: str, path: str) -> bool:

@@ -100,7 +100,7 @@ def test_open_clients_work_during_a_change_and_end_with_their_password(tmp_path:
         assert outcomes(old) == {True}
 
         run("user", "passwd", "ann", "--keep-old", password="new")
-        assert run("user", "list").split()[3:6] == ["ann", "app", "2"]
+        assert run("user", "list").splitlines()[1].split()[:3] == ["ann", "app", "2"]
         run("user", "passwd", "bob", password="changed")
         for name in ("gateway1", "gateway2"):  # the old one, too, follows changes meanwhile
             await_gateway(name, run("user", "token", "bob"))

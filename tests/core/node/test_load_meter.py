@@ -44,6 +44,7 @@ def test_a_gateway_counts_only_for_the_table() -> None:
     assert meter.by_table() == {"default": (1, pytest.approx(1_550, abs=50), 0.25, 0)}
 
 
+@pytest.mark.interpreted
 def test_short_connections_displace_neither_an_active_client_nor_a_gateway(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection_owners, "CONNECTIONS_KEPT", 5)
     owners = connection_owners.ConnectionOwners()

@@ -5,7 +5,7 @@ import pytest
 from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.run import simulate
 
-SEED = 424  # draws all the expected faults
+SEED = 429  # draws all the expected faults
 PLAN = Plan(
     clients=1, coordinators=3, elastic=True, whims=True, without=("trial", "kill amid a snapshot", "kill a mover")
 )

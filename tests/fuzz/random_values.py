@@ -65,7 +65,7 @@ class RandomValues:
                 return tuple([self._value(item, depth + 1) for item in kind.item_types])
             case msgspec.inspect.UnionType():
                 return self._value(rng.choice(kind.types), depth + 1)
-            case msgspec.inspect.StructType() | msgspec.inspect.NamedTupleType():
+            case msgspec.inspect.StructType() | msgspec.inspect.NamedTupleType() | msgspec.inspect.DataclassType():
                 return kind.cls(*[self._value(field.type, depth + 1) for field in kind.fields])
             case msgspec.inspect.EnumType():
                 return rng.choice(list(kind.cls))

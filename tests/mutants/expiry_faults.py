@@ -16,7 +16,7 @@ FAULTS = (
         "the clock in a batch is not applied",
         "34",
         "a TTL counts from an old clock, so its row expires early",
-        (Edit("zkv/core/shard/state_machine.py", "if entry.payload[0] == records.CLOCKED:", "if False:"),),
+        (Edit("zkv/core/shard/state_machine.py", "entry.payload[0] == records.CLOCKED:", "False:"),),
         tests=("tests/core/node/test_clock_in_batch.py",),
     ),
     Mutant(

@@ -26,7 +26,7 @@ class _BatchClock(msgspec.Struct, frozen=True, gc=False):
     clock: Expire = msgspec.field(name="c")
 
 
-class ClockedBatch(_BatchClock, frozen=True, gc=False):
+class ClockedBatch(_BatchClock, frozen=True, forbid_unknown_fields=True, gc=False):
     """The payload of a BATCH entry that first applies `clock`, just as an EXPIRE entry before it would (rule 34).
 
     It is encoded as a map, whereas a batch without a clock is an array of its request groups.
@@ -151,13 +151,13 @@ def decode_session(data: bytes) -> SessionRecord:
 
 def decode_batch(payload: bytes) -> tuple[WritingGroup, ...]:
     """Decode the request groups of a BATCH entry, which were validated before they entered the log (rule 16)."""
-    return _clocked_batch.decode(payload).groups if payload[0] == CLOCKED else _batch.decode(payload)
+    return _clocked_batch.decode(payload).groups if payload and payload[0] == CLOCKED else _batch.decode(payload)
 
 
 def expire_of(entry: Entry) -> Expire | None:
     """Return the Expire that an entry applies, alone or ahead of its writes; None if it has none."""
     if entry.kind == EntryKind.BATCH:
-        return _batch_clock.decode(entry.payload).clock if entry.payload[0] == CLOCKED else None
+        return _batch_clock.decode(entry.payload).clock if entry.payload and entry.payload[0] == CLOCKED else None
     return decode_expire(entry.payload) if entry.kind == EntryKind.EXPIRE else None
 
 

@@ -19,7 +19,9 @@ from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.large_values.read_groups import KnowsHeaders, in_pieces
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shard.transactions.records import TransactionId
 from zkv.core.shardmap.map_follower import MapFollower
+from zkv.core.shardmap.partitioner import after_prefix
 from zkv.ids import ShardId
 
 _CHECK_MS: Final = 250  # how often deadlines are looked for
@@ -74,6 +76,16 @@ class ChangeReads:
         if changed is not None and changed not in self.waiting:
             return False
         return any(self._seen.get(shard) != self._state(shard) for shard in self.waiting)
+
+    def holders_at_start(self, machine: ShardStateMachine, group: ReadChanges) -> set[TransactionId]:
+        """The transactions whose outcome a new changefeed must wait for, before `accept` gets it (rule 32).
+
+        A change stream must not show a write that was acknowledged before it was opened. Feeds of other tables do not
+        wait: an asyncio client can write before its feed has begun, and a later start would miss that write.
+        """
+        if group.position or not machine.transactions.prepared or not has_documents(self._follower, machine):
+            return set()
+        return machine.transactions.writers_in(group.prefix, after_prefix(group.prefix))
 
     def accept(self, hosted: Hosted, machine: ShardStateMachine, group: ReadChanges, route: ReplyRoute) -> None:
         """Serve a read at the leader, which has confirmed its leadership since the read has arrived."""

@@ -3,6 +3,8 @@
 The rows are read first. Then the commit shard of each lock is asked. If no transaction is committed, the rows are
 returned: the read took place before those transactions. This is certain only if the locks are still there while the
 leader holds its lease. Otherwise the rows are read again.
+
+The start of a changefeed waits in the same way, but only for the locks that it has met on arrival.
 """
 
 from collections.abc import Callable
@@ -15,6 +17,7 @@ from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node import refusals
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.raft.replica import ReadState, ReadTicket, Role
+from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import EFFECT_NONE, ReadGroup, Reason, Rejected, ScanGroup
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.request_groups import GroupReply
@@ -25,6 +28,7 @@ from zkv.ids import ShardId
 REPEAT_MS: Final = 20  # until a question without a reply is repeated
 ReadAgain = Callable[[LocalReplica[ShardStateMachine], ReadGroup | ScanGroup, ReplyRoute], None]
 Count = Callable[[LocalReplica[ShardStateMachine], ScanGroup], GroupReply]
+BeginFeed = Callable[[LocalReplica[ShardStateMachine], ShardStateMachine, ReadChanges, ReplyRoute], None]
 
 
 @dataclass(slots=True)
@@ -32,12 +36,13 @@ class LockedRead:
     """A read that has its rows, and waits for the outcome of the transactions that lock them (`holders`).
 
     `number` is the last round of questions before the rows were read. Only answers to later rounds count.
+    The start of a changefeed has no `reply` yet.
     """
 
     shard: ShardId
-    group: ReadGroup | ScanGroup
+    group: ReadGroup | ScanGroup | ReadChanges
     route: ReplyRoute
-    reply: GroupReply
+    reply: GroupReply | None
     holders: set[TransactionId]
     deadline_ms: int
     number: int
@@ -53,6 +58,7 @@ class LockedReads:
         reply: Callable[[ReplyRoute, GroupReply], None],
         read_again: ReadAgain,
         count: Count,
+        begin_feed: BeginFeed,
     ) -> None:
         self.number = 0
         self.waiting: list[LockedRead] = []
@@ -60,15 +66,16 @@ class LockedReads:
         self._reply = reply
         self._read_again = read_again
         self._count = count
+        self._begin_feed = begin_feed
         self._not_committed: dict[TransactionId, int] = {}  # number of the last question with that answer
         self._asked: dict[TransactionId, tuple[int, int]] = {}  # number and time of the last question
 
     def add(
         self,
         hosted: LocalReplica[ShardStateMachine],
-        group: ReadGroup | ScanGroup,
+        group: ReadGroup | ScanGroup | ReadChanges,
         route: ReplyRoute,
-        reply: GroupReply,
+        reply: GroupReply | None,
         holders: set[TransactionId],
     ) -> None:
         """Let a read wait whose rows are locked by `holders`."""
@@ -120,15 +127,21 @@ class LockedReads:
         prepared = hosted.machine.transactions.prepared.keys()
         if type(read.group) is CountKeys and not read.holders <= prepared:  # it does not wait for later transactions
             read.holders, read.reply = read.holders & prepared, self._count(hosted, read.group)
-        if not read.holders <= prepared:
-            left_ms = max(0, read.deadline_ms - self._host.now_ms)
+        left_ms = read.deadline_ms - self._host.now_ms
+        if isinstance(read.group, ReadChanges):
+            read.holders = read.holders & prepared
+        elif not read.holders <= prepared:
             self._read_again(hosted, structs.replace(read.group, budget_ms=left_ms), read.route)
             return True
         if not all(self._is_answered(read, transaction) for transaction in read.holders) or not self._is_leader(
             read, hosted
         ):
             return False
-        self._reply(read.route, read.reply)
+        if isinstance(read.group, ReadChanges):
+            self._begin_feed(hosted, hosted.machine, structs.replace(read.group, budget_ms=left_ms), read.route)
+        else:
+            assert read.reply is not None
+            self._reply(read.route, read.reply)
         return True
 
     def _reject(self, read: LockedRead, hosted: LocalReplica[ShardStateMachine] | None) -> Rejected | None:

@@ -110,9 +110,9 @@ class ShardKeys(Use, MongoLoad):
         super().check_histories()
 
     async def _read(self) -> None:
-        reads: list[Callable[[], Awaitable[object]]] = [self._find, self._follow, self._scan]
+        reads: list[Callable[[], Awaitable[object]]] = [self._find, self._follow, self._scan, self._watch_anew]
         with self.scene.coverage.using(self.name, _PLACES):
-            await self.rng.choices(reads, [6, 2, 2])[0]()
+            await self.rng.choices(reads, [6, 2, 2, 1])[0]()
 
     def _new(self, identity: int) -> Document:
         return {"_id": identity, "name": identity, "tenant": self.rng.choice(_TENANTS), "n": 0}
@@ -175,11 +175,26 @@ class ShardKeys(Use, MongoLoad):
         """Move a resident after the first batch of a cursor, which must still return each resident once."""
         field = self.rng.choice(("_id", "name"))
         command = {"find": _NAME, "filter": {field: {"$lt": 0}, "tenant": {"$in": _TENANTS}}, "batchSize": 1}
-        move = update(_NAME, {"_id": self.rng.choice(_RESIDENTS)}, {"$set": {"tenant": self.rng.choice(_TENANTS)}})
+        move = update(_NAME, {"_id": self.rng.choice(_RESIDENTS)}, {"$set": self._new_tenant()})
         async with self.session() as session:
             first = await session.command(command | {"sort": {field: 1}, "hint": {field: 1}})
             await self.write(move)
             expect([one["_id"] for one in await all_of(session, first)], list(_RESIDENTS), command)
+
+    def _new_tenant(self) -> Document:
+        """The new fields of a resident. The time tells this write from all others."""
+        return {"tenant": self.rng.choice(_TENANTS), "n": self.scene.now_ns()}
+
+    async def _watch_anew(self) -> None:
+        """Move a resident, and then open a stream, which must not show that write."""
+        fields = self._new_tenant()
+        await self.write(update(_NAME, {"_id": self.rng.choice(_RESIDENTS)}, {"$set": fields}))
+        async with self.session() as session:
+            number = Int64((await session.command(_watch({"fullDocument": "updateLookup"})))["cursor"]["id"])
+            reply = await session.command({"getMore": number, "collection": _NAME, "maxTimeMS": 100})
+            shown = [event.get("fullDocument") or {} for event in reply["cursor"]["nextBatch"]]
+            expect([one for one in shown if fields.items() <= one.items()], [], "the earlier writes in a new stream")
+            await session.command({"killCursors": _NAME, "cursors": [number]})
 
     async def _follow(self, wait_ms: int = 100, polls: int = 1) -> int:
         """Resume the stream, apply some events to the copy, and return their number."""

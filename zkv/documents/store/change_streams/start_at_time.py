@@ -3,7 +3,7 @@
 A changefeed has versions but no times, and it does not say since when it is complete. So running streams store
 checkpoints. A checkpoint is a position, with a stamp that is later than all changes before that position. The search
 reads from the last checkpoint before the wanted time. In each bucket, the stream then skips the events before the first
-event with that time or a later one.
+event with that time or a later one. It skips a commit across buckets only as a whole.
 
 The clock of another gateway can lag, so that its checkpoint only seems to be before the time. Such a checkpoint must
 be older by the difference that `clock_comparison` allows.
@@ -32,6 +32,8 @@ from zkv.documents.store.change_streams.last_names import LastNames
 from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
+from zkv.documents.store.change_streams.start_now import present_cursor, start_now
+from zkv.documents.store.change_streams.whole_commits import SeenSteps
 from zkv.documents.store.changes.cluster_time import (
     is_before,
     is_reading_time,
@@ -39,9 +41,10 @@ from zkv.documents.store.changes.cluster_time import (
     is_time_of_read,
     wall_ms,
 )
-from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME, SHARD
-from zkv.documents.store.changes.feed import RowFeed, moved, present_position
+from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, HOME, RENAME, SHARD, descriptions
+from zkv.documents.store.changes.feed import RowFeed, moved
 from zkv.documents.store.changes.reused_names import watch_row
+from zkv.documents.store.changes.transaction_steps import Step, step_in
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Namespace
@@ -50,7 +53,7 @@ from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retention_times import KEEP_CHANGES_S
-from zkv.errors import HistoryGone, NoSuchTable, TableExists, ZkvError
+from zkv.errors import HistoryGone, NoSuchTable, ZkvError
 
 _STAMP_BYTES: Final = 8
 _FUTURE_MS_MAX: Final = 1_000  # a later time is refused, because the stream would have the events before it
@@ -58,33 +61,23 @@ _CANDIDATES: Final = 8  # checkpoints in one request
 _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
 
 
-def present_cursor(state: StoreState, prefix: bytes) -> Steps[str]:
-    """Return a cursor before all future changes of the keys with this prefix, and create the table if needed."""
-    while True:
-        try:
-            return (yield from present_position(prefix))
-        except NoSuchTable:
-            with suppress(TableExists):
-                yield requests.create_table(state.environment().random)
-
-
-def store_checkpoint(state: StoreState, scope: Scope, prefix: bytes, cursor: str = "") -> Steps[None]:
+def store_checkpoint(state: StoreState, scope: Scope, prefix: bytes, start: ResumeToken | None = None) -> Steps[None]:
     """Store the present position of a stream with a stamp, unless this process has done so lately.
 
     Each call also makes the writes of this process take stamps. Nothing is stored after an error, which is ignored, or
-    if the watched collection has lost its name. Pass `cursor` if the present position has just been read.
+    if the watched collection has lost its name. Pass `start` if the present position has just been read.
     """
     clock, name = state.catalogue.clock, _name(scope, is_of_all=not prefix)
     if not clock.begins_checkpoint(name + prefix, state.environment().now_ms):
         return
     with suppress(ZkvError):
-        if not cursor:
-            cursor = yield from present_cursor(state, prefix)
+        if start is None:
+            start = yield from start_now(state, scope, prefix)
             named = (yield from state.catalogue.without_view(Namespace(*scope))) if prefix else None
             if prefix and (named is None or named.id != prefix):  # the stream has yet to reach a drop or a rename
                 return
         is_alone = yield from compare_clocks(state)
-        value = encode({"prefix": prefix, "cursor": cursor, "alone": is_alone})
+        value = encode({"prefix": prefix, "cursor": start.cursor, "returned": start.returned, "alone": is_alone})
         key = name + clock.stamp_of_checkpoint(state.environment().now_ms).to_bytes(_STAMP_BYTES, "big")
         watched = [watch_row(prefix, state.environment().now_ms)] if prefix else []
         yield requests.write(
@@ -120,7 +113,7 @@ def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[ResumeToken]:
     if not found:
         raise history_lost("no change stream had run on these collections by that time, so their changes are not kept")
     yield from require_reliable_time(state, stamp)
-    _, prefix, cursor = max(found)
+    _, prefix, cursor, returned = max(found)
     search = _Search(state, scope, stamp, cursor)
     feed, end = RowFeed(prefix, cursor), (yield from present_cursor(state, prefix))
     if decode_cursor(end)[0] != decode_cursor(cursor)[0]:
@@ -135,7 +128,8 @@ def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[ResumeToken]:
         raise _untimed()
     if prefix in search.ended:
         raise history_lost(f"no change stream had run on the new collection {scope} by that time")
-    returned = encode_cursor(decode_cursor(cursor)[0], moved(cursor, search.skipped, max))
+    skipped = search.steps.start_before(search.skipped)
+    returned = encode_cursor(decode_cursor(cursor)[0], moved(returned or cursor, skipped, max))
     return ResumeToken(cursor, prefix, str(scope), returned if returned != cursor else "")
 
 
@@ -143,12 +137,13 @@ class _Search:
     """Looks at the changes since a checkpoint, and finds in each bucket where the events from `stamp` on begin.
 
     `skipped` has, for each bucket, the position after its events before that time. `ended` has the ids of the
-    collections that had lost their names by then.
+    collections that had lost their names by then. `steps` has those of the commits with an earlier stamp.
     """
 
     def __init__(self, state: StoreState, scope: Scope, stamp: int, cursor: str) -> None:
         self.skipped: dict[bytes, bytes] = {}
         self.ended: set[bytes] = set()
+        self.steps = SeenSteps()
         self._cursor = cursor
         self._scope = scope
         self._stamp = stamp
@@ -181,6 +176,8 @@ class _Search:
     def _add(self, change: Change) -> Steps[None]:
         key_group = key_group_of(change.key) + SLASH
         self._read[key_group] = position_of(change.version + 1)
+        if (step := step_in(change.key, change.stored)) is not None:
+            self._add_step(change, step, key_group)
         for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
             if self._is_left_out(event, key_group) and key_group not in self._reached:
                 self._skip(event, key_group)
@@ -192,6 +189,23 @@ class _Search:
                 self._untimed.add(key_group)
             if key_group in self._untimed and key_group in self._reached:
                 raise _untimed()
+
+    def _add_step(self, change: Change, step: Step, key_group: bytes) -> None:
+        """Note a step that may be skipped. A step in a document's home has no event, so only its stamp decides."""
+        assert isinstance(change.stored, bytes)
+        first, _ = next(descriptions(change.stored))
+        stamp = first.get("at", 0)
+        if stamp < self._stamp:
+            self.steps.add(change, step)
+        if first["type"] != HOME or key_group in self._reached:
+            return
+        is_last_seen = stamp + 1 == self._stamp
+        if is_last_seen:
+            self._resumed.setdefault(key_group, self.skipped.get(key_group))
+        if is_last_seen or (key_group not in self._resumed and is_before(stamp, self._stamp)):
+            self.skipped[key_group] = self._read[key_group]
+        elif stamp:
+            self._reached.add(key_group)
 
     def _is_left_out(self, event: Event, key_group: bytes) -> bool:
         """Return whether the stream skips this bucket's next event.
@@ -275,13 +289,13 @@ def _name(scope: Scope, *, is_of_all: bool) -> bytes:
     return CATALOGUE_CHECKPOINTS + (b"\0" if is_of_all else "\0".join(scope).encode()) + b"\0"
 
 
-def _last(name: bytes, stamp: int) -> Steps[list[tuple[bytes, bytes, str]]]:
-    """Read the last checkpoint that is surely before `stamp`. The list has its (stamp, prefix, cursor), or is empty."""
+def _last(name: bytes, stamp: int) -> Steps[list[tuple[bytes, bytes, str, str]]]:
+    """Read the stamp, prefix, cursor and `returned` of the last checkpoint that is surely before `stamp`, if any."""
     end = name + stamp.to_bytes(_STAMP_BYTES, "big") + b"\0"
     while rows := (yield from _checkpoints_before(name, end)):
         for key, one in rows:
             if is_surely_earlier(int.from_bytes(key[-_STAMP_BYTES:]), stamp, was_alone=one.get("alone", False)):
-                return [(key[-_STAMP_BYTES:], one["prefix"], one["cursor"])]
+                return [(key[-_STAMP_BYTES:], one["prefix"], one["cursor"], one.get("returned", ""))]
         end = rows[-1][0]
     return []
 

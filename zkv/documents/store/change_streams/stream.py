@@ -30,7 +30,8 @@ from zkv.documents.store.change_streams.progress import Progress
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
 from zkv.documents.store.change_streams.rights_after_rename import ProvenNames
 from zkv.documents.store.change_streams.row_events import Event, RowEvents, needed_changes
-from zkv.documents.store.change_streams.start_at_time import present_cursor, start_at, store_checkpoint
+from zkv.documents.store.change_streams.start_at_time import start_at, store_checkpoint
+from zkv.documents.store.change_streams.start_now import start_now
 from zkv.documents.store.change_streams.transaction_order import CommitDetour, Commits
 from zkv.documents.store.changes.cluster_time import reading_time, timestamp_of, wall_ms
 from zkv.documents.store.changes.collection_event_notes import gate_in
@@ -335,9 +336,9 @@ class ChangeStream:
         if not self._prefix:
             return token._replace(is_end=True)
         # In this order, the cursor precedes a successor that is not found.
-        cursor = yield from present_cursor(self._state, b"")
-        cursor, prefix = (yield from successor_of(self._prefix, event.stamp)) or (cursor, b"")
-        return ResumeToken(cursor, prefix, token.scope, is_end=True)
+        present = yield from start_now(self._state, self._options.scope, b"")
+        successor = yield from successor_of(self._prefix, event.stamp)
+        return ResumeToken(*successor, token.scope, is_end=True) if successor else present._replace(is_end=True)
 
     @property
     def _reads_all(self) -> bool:
@@ -427,8 +428,10 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
     state.catalogue.authority.require(Right.READ, scope.namespace)
     if start is None:
         prefix = yield from _prefix(state, scope)
-        start = ResumeToken((yield from present_cursor(state, prefix)), prefix, str(scope))
-        yield from store_checkpoint(state, scope, prefix, start.cursor)
+        while start is None or start.prefix != prefix:  # a stream that begins after a drop or rename would never end
+            start = yield from start_now(state, scope, prefix)
+            prefix = prefix and (yield from _prefix(state, scope))
+        yield from store_checkpoint(state, scope, prefix, start)
     else:
         if isinstance(start, int):
             yield from _prefix(state, scope)  # it refuses a view

@@ -6,9 +6,9 @@ transactions, whose detours are then nested. No two detours wait for each other,
 order in all buckets.
 
 The queue that has met the step waits meanwhile. So a resume token within a transaction has all of its steps after its
-cursor. The token names the transaction, and a resumed stream first follows its steps again. If a stream has begun
-during a commit, a step can lie before its cursor. The detour then ends at the present, or at a step of another
-transaction that waits for it.
+cursor. The token names the transaction, and a resumed stream first follows its steps again. A stream begins between
+commits (`whole_commits`), but a step can lie before a cursor from an older release. The detour then ends at the
+present, or at a step of another transaction that waits for it.
 """
 
 from collections import deque

@@ -1,0 +1,101 @@
+"""A change stream that begins amid commits has each of them whole or not at all, and keeps the order of each `_id`."""
+
+from random import Random
+
+import bson
+import pytest
+
+from tests.documents.store.change_streams import all_events, events, kinds, watch
+from tests.documents.store.placed_shop import layout, placed
+from tests.documents.store.shop import USERS
+from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
+from zkv.documents.store.change_streams.resume_tokens import parse_token
+
+
+def shop_with_documents(seed):
+    shop = placed(key={"t": 1})
+    shop.memory.cuts, shop.memory.random = list(layout(shop).roots[5::6]), Random(seed)
+    shop.insert(*[{"_id": number, "t": number} for number in range(3)])
+    return shop
+
+
+def move_some(shop, rng, count):
+    for _ in range(count):
+        shop.run(shop.client.update(USERS, [{"q": {"_id": rng.randrange(3)}, "u": {"$inc": {"t": 1}}}]))
+
+
+def before_each_shard_answers(shop, write):
+    """Call `write` before each shard gives its position to the next feed that begins."""
+    read = shop.memory.read_changes
+
+    def begin(feed, *, is_start):
+        shop.memory.read_changes, ranges = read, []
+        for place in shop.memory.random.sample(range(3), 3):
+            write()
+            batch = read(feed, is_start=is_start)
+            [whole] = decode_cursor(batch.cursor)[1]
+            ranges.append(whole._replace(start=feed.ranges[place].start, end=feed.ranges[place].end))
+        return batch._replace(cursor=encode_cursor(1, sorted(ranges)))
+
+    shop.memory.read_changes = begin
+
+
+def assert_ends_with(history, found, required):
+    """For each `_id`, the `found` events must be the last ones of `history`, and include the `required` ones."""
+    for identity in range(3):
+        whole, own, needed = (
+            [(one["operationType"], one["documentKey"]["t"]) for one in some if one["documentKey"]["_id"] == identity]
+            for some in (history, found, required)
+        )
+        assert own == whole[len(whole) - len(own) :]
+        assert len(own) >= len(needed)
+        assert not own or own[0][0] != "insert", "it has half of a move"
+
+
+@pytest.mark.parametrize("collection", ["users", ""])
+@pytest.mark.parametrize("seed", range(4))
+def test_stream_that_is_opened_amid_moves(seed, collection):
+    shop, rng = shop_with_documents(seed), Random(seed)
+    earlier = watch(shop)
+    before_each_shard_answers(shop, lambda: move_some(shop, rng, 2))
+    stream, later = watch(shop, collection=collection), watch(shop)
+    move_some(shop, rng, 12)
+    found = events(shop, stream, 1 + seed)
+    found += all_events(shop, watch(shop, collection=collection, resumeAfter=found[-1]["_id"]) if seed % 2 else stream)
+    assert_ends_with(all_events(shop, earlier), found, all_events(shop, later))
+
+
+@pytest.mark.parametrize("has_late_commit", [False, True])
+@pytest.mark.parametrize("seed", range(4))
+def test_stream_that_begins_at_a_time_amid_moves(seed, has_late_commit, monkeypatch):
+    shop, rng = shop_with_documents(seed), Random(seed)
+    earlier = shop.run(shop.client.watch(*USERS, [{"$changeStream": {}}]))
+    move_some(shop, rng, 8)
+    catalogue = shop.client._state.catalogue
+    early_stamps = [catalogue.stamp() for _ in range(5)][:3]
+    later = watch(shop)
+    move_some(shop, rng, 1)
+    required = [bson.decode(one) for one in shop.run(later.next_batch(1, wait_ms=100))]
+    if has_late_commit:
+        with monkeypatch.context() as patch:
+            patch.setattr(type(catalogue), "stamp", lambda _: early_stamps.pop())
+            move_some(shop, rng, 3)
+    later = watch(shop)
+    move_some(shop, rng, 12)
+    found = all_events(shop, watch(shop, startAtOperationTime=required[0]["clusterTime"]))
+    required += all_events(shop, later)
+    assert_ends_with(all_events(shop, earlier), found, required)
+    assert len(found) <= len(required) + 1 + 6 * has_late_commit
+
+
+@pytest.mark.parametrize("collection", ["users", ""])
+@pytest.mark.parametrize("answers_before", range(3))
+def test_stream_that_is_opened_amid_a_drop(answers_before, collection):
+    shop, answers = shop_with_documents(0), iter(range(3))
+    before_each_shard_answers(
+        shop, lambda: next(answers) == answers_before and shop.run(shop.client.drop_collection(USERS))
+    )
+    stream = watch(shop, collection=collection)
+    shop.insert({"_id": 7})
+    assert kinds(all_events(shop, stream)) == [("insert", 7)]
+    assert not parse_token(stream.resume_token.encode()).returned, "a half-read drop holds the token back"

@@ -5,7 +5,7 @@ it could return the deletion of an `_id` after its next insert.
 """
 
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from zkv.core.client.changefeeds.changefeed import Change
@@ -50,7 +50,7 @@ class SeenSteps:
         if change.key in self._open:
             self._open.pop(change.key).end = after
 
-    def incomplete(self, commits: Iterable[int], *, is_own: bool) -> list[int]:
+    def incomplete(self, commits: Sequence[int], *, is_own: bool) -> list[int]:
         """Return those of the commits that lack a step. With `is_own`, only the steps in one collection count."""
         found = []
         for commit in each(commits):

@@ -7,9 +7,13 @@ import pytest
 
 from tests.documents.store.change_streams import all_events, events, kinds, watch
 from tests.documents.store.placed_shop import layout, placed
-from tests.documents.store.shop import USERS
+from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
+from zkv.documents.errors import DocumentError
 from zkv.documents.store.change_streams.resume_tokens import parse_token
+from zkv.documents.store.layout.collection import Namespace
+
+ORDERS = Namespace("shop", "orders")
 
 
 def shop_with_documents(seed):
@@ -99,3 +103,38 @@ def test_stream_that_is_opened_amid_a_drop(answers_before, collection):
     shop.insert({"_id": 7})
     assert kinds(all_events(shop, stream)) == [("insert", 7)]
     assert not parse_token(stream.resume_token.encode()).returned, "a half-read drop holds the token back"
+
+
+def insert_into_two_collections(shop, client):
+    transaction = client.begin_transaction()
+    for namespace in (USERS, ORDERS):
+        shop.run(transaction.within(transaction.store.insert(namespace, [{}])))
+    shop.run(transaction.commit())
+
+
+def time_of_insert(shop, namespace):
+    stream = watch(shop, collection="")
+    shop.run(shop.client.insert(namespace, [{"_id": "new"}]))
+    return bson.decode(*shop.run(stream.next_batch(1, wait_ms=100)))["clusterTime"]
+
+
+@pytest.mark.parametrize("has_stamp", [False, True])
+def test_earlier_transaction_with_another_collection_repeats_no_drop(has_stamp, monkeypatch):
+    shop = Shop()
+    without_stamps, catalogue = shop.new_client(), shop.client._state.catalogue
+    insert_into_two_collections(shop, without_stamps)
+    shop.run(shop.client.watch("shop", "", [{"$changeStream": {}}]))
+    with monkeypatch.context() as patch:
+        patch.setattr("zkv.documents.store.change_streams.stream.store_checkpoint", lambda *_: iter(()))
+        if has_stamp:  # the transaction and the drop get their stamps before the insert, but commit after it
+            early, *_ = [catalogue.stamp() for _ in range(3)]
+            time = time_of_insert(shop, ORDERS)
+            patch.setattr(type(catalogue), "stamp", lambda _: early)
+        insert_into_two_collections(shop, shop.client if has_stamp else without_stamps)
+        shop.run(shop.client.drop_collection(USERS))
+        if has_stamp:
+            with pytest.raises(DocumentError, match="dropped or renamed around that time"):
+                watch(shop, startAtOperationTime=time)
+        else:
+            stream = watch(shop, startAtOperationTime=time_of_insert(shop, USERS))
+            assert kinds(all_events(shop, stream)) == [("insert", "new")]

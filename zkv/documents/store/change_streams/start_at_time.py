@@ -128,8 +128,7 @@ def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[ResumeToken]:
         raise _untimed()
     if prefix in search.ended:
         raise history_lost(f"no change stream had run on the new collection {scope} by that time")
-    skipped = search.steps.start_before(search.skipped)
-    returned = encode_cursor(decode_cursor(cursor)[0], moved(returned or cursor, skipped, max))
+    returned = encode_cursor(decode_cursor(cursor)[0], moved(returned or cursor, search.start(), max))
     return ResumeToken(cursor, prefix, str(scope), returned if returned != cursor else "")
 
 
@@ -137,13 +136,12 @@ class _Search:
     """Looks at the changes since a checkpoint, and finds in each bucket where the events from `stamp` on begin.
 
     `skipped` has, for each bucket, the position after its events before that time. `ended` has the ids of the
-    collections that had lost their names by then. `steps` has those of the commits with an earlier stamp.
+    collections that had lost their names by then.
     """
 
     def __init__(self, state: StoreState, scope: Scope, stamp: int, cursor: str) -> None:
         self.skipped: dict[bytes, bytes] = {}
         self.ended: set[bytes] = set()
-        self.steps = SeenSteps()
         self._cursor = cursor
         self._scope = scope
         self._stamp = stamp
@@ -154,11 +152,30 @@ class _Search:
         self._last_seen: Event | None = None  # an event whose stamp is the time less one increment
         self._resumed: dict[bytes, bytes | None] = {}  # the buckets with such an event, and `skipped` before it
         self._untimed: set[bytes] = set()  # the buckets whose last event has no stamp
+        self._steps = SeenSteps()  # of the commits with an earlier stamp or none
+        self._untimed_steps: list[tuple[int, bytes, bytes]] = []  # commit, bucket and position
+        self._skippable: dict[bytes, bytes] = {}  # by bucket, a position before all events that the stream must have
+        self._removals: dict[bytes, bytes] = {}  # by bucket, the position after a skipped drop or rename in the scope
 
     @property
     def has_untimed(self) -> bool:
         """Whether a write without a stamp was seen that could be before the wanted time or after it."""
         return bool(self._untimed)
+
+    def start(self) -> dict[bytes, bytes]:
+        """Return `skipped`, moved so that it divides no commit. Raises DocumentError if that repeats a drop or rename.
+
+        A commit without a stamp counts as earlier if one bucket skips it. The stream has each other divided commit.
+        """
+        wanted = dict(self.skipped)
+        earlier = [commit for commit, bucket, at in each(self._untimed_steps) if at <= wanted.get(bucket, b"")]
+        for bucket, position in self._steps.start_after(earlier).items():
+            if wanted.get(bucket, b"") < position <= self._skippable.get(bucket, b""):
+                wanted[bucket] = position
+        start = self._steps.start_before(wanted)
+        if any(start.get(bucket, b"") < at <= wanted.get(bucket, b"") for bucket, at in self._removals.items()):
+            raise history_lost("a collection was dropped or renamed around that time; use a resume token")
+        return start
 
     def add(self, change: Change) -> Steps[None]:
         """Take the next changed row, and move the start of its bucket past each event before the wanted time.
@@ -178,6 +195,8 @@ class _Search:
         self._read[key_group] = position_of(change.version + 1)
         if (step := step_in(change.key, change.stored)) is not None:
             self._add_step(change, step, key_group)
+        else:
+            self._steps.add(change, None)
         for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
             if self._is_left_out(event, key_group) and key_group not in self._reached:
                 self._skip(event, key_group)
@@ -189,6 +208,8 @@ class _Search:
                 self._untimed.add(key_group)
             if key_group in self._untimed and key_group in self._reached:
                 raise _untimed()
+        if key_group not in self._reached and key_group not in self._resumed:
+            self._skippable[key_group] = self._read[key_group]
 
     def _add_step(self, change: Change, step: Step, key_group: bytes) -> None:
         """Note a step that may be skipped. A step in a document's home has no event, so only its stamp decides."""
@@ -196,15 +217,17 @@ class _Search:
         first, _ = next(descriptions(change.stored))
         stamp = first.get("at", 0)
         if stamp < self._stamp:
-            self.steps.add(change, step)
-        if first["type"] != HOME or key_group in self._reached:
+            self._steps.add(change, step)
+        if not stamp:
+            self._untimed_steps.append((step.commit, key_group, self._read[key_group]))
+        if not stamp or first["type"] != HOME or key_group in self._reached:
             return
         is_last_seen = stamp + 1 == self._stamp
         if is_last_seen:
             self._resumed.setdefault(key_group, self.skipped.get(key_group))
         if is_last_seen or (key_group not in self._resumed and is_before(stamp, self._stamp)):
             self.skipped[key_group] = self._read[key_group]
-        elif stamp:
+        else:
             self._reached.add(key_group)
 
     def _is_left_out(self, event: Event, key_group: bytes) -> bool:
@@ -255,10 +278,13 @@ class _Search:
         key_groups = (
             [key_group] if event.key or event.is_note else [one for one in self._read if one.startswith(owners)]
         )
+        is_removal = event.type in (DROP, RENAME) and self._names_scope(event)
         for one in key_groups:
             if one not in self._reached:
                 self.skipped[one] = self._read[one]
                 self._untimed.discard(one)
+                if is_removal:
+                    self._removals[one] = self._read[one]
 
     def _can_concern(self, event: Event, change: Change) -> Steps[bool]:
         if "ns" in event.record:

@@ -81,11 +81,12 @@ class SeenSteps:
         behind = {bucket: list(spans) for bucket, spans in self._by_bucket.items()}
         pending, unvisited = list(behind), dict(self._by_commit)
         while pending:
-            bucket = pending.pop()
+            bucket, kept = pending.pop(), list[_Span]()
             while behind[bucket] and behind[bucket][-1].start >= positions.get(bucket, b""):
                 tick()
-                for span in unvisited.pop(behind[bucket].pop().step.commit, ()):
-                    if span.start < positions.get(span.bucket, b""):
-                        positions[span.bucket] = span.start
-                        pending.append(span.bucket)
+                kept += unvisited.pop(behind[bucket].pop().step.commit, ())
+            for span in each(kept):
+                if span.start < positions.get(span.bucket, b""):
+                    positions[span.bucket] = span.start
+                    pending.append(span.bucket)
         return positions

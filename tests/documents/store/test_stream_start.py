@@ -138,3 +138,57 @@ def test_earlier_transaction_with_another_collection_repeats_no_drop(has_stamp, 
         else:
             stream = watch(shop, startAtOperationTime=time_of_insert(shop, USERS))
             assert kinds(all_events(shop, stream)) == [("insert", "new")]
+
+
+@pytest.fixture
+def watched_shop(monkeypatch):
+    """A shop with a single checkpoint, and a client whose writes have no stamps."""
+    shop = Shop()
+    without_stamps = shop.new_client()
+    insert_into_two_collections(shop, without_stamps)
+    shop.run(shop.client.watch("shop", "", [{"$changeStream": {}}]))
+    monkeypatch.setattr("zkv.documents.store.change_streams.stream.store_checkpoint", lambda *_: iter(()))
+    return shop, without_stamps
+
+
+def time_before_slow_writes(shop, monkeypatch):
+    """Return the time of an insert. The client's further writes have taken their stamps before it."""
+    catalogue = shop.client._state.catalogue
+    early = iter([catalogue.stamp() for _ in range(9)])
+    time, stamp = time_of_insert(shop, Namespace("shop", "marks")), type(catalogue).stamp
+    monkeypatch.setattr(type(catalogue), "stamp", lambda one: next(early) if one is catalogue else stamp(one))
+    return time
+
+
+@pytest.mark.parametrize("is_transaction", [False, True])
+def test_slow_write_hides_no_write_without_a_stamp(is_transaction, watched_shop, monkeypatch):
+    shop, without_stamps = watched_shop
+    shop.insert({"_id": "before"})
+    time = time_before_slow_writes(shop, monkeypatch)
+    if is_transaction:
+        insert_into_two_collections(shop, without_stamps)
+    else:
+        shop.run(without_stamps.insert(USERS, [{}]))
+    shop.insert({"_id": "slow"})
+    unstamped, slow = kinds(all_events(shop, watch(shop, startAtOperationTime=time)))
+    assert isinstance(unstamped[1], bson.ObjectId)
+    assert slow == ("insert", "slow")
+
+
+@pytest.mark.parametrize("increment", [0, 1])
+def test_write_without_a_stamp_before_the_event_of_the_time_is_not_repeated(increment, watched_shop):
+    shop, without_stamps = watched_shop
+    shop.run(without_stamps.insert(USERS, [{}]))
+    shop.insert({"_id": "before"})
+    time = time_of_insert(shop, USERS)
+    stream = watch(shop, startAtOperationTime=bson.Timestamp(time.time, time.inc + increment))
+    assert kinds(all_events(shop, stream)) == [("insert", "new")][increment:]
+
+
+def test_slow_rename_hides_no_write_without_a_stamp(watched_shop, monkeypatch):
+    shop, without_stamps = watched_shop
+    time = time_before_slow_writes(shop, monkeypatch)
+    shop.run(without_stamps.insert(USERS, [{}]))
+    shop.run(shop.client.rename_collection(USERS, Namespace("shop", "people")))
+    with pytest.raises(DocumentError, match="dropped or renamed around that time"):
+        watch(shop, collection="", startAtOperationTime=time)

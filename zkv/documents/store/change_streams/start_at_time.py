@@ -11,6 +11,9 @@ be older by the difference that `clock_comparison` allows.
 A write gets its stamp before it commits. So a read in another gateway can miss the write and still report a later time.
 If the wanted time is that of such a read, the stream has all such writes since the checkpoint.
 
+For the same reason, a write without a stamp can be later than the time although an earlier stamp follows it. The stream
+then begins before that write. It need not if the bucket's event of that very time or the collection's drop follows too.
+
 The stream is refused if there is no such checkpoint, if the changes since then are no longer kept, or if a write
 without a stamp could be on either side of the time. It is also refused if it would end with a drop or a rename from
 before that time: a program that applied that drop again would delete what it has copied since.
@@ -152,6 +155,7 @@ class _Search:
         self._last_seen: Event | None = None  # an event whose stamp is the time less one increment
         self._resumed: dict[bytes, bytes | None] = {}  # the buckets with such an event, and `skipped` before it
         self._untimed: set[bytes] = set()  # the buckets whose last event has no stamp
+        self._before_untimed: dict[bytes, bytes] = {}  # by bucket, `skipped` before such an event that may be later
         self._steps = SeenSteps()  # of the commits with an earlier stamp or none
         self._untimed_steps: list[tuple[int, bytes, bytes]] = []  # commit, bucket and position
         self._skippable: dict[bytes, bytes] = {}  # by bucket, a position before all events that the stream must have
@@ -165,14 +169,16 @@ class _Search:
     def start(self) -> dict[bytes, bytes]:
         """Return `skipped`, moved so that it divides no commit. Raises DocumentError if that repeats a drop or rename.
 
-        A commit without a stamp counts as earlier if one bucket skips it. The stream has each other divided commit.
+        A commit without a stamp counts as earlier if one bucket skips it and none must keep it. The stream has each
+        other divided commit.
         """
         wanted = dict(self.skipped)
         earlier = [commit for commit, bucket, at in each(self._untimed_steps) if at <= wanted.get(bucket, b"")]
         for bucket, position in self._steps.start_after(earlier).items():
             if wanted.get(bucket, b"") < position <= self._skippable.get(bucket, b""):
                 wanted[bucket] = position
-        start = self._steps.start_before(wanted)
+        kept = {bucket: min(at, self._before_untimed.get(bucket, at)) for bucket, at in wanted.items()}
+        start = self._steps.start_before({bucket: at for bucket, at in kept.items() if at})
         if any(start.get(bucket, b"") < at <= wanted.get(bucket, b"") for bucket, at in self._removals.items()):
             raise history_lost("a collection was dropped or renamed around that time; use a resume token")
         return start
@@ -205,11 +211,18 @@ class _Search:
             elif event.stamp:
                 self._reached.add(key_group)
             elif key_group not in self._reached and (yield from self._can_concern(event, change)):
-                self._untimed.add(key_group)
+                self._add_untimed(key_group)
+            if event.stamp in (self._stamp - 1, self._stamp):
+                self._before_untimed.pop(key_group, None)
             if key_group in self._untimed and key_group in self._reached:
                 raise _untimed()
         if key_group not in self._reached and key_group not in self._resumed:
             self._skippable[key_group] = self._read[key_group]
+
+    def _add_untimed(self, key_group: bytes) -> None:
+        self._untimed.add(key_group)
+        if not is_time_of_read(self._stamp):  # a read has seen each skipped write, and so all writes before it
+            self._before_untimed.setdefault(key_group, self.skipped.get(key_group, b""))
 
     def _add_step(self, change: Change, step: Step, key_group: bytes) -> None:
         """Note a step that may be skipped. A step in a document's home has no event, so only its stamp decides."""
@@ -278,11 +291,13 @@ class _Search:
         key_groups = (
             [key_group] if event.key or event.is_note else [one for one in self._read if one.startswith(owners)]
         )
-        is_removal = event.type in (DROP, RENAME) and self._names_scope(event)
+        is_removal = event.type in (DROP, RENAME, SHARD) and self._names_scope(event)
         for one in key_groups:
             if one not in self._reached:
                 self.skipped[one] = self._read[one]
                 self._untimed.discard(one)
+                if event.type in (DROP, SHARD) and not event.is_note:  # its collection has no documents left
+                    self._before_untimed.pop(one, None)
                 if is_removal:
                     self._removals[one] = self._read[one]
 

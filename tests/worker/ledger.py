@@ -4,9 +4,16 @@ import asyncio
 import time
 
 import zkv
+from tests.cluster.waits import wait_until
 
 app = zkv.App("ledger", timeout_s=30)
 LIMIT = 2
+TOGETHER = (1_000, 1_002)  # these jobs have one key, and each waits until the other runs
+
+
+def meet(number: int) -> None:
+    app.client.put(f"running/{number}", b"1")
+    wait_until(lambda: all(app.client.get(f"running/{one}") for one in TOGETHER), "the other job")
 
 
 @app.task(key=lambda number: number % 2, concurrency=LIMIT, backoff_s=0.05)
@@ -15,6 +22,8 @@ async def book(txn: zkv.AsyncTransaction, number: int) -> tuple[int, float, floa
     began = time.monotonic()
     txn.increment(f"booked/{number}")
     await confirm.using(id=str(number)).within(txn).enqueue(number)
+    if number in TOGETHER:
+        await asyncio.to_thread(meet, number)
     await asyncio.sleep(0.09)
     return number, began, time.monotonic()
 

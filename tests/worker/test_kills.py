@@ -36,7 +36,10 @@ async def book_among_kills(cluster: Cluster, stack: ExitStack) -> list[tuple[int
         workers += [start() for _ in range(killed)]
         await waiters[-10]
         await asyncio.to_thread(cluster.start, node)
-    return await asyncio.gather(*waiters)
+    bookings = await asyncio.gather(*waiters)
+    for number in ledger.TOGETHER:  # the killed workers must have kept no part of the limit
+        await ledger.book.aio.using(id=str(number)).enqueue(number)
+    return bookings + await asyncio.gather(*map(outcome, ledger.TOGETHER))
 
 
 @pytest.mark.cluster
@@ -48,7 +51,7 @@ def test_effects_limits_ticks_and_results_outlast_kills(zkv_cluster: Cluster, mo
         bookings = asyncio.run(book_among_kills(zkv_cluster, stack))
         counters = dict(ledger.app.client.scan())
         confirmed = sorted(one["number"] for one in ledger.app.collection("confirmed").find())
-    assert confirmed == list(range(3 * JOBS_IN_ROUND))
+    assert confirmed == [*range(3 * JOBS_IN_ROUND), *ledger.TOGETHER]
     assert set(counters.values()) == {b"1"}
     assert sum(key.startswith(b"booked/") for key in counters) == len(bookings)
     assert any(key.startswith(b"tick/") for key in counters)

@@ -11,6 +11,7 @@ from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.change_streams.resume_tokens import parse_token
+from zkv.documents.store.changes.cluster_time import stamp_of
 from zkv.documents.store.layout.collection import Namespace
 
 ORDERS = Namespace("shop", "orders")
@@ -192,3 +193,17 @@ def test_slow_rename_hides_no_write_without_a_stamp(watched_shop, monkeypatch):
     shop.run(shop.client.rename_collection(USERS, Namespace("shop", "people")))
     with pytest.raises(DocumentError, match="dropped or renamed around that time"):
         watch(shop, collection="", startAtOperationTime=time)
+
+
+@pytest.mark.parametrize("has_stamp", [False, True])
+def test_insert_before_a_bucket_gets_its_root_comes_with_its_deletion(has_stamp, watched_shop, monkeypatch):
+    shop, without_stamps = watched_shop
+    time = time_before_slow_writes(shop, monkeypatch)
+    clock = without_stamps._state.catalogue.clock
+    clock.is_wanted, clock.last = has_stamp, stamp_of(time)
+    shop.run(without_stamps.insert(USERS, [{"_id": 1}]))
+    shop.insert({"_id": 2})
+    shop.run(shop.client.shard_collection(USERS, {"_id": "hashed"}))
+    shop.run(shop.client.delete(USERS, [{"q": {"_id": 1}, "limit": 1}]))
+    found = kinds(all_events(shop, watch(shop, startAtOperationTime=time)))
+    assert found == [("insert", 1), ("insert", 2), ("delete", 1)]

@@ -51,7 +51,7 @@ from zkv.documents.store.changes.transaction_steps import Step, step_in
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, SLASH, key_group_of
+from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, SLASH, bucket_prefix_of, is_in_root, key_group_of
 from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
@@ -177,11 +177,26 @@ class _Search:
         for bucket, position in self._steps.start_after(earlier).items():
             if wanted.get(bucket, b"") < position <= self._skippable.get(bucket, b""):
                 wanted[bucket] = position
-        kept = {bucket: min(at, self._before_untimed.get(bucket, at)) for bucket, at in wanted.items()}
-        start = self._steps.start_before({bucket: at for bucket, at in kept.items() if at})
+        start = self._moved_back(wanted)
         if any(start.get(bucket, b"") < at <= wanted.get(bucket, b"") for bucket, at in self._removals.items()):
             raise history_lost("a collection was dropped or renamed around that time; use a resume token")
         return start
+
+    def _moved_back(self, wanted: dict[bytes, bytes]) -> dict[bytes, bytes]:
+        """Return the latest positions up to `wanted` that keep whole commits, and each write that may be later.
+
+        A bucket's events continue in its root. So the root skips nothing if the stream begins within the bucket.
+        """
+        start = {bucket: min(at, self._before_untimed.get(bucket, at)) for bucket, at in wanted.items()}
+        while True:
+            start = self._steps.start_before({bucket: at for bucket, at in start.items() if at})
+            begun = {bucket for bucket, at in wanted.items() if start.get(bucket, b"") < at}
+            begun.update(self._reached, self._resumed)
+            roots = [one for one in start if is_in_root(one) and bucket_prefix_of(one) in begun]
+            if not roots:
+                return start
+            for root in roots:
+                del start[root]
 
     def add(self, change: Change) -> Steps[None]:
         """Take the next changed row, and move the start of its bucket past each event before the wanted time.

@@ -15,6 +15,7 @@ from zkv.documents.store.changes.cluster_time import stamp_of
 from zkv.documents.store.layout.collection import Namespace
 
 ORDERS = Namespace("shop", "orders")
+PEOPLE = Namespace("shop", "people")
 
 
 def shop_with_documents(seed):
@@ -190,7 +191,7 @@ def test_slow_rename_hides_no_write_without_a_stamp(watched_shop, monkeypatch):
     shop, without_stamps = watched_shop
     time = time_before_slow_writes(shop, monkeypatch)
     shop.run(without_stamps.insert(USERS, [{}]))
-    shop.run(shop.client.rename_collection(USERS, Namespace("shop", "people")))
+    shop.run(shop.client.rename_collection(USERS, PEOPLE))
     with pytest.raises(DocumentError, match="dropped or renamed around that time"):
         watch(shop, collection="", startAtOperationTime=time)
 
@@ -207,3 +208,22 @@ def test_insert_before_a_bucket_gets_its_root_comes_with_its_deletion(has_stamp,
     shop.run(shop.client.delete(USERS, [{"q": {"_id": 1}, "limit": 1}]))
     found = kinds(all_events(shop, watch(shop, startAtOperationTime=time)))
     assert found == [("insert", 1), ("insert", 2), ("delete", 1)]
+
+
+@pytest.mark.parametrize("loss", ["drop", "rename"])
+def test_loss_of_a_name_comes_with_the_events_of_its_next_collection(loss, watched_shop, monkeypatch):
+    shop, other = watched_shop
+    time = time_before_slow_writes(shop, monkeypatch)
+    other._state.catalogue.clock.last = stamp_of(time)
+    shop.run(other.drop_collection(USERS) if loss == "drop" else other.rename_collection(USERS, PEOPLE))
+    shop.insert({"_id": 1})
+    stream = watch(shop, {"$match": {"ns.coll": "users"}}, collection="", startAtOperationTime=time)
+    assert kinds(all_events(shop, stream)) == [(loss, None), ("insert", 1)]
+
+
+def test_earlier_rename_repeats_no_event_of_the_next_collection(watched_shop):
+    shop, _ = watched_shop
+    shop.run(shop.client.rename_collection(USERS, PEOPLE))
+    shop.insert({"_id": 1})
+    stream = watch(shop, collection="", startAtOperationTime=time_of_insert(shop, PEOPLE))
+    assert kinds(all_events(shop, stream)) == [("insert", "new")]

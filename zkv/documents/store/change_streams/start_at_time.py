@@ -44,6 +44,7 @@ from zkv.documents.store.changes.cluster_time import (
     is_time_of_read,
     wall_ms,
 )
+from zkv.documents.store.changes.collection_event_notes import Gate, gate_in
 from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, HOME, RENAME, SHARD, descriptions
 from zkv.documents.store.changes.feed import RowFeed, moved
 from zkv.documents.store.changes.reused_names import watch_row
@@ -158,6 +159,8 @@ class _Search:
         self._before_untimed: dict[bytes, bytes] = {}  # by bucket, `skipped` before such an event that may be later
         self._steps = SeenSteps()  # of the commits with an earlier stamp or none
         self._untimed_steps: list[tuple[int, bytes, bytes]] = []  # commit, bucket and position
+        self._renames: list[tuple[int, bytes, bytes]] = []  # stamp, bucket and position
+        self._gates: list[tuple[Gate, bytes, bytes]] = []  # in the scope, with the bucket and the position before
         self._skippable: dict[bytes, bytes] = {}  # by bucket, a position before all events that the stream must have
         self._removals: dict[bytes, bytes] = {}  # by bucket, the position after a skipped drop or rename in the scope
 
@@ -183,20 +186,29 @@ class _Search:
         return start
 
     def _moved_back(self, wanted: dict[bytes, bytes]) -> dict[bytes, bytes]:
-        """Return the latest positions up to `wanted` that keep whole commits, and each write that may be later.
-
-        A bucket's events continue in its root. So the root skips nothing if the stream begins within the bucket.
-        """
-        start = {bucket: min(at, self._before_untimed.get(bucket, at)) for bucket, at in wanted.items()}
+        """Return the latest positions up to `wanted` that keep each write that may be later, and all that follows."""
+        start, latest = wanted, self._before_untimed
         while True:
+            start = {bucket: min(at, latest.get(bucket, at)) for bucket, at in start.items()}
             start = self._steps.start_before({bucket: at for bucket, at in start.items() if at})
-            begun = {bucket for bucket, at in wanted.items() if start.get(bucket, b"") < at}
-            begun.update(self._reached, self._resumed)
-            roots = [one for one in start if is_in_root(one) and bucket_prefix_of(one) in begun]
-            if not roots:
+            latest = self._continuations(start, wanted)
+            if all(start.get(bucket, b"") <= at for bucket, at in latest.items()):
                 return start
-            for root in roots:
-                del start[root]
+
+    def _continuations(self, start: dict[bytes, bytes], wanted: dict[bytes, bytes]) -> dict[bytes, bytes]:
+        """Return the positions at which the events after `start` continue in other buckets.
+
+        The events of a bucket continue in its root, and those of a name at the gates of its next collection.
+        """
+        begun = self._reached | {bucket for bucket, at in wanted.items() if start.get(bucket, b"") < at}
+        renames = {stamp for stamp, bucket, at in each(self._renames) if start.get(bucket, b"") < at}
+        found: dict[bytes, bytes] = {}
+        for gate, bucket, at in each(self._gates):
+            has_loss = gate.lost in renames if gate.lost else not begun.isdisjoint(gate.after)
+            if has_loss:
+                found.setdefault(bucket, at)
+        begun.update(self._resumed)
+        return found | {one: b"" for one in start if is_in_root(one) and bucket_prefix_of(one) in begun}
 
     def add(self, change: Change) -> Steps[None]:
         """Take the next changed row, and move the start of its bucket past each event before the wanted time.
@@ -218,7 +230,11 @@ class _Search:
             self._add_step(change, step, key_group)
         else:
             self._steps.add(change, None)
+        if (gate := gate_in(change.key, change.stored)) is not None and self._scope.has(gate.names[-1]):
+            self._gates.append((gate, key_group, position_of(change.version)))
         for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
+            if event.type == RENAME:
+                self._renames.append((event.stamp, key_group, self._read[key_group]))
             if self._is_left_out(event, key_group) and key_group not in self._reached:
                 self._skip(event, key_group)
             elif 0 < event.stamp < self._stamp and is_time_of_read(self._stamp) and self._ends_stream(event):

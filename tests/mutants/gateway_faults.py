@@ -220,7 +220,7 @@ FAULTS = (
         "stream reads ahead past a later gate",
         "65",
         "the events of two collections with one name are mixed",
-        (Edit(_STORE + "change_streams/order_across_buckets.py", "gate.stamp < self.stamp", "True"),),
+        (Edit(_STORE + "change_streams/order_across_buckets.py", "gate != self.until", "True"),),
         seeds=0,
         why="no load watches a database across renames",
         tests=("tests/documents/store/test_stream_order.py",),

@@ -9,7 +9,7 @@ from tests.documents.store.change_streams import all_events, events, kinds, watc
 from tests.documents.store.cut_memory import CutMemory
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import all_of
-from zkv.documents.store.changes.cluster_time import timestamp_of
+from zkv.documents.store.changes.cluster_time import Clock, timestamp_of
 from zkv.documents.store.layout.buckets import bucket_prefixes
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import name_key
@@ -27,6 +27,14 @@ def shop() -> Shop:
     shop.memory.wait = shop.wait
     shop.memory.cuts = [b"%x" % digit for digit in range(1, 16)]
     return shop
+
+
+@pytest.fixture(params=["one clock", "different clocks"])
+def clocks(request, monkeypatch):
+    """With different clocks, each write gets an earlier stamp than the write before it."""
+    if request.param == "different clocks":
+        stamp = Clock.stamp
+        monkeypatch.setattr(Clock, "stamp", lambda clock, now_ms: 2**63 - stamp(clock, now_ms))
 
 
 def spread(shop: Shop, namespace: Namespace) -> None:
@@ -112,6 +120,7 @@ def mirror_of(found: list[dict[str, Any]]) -> Database:
 
 
 @pytest.mark.parametrize("seed", [*range(2), *[pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 12)]])
+@pytest.mark.usefixtures("clocks")
 def test_the_events_of_a_database_build_its_mirror(shop: Shop, seed: int) -> None:
     shop.random.seed(seed)
     stream, rng = watch(shop, collection=""), random.Random(seed)
@@ -127,6 +136,7 @@ def test_the_events_of_a_database_build_its_mirror(shop: Shop, seed: int) -> Non
 
 
 @pytest.mark.parametrize("seed", [*range(2), *[pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 12)]])
+@pytest.mark.usefixtures("clocks")
 def test_the_events_of_a_transaction_are_in_order_across_buckets(shop: Shop, seed: int) -> None:
     shop.random.seed(seed)
     shop.memory.random.seed(seed)

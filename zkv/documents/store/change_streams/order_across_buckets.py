@@ -7,7 +7,7 @@ feed, and leaves out their events, as it does after a resume. It takes a detour 
 - At a step of a transaction: see `transaction_order`.
 - At a gate, where a collection gets a name. The events of the name's previous collection come first, then the earlier
   events of all buckets, and then the event in the first bucket. A detour never passes a later gate, so detours can be
-  nested.
+  nested. A stamp only identifies a gate: clocks differ, so the order of gates is that of their rows.
 - After a resume token that lies between the events of one row. A token can say that of only one row, so this row must
   be finished first.
 """
@@ -25,8 +25,6 @@ from zkv.documents.store.changes.transaction_steps import step_in
 from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, INDEXES, bucket_prefix_of, kind_of
 from zkv.documents.store.layout.requests import Steps
 
-NO_LIMIT = 2**64
-
 
 class ChangeQueue:
     """Changed rows that wait to become events. A stream has one queue for its own feed, and one for each detour.
@@ -34,12 +32,10 @@ class ChangeQueue:
     - `changes`: the changes that have arrived, in order.
     - `rows`: turns them into events.
     - `events`: the remaining events of the first change, which has made `event_count` in all.
-    - `stamp`: the queue passes no gate with this stamp or a later one.
     """
 
-    def __init__(self, rows: RowEvents, stamp: int = NO_LIMIT) -> None:
+    def __init__(self, rows: RowEvents) -> None:
         self.rows = rows
-        self.stamp = stamp
         self.changes: deque[Change] = deque()
         self.events: deque[Event] = deque()
         self.event_count = 0
@@ -48,20 +44,28 @@ class ChangeQueue:
 class Detour(ChangeQueue):
     """Reads the buckets with these `roots` from `cursor` on, ahead of the stream's own feed.
 
-    In each bucket, it ends at a gate with `stamp` or later, at a drop, or at the present. If `row` is given, it also
-    ends as soon as the stream has reached the row with that key.
+    In each bucket, it ends at the gate `until`, at a drop, or at the present. If `row` is given, it also ends as soon
+    as the stream has reached the row with that key.
 
-    `renamed` is the stamp of a change of the collection's name. The detour takes no step of a transaction after that
-    change, because the transaction can be later than the gate.
+    `renamed` is the stamp of a change of the collection's name. The detour takes no gate and no step of a
+    transaction after that change, because these can be later than the gate that waits.
     """
 
     def __init__(
-        self, main: ChangeQueue, roots: Sequence[bytes], cursor: str, stamp: int, row: bytes = b"", renamed: int = 0
+        self,
+        main: ChangeQueue,
+        roots: Sequence[bytes],
+        cursor: str,
+        *,
+        until: Gate | None = None,
+        row: bytes = b"",
+        renamed: int = 0,
     ) -> None:
         # The changes of a bucket from before it got its root have another prefix.
         self._prefix = roots[0] if row else roots[0][:COLLECTION_ID_BYTES]
-        super().__init__(main.rows.beside(), stamp)
+        super().__init__(main.rows.beside())
         self._feed = RowFeed(self._prefix, cursor)
+        self.until = until
         self.row = row
         self._roots = roots
         self._renamed = renamed
@@ -89,10 +93,10 @@ class Detour(ChangeQueue):
         if it has one.
         """
         bucket = bucket_prefix_of(change.key)
-        is_taken = bucket in self._open and (gate is None or gate.stamp < self.stamp)
+        is_taken = bucket in self._open and (gate is None or gate != self.until)
         if self._is_renaming(change):
             self._behind.add(bucket)
-        elif bucket in self._behind and step_in(change.key, change.stored) is not None:
+        elif bucket in self._behind and (gate is not None or step_in(change.key, change.stored) is not None):
             is_taken = False
         if not is_taken or (kind_of(change.key) == INDEXES and change.stored is None):
             self._open.discard(bucket)
@@ -129,8 +133,8 @@ def detours_at(main: ChangeQueue, gate: Gate, prefix: bytes, cursor: str) -> lis
     collection.
     """
     is_other = gate.after and not prefix and not gate.after[0].startswith(gate.collection)
-    found = [Detour(main, gate.after, cursor, gate.stamp, renamed=gate.lost)] if is_other else []
+    found = [Detour(main, gate.after, cursor, until=gate, renamed=gate.lost)] if is_other else []
     if len(gate.roots) > 1:
-        found.append(Detour(main, gate.roots, cursor, gate.stamp, renamed=gate.stamp))
-        found.append(Detour(main, gate.roots[:1], cursor, gate.stamp + 1, renamed=gate.stamp))
+        found.append(Detour(main, gate.roots, cursor, until=gate, renamed=gate.stamp))
+        found.append(Detour(main, gate.roots[:1], cursor, renamed=gate.stamp))
     return found

@@ -24,7 +24,7 @@ from zkv.documents.store.change_streams.event_fields import (
 )
 from zkv.documents.store.change_streams.last_names import LastNames
 from zkv.documents.store.change_streams.options import FINAL, Scope, StreamOptions, history_lost
-from zkv.documents.store.change_streams.order_across_buckets import NO_LIMIT, ChangeQueue, Detour, detours_at
+from zkv.documents.store.change_streams.order_across_buckets import ChangeQueue, Detour, detours_at
 from zkv.documents.store.change_streams.own_feed import OwnFeed
 from zkv.documents.store.change_streams.progress import Progress
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
@@ -84,12 +84,10 @@ class ChangeStream:
         self._commits = Commits(self._main, self._feed, self._progress, is_own=bool(start.prefix))
         self._behind = ""  # the cursor after the changes in `_main`
         self._detours: list[Detour | CommitDetour] = []  # the last one is read first
-        self._detours += [CommitDetour(self._commits, *commit, NO_LIMIT) for commit in start.commits]
+        self._detours += [CommitDetour(self._commits, *commit) for commit in start.commits]
         if start.part and start.key.startswith(start.prefix) and is_in_bucket(start.key):
             self._detours.append(
-                Detour(
-                    self._main, [key_group_of(start.key) + SLASH], self._progress.begin_detour(), NO_LIMIT, start.key
-                )
+                Detour(self._main, [key_group_of(start.key) + SLASH], self._progress.begin_detour(), row=start.key)
             )
         self._gates: set[tuple[bytes, int]] = set()  # collection and stamp of each gate that has had its detours
         self._last_names = LastNames(state.catalogue, options.scope)
@@ -230,7 +228,8 @@ class ChangeStream:
         `queue`, or only its reading of this bucket.
         """
         if not any(commit == step.commit for commit, _ in self._running_commits):
-            detour = self._commits.detour_at(queue.changes[0], step, queue)
+            waiting = [one.until for one in self._detours if isinstance(one, Detour)]
+            detour = self._commits.detour_at(queue.changes[0], step, waiting)
             self._detours += [detour] if detour is not None else []
             return detour is not None
         if isinstance(queue, Detour):  # the transaction waits at the gate, so it is later

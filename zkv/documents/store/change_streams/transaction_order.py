@@ -12,6 +12,7 @@ present, or at a step of another transaction that waits for it.
 """
 
 from collections import deque
+from collections.abc import Container
 from typing import Final
 
 from zkv.core.client.changefeeds.changefeed import Change
@@ -98,8 +99,8 @@ class Commits:
         self._buckets: dict[bytes, _Ahead] = {}  # by root
         self._met: dict[bytes, int] = {}  # by key group, the version of the last step that has begun a detour
 
-    def detour_at(self, change: Change, step: Step, queue: ChangeQueue) -> "CommitDetour | None":
-        """Create the detour that must run before `queue` passes this step of a transaction.
+    def detour_at(self, change: Change, step: Step, waiting: Container[Gate | None]) -> "CommitDetour | None":
+        """Create the detour that must run before the stream passes this step, while the gates in `waiting` wait.
 
         Returns None if the step has already begun a detour, or if the steps that the stream follows are in one bucket.
         """
@@ -107,7 +108,7 @@ class Commits:
         if not first or change.version <= self._met.get(key_group, 0):
             return None
         self._met[key_group] = change.version
-        return CommitDetour(self, step.commit, first, queue.stamp)
+        return CommitDetour(self, step.commit, first, waiting)
 
     def bucket_of(self, key: bytes) -> _Ahead:
         """Return the shared queue of changes for the bucket that has this key."""
@@ -127,9 +128,10 @@ class Commits:
 class CommitDetour(ChangeQueue):
     """Follows the steps of one transaction from bucket to bucket. `first` is the key of the first step's first row."""
 
-    def __init__(self, commits: Commits, commit: int, first: bytes, stamp: int) -> None:
+    def __init__(self, commits: Commits, commit: int, first: bytes, waiting: Container[Gate | None] = ()) -> None:
         self._bucket = commits.bucket_of(first)
-        super().__init__(self._bucket.rows, stamp)
+        super().__init__(self._bucket.rows)
+        self._waiting = waiting
         self.commit = commit
         self.first = first
         self._commits = commits
@@ -158,10 +160,9 @@ class CommitDetour(ChangeQueue):
     def takes(self, change: Change, gate: Gate | None) -> bool:
         """Return whether the detour is still running, and so takes the next change.
 
-        If that change has a `gate` whose stamp is not earlier than the detour's `stamp`, this call first ends the
-        detour.
+        If that change has a `gate` that waits for this detour, this call first ends the detour.
         """
-        if gate is not None and gate.stamp >= self.stamp:
+        if gate is not None and gate in self._waiting:
             self.end()
         return bool(self._awaited)
 

@@ -11,7 +11,7 @@ from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.change_streams.resume_tokens import parse_token
-from zkv.documents.store.changes.cluster_time import stamp_of
+from zkv.documents.store.changes.cluster_time import stamp_of, timestamp_of
 from zkv.documents.store.layout.collection import Namespace
 
 ORDERS = Namespace("shop", "orders")
@@ -227,3 +227,23 @@ def test_earlier_rename_repeats_no_event_of_the_next_collection(watched_shop):
     shop.insert({"_id": 1})
     stream = watch(shop, collection="", startAtOperationTime=time_of_insert(shop, PEOPLE))
     assert kinds(all_events(shop, stream)) == [("insert", "new")]
+
+
+@pytest.mark.parametrize("unstamped", ["never", "before", "after"])
+@pytest.mark.parametrize("seed", range(4))
+def test_rename_of_a_sharded_collection_is_skipped_in_all_buckets_or_refused(seed, unstamped):
+    shop = shop_with_documents(seed)
+    without_stamps = shop.new_client()
+    shop.run(shop.client.watch("shop", "", [{"$changeStream": {}}]))
+    if unstamped == "before":
+        shop.run(without_stamps.insert(USERS, [{"_id": 7, "t": 7}]))
+    shop.run(shop.client.rename_collection(USERS, PEOPLE))
+    shop.run(shop.client.insert(PEOPLE, [{"_id": 8, "t": 7}]))
+    time = timestamp_of(shop.client._state.catalogue.stamp())
+    if unstamped == "after":
+        shop.run(without_stamps.insert(PEOPLE, [{"_id": 7, "t": 7}]))
+    if unstamped == "never":
+        assert all_events(shop, watch(shop, collection="", startAtOperationTime=time)) == []
+    else:
+        with pytest.raises(DocumentError, match="renamed" if unstamped == "before" else "no clusterTime"):
+            watch(shop, collection="", startAtOperationTime=time)

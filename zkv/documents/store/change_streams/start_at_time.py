@@ -181,9 +181,15 @@ class _Search:
             if wanted.get(bucket, b"") < position <= self._skippable.get(bucket, b""):
                 wanted[bucket] = position
         start = self._moved_back(wanted)
-        if any(start.get(bucket, b"") < at <= wanted.get(bucket, b"") for bucket, at in self._removals.items()):
+        repeats = any(start.get(bucket, b"") < at <= wanted.get(bucket, b"") for bucket, at in self._removals.items())
+        if repeats or self._divides_rename(start):
             raise history_lost("a collection was dropped or renamed around that time; use a resume token")
         return start
+
+    def _divides_rename(self, start: dict[bytes, bytes]) -> bool:
+        """Whether `start` lies before a rename in one bucket, and after it in another."""
+        sides = {(gate.stamp, at < start.get(one, b"")) for gate, one, at in each(self._gates) if gate.is_of_rename}
+        return len(sides) > len(dict(sides))
 
     def _moved_back(self, wanted: dict[bytes, bytes]) -> dict[bytes, bytes]:
         """Return the latest positions up to `wanted` that keep each write that may be later, and all that follows."""
@@ -205,7 +211,7 @@ class _Search:
         found: dict[bytes, bytes] = {}
         for gate, bucket, at in each(self._gates):
             has_loss = gate.lost in renames if gate.lost else not begun.isdisjoint(gate.after)
-            if has_loss:
+            if has_loss and self._scope.has(gate.names[-1]):
                 found.setdefault(bucket, at)
         begun.update(self._resumed)
         return found | {one: b"" for one in start if is_in_root(one) and bucket_prefix_of(one) in begun}
@@ -230,8 +236,8 @@ class _Search:
             self._add_step(change, step, key_group)
         else:
             self._steps.add(change, None)
-        if (gate := gate_in(change.key, change.stored)) is not None and self._scope.has(gate.names[-1]):
-            self._gates.append((gate, key_group, position_of(change.version)))
+        if (gate := gate_in(change.key, change.stored)) is not None and any(map(self._scope.has, gate.names)):
+            self._add_gate(change, gate, key_group)
         for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
             if event.type == RENAME:
                 self._renames.append((event.stamp, key_group, self._read[key_group]))
@@ -249,6 +255,17 @@ class _Search:
                 raise _untimed()
         if key_group not in self._reached and key_group not in self._resumed:
             self._skippable[key_group] = self._read[key_group]
+
+    def _add_gate(self, change: Change, gate: Gate, key_group: bytes) -> None:
+        """Note a gate. Only the first bucket has the event of a rename, so in the others its gate takes that place."""
+        self._gates.append((gate, key_group, position_of(change.version)))
+        if not gate.is_of_rename or key_group == gate.roots[0] or key_group in self._reached:
+            return
+        if key_group not in self._resumed and is_before(gate.stamp, self._stamp):
+            self.skipped[key_group] = self._read[key_group]
+            self._untimed.discard(key_group)
+        else:
+            self._reached.add(key_group)
 
     def _add_untimed(self, key_group: bytes) -> None:
         self._untimed.add(key_group)
@@ -319,9 +336,8 @@ class _Search:
         if event.type in (DROP, RENAME, SHARD) and event.collection:
             self.ended.add(event.collection)
         owners = (event.collection, *event.record.get("collections", ()))
-        key_groups = (
-            [key_group] if event.key or event.is_note else [one for one in self._read if one.startswith(owners)]
-        )
+        is_in_one_bucket = event.key or event.is_note or event.type == RENAME
+        key_groups = [key_group] if is_in_one_bucket else [one for one in self._read if one.startswith(owners)]
         is_removal = event.type in (DROP, RENAME, SHARD) and self._names_scope(event)
         for one in key_groups:
             if one not in self._reached:

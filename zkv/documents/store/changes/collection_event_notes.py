@@ -55,6 +55,11 @@ class Gate(NamedTuple):
         """The id of the collection that gets the name."""
         return self.roots[0][:COLLECTION_ID_BYTES]
 
+    @property
+    def is_of_rename(self) -> bool:
+        """Whether the collection had another name before."""
+        return self.names[0] != self.names[-1]
+
 
 def described(kind: str, description: Mapping[str, Any], **further: Any) -> Note:
     """Build a note of this kind whose event has `description` as its `operationDescription`."""

@@ -323,3 +323,12 @@ def test_no_stream_begins_at_the_time_of_a_retry_whose_write_is_earlier(shop: Se
     stage = {"$changeStream": {"startAtOperationTime": retry["operationTime"]}}
     refusal = shop.run("admin", {"aggregate": "people", "pipeline": [stage], "cursor": {}})
     assert refusal.get("code") == Code.ChangeStreamHistoryLost
+
+
+def test_a_transaction_directly_after_the_first_stream_is_before_the_time_of_a_later_read(secured):
+    secured.gateways[0].replica_set.has_others = False
+    watch(secured)
+    session = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1), "autocommit": False}
+    secured.ok("admin", insert(1) | session | {"startTransaction": True})
+    secured.ok("admin", {"commitTransaction": 1, "$db": "admin", **session})
+    assert watch(secured, startAtOperationTime=secured.ok("admin", {"find": "people"})["operationTime"]) == []

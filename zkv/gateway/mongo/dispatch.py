@@ -74,6 +74,8 @@ def _start_of(gateway: Gateway, name: str, body: Mapping[str, Any]) -> Start | N
     """
     if "autocommit" in body:
         shows_earlier = name != "commitTransaction"
+        if "startTransaction" in body:  # it can create a collection, whose stamp needs the gateway's present tag
+            gateway.times.start(gateway.replica_set.has_others)
     elif "readConcern" in body and isinstance(body["readConcern"], Mapping):
         shows_earlier = wants_snapshot(body)
     else:

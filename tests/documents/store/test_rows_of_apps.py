@@ -9,7 +9,7 @@ from zkv.core.protocol.owners import OWNER_LEASE_MS
 from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.layout.collection import Namespace, encode_name_row
-from zkv.documents.store.layout.keys import name_key
+from zkv.documents.store.layout.keys import NOTES, name_key
 from zkv.documents.store.operations.expiry_schedule import ExpirySchedule
 from zkv.documents.store.operations.restores import SavedRow, restore_catalogue
 
@@ -98,3 +98,21 @@ def test_a_malformed_collection_with_a_saved_name_does_not_stop_a_restore() -> N
     shop.memory.write([Put(key, encode_name_row(saved._replace(id=b"0" * 16)))])
     shop.run(restore_catalogue([SavedRow(key, encode_name_row(saved))], shop.environment))
     assert shop.run(shop.new_client().distinct(USERS, "_id", {})) == [1]
+
+
+@pytest.mark.parametrize("fields", [{}, {"after": None}, {"lost": [1]}, {"stamp": float("nan")}])
+def test_gates_that_name_another_database_do_not_harm_its_streams(fields):
+    shop = Shop()
+    shop.run(shop.client.insert(OTHER, [{"_id": 1}]))
+    root = shop.run(shop.client.collections())[0].id + b"/"
+    stream = watch(shop, collection="")
+    shop.wait(5)
+    start = bson.Timestamp(shop.now_ms // 1_000, 0)
+    shop.wait(5)
+    gate = {"type": "gate", "after": [], "names": [OTHER, USERS], "stamp": 7, "lost": 0} | fields
+    for roots in ([b"z"], [root, root]):
+        shop.memory.write([Put(root + NOTES, bson.encode(gate | {"heads": roots}))])
+    shop.run(shop.client.learn_of_streams())
+    shop.insert({"_id": 2})
+    for one in (stream, watch(shop, collection="", startAtOperationTime=start)):
+        assert kinds(all_events(shop, one)) == [("insert", 2)]

@@ -52,7 +52,14 @@ from zkv.documents.store.changes.transaction_steps import Step, step_in
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, SLASH, bucket_prefix_of, is_in_root, key_group_of
+from zkv.documents.store.layout.keys import (
+    CATALOGUE_CHECKPOINTS,
+    COLLECTION_ID_BYTES,
+    SLASH,
+    bucket_prefix_of,
+    is_in_root,
+    key_group_of,
+)
 from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
@@ -236,7 +243,7 @@ class _Search:
             self._add_step(change, step, key_group)
         else:
             self._steps.add(change, None)
-        if (gate := gate_in(change.key, change.stored)) is not None and any(map(self._scope.has, gate.names)):
+        if (gate := gate_in(change.key, change.stored)) is not None and (yield from self._is_watched(gate, change)):
             self._add_gate(change, gate, key_group)
         for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
             if event.type == RENAME:
@@ -255,6 +262,14 @@ class _Search:
                 raise _untimed()
         if key_group not in self._reached and key_group not in self._resumed:
             self._skippable[key_group] = self._read[key_group]
+
+    def _is_watched(self, gate: Gate, change: Change) -> Steps[bool]:
+        """Whether this gate concerns the stream. Its names alone prove nothing, because any app can write them."""
+        if not any(map(self._scope.has, gate.names)):
+            return False
+        then = yield from self._names.at(change, self._cursor)
+        last = self._names.listed.get(change.key[:COLLECTION_ID_BYTES])
+        return any(name is not None and self._scope.has(name) for name in (then, last))
 
     def _add_gate(self, change: Change, gate: Gate, key_group: bytes) -> None:
         """Note a gate. Only the first bucket has the event of a rename, so in the others its gate takes that place."""

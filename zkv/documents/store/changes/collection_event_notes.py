@@ -130,7 +130,7 @@ def gate_in(key: bytes, value: object) -> Gate | None:
     if first.get("type") != GATE:
         return None
     names = [Namespace(*name) for name in first["names"]]
-    return Gate(first["heads"], first["after"], names, first["stamp"], first["lost"])
+    return Gate(first["heads"], first["after"], names, int(first["stamp"]), int(first["lost"]))
 
 
 def stamp_in(key: bytes, value: object) -> int:

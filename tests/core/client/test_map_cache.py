@@ -345,3 +345,60 @@ def test_nodes_marked_down_get_hello_in_sorted_order() -> None:
     cluster.run(for_ms=20)
     greeted = [address for address, message in cluster.sent if isinstance(message, Hello)]
     assert greeted == sorted(node.address for node in down)
+
+
+def move_nodes_without_broadcast(cluster: FakeCluster) -> None:
+    cluster.broadcasting = False
+    for name, info in list(cluster.nodes.items()):
+        cluster.kill(info.address)
+        cluster.names[f"{name}:2"] = name
+        cluster.publish(MapDelta(1, cluster.version + 1, nodes=(msgspec.structs.replace(info, address=f"{name}:2"),)))
+
+
+def test_request_finds_moved_nodes_without_broadcasts(cluster: FakeCluster) -> None:
+    move_nodes_without_broadcast(cluster)
+    assert cluster.result(ops.increment("count")) == 1
+    assert cluster.count(MapRequest) == 1
+
+
+def test_status_finds_moved_nodes_without_broadcasts(cluster: FakeCluster) -> None:
+    move_nodes_without_broadcast(cluster)
+    for _ in range(2):
+        cluster.run(for_ms=1_000)
+        status = cluster.result(admin.status())
+    assert all(status[name] is not None for name in cluster.nodes)
+
+
+def test_outage_of_all_nodes_costs_the_coordinator_one_greeting_a_second(cluster: FakeCluster) -> None:
+    for info in cluster.nodes.values():
+        cluster.kill(info.address)
+    cluster.run(*[cluster.ask(ops.get(f"k{number}"), timeout_ms=5_000) for number in range(100)])
+    cluster.run(for_ms=60_000)
+    assert cluster.count(Hello) == len(cluster.sent) <= 5
+
+
+def test_moved_nodes_are_found_beside_a_silent_coordinator() -> None:
+    cluster = FakeCluster(given=("c:2", "c:1"))
+    cluster.followers["c:2"] = "c:1"
+    cluster.result(ops.get("warm"))
+    cluster.router.endpoints.coordinators.redirected("c:1", "c:2")
+    cluster.silent.add("c:2")
+    move_nodes_without_broadcast(cluster)
+    assert cluster.result(ops.increment("count")) == 1
+
+
+def test_admin_command_without_a_coordinator_gets_the_map_from_a_node(cluster: FakeCluster) -> None:
+    cluster.broadcasting = False
+    cluster.set_leader(1, "n3")
+    cluster.kill("c:1")
+    cluster.result(admin.drop_table("default"))
+    assert cluster.router.map_cache.map.version == cluster.version
+
+
+def test_status_reveals_missed_change(cluster: FakeCluster) -> None:
+    cluster.broadcasting = False
+    cluster.set_leader(1, "n3")
+    for _ in range(2):
+        cluster.result(admin.status())
+        cluster.run(for_ms=1_000)
+    assert cluster.router.map_cache.map.version == cluster.version

@@ -322,6 +322,7 @@ class AdminCalls:
         coordinator = self._endpoints.coordinator()
         call.lacks_coordinator = coordinator is None
         if coordinator is None:
+            self._liveness.check_map(now_ms)
             call.next_ms = now_ms + pause_ms(1, 0, self._rng)
             return
         if call.tries and self._awaits_reply(call):
@@ -387,6 +388,8 @@ class AdminCalls:
             call.stats = {one.address: DOWN if one.address in down else None for one in endpoints}
         else:
             call.stats = dict.fromkeys(shard_map.nodes)
+        if not only_clocks or not all(endpoint.usable for endpoint in endpoints):
+            self._liveness.check_map(now_ms)
         for endpoint in endpoints:
             if not endpoint.usable or not self._endpoints.is_own(endpoint):
                 continue

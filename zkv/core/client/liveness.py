@@ -16,6 +16,7 @@ from zkv.core.link_waits import connect_ms
 LOOK_AGAIN_MS: Final = 100
 SILENT_MS: Final = 3_000  # a connection without a sign of life for this long is replaced
 ALL_SILENT_MS: Final = 1_000  # if all connections are silent, the cause is probably a NAT that has forgotten them
+MAP_CHECK_MS: Final = 1_000  # the least time between two probes of `check_map`, which all clients send in an outage
 
 
 class Traffic(NamedTuple):
@@ -43,6 +44,7 @@ class Liveness:
         self.next_ms = NEVER
         self._endpoints = endpoints
         self._outbox = outbox
+        self._map_check_ms = 0  # `check_map` does nothing before this time
 
     def is_transferring(self, address: str, sent_ms: int, now_ms: int) -> bool:
         """Whether a late request of `sent_ms`, or its reply, may still be crossing a connection that makes progress.
@@ -71,6 +73,20 @@ class Liveness:
         if endpoint.confirmed_ms >= endpoint.greeted_ms or now_ms - endpoint.greeted_ms >= _patience_ms(endpoint):
             self._outbox.add_message(endpoint.address, self._endpoints.greeting(endpoint, now_ms))
         self.next_ms = min(self.next_ms, now_ms + LOOK_AGAIN_MS)
+
+    def check_map(self, now_ms: int) -> None:
+        """Probe the coordinators, or a node if none of them is usable. A Welcome shows whether there is a newer map.
+
+        This is for calls that get no reply with a map version, such as those that reach no node. They cannot rely on
+        broadcasts, whose address can be outdated too. One coordinator is not enough: it may be cut off from the others.
+        """
+        if now_ms < self._map_check_ms:
+            return
+        self._map_check_ms = now_ms + MAP_CHECK_MS
+        usable = [one for one in self._endpoints.by_address.values() if one.usable]
+        for endpoint in [one for one in usable if one.role == "coordinator"] or usable[:1]:
+            if now_ms - endpoint.greeted_ms >= MAP_CHECK_MS:
+                self.probe(endpoint, now_ms)
 
     def tick(self, now_ms: int) -> None:
         """Mark the connections with an overdue probe as silent, probe the others then, and replace the dead ones."""

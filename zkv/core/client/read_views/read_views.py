@@ -167,6 +167,7 @@ class ReadViews:
         self._results = state.results
         self._rng = state.rng
         self._endpoints = state.endpoints
+        self._liveness = state.liveness
         self._least_pause_ms = PAUSE_MS
         self._calls = ShardCalls(state)
         self._reads_in_pieces = state.reads_in_pieces
@@ -255,12 +256,14 @@ class ReadViews:
         opening.next_ms = now_ms + _RETRY_MS
         tables = self._tables(opening, now_ms)
         if tables is None:
+            self._liveness.check_map(now_ms)
             return
         shards = self._shards(
             [*[info.table for info in tables], *self._existing(opening.commit_tables)], opening.prefix
         )
         if shards is None:
             opening.detail = _CHANGING
+            self._liveness.check_map(now_ms)
             return
         opening.next_ms = opening.request.deadline_ms
         attempt = opening.attempt = _Attempt(self._rng.randrange(1, 2**62), shards, tables)

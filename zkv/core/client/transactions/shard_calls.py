@@ -164,6 +164,7 @@ class ShardCalls:
         target = self._target(call.info, call.node, now_ms)
         if isinstance(target, str):
             call.detail, call.next_ms = target, now_ms + _UNREACHABLE_MS
+            self._liveness.check_map(now_ms)
             return
         number = self._new_id()
         group = call.make(number, budget_of(call.deadline_ms - now_ms))

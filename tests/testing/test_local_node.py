@@ -33,6 +33,7 @@ def test_data_outlasts_a_killed_script_and_a_close(tmp_path: Path) -> None:
         assert "StartError" in subprocess.run(script, capture_output=True, text=True, check=False).stderr
         client.put("key", "value")
     with zkv.start_local(tmp_path) as again, zkv.connect(again.address) as other:
+        assert other.status()["node1"] is not None  # the first map has the node's new port
         client.close()
         assert other.get("key") == b"value"
 

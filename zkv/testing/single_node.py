@@ -18,15 +18,18 @@ class SingleNode(Cluster):
         super().__init__(nodes=1, data=data)
 
     def wait_until_serving(self) -> None:
-        """Ask for the first table, for which a new cluster would await further nodes, and block until it serves."""
+        """Ask for the first table, for which a new cluster would await further nodes, and block until it serves.
 
-        def has_table(client: Client) -> bool:
+        The shard map must also show the node's present address, because other clients know only the coordinator.
+        """
+
+        def is_mapped(client: Client) -> bool:
             shard_map = client.shard_map()
             if any(node.accepts_replicas for node in shard_map.nodes) and not shard_map.tables:
                 client.create_table("default", replicas=1, if_not_exists=True)
-            return bool(shard_map.tables)
+            return bool(shard_map.tables) and any(node.address in self.addresses() for node in shard_map.nodes)
 
-        self._wait_for_map(has_table, _REQUEST_S, "the cluster has no table")
+        self._wait_for_map(is_mapped, _REQUEST_S, "the shard map does not show the node and a table")
         super().wait_until_serving()
 
     def empty(self, client: Client) -> None:

@@ -31,6 +31,8 @@ django.setup()
 celery = Celery("shop", broker=f"redis://127.0.0.1:{PORT}/0", backend=f"redis://127.0.0.1:{PORT}/1")
 # By default, a worker looks only every 100 s for the jobs that another worker has taken and not acknowledged.
 RESTORING = {"visibility_timeout": 5, "unacked_restore_interval": 2, "unacked_restore_throttle": 1}
+# A worker holds a lock while it looks. By default, the lock stays for 300 s if its gateway is killed meanwhile.
+RESTORING["unacked_mutex_expire"] = 5
 celery.conf.update(broker_transport_options=RESTORING, task_acks_late=True)
 
 

@@ -36,7 +36,9 @@ def test_node_with_a_fifth_of_the_cpu_is_named(cluster: Cluster) -> None:
     assert run(cluster, "health", "--wait", "60") == (0, "healthy: every shard has a leader and all its copies\n")
     with SlowProcess(cluster.pid("node2")):
         wait_until(lambda: slow_nodes(cluster) == {"node2": "cpu"}, "node2 is named as slow", within_s=SLOW_S)
-        assert "node2 is slow: its process waits " in run(cluster, "status")[1]  # a busy machine can add problems
+        # Each call compares the latest measurements, and a busy machine can delay the other nodes too.
+        reason = "node2 is slow: its process waits "
+        wait_until(lambda: reason in run(cluster, "status")[1], "the status gives the reason", within_s=SLOW_S)
     wait_until(lambda: slow_nodes(cluster) == {}, "no node is slow")
 
 

@@ -19,7 +19,8 @@ from tests.cluster.waits import wait_until
 from zkv.testing import Cluster
 from zkv.testing.cluster import coordinator_names
 
-LAST_RELEASE = "14ad43c0"  # 0.5.0
+LAST_RELEASE = "ac9e15df"  # 0.6.0
+RELEASE_0_5 = "14ad43c0"
 ROOT = Path(__file__).parents[2]
 RUN_RELEASE = "import sys; sys.path.insert(0, sys.argv.pop(1)); from zkv.__main__ import main; main()"
 GATEWAYS = ("gateway1", "gateway2")
@@ -33,12 +34,13 @@ def extract_release(commit: str, directory: Path) -> Path:
     assert archive.returncode == 0, archive.stderr
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
         files.extractall(directory, filter="data")
-    shutil.copytree(_released_typer(), directory / "typer", dirs_exist_ok=True)
+    if commit == RELEASE_0_5:
+        shutil.copytree(_released_typer(), directory / "typer", dirs_exist_ok=True)
     return directory
 
 
 def _released_typer() -> Path:
-    """Return the package of the typer that all releases up to 0.5.0 require. The first call installs it."""
+    """Return the package of the typer that release 0.5.0 requires. The first call installs it."""
     target = ROOT / "build" / "released-typer"
     target.parent.mkdir(exist_ok=True)
     with target.with_suffix(".lock").open("w") as lock:

@@ -86,11 +86,11 @@ def set_format(path: Path, number: object, **more: object) -> None:
     ("number", "words"),
     [
         (
-            8,
-            "is of format 8, written by a newer zkv; this version reads up to 7.*the version that wrote it",
+            9,
+            "is of format 9, written by a newer zkv; this version reads up to 8.*the version that wrote it",
         ),
-        (9, "is of format 9, written by a newer zkv"),
-        (0, "is of format 0; this version of zkv reads 1 to 7.*a version in between.*rejoins"),
+        (10, "is of format 10, written by a newer zkv"),
+        (0, "is of format 0; this version of zkv reads 1 to 8.*a version in between.*rejoins"),
         ("two", "cannot be read"),
     ],
 )

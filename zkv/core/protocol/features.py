@@ -1,9 +1,9 @@
 """The table of features that depend on the versions of other processes, and the texts of their refusals.
 
-A process of this release works with peers of protocol 6 (release 0.5.0) to 8.
+A process of this release works with peers of protocol 7 (release 0.6.0) to 9.
 
 A comparison with OLDEST_PROTOCOL detects a process whose version is unknown (0), or that is refused. A refused process
-of protocol 5 can still get log entries from a leader of protocol 6. So entries that it cannot read wait until each
+of protocol 6 can still get log entries from a leader of protocol 7. So entries that it cannot read wait until each
 version is known.
 
 Stored data is independent of this table: log entries, rows and backups of all earlier releases stay readable.
@@ -11,7 +11,7 @@ Stored data is independent of this table: log entries, rows and backups of all e
 
 from typing import Final, NamedTuple
 
-OLDEST_PROTOCOL: Final = 6  # that `versions.is_compatible` accepts
+OLDEST_PROTOCOL: Final = 7  # that `versions.is_compatible` accepts
 
 
 class Feature(NamedTuple):
@@ -22,8 +22,8 @@ class Feature(NamedTuple):
 
 
 CLOCK_IN_BATCH: Final = Feature(7, "the shard clock in the log entry of the writes")
-FIRST_BYTE_CHECKS: Final = Feature(6, "a deletion of Redis strings that ignores their overwrites")
-OPTIONAL_OPERATIONS: Final = Feature(6, "the deletion of a range, and the condition that no changes are kept")
+FIRST_BYTE_CHECKS: Final = Feature(7, "a deletion of Redis strings that ignores their overwrites")
+OPTIONAL_OPERATIONS: Final = Feature(7, "the deletion of a range, and the condition that no changes are kept")
 SETTINGS_BY_NAME: Final = Feature(7, "one message for all settings")
 CLUSTER_RECOVERY: Final = Feature(7, "`zkv recover cluster`")
 OWNERS: Final = Feature(7, "the load by owner")

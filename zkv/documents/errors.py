@@ -105,6 +105,7 @@ class DocumentError(ZkvError):
     """
 
     advice = "correct the request"
+    _skips_only_refused = False  # the operation has run to its end, and has written all but the refused documents
 
     def __init__(
         self,

@@ -256,9 +256,13 @@ def test_client_caches_only_the_committed_state_of_a_collection(app: Application
     [
         lambda orders: orders.update_many({}, {"$inc": {"code": 10}}),
         lambda orders: orders.insert_many([{"code": 5}, {"code": 1}]),
+        lambda orders: orders.insert_many([{"code": 5}, {"code": 1}, {"code": 6}], ordered=False),
     ],
 )
-def test_caught_error_after_some_writes_refuses_the_commit(app: Application, operation: Callable[..., Any]) -> None:
+def test_caught_error_after_some_writes_refuses_the_commit(
+    app: Application, operation: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zkv.documents.methods._INSERT_MAX", 2)  # so the unordered insert never tries its last document
     app.shop.orders.insert_many([{"_id": code, "code": code} for code in (1, 2, 12)])
 
     def change(txn: zkv.Transaction) -> None:
@@ -269,6 +273,20 @@ def test_caught_error_after_some_writes_refuses_the_commit(app: Application, ope
     with pytest.raises(zkv.InvalidRequest, match="a part of its writes") as raised:
         app.transact(change)
     assert (raised.value.effect, app.shop.orders.distinct("code"), app.counts()) == ("none", [1, 2, 12], (3, 0, 0))
+
+
+@pytest.mark.parametrize("field", ["_id", "code"])
+def test_unordered_insert_that_skips_duplicates_is_committed(app: Application, field: str) -> None:
+    app.shop.orders.insert_one({field: 2})
+
+    def take(txn: zkv.Transaction) -> None:
+        with suppress(zkv.DocumentError):
+            app.shop.orders.within(txn).insert_many([{field: value} for value in (1, 2, 1, 3)], ordered=False)
+        txn.increment(app.name, table=ROWS)
+
+    app.transact(take)
+    assert app.shop.orders.distinct(field) == [1, 2, 3]
+    assert app.counts() == (3, 1, 0)
 
 
 @pytest.mark.parametrize("code", [1, [1, 2]])

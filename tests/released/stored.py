@@ -8,15 +8,12 @@ coordinator end by kill -9, so that their logs must be replayed.
 import datetime
 import hashlib
 import json
-import subprocess
 import sys
 import tarfile
 import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
 
 import bson
 import pymongo
@@ -24,11 +21,11 @@ import redis
 
 import zkv
 from tests.cluster.backup_follower import Follower
+from tests.released.clients import PASSWORD, YEARS, Clients, command, connected, error_code
+from tests.released.stored_app import CONTINUED, continue_format_7, fill_format_7, read_format_7
 from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
 
-YEARS = 50 * 365 * 86_400
-PASSWORD = "only for this test"
 DOUBLE = "return 2 * tonumber(ARGV[1])"
 LIBRARY = "#!lua name=numbers\nredis.register_function('triple', function(keys, args) return 3 * tonumber(args[1]) end)"
 AFTER_THE_CURSOR = b"after the cursor"
@@ -39,31 +36,6 @@ INVOICES = 300
 @dataclass
 class Invoice:
     number: int
-
-
-class Clients(NamedTuple):
-    """A client of each interface. `databases`: the Redis databases 0 and 3."""
-
-    native: zkv.Client
-    databases: list[redis.Redis]
-    mongo: pymongo.MongoClient
-
-
-def command(cluster: Cluster, *words: str, stdin: str | None = None) -> str:
-    line = [sys.executable, "-m", "zkv", *words, "--address", cluster.address, "--keys", str(cluster.keys)]
-    done = subprocess.run(line, input=stdin, capture_output=True, text=True, timeout=300, check=False)
-    assert done.returncode == 0, f"zkv {words[0]}: {done.stderr[-300:]}"
-    return done.stdout
-
-
-@contextmanager
-def connected(cluster: Cluster) -> Iterator[Clients]:
-    login = {"username": "ada", "password": PASSWORD}
-    with ExitStack() as stack:
-        mongo = stack.enter_context(pymongo.MongoClient(cluster.mongo_uri, **login))
-        port = cluster.gateway().redis_port
-        databases = [stack.enter_context(redis.Redis("127.0.0.1", port, db=db, **login)) for db in (0, 3)]
-        yield Clients(stack.enter_context(cluster.client(timeout_s=60)), databases, mongo)
 
 
 def fill_tables(client: zkv.Client) -> str:
@@ -210,14 +182,6 @@ def point(longitude: float) -> dict[str, object]:
     return {"type": "Point", "coordinates": [longitude, 47]}
 
 
-def error_code(write: Callable[[], object]) -> int | None:
-    try:
-        write()
-    except pymongo.errors.WriteError as error:
-        return error.code
-    return None
-
-
 def redis_keys(database: redis.Redis) -> list[tuple[bytes, object, bool]]:
     """Each key with its value, and whether it has a TTL."""
     readers = {
@@ -232,11 +196,22 @@ def redis_keys(database: redis.Redis) -> list[tuple[bytes, object, bool]]:
     return [(key, readers[database.type(key)](key), database.ttl(key) > 0) for key in keys]
 
 
-def describe(clients: Clients, data_format: int) -> dict[str, str]:
-    """A digest of each part of the data that the archive of this format has."""
+def describe(cluster: Cluster, clients: Clients, data_format: int) -> dict[str, str]:
+    """A digest of each part of the data that the archive of this format has, and of what going on with it gives."""
+    found = read(cluster, clients, data_format)
+    found |= continue_format_7(cluster, clients) if data_format >= 7 else {}
+    return digests(found)
+
+
+def read(cluster: Cluster, clients: Clients, data_format: int) -> dict[str, object]:
     found = read_format_3(clients) | (read_format_4(clients) if data_format >= 4 else {})
     found |= read_format_5(clients) if data_format >= 5 else {}
     found |= read_format_6(clients) if data_format >= 6 else {}
+    found |= read_format_7(cluster, clients) if data_format >= 7 else {}
+    return found
+
+
+def digests(found: dict[str, object]) -> dict[str, str]:
     return {name: hashlib.sha256(repr(value).encode()).hexdigest()[:16] for name, value in found.items()}
 
 
@@ -322,6 +297,7 @@ def fill(cluster: Cluster, clients: Clients) -> str:
     fill_documents_of_format_4(clients.mongo)
     fill_format_5(clients.native, clients.mongo)
     fill_format_6(cluster, clients)
+    fill_format_7(cluster, clients)
     return cursor
 
 
@@ -335,8 +311,11 @@ def make(archive: Path, home: Path) -> None:
         command(cluster, "user", "add", "ada", "--role", "all", stdin=PASSWORD + "\n")
         with Follower(cluster, str(points), "--keys", str(cluster.keys)) as follower:
             with connected(cluster) as clients:
-                expected = {"cursor": fill(cluster, clients), "found": describe(clients, FORMAT)}
-                put_invoices(clients.native, 0)  # `describe` has run them
+                expected = {
+                    "cursor": fill(cluster, clients),
+                    "found": digests(read(cluster, clients, FORMAT) | CONTINUED),
+                }
+                put_invoices(clients.native, 0)  # `read` has run them
             cluster.terminate("gateway1")
             follower.point_after_now()
         command(cluster, "backup", str(home / "backup.zkv"), "--encryption-key", str(key))

@@ -1,6 +1,7 @@
 """Programs, commands and data of all releases keep working.
 
-The releases are 0.1.0 (commit 04d6348), 0.2.0 (2a8a7f40), 0.3.0 (31edf707), 0.4.0 (80474712) and 0.5.0 (14ad43c0).
+The releases are 0.1.0 (commit 04d6348), 0.2.0 (2a8a7f40), 0.3.0 (31edf707), 0.4.0 (80474712), 0.5.0 (14ad43c0) and
+0.6.0 (ac9e15df).
 """
 
 import hashlib
@@ -13,7 +14,8 @@ from pathlib import Path
 import pytest
 from redis import Redis
 
-from tests.released.stored import AFTER_THE_CURSOR, command, connected, describe, redis_keys
+from tests.released.clients import command, connected
+from tests.released.stored import AFTER_THE_CURSOR, describe, redis_keys
 from tests.released.surface import missing, surface
 from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
@@ -24,6 +26,7 @@ ARCHIVES = {
     4: "format4-31edf707.tar.xz",
     5: "format5-80474712.tar.xz",
     6: "format6-14ad43c0.tar.xz",
+    7: "format7-ac9e15df.tar.xz",
 }
 
 pytestmark = pytest.mark.cluster
@@ -34,7 +37,7 @@ def extract(name: str, directory: Path) -> None:
         archive.extractall(directory, filter="data")
 
 
-@pytest.mark.parametrize("commit", ["04d6348", "2a8a7f40", "31edf707", "80474712", "14ad43c0"])
+@pytest.mark.parametrize("commit", ["04d6348", "2a8a7f40", "31edf707", "80474712", "14ad43c0", "ac9e15df"])
 def test_no_released_name_argument_command_or_option_is_missing(commit: str) -> None:
     released = json.loads((HERE / f"surface-{commit}.json").read_text())
     assert list(missing(released, surface())) == []
@@ -67,14 +70,12 @@ def test_data_of_format_2_opens_whole(tmp_path: Path) -> None:
         assert formats(cluster) == {FORMAT}
 
 
-@pytest.mark.parametrize(
-    "data_format", [pytest.param(3, marks=pytest.mark.release), pytest.param(4, marks=pytest.mark.release), 5, 6]
-)
+@pytest.mark.parametrize("data_format", [*(pytest.param(old, marks=pytest.mark.release) for old in (3, 4, 5)), 6, 7])
 def test_data_of_all_interfaces_opens_whole(tmp_path: Path, data_format: int) -> None:
     extract(ARCHIVES[data_format], tmp_path)
     expected = json.loads((tmp_path / "expected.json").read_text())
     with Cluster(nodes=3, data=tmp_path / "data", secure=True) as cluster, connected(cluster) as clients:
-        assert describe(clients, data_format) == expected["found"]
+        assert describe(cluster, clients, data_format) == expected["found"]
         changes = clients.native.watch("feed/", table="shop", after=expected["cursor"], timeout_s=20)
         assert next(changes).value == AFTER_THE_CURSOR
         assert formats(cluster) == {FORMAT}
@@ -91,6 +92,8 @@ def test_data_of_all_interfaces_opens_whole(tmp_path: Path, data_format: int) ->
         (5, ["points/", "--to", "latest"]),
         (6, ["backup.zkv", "--encryption-key", "backup.key"]),
         (6, ["points/", "--to", "latest"]),
+        (7, ["backup.zkv", "--encryption-key", "backup.key"]),
+        (7, ["points/", "--to", "latest"]),
     ],
     ids=[
         "0.2.0",
@@ -100,6 +103,8 @@ def test_data_of_all_interfaces_opens_whole(tmp_path: Path, data_format: int) ->
         "0.4.0, continuous",
         "0.5.0, encrypted",
         "0.5.0, continuous",
+        "0.6.0, encrypted",
+        "0.6.0, continuous",
     ],
 )
 def test_backup_of_a_release_is_restored_whole(
@@ -111,7 +116,7 @@ def test_backup_of_a_release_is_restored_whole(
     with Cluster(nodes=3, secure=True) as cluster:
         command(cluster, "restore", *arguments)
         with connected(cluster) as clients:
-            assert describe(clients, data_format) == expected["found"]
+            assert describe(cluster, clients, data_format) == expected["found"]
 
 
 def change_collections(database: Redis) -> list[tuple[bytes, object, bool]]:

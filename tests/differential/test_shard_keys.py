@@ -40,7 +40,6 @@ FIXED: list[Call] = [
     lambda orders: orders.insert_one({"_id": 104, "t": ["a"], "at": 0}),
     lambda orders: orders.insert_one({"_id": 105, "t": "a", "at": [0]}),
     lambda orders: orders.update_one({"t": "z", "at": 0}, {"$set": {"t": ["a"]}}),
-    lambda orders: orders.update_many({"t": "z", "at": 0}, {"$set": {"t": "a"}}),
     lambda orders: orders.update_many({"t": "z"}, {"$set": {"t": "z", "n": 1}}),
     in_transaction,
     lambda orders: orders.update_one({"t": "a", "at": 0}, {"$set": {"at": -1}}),

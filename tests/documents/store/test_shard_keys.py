@@ -130,15 +130,35 @@ def test_no_filter_loses_a_match_by_its_buckets(path: str) -> None:
     assert results[0] == results[1]
 
 
-def test_arrays_large_keys_and_moves_of_many_are_refused() -> None:
+def test_arrays_and_large_keys_are_refused() -> None:
     shop = placed(2)
     replies = {
         Code.ShardKeyNotFound: shop.insert({"t": ["a"]}),
         Code.BadValue: shop.insert({"t": "a" * limits.SHARD_KEY_BYTES_MAX}),
         Code.NotSingleValueField: update(shop, {"_id": 0}, {"$set": {"t": ["a"]}}),
-        Code.InvalidOptions: update(shop, {}, {"$set": {"t": "c"}}, multi=True),
     }
     assert [reply["writeErrors"][0]["code"] for reply in replies.values()] == list(replies)
+
+
+@pytest.mark.usefixtures("tiny_pages")
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("where", [{}, {"t": "a"}, {"at": {"$gte": 2}}])
+@pytest.mark.parametrize("fields", [{"at": {"$add": ["$at", 50]}}, {"t": "b"}, {"t": {"$concat": ["$t", "x"]}}])
+def test_update_many_changes_each_shard_key_once(where: Any, fields: Any, in_transaction: bool) -> None:
+    shops, results = [placed(9, "abbc"), Shop()], []
+    shops[1].insert(*shops[0].find())
+    statements = [{"q": where, "u": [{"$set": {**fields, "n": {"$sum": ["$n", 1]}}}], "multi": True}]
+    for shop in shops:
+        shop.run(shop.client.create_indexes(USERS, [{"key": {"at": 1}, "unique": True}]))
+        if in_transaction:
+            txn = shop.client.begin_transaction()
+            reply = shop.run(txn.within(txn.store.update(USERS, statements)))
+            shop.run(txn.commit())
+        else:
+            reply = shop.run(shop.client.update(USERS, statements))
+        results.append((reply, shop.find(sort={"_id": 1})))
+    assert results[0] == results[1]
+    assert is_valid(shops[0])
 
 
 @pytest.mark.parametrize("where", [{"_id": 0}, {"_id": 0, "t": "a"}, {"t": "a"}, {"at": 0}])
@@ -248,12 +268,12 @@ def test_a_cursor_fails_if_the_moves_of_its_pause_have_expired() -> None:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("tiny_pages")
-@pytest.mark.parametrize("is_build", [False, True])
-def test_update_many_and_index_builds_miss_no_moving_document(is_build: bool) -> None:
+@pytest.mark.parametrize(("is_build", "own_move"), [(False, {}), (False, {"$set": {"t": "b"}}), (True, {})])
+def test_update_many_and_index_builds_miss_no_moving_document(is_build: bool, own_move: Any) -> None:
     def begin(shop: Shop) -> Any:
         if is_build:
             return shop.client.create_indexes(USERS, [{"key": {"at": 1}, "unique": True}])
-        return shop.client.update(USERS, [{"q": {}, "u": {"$inc": {"n": 1}}, "multi": True}])
+        return shop.client.update(USERS, [{"q": {}, "u": {"$inc": {"n": 1}, **own_move}, "multi": True}])
 
     for shop, running in at_each_step(lambda: placed(8), begin):
         for identity, tenant in ((0, "b"), (1, "a"), (6, "c"), (7, "d")):

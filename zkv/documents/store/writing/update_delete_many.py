@@ -6,12 +6,11 @@ The documents of one page share commits. If another client has changed one of th
 from collections.abc import Sequence
 
 from zkv.documents.collation.scopes import run_in
-from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
+from zkv.documents.errors import FAILURES, DocumentError, after_writes
 from zkv.documents.meter import tick
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.placement import has_other_key
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.reading.query_execution import Matches, Query
@@ -129,10 +128,11 @@ class _Writer:
                         self._matches.filter.position(stored.seen_by(self._matches.filter)),
                         state.environment(),
                     )
-                _require_same_key(collection, stored, effect)
                 change = change_of(collection, effect, validates=state.validates)
             except DocumentError as error:
                 return place, changes, error
+            if change is not None and change.departure is not None:  # a move to another bucket is a commit of its own
+                return (place, changes, None) if changes else (place + 1, [change], None)
             if not room.takes(change):
                 return place, changes, None
             changes += [change] if change is not None else []
@@ -143,9 +143,3 @@ class _Writer:
         buckets = {stored.encoded_id: stored.bucket for stored in some}
         found = yield from read_documents(OpenCollection(collection), list(buckets), buckets)
         return [stored for stored in found if self._matches.filter.matches(stored.seen_by(self._matches.filter))]
-
-
-def _require_same_key(collection: Collection, stored: Stored, effect: Effect) -> None:
-    if collection.placement and effect.after and has_other_key(collection, stored.document, effect.after.document):
-        what = "Multi-update operations are not allowed when updating the shard key field"
-        raise DocumentError(f"{what}; update the documents one by one", Code.InvalidOptions)

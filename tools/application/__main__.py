@@ -19,7 +19,6 @@ import argparse
 import itertools
 import json
 import sys
-from collections.abc import Collection
 from contextlib import ExitStack
 from functools import partial
 from statistics import median
@@ -32,6 +31,7 @@ from tools.application.loads import Plan, measure
 from tools.application.on_mongodb import Mongodb
 from tools.application.on_postgres import PolledPostgres, Postgres
 from tools.application.on_zkv import App, Tables, Tasks
+from tools.application.options import names
 from tools.application.store import Statistics, Store
 from zkv.lab.bench.rounds import alternating
 
@@ -45,21 +45,14 @@ _DRIVERS: Final[dict[str, type[Driver]]] = {
 }
 
 
-def _names(known: Collection[str], text: str) -> list[str]:
-    names = text.split(",")
-    if not all(name in known for name in names):
-        raise argparse.ArgumentTypeError(f"choose from {', '.join(known)}")
-    return names
-
-
 def _options() -> argparse.Namespace:
     drivers = "\n".join(f"  {name:17}{driver.__doc__}" for name, driver in _DRIVERS.items())
     parser = argparse.ArgumentParser(
         description=__doc__, epilog=f"drivers:\n{drivers}", formatter_class=argparse.RawDescriptionHelpFormatter
     )
     add = parser.add_argument
-    add("--drivers", type=partial(_names, _DRIVERS), default=",".join(_DRIVERS), help="default: all")
-    add("--loads", type=partial(_names, LOADS), default=",".join(LOADS), help="default: %(default)s")
+    add("--drivers", type=partial(names, _DRIVERS), default=",".join(_DRIVERS), help="default: all")
+    add("--loads", type=partial(names, LOADS), default=",".join(LOADS), help="default: %(default)s")
     add("--callers", type=int, nargs="+", default=[1, 32], help="also the slots of all workers; default: 1 32")
     add("--workers", type=int, default=1, help="the worker processes that share these slots")
     add("--seconds", type=float, default=2, help="of each measurement but a drain")

@@ -20,7 +20,7 @@ class Nodes(Store):
     """A coordinator and three nodes."""
 
     def __init__(self, stack: ExitStack) -> None:
-        cluster = stack.enter_context(Cluster())
+        self.cluster = cluster = stack.enter_context(Cluster())
         self._client = stack.enter_context(cluster.client(timeout_s=30))
         self.address = cluster.address
         self.pids = [cluster.pid(name) for name in cluster.names]

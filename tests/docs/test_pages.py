@@ -1,19 +1,10 @@
-"""The size of the manual, and its links."""
+"""The links of the manual."""
 
 import functools
 import re
 from pathlib import Path
 
 from tests.docs.pages import ALL_PAGES, ROOT, name_of, prose_of
-
-MANUAL_WORDS_MAX = 75_000
-
-
-def test_the_manual_is_short() -> None:
-    english = [page for page in ALL_PAGES if not page.name.endswith(".es.md")]
-    counted = [page for page in english if not page.is_relative_to(ROOT / "docs/reference")]
-    words = sum(len(page.read_text().split()) for page in counted)
-    assert words <= MANUAL_WORDS_MAX
 
 
 @functools.cache

@@ -8,7 +8,6 @@ import pytest
 from tests.growth.cluster import CountedCluster, pass_time
 from zkv import limits
 from zkv.core.client.transactions.change_waits import wait_for_row
-from zkv.core.protocol import features
 from zkv.documents.store.layout.keys import TABLE, is_in_bucket, kind_of
 from zkv.lab.sim.checkers.derived_data import derived_errors
 
@@ -45,8 +44,7 @@ def stored(cluster: CountedCluster) -> set[int]:
     return {sum(b"/" in key and is_in_bucket(key) and kind_of(key) in b"di" for key in keys) for keys in engines}
 
 
-@pytest.mark.parametrize("has_old_member", [False, True])
-def test_drops_free_the_rows_and_the_quota(cluster: CountedCluster, has_old_member: bool) -> None:
+def test_drops_free_the_rows_and_the_quota(cluster: CountedCluster) -> None:
     async def limit() -> None:
         await cluster.client.set_quota(TABLE, 10**9)
         await pass_time(3)
@@ -54,11 +52,9 @@ def test_drops_free_the_rows_and_the_quota(cluster: CountedCluster, has_old_memb
     async def check_use() -> None:
         assert (await cluster.client.quotas())[TABLE].used_bytes < 5_000
 
-    for node in cluster.nodes if has_old_member else ():
-        node.node.service._protocol_of = lambda name: features.OPTIONAL_OPERATIONS.since - 1
     cluster.run(limit())
     for body, left in [({"dropIndexes": "c", "index": "a"}, 2 * DOCUMENTS), ({"drop": "c"}, 0)]:
-        assert (command(cluster, body) >= DOCUMENTS) == has_old_member
+        assert command(cluster, body) < DOCUMENTS
         assert stored(cluster) == {left}
         assert not [error for node in cluster.nodes for error in derived_errors(node.node)]
     cluster.run(check_use())

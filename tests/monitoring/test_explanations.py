@@ -7,7 +7,7 @@ from tests.core.coordinator.fake_cluster import status_of
 from tests.core.coordinator.range_cluster import RangeCluster, with_new_node
 from zkv import limits
 from zkv.core.coordinator.schedulers.range_balance import EVERY_MS, FIRST_MS
-from zkv.core.protocol import messages as m
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.monitoring.cluster_state import ClusterState, heartbeat_ages
 from zkv.monitoring.explanations import Explanations
@@ -39,7 +39,7 @@ def test_explain_shows_node_load_and_shard_cooldown() -> None:
 def test_explain_reports_disabled_balancer() -> None:
     fake = with_new_node()
     fake.run(FIRST_MS)
-    fake.ask(m.ChangeSettings(70, balance=False))
+    fake.ask(SetSettings(70, {"balance": 0}))
     fake.run(1_000)
     shard = fake.shards_of("ordered")[0].shard
     assert "; the balancer is off" in "\n".join(explanations(fake).shard(shard))

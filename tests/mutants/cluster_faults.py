@@ -298,21 +298,6 @@ FAULTS = (
         elastic=True,
     ),
     Mutant(
-        "new operation proposed while a replica runs an older version",
-        "16",
-        "a node of the older version stops at an unknown log entry",
-        (
-            Edit(
-                "zkv/core/node/write_admission.py",
-                "if CheckFirstByte in map(type, group.operations):",
-                "if False:",
-            ),
-        ),
-        seeds=0,
-        tests=("tests/core/node/test_versions.py",),
-        why="all processes of the simulator run the same version",
-    ),
-    Mutant(
         "shard size not updated between two counts",
         "splits by size",
         "a shard that is filled at full speed is split long after it has reached its size limit",

@@ -21,7 +21,7 @@ FAULTS = (
     ),
     Mutant(
         "a batch has a clock beside a member of protocol 6",
-        "34",
+        "16",
         "that member cannot apply its log",
         (Edit(_CLOCKS, " and all_members_know(CLOCK_IN_BATCH, replica, self._protocol_of)", ""),),
         seeds=0,

@@ -47,8 +47,8 @@ FAULTS = (
     Mutant(
         "parts get the keys of their jobs from the leader",
         "52",
-        "a large transaction fails at an older leader",
-        (Edit("zkv/core/client/transactions/commits.py", "parts is None or self._knows", "self._knows"),),
+        "a large transaction fails at a new leader",
+        (Edit("zkv/core/client/transactions/commits.py", "commit.lacks_keys and parts is None", "False"),),
         seeds=0,
         tests=("tests/core/client/test_unique_appends.py",),
         why="no load has jobs in a large transaction",

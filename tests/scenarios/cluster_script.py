@@ -39,6 +39,7 @@ from zkv.core.coordinator.state.state import MapCommand
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.cluster_recovery import SettingsCopy
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.raft.messages import Membership
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.map_follower import MapFollower
@@ -148,18 +149,12 @@ class Script:
 
     def _do_tune(self, *arguments: str) -> None:
         given = _pairs(arguments)
-        moves, grace, balance = given.get("moves"), given.get("grace"), given.get("balance")
-        change = m.ChangeSettings(
-            11,
-            balance=None if balance is None else balance == "1",
-            grace_ms=None if grace is None else int(grace),
-            moves_per_node=None if moves is None else int(moves),
-        )
-        self._cluster.ask(change)
+        names = {"moves": "moves_per_node", "grace": "grace_ms", "balance": "balance"}
+        self._cluster.ask(SetSettings(11, {names[word]: int(value) for word, value in given.items()}))
         self._note()
 
     def _do_hot(self, requests: str) -> None:
-        self._cluster.ask(m.SetSplitThresholds(13, -1, int(requests)))
+        self._cluster.ask(SetSettings(13, {"split_requests": int(requests)}))
         self._note()
 
     def _do_load(self, shard: str, requests: str, *arguments: str) -> None:

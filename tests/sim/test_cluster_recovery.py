@@ -74,7 +74,7 @@ def test_two_machines_that_return_together_are_kept_out() -> None:
     old = site.machines(1, 2)
     links = [link for one in old for link in both_ways(one.name, ["coordinator3"])]
     site.cluster.network.cut(links, "drop")
-    site.nodes[2].node.notices.is_due = lambda *sender: False  # as for nodes of an earlier release
+    site.nodes[2].node.notices.is_due = lambda *sender: False  # as if its notices were lost
     replicas = [one.replica for one in site.nodes[2].node.host.hosted.values()]
     terms = [replica.term for replica in replicas]
     for _ in range(3):  # their elections raise their terms

@@ -6,6 +6,7 @@ import pytest
 from zkv.core.message import Message, Report
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.quotas import CountingUseReport, ShardUse, TableUse, WeightedUseReply
+from zkv.core.protocol.settings import SetSettings
 from zkv.errors import BadFrame
 from zkv.wire import codec
 
@@ -37,7 +38,7 @@ def test_further_fields_of_a_report_are_ignored(decode, report: Report) -> None:
 
 def test_a_request_with_a_further_field_is_refused() -> None:
     with pytest.raises(BadFrame):
-        codec.decode_to_coordinator(codec.encode(with_further_fields(m.SetSplitThresholds(1, 0))))
+        codec.decode_to_coordinator(codec.encode(with_further_fields(SetSettings(1, {"split_bytes": 0}))))
 
 
 def kinds_of(base: type[Message]) -> set[type[Message]]:

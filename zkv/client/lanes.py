@@ -20,7 +20,7 @@ from zkv.client.socket_loop import SocketLoop
 from zkv.core.client.request import KeyRequest
 from zkv.core.client.retry_policy import ATTEMPT_MS, attempt_ms
 from zkv.core.client.shortcut import LOOK_MS, UNUSUAL, Handover, Shortcut
-from zkv.core.protocol.features import OWNERS
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.errors import BadFrame, StartError
 from zkv.ids import NodeId
@@ -212,7 +212,7 @@ class Lanes:
 
     def _introduce(self, line: _Line, address: str) -> None:
         endpoint = self._loop.router.endpoints.by_address.get(address)
-        if endpoint is not None and endpoint.protocol >= OWNERS.since:
+        if endpoint is not None and endpoint.protocol >= OLDEST_PROTOCOL:
             line.introduction = self._loop.introduction
 
     def close(self) -> None:

@@ -3,7 +3,6 @@
 from collections.abc import Callable
 
 import pytest
-from msgspec import structs
 
 from tests.core.client.fake_cluster import FakeCluster
 from tests.core.client.fake_shards import COORDINATOR
@@ -13,9 +12,6 @@ from zkv.core.client import operations as ops
 from zkv.core.client.admin import remove_coordinator
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
-from zkv.core.protocol import settings
-from zkv.core.protocol.earlier_settings import SettingsChange
-from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.settings import SetSettings
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_UNKNOWN
 from zkv.core.shardmap.messages import MapSnapshot, Partitioner
@@ -289,24 +285,3 @@ def test_drop_outlasts_the_wait_of_the_coordinator(cluster: FakeCluster) -> None
 
     cluster.reply_to = slow  # type: ignore[method-assign]
     assert cluster.result(admin.drop_table("new")) is None
-
-
-@pytest.mark.parametrize("protocol", [6, 7])
-def test_settings_travel_in_the_messages_that_the_coordinator_knows(cluster: FakeCluster, protocol: int) -> None:
-    original = cluster.reply_to
-    received: list[Message] = []
-
-    def coordinator(address: str, frame: Message) -> Message | None:
-        if isinstance(frame, SettingsChange):
-            received.append(structs.replace(frame, id=0))
-            return m.AdminOk(frame.id, 1)
-        reply = original(address, frame)
-        return structs.replace(reply, protocol=protocol) if isinstance(reply, m.Welcome) else reply
-
-    cluster.reply_to = coordinator  # type: ignore[method-assign]
-    lose_replies(cluster, m.SetSplitThresholds, times=1)
-    request = admin.set_settings({settings.BALANCE: False, settings.HOT_MS: 2, settings.GATHERS: False})
-    assert cluster.result(request) is None
-    hot = m.SetSplitThresholds(0, -1, -1, 2_000)
-    earlier = [m.ChangeSettings(0, balance=False), hot, hot, SetGathering(0, is_on=False)]
-    assert received == (earlier if protocol == 6 else [request.command])

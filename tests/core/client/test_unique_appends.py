@@ -14,10 +14,9 @@ from zkv.core.client import operations as ops
 from zkv.core.client.queues.queue import WorkQueue
 from zkv.core.client.steps import result_of
 from zkv.core.client.transactions.transaction import TransactionBuffer
-from zkv.core.protocol.earlier_forms import in_form_for
-from zkv.core.protocol.features import Feature
 from zkv.core.shard.atomic_batch import AppendUnique, AtomicGroup
 from zkv.core.shard.commands import MAJORITY, Failed, Increment, PutIf
+from zkv.core.shard.unique_appends import declined
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import ConditionFailed, Timeout
 
@@ -54,25 +53,27 @@ def ready_ids(site: Site, queue: WorkQueue[Any]) -> list[str]:
     return [queue._rows.record((key, 0, value)).id for key, value in rows]
 
 
-@pytest.mark.parametrize("leader", ["current", "older", "older and unexpected"])
+def decline_appends(patch: pytest.MonkeyPatch) -> None:
+    """Let each leader act like a new one."""
+    patch.setattr("zkv.core.node.request_service.with_keys", lambda group, *_: declined(group))
+
+
+@pytest.mark.parametrize("declines", [False, pytest.param(True, marks=pytest.mark.interpreted)])
 @pytest.mark.parametrize("table", ["jobs", "scattered"])
 def test_jobs_keep_their_order(
-    site: Site, queue: WorkQueue[Any], table: str, leader: str, monkeypatch: pytest.MonkeyPatch
+    site: Site, queue: WorkQueue[Any], table: str, declines: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ids: list[str] = []
-    protocol = 7 if leader == "current" else 6
-    if leader == "older and unexpected":  # as behind a forwarding node
-        monkeypatch.setattr("zkv.core.client.transactions.commits.UNIQUE_APPENDS", Feature(0, ""))
     for number in range(6):
         transaction = buffered(queue, range(3), ids)
         transaction.write(table, Increment(site.name.encode(), 1))
         request = transaction.commit()
         with monkeypatch.context() as patch:
-            for endpoint in site.client.router.endpoints.by_address.values():
-                patch.setattr(endpoint, "protocol", protocol if number % 2 else 7)
+            if declines and number % 2:
+                decline_appends(patch)
             site.do(result_of(request))
         has_probed = any(type(one) is PutIf for _, one in request.items)
-        assert has_probed == bool(protocol < 7 and number % 2)
+        assert has_probed == bool(declines and number % 2)
         if number % 3 == 2:
             ids.append(site.do(queue.put(0, 0, None)))
     assert ready_ids(site, queue) == ids
@@ -88,12 +89,10 @@ def test_large_transaction_keeps_the_order(site: Site, queue: WorkQueue[Any], va
     assert ready_ids(site, queue) == ids
 
 
-def test_transaction_in_parts_commits_at_an_older_leader(
+def test_transaction_in_parts_commits_at_a_leader_that_declines(
     site: Site, queue: WorkQueue[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zkv.core.client.transactions.commits.UNIQUE_APPENDS", Feature(0, ""))
-    for endpoint in site.client.router.endpoints.by_address.values():
-        monkeypatch.setattr(endpoint, "protocol", 6)
+    decline_appends(monkeypatch)
     ids: list[str] = []
     site.do(buffered(queue, range(limits.PART_OPERATIONS_MAX // 2 + 1), ids).run_commit())
     assert ready_ids(site, queue) == ids
@@ -133,12 +132,14 @@ def append(first: int, suffix: bytes = b"id") -> AtomicGroup:
     return atomic_group(first, SHARD, 1, 5_000, ME, first, 1, MAJORITY, False, (AppendUnique(b"q/", b"", suffix),))
 
 
-@pytest.mark.parametrize("protocols", [(7, 6), (6, 7)])
-def test_first_outcome_holds_if_the_retry_goes_to_another_release(protocols: tuple[int, int]) -> None:
+@pytest.mark.parametrize("declines", [(False, True), (True, False)])
+def test_first_outcome_holds_if_the_retry_is_decided_differently(declines: tuple[bool, bool]) -> None:
     trio = Trio()
-    first, retry = [results(trio.answer(trio.leader(), in_form_for(one, append(1)))[0]) for one in protocols]
+    first, retry = [
+        results(trio.answer(trio.leader(), declined(append(1)) if one else append(1))[0]) for one in declines
+    ]
     assert first == retry
-    assert isinstance(first[0], Failed) == (protocols[0] == 6)
+    assert isinstance(first[0], Failed) == declines[0]
 
 
 @pytest.mark.parametrize(("partitioner", "length"), [(Partitioner.HASH, 1), (Partitioner.RANGE, limits.KEY_BYTES_MAX)])

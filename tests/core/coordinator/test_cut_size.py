@@ -5,6 +5,7 @@ import pytest
 from tests.core.coordinator.fake_cluster import FakeCluster
 from zkv.core.client import admin
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 
 
@@ -30,7 +31,7 @@ def test_bucket_stays_whole_while_its_shard_can_be_copied(
     cluster.ask(command)
     cluster.run_until(lambda: cluster.serves(table))
     if setting_mib is not None:
-        cluster.ask(m.SetSplitThresholds(2, setting_mib << 20))
+        cluster.ask(SetSettings(2, {"split_bytes": setting_mib << 20}))
     [info] = cluster.shards_of(table)
     leader = info.leader_member()
     assert leader is not None

@@ -12,7 +12,7 @@ from zkv.core.coordinator.admin.first_versions import UNKNOWN_VERSIONS
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.drops import ForceDrop
-from zkv.core.protocol.election_time import SetElectionTime
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.shard.commands import EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shard.recovery import COUNTER_STEP
@@ -64,9 +64,9 @@ def test_forgotten_name_continues_too(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_drop_waits_for_a_lease_from_a_higher_earlier_setting() -> None:
     cluster = serving_cluster()
     first_version(cluster)
-    cluster.ask(SetElectionTime(901, 2_000))
+    cluster.ask(SetSettings(901, {"election_ms": 2_000}))
     cluster.kill("n1")
-    cluster.ask(SetElectionTime(902, 600))
+    cluster.ask(SetSettings(902, {"election_ms": 600}))
     cluster.run(2_000)
     began_ms = cluster.now_ms
     drop(cluster)

@@ -3,21 +3,22 @@
 from tests.core.coordinator.fake_cluster import serving_cluster
 from tests.monitoring.clusters import NODES, answers_of, state_with
 from zkv.core.coordinator.state.state import CoordinatorState, Counters, first_id_after
-from zkv.core.protocol.election_time import ELECTION_MS_MAX, ElectionSetting, SetElectionTime
+from zkv.core.protocol.election_time import ELECTION_MS_MAX, ElectionSetting
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.shardmap.messages import NodeState
 from zkv.monitoring.problems import problems
 
 
 def test_setting_is_stored_and_sent_to_the_nodes() -> None:
     cluster = serving_cluster(*NODES)
-    cluster.ask(SetElectionTime(1, 3_000))
+    cluster.ask(SetSettings(1, {"election_ms": 3_000}))
     cluster.run_until(lambda: bool(cluster.orders_to("n1", ElectionSetting)))
     assert CoordinatorState.load(cluster.rows).election_ms == 3_000
 
 
 def test_node_is_marked_down_later() -> None:
     cluster = serving_cluster(*NODES)
-    cluster.ask(SetElectionTime(1, 3_000))
+    cluster.ask(SetSettings(1, {"election_ms": 3_000}))
     cluster.kill("n1")
     cluster.run(3_000)
     assert cluster.state.map.nodes["n1"].state is NodeState.UP

@@ -11,7 +11,8 @@ from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create
 from zkv import limits
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.gathering import CpuReport, SetGathering
+from zkv.core.protocol.gathering import CpuReport
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.shard.descriptor import leader_of
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.gateway.dashboard.overview_stream import picture_of
@@ -124,14 +125,14 @@ def test_gathering_that_frees_cores_lasts_twice_as_long_each_time(monkeypatch: p
 def test_hot_shards_neither_split_nor_move_until_it_is_turned_off() -> None:
     cluster = Machines()
     cluster.ask(create(1, "ordered", partitioner=RANGE))
-    cluster.ask(m.SetSplitThresholds(2, -1, 1_000, 5_000))
+    cluster.ask(SetSettings(2, {"split_requests": 1_000, "hot_ms": 5_000}))
     cluster.load(IDLE, 1_000)
     home = cluster.gather()
     before, cluster.shard_requests = cluster.transfers(), 5_000
     cluster.ask(m.DropTable(3, "default"))
     cluster.load(BUSY, 45_000)
     assert (cluster.leaders(), cluster.transfers()) == ({home: 1}, before)
-    cluster.ask(SetGathering(4, is_on=False))
+    cluster.ask(SetSettings(4, {"gathers": 0}))
     assert isinstance(cluster.answer_to(4), m.AdminOk)
     assert not CoordinatorState.load(cluster.rows).chosen["gathers"]
     cluster.load(BUSY, 20_000)

@@ -8,6 +8,7 @@ from tests.core.coordinator.fake_cluster import FakeCluster, create
 from zkv import limits
 from zkv.core.coordinator.schedulers.merges import CHECK_MS
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.partitioner import HASH_SLOTS
@@ -99,7 +100,7 @@ def test_merge_at_border_from_creation_is_refused() -> None:
 
 def test_large_shards_split_between_slots_and_merge_when_empty() -> None:
     cluster = HashCluster(shards=2)
-    cluster.ask(m.SetMergeThresholds(3, -1, CHECK_MS))
+    cluster.ask(SetSettings(3, {"cold_ms": CHECK_MS}))
     cluster.bytes = 3 * limits.SPLIT_BYTES
     cluster.advance(10_000)
     assert [info.start for info in cluster.shards_of("t")] == [b"", b"\x40\0", b"\x80\0", b"\xc0\0"]
@@ -110,7 +111,7 @@ def test_large_shards_split_between_slots_and_merge_when_empty() -> None:
 
 def test_hot_shard_splits_until_each_node_can_lead_its_share() -> None:
     cluster = HashCluster(shards=1)
-    cluster.ask(m.SetSplitThresholds(3, -1, -1, 2_000))
+    cluster.ask(SetSettings(3, {"hot_ms": 2_000}))
     cluster.requests = 24_000
     cluster.advance(30_000)
     assert cluster.starts == list(range(0, HASH_SLOTS, HASH_SLOTS // 8))
@@ -118,7 +119,7 @@ def test_hot_shard_splits_until_each_node_can_lead_its_share() -> None:
 
 def test_even_load_splits_no_table_with_two_shards_for_each_node() -> None:
     cluster = HashCluster(shards=0)
-    cluster.ask(m.SetSplitThresholds(3, -1, -1, 2_000))
+    cluster.ask(SetSettings(3, {"hot_ms": 2_000}))
     cluster.requests = 60_000
     cluster.advance(10_000)
     assert len(cluster.starts) == 6
@@ -127,7 +128,7 @@ def test_even_load_splits_no_table_with_two_shards_for_each_node() -> None:
 @pytest.mark.slow
 def test_joining_nodes_get_shards_and_leaders_that_no_merge_takes_back() -> None:
     cluster = HashCluster(shards=0)
-    cluster.ask(m.SetMergeThresholds(3, -1, 0))
+    cluster.ask(SetSettings(3, {"cold_ms": 0}))
     cluster.grow_to(9)
     assert len(cluster.starts) == 24
     assert list(cluster.slots_by_node().values()) == pytest.approx([3 * HASH_SLOTS / 9] * 9, rel=0.01)
@@ -158,7 +159,7 @@ def test_unequal_shards_are_placed_by_their_slots() -> None:
 
 def test_leaders_of_busy_shards_are_balanced_by_requests() -> None:
     cluster = HashCluster(shards=0)
-    cluster.ask(m.SetSplitThresholds(3, -1, 0, -1))
+    cluster.ask(SetSettings(3, {"split_requests": 0}))
     for slot in range(100, 700, 100):
         cluster.change(m.SplitTable, slot)
     cluster.requests = 60_000

@@ -7,6 +7,7 @@ from zkv import limits
 from zkv.core.coordinator.schedulers.merges import CHECK_MS, COLD_REQUESTS, PARTS, bytes_together_max
 from zkv.core.coordinator.schedulers.replicas import EXCLUDE_MS
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.settings import SetSettings
 from zkv.ids import NodeId
 
 SMALL = 1_000
@@ -29,7 +30,7 @@ class IdleCluster(FakeCluster):
         for number, at in enumerate((b"m", b"t"), 2):
             self.ask(m.SplitTable(number, "ordered", at))
             self.run_until(lambda: self.serves("ordered") and not self.state.splits)
-        self.ask(m.SetMergeThresholds(9, -1, COLD_FOR_MS))
+        self.ask(SetSettings(9, {"cold_ms": COLD_FOR_MS}))
 
     def turn(self, ms: int = 500) -> None:
         super().turn(ms)
@@ -104,7 +105,7 @@ def test_request_burst_restarts_cold_time() -> None:
 
 def test_automatic_merges_can_be_disabled() -> None:
     cluster = IdleCluster()
-    cluster.ask(m.SetMergeThresholds(20, 0))
+    cluster.ask(SetSettings(20, {"merge_bytes": 0}))
     assert cluster.answer_to(20) == m.AdminOk(20, cluster.state.map.version)
     cluster.advance(3 * COLD_FOR_MS)
     assert cluster.starts == [b"", b"g", b"m", b"t"]

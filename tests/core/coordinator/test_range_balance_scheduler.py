@@ -8,6 +8,7 @@ from tests.core.coordinator.range_cluster import MIB, RangeCluster, with_new_nod
 from zkv.core.coordinator.schedulers.range_balance import EVERY_MS, FIRST_MS
 from zkv.core.coordinator.state.replace_plan import Cause
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.settings import SetSettings
 from zkv.ids import NodeId
 
 
@@ -48,10 +49,10 @@ def test_concurrent_moves_to_node_are_limited() -> None:
 @pytest.mark.slow
 def test_disabled_balancing_moves_nothing() -> None:
     cluster = with_new_node()
-    cluster.ask(m.ChangeSettings(70, balance=False))
+    cluster.ask(SetSettings(70, {"balance": 0}))
     cluster.run(FIRST_MS + 3 * EVERY_MS)
     assert cluster.plans == []
-    cluster.ask(m.ChangeSettings(71, balance=True))
+    cluster.ask(SetSettings(71, {"balance": 1}))
     cluster.run(3 * EVERY_MS)
     assert cluster.plans != []
 

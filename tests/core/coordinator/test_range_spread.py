@@ -10,6 +10,7 @@ from zkv.core.client import admin
 from zkv.core.coordinator.schedulers.merges import CHECK_MS
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.ids import NodeId
 
@@ -25,7 +26,7 @@ class FilledCluster(FakeCluster):
         self.run_until(lambda: self.serves("default"))
         self.ask(m.DropTable(1, "default"))
         self.ask(create(2, "t", partitioner=RANGE))
-        self.ask(m.SetMergeThresholds(3, -1, 0))
+        self.ask(SetSettings(3, {"cold_ms": 0}))
         self.run_until(lambda: self.serves("t") and len(self.map.tables) == 1)
 
     def advance(self, ms: int) -> None:
@@ -82,15 +83,15 @@ def test_small_table_keeps_its_one_shard() -> None:
 def test_shards_grow_with_their_table_unless_a_size_is_set(mib: int, setting_mib: int, shards: int) -> None:
     cluster = FilledCluster(mib << 20)
     if setting_mib:
-        cluster.ask(m.SetSplitThresholds(4, setting_mib << 20))
+        cluster.ask(SetSettings(4, {"split_bytes": setting_mib << 20}))
     cluster.advance(30_000)
     assert len(cluster.shards_of("t")) == shards
 
 
 def test_stored_size_applies_even_if_it_equals_the_default() -> None:
     cluster = FilledCluster(200 << 20)
-    cluster.ask(m.SetSplitThresholds(4, 2 * limits.SPLIT_BYTES))
-    cluster.ask(m.SetSplitThresholds(5, limits.SPLIT_BYTES))
+    cluster.ask(SetSettings(4, {"split_bytes": 2 * limits.SPLIT_BYTES}))
+    cluster.ask(SetSettings(5, {"split_bytes": limits.SPLIT_BYTES}))
     cluster.advance(10_000)
     assert len(cluster.shards_of("t")) == 1
     assert CoordinatorState.load(cluster.rows).early_size == limits.SPLIT_BYTES

@@ -14,6 +14,7 @@ from zkv.core.coordinator.schedulers.replica_index import ReplicaIndex
 from zkv.core.coordinator.state.replace_plan import Cause
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import Member
 from zkv.core.shard.commands import EFFECT_NONE
@@ -105,12 +106,12 @@ def test_concurrent_moves_per_node_are_limited() -> None:
 
 def test_disabled_balancing_ignores_new_node() -> None:
     cluster = serving_cluster("n1", "n2", "n3")
-    cluster.ask(m.ChangeSettings(60, balance=False))
+    cluster.ask(SetSettings(60, {"balance": 0}))
     assert cluster.answer_to(60) == m.AdminOk(60, cluster.map.version)
     cluster.join("n4")
     cluster.run(20_000)
     assert replica_counts(cluster)["n4"] == 0
-    cluster.ask(m.ChangeSettings(61, balance=True))
+    cluster.ask(SetSettings(61, {"balance": 1}))
     cluster.run_until(lambda: replica_counts(cluster)["n4"] == 9 and is_settled(cluster), ms=60_000)
 
 
@@ -197,7 +198,7 @@ def test_node_that_dies_during_balancing_is_filled_on_return() -> None:
 
 def test_replaced_node_gives_all_replicas_to_replacement() -> None:
     cluster = serving_cluster(*FOUR)
-    cluster.ask(m.ChangeSettings(60, balance=False))
+    cluster.ask(SetSettings(60, {"balance": 0}))
     cluster.join("n5")
     cluster.run(1_000)
     had = {info.shard for info in cluster.map.shards if any(voter.node == "n2" for voter in info.membership.voters)}
@@ -240,7 +241,7 @@ def test_removed_node_may_get_replacement() -> None:
 
 def test_dead_node_is_rebuilt_after_grace_period() -> None:
     cluster = serving_cluster(*FOUR)
-    cluster.ask(m.ChangeSettings(60, grace_ms=20_000))
+    cluster.ask(SetSettings(60, {"grace_ms": 20_000}))
     cluster.kill("n2")
     cluster.run(19_000)
     assert not cluster.state.operators
@@ -264,7 +265,7 @@ def test_node_back_within_grace_period_moves_nothing() -> None:
 
 def test_node_back_during_rebuild_keeps_remaining_replicas() -> None:
     cluster = serving_cluster(*FOUR)
-    cluster.ask(m.ChangeSettings(60, grace_ms=5_000, balance=False))
+    cluster.ask(SetSettings(60, {"grace_ms": 5_000, "balance": 0}))
     cluster.on_order = drop_commands(
         "promote", but_of=next(info.shard for info in cluster.map.shards if has_voter_on(info, "n2"))
     )
@@ -279,7 +280,7 @@ def test_node_back_during_rebuild_keeps_remaining_replicas() -> None:
 
 def test_new_leader_grants_full_grace_period() -> None:
     cluster = serving_cluster(*FOUR)
-    cluster.ask(m.ChangeSettings(60, grace_ms=10_000))
+    cluster.ask(SetSettings(60, {"grace_ms": 10_000}))
     cluster.kill("n2")
     cluster.run(9_000)
     cluster.start_coordinator()
@@ -314,7 +315,7 @@ def test_live_node_with_replicas_is_not_removed() -> None:
 
 def test_node_that_registers_during_removal_is_removed() -> None:
     cluster = serving_cluster("n1", "n2", "n3")
-    cluster.ask(m.ChangeSettings(60, balance=False))
+    cluster.ask(SetSettings(60, {"balance": 0}))
     node = cluster.join("n4")
     cluster.run(3_000)
     incarnation, name = node.incarnation, NodeId("n4")
@@ -389,7 +390,7 @@ def test_second_simultaneous_drain_is_refused() -> None:
 
 def test_voter_that_dies_during_move_gets_its_new_replica() -> None:
     cluster = serving_cluster(*FOUR, "n5")
-    cluster.ask(m.ChangeSettings(60, grace_ms=5_000, balance=False))
+    cluster.ask(SetSettings(60, {"grace_ms": 5_000, "balance": 0}))
     change(cluster, "drain", "n2")
     cluster.run_until(lambda: any(group.info.membership.learners for group in cluster.groups.values()))
     group = next(group for group in cluster.groups.values() if group.info.membership.learners)
@@ -414,7 +415,7 @@ def test_move_removes_replica_only_above_replica_count() -> None:
 
 def test_change_of_node_removed_meanwhile_is_refused() -> None:
     cluster = serving_cluster(*FOUR)
-    cluster.ask(m.ChangeSettings(60, balance=False))
+    cluster.ask(SetSettings(60, {"balance": 0}))
     cluster.join("n5")
     cluster.run_until(lambda: "n5" in cluster.state.map.nodes)
     cluster.kill("n5")

@@ -10,6 +10,7 @@ from zkv.core.coordinator.schedulers.replicas import PIN_MS
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.ids import NodeId, ShardId
@@ -21,7 +22,7 @@ def settled_cluster(*, balance: bool = True) -> FakeCluster:
     """Return a cluster of four nodes with a range table, without operators."""
     cluster = serving_cluster(*FOUR)
     cluster.ask(create(1, "ordered", partitioner=RANGE))
-    cluster.ask(m.ChangeSettings(2, balance=balance))
+    cluster.ask(SetSettings(2, {"balance": int(balance)}))
     cluster.run_until(lambda: cluster.serves("ordered") and not cluster.state.operators)
     cluster.run(12_000)
     return cluster

@@ -1,4 +1,4 @@
-"""Each declared setting is checked, stored, translated for protocol 6, and recovered."""
+"""Each declared setting is checked, stored and recovered."""
 
 import pytest
 from msgspec import msgpack
@@ -7,9 +7,9 @@ from tests.core.coordinator.fake_cluster import FakeCluster, serving_cluster
 from zkv.core.coordinator.recovery.kept_settings import copy_of_settings, with_settings
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState, Counters, MapCommand, decode_command, encode_command
-from zkv.core.protocol.earlier_settings import in_present_form, next_earlier_change
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.protocol.settings import SETTINGS, SetSettings, Setting
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shardmap.messages import MapDelta
 
 
@@ -27,38 +27,29 @@ def answer(cluster: FakeCluster, wanted: dict[str, int]) -> object:
 
 @pytest.fixture
 def new_setting(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(SETTINGS, "trial", Setting("trial", "the trial", 3, b"c_trial", 7, most=9))
+    monkeypatch.setitem(SETTINGS, "trial", Setting("trial", "the trial", 3, b"c_trial", PROTOCOL_VERSION, most=9))
 
 
 @pytest.mark.usefixtures("new_setting")
 def test_each_setting_survives_a_restart_and_a_lost_map() -> None:
-    cluster, wanted = serving_cluster("n1", "n2", "n3"), unusual(7)
+    cluster, wanted = serving_cluster("n1", "n2", "n3"), unusual(PROTOCOL_VERSION)
     assert isinstance(answer(cluster, wanted), AdminOk)
     first = MapCommand(MapDelta(1, 1, tuning=cluster.map.tuning), Counters(), cluster=5)
     recovered = CoordinatorState()
     recovered.apply(decode_command(encode_command(with_settings(first, [copy_of_settings(cluster.state)]))))
     for state in (cluster.state, CoordinatorState.load(cluster.rows), recovered):
         assert {name: state.setting(one) for name, one in SETTINGS.items()} == wanted
-        assert state.protocol_needed == 7
+        assert state.protocol_needed == PROTOCOL_VERSION
 
 
 @pytest.mark.usefixtures("new_setting")
 @pytest.mark.parametrize("wrong", [{"trial": 1}, {"election_ms": 1}, {"gathers": 2}, {"longest_election_ms": 600}])
 def test_refused_request_changes_no_setting(wrong: dict[str, int]) -> None:
     cluster = serving_cluster("n1", "n2", "n3")
-    cluster.join("older", protocol=6)
-    cluster.run_until(lambda: cluster.state.protocol == 6)
+    cluster.join("older", protocol=PROTOCOL_VERSION - 1)
+    cluster.run_until(lambda: cluster.state.protocol == PROTOCOL_VERSION - 1)
     assert isinstance(answer(cluster, {"hot_ms": 5} | wrong), AdminError)
     assert cluster.state.chosen == {}
-
-
-def test_messages_of_protocol_6_carry_all_its_settings() -> None:
-    left = unusual(6)
-    arrived: dict[str, int] = {}
-    while left:
-        message, left = next_earlier_change(left)
-        arrived |= in_present_form(msgpack.decode(msgpack.encode(message), type=type(message))).settings
-    assert arrived == unusual(6)
 
 
 def test_settings_of_protocol_6_keep_their_rows_and_log_entries() -> None:

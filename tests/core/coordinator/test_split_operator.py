@@ -12,6 +12,7 @@ from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.split_plan import SplitPlan
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import settings
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.raft.messages import Membership
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -247,7 +248,7 @@ def report_size(cluster: FakeCluster, size: int, middle: bytes = b"m", ranges: i
 
 def test_large_shard_is_split_once_for_one_report() -> None:
     cluster = with_range_table()
-    cluster.ask(m.SetSplitThresholds(90, 1_000_000))
+    cluster.ask(SetSettings(90, {"split_bytes": 1_000_000}))
     report_size(cluster, cluster.state.setting(settings.SPLIT_BYTES))
     cluster.run(1_000)
     assert ranges(cluster) == WHOLE, "the size is not above the threshold"
@@ -293,15 +294,15 @@ def test_shard_without_split_key_stays(middle: bytes) -> None:
 
 def test_split_size_is_stored_and_can_be_disabled() -> None:
     cluster = with_range_table()
-    cluster.ask(m.SetSplitThresholds(8, 0))
+    cluster.ask(SetSettings(8, {"split_bytes": 0}))
     assert isinstance(cluster.answer_to(8), m.AdminOk)
     report_size(cluster, 1 << 40)
     cluster.start_coordinator()
     cluster.run(3_000)
     assert (cluster.state.setting(settings.SPLIT_BYTES), ranges(cluster)) == (0, WHOLE)
-    cluster.ask(m.SetSplitThresholds(9, 1))
+    cluster.ask(SetSettings(9, {"split_bytes": 1}))
     assert isinstance(cluster.answer_to(9), m.AdminError)
-    cluster.ask(m.SetSplitThresholds(10, 100_000))
+    cluster.ask(SetSettings(10, {"split_bytes": 100_000}))
     assert isinstance(cluster.answer_to(10), m.AdminOk)
     report_size(cluster, 100_001)
     cluster.run_until(lambda: ranges(cluster) == HALVES)

@@ -13,6 +13,7 @@ from zkv.core.coordinator.schedulers.merges import COLD_REQUESTS, PARTS, request
 from zkv.core.coordinator.schedulers.splits import HOT_SHARE
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import settings
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.ids import NodeId
 from zkv.limits import HOT_MS
@@ -119,20 +120,20 @@ def test_low_or_indivisible_load_causes_no_split(asked: KeyLoad) -> None:
 @pytest.mark.slow
 def test_split_rate_is_stored_and_can_be_disabled() -> None:
     cluster = LoadedCluster(hot_spot())
-    cluster.ask(m.SetSplitThresholds(8, -1, 0))
+    cluster.ask(SetSettings(8, {"split_requests": 0}))
     assert isinstance(cluster.answer_to(8), m.AdminOk)
     cluster.start_coordinator()
     cluster.advance(3 * HOT_MS)
     assert len(ranges(cluster)) == 1
     assert cluster.state.setting(settings.SPLIT_BYTES) == limits.SPLIT_BYTES, "the other threshold is unchanged"
-    cluster.ask(m.SetSplitThresholds(9, -1, 100_000))
+    cluster.ask(SetSettings(9, {"split_requests": 100_000}))
     cluster.advance(3 * HOT_MS)
     assert len(ranges(cluster)) == 1
-    cluster.ask(m.SetSplitThresholds(10, -1, 1))
-    cluster.ask(m.ChangeSettings(11, balance=False))
+    cluster.ask(SetSettings(10, {"split_requests": 1}))
+    cluster.ask(SetSettings(11, {"balance": 0}))
     cluster.advance(3 * HOT_MS)
     assert len(ranges(cluster)) == 1, "without balancing, leaders do not follow the requests"
-    cluster.ask(m.ChangeSettings(12, balance=True))
+    cluster.ask(SetSettings(12, {"balance": 1}))
     cluster.advance(3 * HOT_MS)
     assert len(ranges(cluster)) > 1
 
@@ -229,7 +230,7 @@ def test_merge_rate_is_far_below_split_rate(bound: int) -> None:
 @pytest.mark.slow
 def test_shard_split_by_load_is_not_merged_under_load() -> None:
     cluster = LoadedCluster(hot_spot())
-    cluster.ask(m.SetMergeThresholds(9, -1, 0))
+    cluster.ask(SetSettings(9, {"cold_ms": 0}))
     cluster.advance(12 * HOT_MS)
     assert len(ranges(cluster)) > 4
     assert not any(command.merges for command in cluster.commands)
@@ -248,7 +249,7 @@ def test_large_shards_in_moves_do_not_block_others() -> None:
     cluster.ask(create(2, "large", partitioner=RANGE, splits=tuple(b"%d" % number for number in range(1, 8))))
     cluster.run_until(lambda: cluster.serves("large"))
     cluster.on_order = lambda node, order: not isinstance(order, m.ChangeMember) or order.action != "promote"
-    cluster.ask(m.ChangeSettings(3, moves_per_node=limits.MOVES_PER_NODE_MAX))
+    cluster.ask(SetSettings(3, {"moves_per_node": limits.MOVES_PER_NODE_MAX}))
     cluster.ask(m.ChangeNode(4, NodeId("n1"), "drain"))
     cluster.run(5_000)
     moving = [info for info in cluster.shards_of("large") if info.membership.learners]

@@ -12,6 +12,7 @@ from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import settings
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId
 from zkv.lab.sim.faults.swarm import small_limits
@@ -67,7 +68,7 @@ def test_table_grows_beyond_the_shard_limit_of_a_new_table(monkeypatch: pytest.M
 )
 def test_a_move_for_balance_yields_to_the_split_of_a_growing_shard(cause: Cause, size: int, is_split: bool) -> None:
     cluster = with_range_table("n1", "n2", "n3", "n4")
-    cluster.ask(m.SetSplitThresholds(90, 64 * MIB))
+    cluster.ask(SetSettings(90, {"split_bytes": 64 * MIB}))
     (info,) = cluster.shards_of("ordered")
     (free,) = {*cluster.nodes} - {voter.node for voter in info.membership.voters}
     cluster.on_order = lambda node, order: getattr(order, "action", "") != "promote"  # the copy never ends
@@ -88,9 +89,9 @@ def test_a_move_for_balance_yields_to_the_split_of_a_growing_shard(cause: Cause,
 def test_only_a_split_size_that_was_set_is_stored() -> None:
     """So a cluster follows the default of its release until an operator chooses a size."""
     cluster = with_range_table()
-    cluster.ask(m.SetSplitThresholds(90, -1, 5_000))
+    cluster.ask(SetSettings(90, {"split_requests": 5_000}))
     assert cluster.rows.get(b"cb") is None
-    cluster.ask(m.SetSplitThresholds(91, 64 * MIB))
+    cluster.ask(SetSettings(91, {"split_bytes": 64 * MIB}))
     assert CoordinatorState.load(cluster.rows).setting(settings.SPLIT_BYTES) == 64 * MIB
 
 

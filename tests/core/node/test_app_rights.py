@@ -16,7 +16,7 @@ from zkv.core.formats.collection_ids import new_id
 from zkv.core.formats.documents import RIGHTS_PROBE
 from zkv.core.node.app_rights import catalogue_index
 from zkv.core.node.app_rights.request_needs import GROUPS, OPERATIONS
-from zkv.core.protocol.owners import OWNER_LEASE_MS, OwnerAnswer, OwnerQuestion
+from zkv.core.protocol.owners import OWNER_LEASE_MS, OwnerAnswer
 from zkv.core.shard import atomic_batch as atomic
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import Delete, Increment, Put, Reason, ScanGroup
@@ -237,16 +237,6 @@ def test_an_isolated_leader_renews_no_owner(nodes: AppNodes) -> None:
     nodes.pass_ms(OWNER_LEASE_MS, step_ms=25)
     assert reason_of(answer(nodes, old, read)) is Reason.UNAVAILABLE
     assert nodes.permits(nodes.read(OWN + b"/d1"), nodes.leader())
-
-
-def test_an_older_node_gets_no_question(nodes: AppNodes) -> None:
-    sent: list[tuple[str, type]] = []
-    nodes.machines[nodes.first].protocol = 6
-    nodes.pass_ms(200)
-    nodes.lost = lambda source, target, message: bool(sent.append((target, type(message))))
-    assert "protocol 7" in repr(answer(nodes, nodes.others(nodes.first)[0], nodes.read(OWN + b"/d1")))
-    nodes.pass_ms(200)
-    assert (nodes.first, OwnerQuestion) not in sent
 
 
 def test_only_the_probe_is_denied_without_an_audit_event(nodes: AppNodes, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,15 +2,11 @@
 
 import pytest
 
-from tests.core.node.requests import ME
 from tests.core.node.three_nodes import SHARD, Trio
-from tests.core.shard.atomic_groups import atomic_group
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import PeerFrame
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import VoteRequest
-from zkv.core.shard.atomic_batch import ANY_VERSION, CheckFirstByte
-from zkv.core.shard.commands import MAJORITY, Put, Written
 from zkv.ids import NodeId, ReplicaId
 
 LATER = 1_000  # a term
@@ -45,14 +41,3 @@ def test_coordinator_one_version_apart_is_accepted(ahead: int, stopped: bool) ->
         if stopped
         else ""
     )
-
-
-@pytest.mark.parametrize("stated", [0, 5, 6])
-def test_only_a_new_operation_waits_for_the_versions_of_all_members(stated: int) -> None:
-    trio = Trio()
-    leader = trio.leader()
-    trio.machines[leader].node.service._protocol_of = lambda node: stated
-    put, check = Put(b"k", b"s"), CheckFirstByte(b"k", ANY_VERSION, b"s", or_absent=True)
-    for first, operations, is_written in ((1, (put,), True), (2, (check, put), stated == 6)):
-        group = atomic_group(first, SHARD, 1, 500, ME, first, 1, MAJORITY, False, operations)
-        assert isinstance(trio.answer(leader, group)[0], Written) is is_written

@@ -18,15 +18,12 @@ from zkv.core.protocol.client_access import ClientAccess
 from zkv.core.protocol.cluster_recovery import RecoverCluster, SurveyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
 from zkv.core.protocol.drops import ForceDrop
-from zkv.core.protocol.election_time import SetElectionTime
 from zkv.core.protocol.frames import RequestFrame
-from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.load import Introduction, LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_for
-from zkv.core.protocol.scrubbing import SetScrub
 from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
@@ -118,16 +115,10 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (QuotaRequest(1), USERS),
     (SpreadRequest(1), USERS),
     (AllowSpreading(1), ADMINS),
-    (m.SetSplitThresholds(1, 0), ADMINS),
-    (m.SetMergeThresholds(1, 0), ADMINS),
     (m.ChangeNode(1, NODE, "drain"), ADMINS),
     (m.CancelOperator(1, 1), ADMINS),
-    (m.ChangeSettings(1), ADMINS),
     (RecordBackup(1, "full", 5), ADMINS),
-    (SetElectionTime(1, 600), ADMINS),
     (SetSettings(1, {}), ADMINS),
-    (SetScrub(1, 0, 0), ADMINS),
-    (SetGathering(1, is_on=False), ADMINS),
     (ChangeCoordinators(1, "add", COORDINATOR), ADMINS),
     (m.RecoverMap(1, 1), ADMINS),
     (m.RecoverShard(1, SHARD, NODE), ADMINS),
@@ -137,7 +128,6 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (MoveLeadership(1, SHARD, NODE), ADMINS),
     (a.PolicyRequest(1), ADMINS),
     (a.PutUser(1, "ann", VERIFIER, (), True), ADMINS),
-    (a.WholePolicyRequest(1), ADMINS),
     (a.AddPassword(1, "ann", VERIFIER), ADMINS),
     (a.RetirePassword(1, "ann", False), ADMINS),
     (a.RemoveUser(1, "ann"), ADMINS),

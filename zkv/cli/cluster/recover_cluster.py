@@ -17,7 +17,6 @@ from zkv.core.coordinator.recovery.plan import (
 )
 from zkv.core.protocol import versions
 from zkv.core.protocol.cluster_recovery import Survey, SurveyRequest
-from zkv.core.protocol.features import CLUSTER_RECOVERY
 from zkv.core.protocol.messages import AdminError, Hello, Welcome
 from zkv.core.raft.eras import era_of
 from zkv.core.shard.descriptor import ShardState
@@ -107,8 +106,8 @@ def _ask(address: str, timeout_s: float) -> Survey | None:
     welcome = ask_directly(address, Hello(1, versions.PROTOCOL_VERSION, 0), status_timeout_s(timeout_s))
     if not isinstance(welcome, Welcome):
         return None
-    if welcome.protocol < CLUSTER_RECOVERY.since:
-        what = f"{CLUSTER_RECOVERY.text} needs protocol {CLUSTER_RECOVERY.since}, which {welcome.node} lacks"
+    if not versions.is_compatible(welcome.protocol):
+        what = versions.version_mismatch(welcome.node, welcome.protocol, "this command")
         raise NotPossible(what, advice="start that process with this release")
     reply = ask_directly(address, SurveyRequest(1), timeout_s)
     if isinstance(reply, AdminError):

@@ -56,7 +56,7 @@ def top(
     if omitted:
         note(f"{omitted} more: see --limit and --by")
     if load.missing:
-        note(f"not counted, because silent or of an earlier release: {', '.join(load.missing)}")
+        note(f"not counted, because silent: {', '.join(load.missing)}")
 
 
 def _cells(row: dict[str, Any], fields: list[str]) -> list[object]:

@@ -9,7 +9,6 @@ from zkv import limits
 from zkv.core.access.rules import AccessRules
 from zkv.core.client.operations import Bytes, all_of, key_bytes, plain_bytes
 from zkv.core.client.request import AdminRequest, ClocksRequest, NodesRequest
-from zkv.core.protocol import features
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import settings as s
 from zkv.core.protocol.access_messages import PolicyRequest
@@ -310,12 +309,12 @@ def clocks() -> AdminRequest[dict[str, Statistics | None]]:
 
 def losses(message: m.LossRequest, node: str = "") -> AdminRequest[dict[str, Statistics | None]]:
     """Send a LossRequest to one node or to all. The result has each reply, or None for a silent node."""
-    return NodesRequest(message, features.LAST_RESORT, node)
+    return NodesRequest(message, node)
 
 
 def load() -> AdminRequest[dict[str, Statistics | None]]:
-    """Read the metric `load` of each node. The result has None for a silent node, and {} for an older one."""
-    return NodesRequest(LoadRequest(0), features.OWNERS, "")
+    """Read the metric `load` of each node. The result has None for a silent node."""
+    return NodesRequest(LoadRequest(0), "")
 
 
 def access_rules() -> AdminRequest[AccessRules]:

@@ -18,14 +18,11 @@ from zkv.core.link_waits import connect_ms, wait_ms, within_timeout
 from zkv.core.protocol import features
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import (
-    LimitUser,
     PolicyAnswer,
     PolicyRequest,
     RatesPolicyRequest,
-    WholePolicyRequest,
 )
 from zkv.core.protocol.coordinator_group import NotLeader
-from zkv.core.protocol.earlier_settings import next_earlier_change
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
 from zkv.core.protocol.settings import SETTINGS, SetSettings
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
@@ -35,7 +32,6 @@ from zkv.core.shardmap.messages import NodeState
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.ids import TableId
 
-_NEEDS: Final[dict[type, features.Feature]] = {LimitUser: features.USER_RATES}  # commands that older coordinators lack
 # These three waits grow with the distance.
 ATTEMPT_MS: Final = 1_000  # a command without a reply for this long is sent again, perhaps to another coordinator
 STATS_MS: Final = 1_000  # a process that has not sent its statistics by then has none in the result
@@ -74,8 +70,6 @@ class _Call:
         "redirects",
         "request",
         "sent_ms",
-        "settings_after",
-        "settings_left",
         "stats",
         "submitted_ms",
         "table",
@@ -98,9 +92,6 @@ class _Call:
         self.version: int | None = None  # the command is done; the map must reach this version
         self.finds_table = False  # the attempts of a drop so far have only asked for the id of the table
         self.table = TableId(0)  # the id that a drop has found
-        # A coordinator of protocol 6 gets the settings in several messages, one after the other.
-        self.settings_left: dict[str, int] = {}  # empty before the first of them is done
-        self.settings_after: dict[int, dict[str, int]] = {}  # what remains after each message, by its id
         self.stats: dict[str, Statistics | None] = {}
         self.unanswered: dict[int, str] = {}  # the receivers of requests for statistics that await a reply, by id
 
@@ -178,10 +169,7 @@ class AdminCalls:
         After the first step of a drop, which only looks up the table, the drop itself is sent then.
         """
         call = self._in_flight.pop(answer.id, None)
-        if call is not None and call.settings_after.get(answer.id):
-            self._in_flight = {number: other for number, other in self._in_flight.items() if other is not call}
-            call.settings_left, call.maybe_applied, call.next_ms = call.settings_after[answer.id], True, now_ms
-        elif call is not None:
+        if call is not None:
             call.version = answer.version
             call.next_ms = NEVER
             self._map_cache.version_seen(answer.version, address, now_ms)
@@ -332,7 +320,7 @@ class AdminCalls:
             call.maybe_applied = call.maybe_applied or not call.finds_table
             self._liveness.suspect(call.coordinator, now_ms)
             coordinator = self._endpoints.coordinator() or coordinator
-        if isinstance(command, (m.DropTable, PolicyRequest, SetSettings, *_NEEDS)) and not coordinator.protocol:
+        if isinstance(command, SetSettings) and not coordinator.protocol:
             self._outbox.add_message(coordinator.address, self._endpoints.greeting(coordinator, now_ms))
             call.next_ms = now_ms + pause_ms(1, 0, self._rng)  # its Welcome is on the way, or was lost
             return
@@ -341,13 +329,10 @@ class AdminCalls:
             self._end(call, errors.NotPossible(what, effect="unknown" if call.maybe_applied else "none"))
             return
         if isinstance(command, PolicyRequest):
-            has_rates = coordinator.protocol >= features.USER_RATES.since
-            command = (RatesPolicyRequest if has_rates else WholePolicyRequest)(0, self._rules.version)
+            command = RatesPolicyRequest(0, self._rules.version)
         elif isinstance(command, m.DropTable):
             command = self._drop_command(call, command, now_ms)
         number = self._new_id()
-        if isinstance(command, SetSettings) and coordinator.protocol < features.SETTINGS_BY_NAME.since:
-            command, call.settings_after[number] = next_earlier_change(call.settings_left or command.settings)
         self._in_flight[number] = call
         self._outbox.add_message(coordinator.address, msgspec.structs.replace(command, id=number))
         call.coordinator = coordinator.address
@@ -394,21 +379,12 @@ class AdminCalls:
             if not endpoint.usable or not self._endpoints.is_own(endpoint):
                 continue
             if isinstance(call.request, NodesRequest):
-                self._request_of_node(call, call.request, endpoint)
+                if endpoint.role == "node" and call.request.node in ("", endpoint.node):
+                    self._ask(call, endpoint, call.request.message)
             elif endpoint.protocol or not only_clocks:
                 self._ask(call, endpoint, (m.ClockRequest if only_clocks else m.StatsRequest)(0))
         wanted_ms, left_ms = wait_ms(STATS_MS, self._endpoints.distance_ms), call.request.deadline_ms - now_ms
         call.sent_ms, call.next_ms = now_ms, now_ms + within_timeout(wanted_ms, STATS_MS, left_ms)
-
-    def _request_of_node(self, call: _Call, request: NodesRequest[object], endpoint: Endpoint) -> None:
-        if endpoint.role != "node" or request.node not in ("", endpoint.node):
-            return
-        if endpoint.protocol >= request.feature.since:
-            self._ask(call, endpoint, request.message)
-        elif endpoint.protocol and request.node:
-            self._end(call, errors.NotPossible(f"{request.feature.text} needs an upgrade of {request.node}"))
-        elif endpoint.protocol:
-            call.stats[endpoint.node] = {}  # an older node has nothing to report
 
     def _ask(self, call: _Call, endpoint: Endpoint, message: m.StatsRequest) -> None:
         number = self._new_id()
@@ -478,7 +454,7 @@ def _feature_of(command: AdminCommand) -> features.Feature | None:
     """Return the newest feature that the command needs of its coordinator, if any."""
     if isinstance(command, SetSettings):
         return max([SETTINGS[name].feature for name in command.settings], default=None)
-    return _NEEDS.get(type(command))
+    return None
 
 
 def _changes(command: AdminCommand | None) -> bool:

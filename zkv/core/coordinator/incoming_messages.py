@@ -6,11 +6,11 @@ from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.cluster_recovery import RecoverCluster, SettingsCopy
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ClosedShards, ForceDrop
-from zkv.core.protocol.earlier_settings import SettingsChange
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.leaders import SetLeaderZone, SpeedReport
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseReport
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import AllowSpreading, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, SwitchTables
 
@@ -20,7 +20,7 @@ ChangeMessage = (
     | m.CancelOperator
     | ChangeCoordinators
     | SetLeaderZone
-    | SettingsChange
+    | SetSettings
     | RecordBackup
     | RenewStaging
     | SwitchTables

@@ -1,38 +1,32 @@
-"""Decides which `optional_operations` a leader puts into its log, and which it replaces by their plain forms."""
+"""Decides whether a leader logs a DeleteOnward, or only the deletion of its first row. Callers accept either effect."""
+
+from msgspec.structs import replace
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.pending_requests import PendingWrite
-from zkv.core.node.write_admission import ProtocolOf, all_members_know
-from zkv.core.protocol import features
-from zkv.core.raft.replica import Replica
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, DeleteOnward
+from zkv.core.shard.commands import Delete
 from zkv.core.shard.derived.size_sample import bytes_per_sample
-from zkv.core.shard.optional_operations import OPTIONAL, in_plain_form
 from zkv.core.shard.range_deletion import deletable_range
 from zkv.core.shard.state_machine import ShardStateMachine
 
 
-def as_proposed(
-    write: PendingWrite,
-    host: MultiRaft[ShardStateMachine],
-    replica: Replica,
-    machine: ShardStateMachine,
-    protocol_of: ProtocolOf,
-) -> PendingWrite:
+def as_proposed(write: PendingWrite, host: MultiRaft[ShardStateMachine], machine: ShardStateMachine) -> PendingWrite:
     """Return the write for the next entry."""
     group = write.group
-    if not isinstance(group, AtomicGroup) or OPTIONAL.isdisjoint(map(type, group.operations)):
+    if not isinstance(group, AtomicGroup) or DeleteOnward not in map(type, group.operations):
         return write
-    if not all_members_know(features.OPTIONAL_OPERATIONS, replica, protocol_of):
-        return write._replace(group=in_plain_form(group))
     deletions = [batch for batch in group.batches if DeleteOnward in map(type, batch.operations)]
-    if not deletions:
-        return write
     if len(deletions) == 1 and _is_worth_a_space(deletions[0], machine):
         host.has_changes = True  # so full turns send and commit the entry; a shortcut turn cannot delete a range
         return write
-    return write._replace(group=in_plain_form(group, frozenset({DeleteOnward})))
+    return write._replace(group=replace(group, batches=tuple(map(_with_single_deletions, group.batches))))
+
+
+def _with_single_deletions(batch: AtomicBatch) -> AtomicBatch:
+    operations = [Delete(one.key, one.version) if type(one) is DeleteOnward else one for one in batch.operations]
+    return replace(batch, operations=tuple(operations))
 
 
 def _is_worth_a_space(batch: AtomicBatch, machine: ShardStateMachine) -> bool:

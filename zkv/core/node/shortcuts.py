@@ -54,7 +54,7 @@ class NodeShortcuts:
             return True
         if type(frame) is not PeerFrame or len(frame.messages) != 1:
             return False
-        if self._node.notices.is_due(sender, frame.protocol, self._host.now_ms):
+        if self._node.notices.is_due(sender, self._host.now_ms):
             return False
         if not self._node.accepts(frame):
             return True  # the frame is dropped

@@ -81,7 +81,7 @@ def _handle(node: Node, io: NodeIo, received: Received) -> None:
     for sender, message in requests:
         if isinstance(message, PeerFrame):
             node.from_peer(message)
-            if node.notices.is_active and node.notices.is_due(sender, message.protocol, node.host.now_ms):
+            if node.notices.is_active and node.notices.is_due(sender, node.host.now_ms):
                 io.reply(sender, node.notices.take(sender, message.sender, node.host.now_ms))
         else:
             node.from_client(sender, message)

@@ -16,12 +16,12 @@ from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.cluster_recovery import RecoverCluster, SurveyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ForceDrop
-from zkv.core.protocol.earlier_settings import SettingsChange
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.load import LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 
@@ -55,12 +55,8 @@ class PolicyRequest(Message, tag=99, frozen=True, gc=False):
     known: int = 0
 
 
-class WholePolicyRequest(PolicyRequest, tag=210, frozen=True, gc=False):
-    """A request for the access policy from a client that can read users with two passwords. Protocol version 4."""
-
-
 class RatesPolicyRequest(PolicyRequest, tag=213, frozen=True, gc=False):
-    """A request for the access policy from a client that can also read rate limits. Protocol version 7."""
+    """A client's PolicyRequest. A coordinator of protocol 7 includes the rate limits only after this tag."""
 
 
 class PolicyAnswer(Message, tag=100, frozen=True, gc=False):
@@ -134,7 +130,7 @@ class ChangeGrant(Message, tag=103, frozen=True, gc=False):
 
 
 PolicyChange = PutUser | AddPassword | RetirePassword | LimitUser | RemoveUser | ChangeGrant
-PolicyFrame = PolicyRequest | WholePolicyRequest | RatesPolicyRequest | PolicyChange
+PolicyFrame = PolicyRequest | RatesPolicyRequest | PolicyChange
 DropFrame = m.DropTable | m.DropTableById | ForceDrop
 TableFrame = m.CreateTable | DropFrame | m.SplitTable | m.MergeTable
 ChangeFrame = m.ChangeNode | m.CancelOperator | ChangeCoordinators | m.RecoverMap | m.RecoverShard
@@ -143,7 +139,7 @@ SettingFrame = (
     | SetQuota
     | QuotaRequest
     | SetLeaderZone
-    | SettingsChange
+    | SetSettings
     | RecordBackup
     | AllowSpreading
     | SpreadRequest

@@ -23,13 +23,6 @@ class ElectionSetting(Message, tag=178, frozen=True, gc=False):
     longest_ms: ElectionMs = limits.ELECTION_MS_MIN
 
 
-class SetElectionTime(Message, tag=177, frozen=True, gc=False):
-    """Client to coordinator: change the election timeout."""
-
-    id: int
-    election_ms: ElectionMs
-
-
 def election_ms_for(round_trip_ms: float) -> int:
     """Return the election timeout that suits this round trip: the default, or else whole seconds."""
     if round_trip_ms <= limits.ELECTION_MS_MIN // 2:

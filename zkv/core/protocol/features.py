@@ -4,7 +4,7 @@ A process of this release works with peers of protocol 7 (release 0.6.0) to 9.
 
 A comparison with OLDEST_PROTOCOL detects a process whose version is unknown (0), or that is refused. A refused process
 of protocol 6 can still get log entries from a leader of protocol 7. So entries that it cannot read wait until each
-version is known.
+version is known. Only such features of protocol 7 are listed.
 
 Stored data is independent of this table: log entries, rows and backups of all earlier releases stay readable.
 """
@@ -22,15 +22,7 @@ class Feature(NamedTuple):
 
 
 CLOCK_IN_BATCH: Final = Feature(7, "the shard clock in the log entry of the writes")
-FIRST_BYTE_CHECKS: Final = Feature(7, "a deletion of Redis strings that ignores their overwrites")
-OPTIONAL_OPERATIONS: Final = Feature(7, "the deletion of a range, and the condition that no changes are kept")
-SETTINGS_BY_NAME: Final = Feature(7, "one message for all settings")
-CLUSTER_RECOVERY: Final = Feature(7, "`zkv recover cluster`")
-OWNERS: Final = Feature(7, "the load by owner")
 USER_RATES: Final = Feature(7, "the rate limit of a user")
-APP_RIGHTS: Final = Feature(7, "a right on one database")
-LAST_RESORT: Final = Feature(7, "the recovery from a damaged replica")
-UNIQUE_APPENDS: Final = Feature(7, "a job of a transaction that gets its key from the leader")
 
 
 def older_coordinator(feature: Feature) -> str:

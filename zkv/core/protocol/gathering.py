@@ -4,7 +4,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from zkv.core.message import Message, Report
+from zkv.core.message import Report
 from zkv.ids import NodeId
 
 Cores = Annotated[float, Meta(ge=0, le=1_000_000)]
@@ -26,10 +26,3 @@ class CpuReport(Report, tag=170, frozen=True, gc=False):
     waiting: Cores
     requests: int
     can_lead: bool = True
-
-
-class SetGathering(Message, tag=171, frozen=True, gc=False):
-    """Client to coordinator: set whether the leaders of nodes that compete for cores move to one of them."""
-
-    id: int
-    is_on: bool

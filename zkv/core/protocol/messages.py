@@ -199,16 +199,6 @@ class CancelOperator(Message, tag=52, frozen=True, gc=False):
     operator: int
 
 
-class ChangeSettings(Message, tag=53, frozen=True, gc=False):
-    """Client to coordinator: set how the cluster changes automatically. None: unchanged."""
-
-    id: int
-    balance: bool | None = None
-    grace_ms: Annotated[int, Meta(ge=0, le=limits.GRACE_MS_MAX)] | None = None
-    moves_per_node: Annotated[int, Meta(ge=1, le=limits.MOVES_PER_NODE_MAX)] | None = None
-    bytes_per_s: Annotated[int, Meta(ge=0)] | None = None  # 0, or at least SNAPSHOT_RATE_BYTES_MIN
-
-
 class SplitTable(Message, tag=57, frozen=True, gc=False):
     """Client to coordinator: split the shard that holds the key `at`, at that key; in a hash table at its slot."""
 
@@ -223,18 +213,6 @@ class MergeTable(Message, tag=86, frozen=True, gc=False):
     id: int
     name: Name
     at: Annotated[bytes, Meta(min_length=1, max_length=limits.KEY_BYTES_MAX)]
-
-
-class SetMergeThresholds(Message, tag=87, frozen=True, gc=False):
-    """Client to coordinator: set when neighbouring shards are merged automatically.
-
-    `bytes`: larger shards are not merged; 0: no automatic merges. `cold_ms`: how long both must have been small and
-    idle. -1: unchanged.
-    """
-
-    id: int
-    bytes: Annotated[int, Meta(ge=-1)]
-    cold_ms: Annotated[int, Meta(ge=-1)] = -1
 
 
 class MoveReplica(Message, tag=94, frozen=True, gc=False):
@@ -405,19 +383,6 @@ class UnreachablePeers(Report, tag=91, frozen=True, gc=False):
     node: NodeId
     peers: tuple[NodeId, ...]
     hears: bool
-
-
-class SetSplitThresholds(Message, tag=59, frozen=True, gc=False):
-    """Client to coordinator: set when shards are split automatically.
-
-    A shard is split above `bytes`, or after more than `requests` a second for `hot_ms`. For `bytes` and `requests`, 0
-    turns that kind of split off. -1 leaves a value unchanged.
-    """
-
-    id: int
-    bytes: Annotated[int, Meta(ge=-1)]  # 0, or at least SPLIT_BYTES_MIN
-    requests: Annotated[int, Meta(ge=-1)] = -1
-    hot_ms: Annotated[int, Meta(ge=-1)] = -1
 
 
 class HeartbeatAck(Report, tag=64, frozen=True, gc=False):

@@ -6,7 +6,6 @@ A notice returns over the sender's own connection, because the map no longer has
 from typing import Final
 
 from zkv.core.protocol.cluster_recovery import RecoveryNotice
-from zkv.core.protocol.features import CLUSTER_RECOVERY
 from zkv.core.protocol.messages import NodeHeartbeat, Register
 from zkv.core.raft.eras import era_of
 from zkv.core.shardmap.messages import NodeAdminState
@@ -38,9 +37,9 @@ class RecoveryNotices:
         self._map, self._layout, self._eras = shard_map, shard_map.layout_changes, eras
         self.is_active = bool(eras) or shard_map.version >= IDS_PER_RECOVERY
 
-    def is_due(self, source: bytes, protocol: int, now_ms: int) -> bool:
-        """Whether the node with this connection and protocol needs a notice."""
-        if not self.is_active or protocol < CLUSTER_RECOVERY.since:
+    def is_due(self, source: bytes, now_ms: int) -> bool:
+        """Whether the node with this connection needs a notice."""
+        if not self.is_active:
             return False
         return source not in self._notified or now_ms >= self._repeat_at_ms
 

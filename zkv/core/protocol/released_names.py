@@ -7,7 +7,6 @@ RELEASED_NAMES: Final = {
     "AdminError": "AdminRefused",
     "AdminOk": "AdminDone",
     "BootstrapGroup": "Found",
-    "ChangeSettings": "ChangeTuning",
     "CoordinatorAddresses": "Whereabouts",
     "CoordinatorHello": "Meet",
     "FetchMergeChunk": "MergeAsk",
@@ -29,8 +28,6 @@ RELEASED_NAMES: Final = {
     "ReplyFrame": "Answers",
     "RequestFrame": "Requests",
     "ResumeCredit": "DraftCredit",
-    "SetMergeThresholds": "TuneMerges",
-    "SetSplitThresholds": "TuneSplits",
     "ShardStatsReport": "ShardSizes",
     "StatsRequest": "StatusRequest",
 }

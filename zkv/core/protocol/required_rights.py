@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from enum import Enum
-from typing import Final, get_args
+from typing import Final
 
 from zkv import limits
 from zkv.core.access.rules import CLUSTER, Right
@@ -19,7 +19,6 @@ from zkv.core.protocol.coordinator_group import (
     RemovedFromGroup,
 )
 from zkv.core.protocol.drops import ClosedShards, ForceDrop
-from zkv.core.protocol.earlier_settings import SettingsChange
 from zkv.core.protocol.frames import PeerFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import SetKeyStep
@@ -27,6 +26,7 @@ from zkv.core.protocol.leaders import SetLeaderZone, SpeedReport
 from zkv.core.protocol.load import Introduction, LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import CountingUseReport, KnownQuotas, QuotaRequest, SetQuota, UseReport
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
@@ -93,7 +93,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.CancelOperator: Right.ADMIN,
     AllowSpreading: Right.ADMIN,
     CutGroup: Right.ADMIN,
-    **dict.fromkeys(get_args(SettingsChange), Right.ADMIN),
+    SetSettings: Right.ADMIN,
     RecordBackup: Right.ADMIN,  # a reader could otherwise silence the alert
     ChangeCoordinators: Right.ADMIN,
     SurveyRequest: Right.ADMIN,
@@ -106,7 +106,6 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     MoveReplica: Right.ADMIN,
     MoveLeadership: Right.ADMIN,
     a.PolicyRequest: Right.ADMIN,
-    a.WholePolicyRequest: Right.ADMIN,
     a.RatesPolicyRequest: Right.ADMIN,
     a.LimitUser: Right.ADMIN,
     a.PutUser: Right.ADMIN,

@@ -17,11 +17,3 @@ class ScrubSettings(Message, tag=176, frozen=True, gc=False):
 
     bytes_per_s: Amount = 1024 * 1024
     every_s: Amount = 24 * 3_600
-
-
-class SetScrub(Message, tag=175, frozen=True, gc=False):
-    """Client to coordinator: change the ScrubSettings. None: unchanged."""
-
-    id: int
-    bytes_per_s: Amount | None
-    every_s: Amount | None

@@ -3,7 +3,7 @@
 The leader makes it a put whose key has the shard's next version. That put has a condition, so it takes a version even
 when it is only prepared. Thus each append after the transaction's commit gets a higher key.
 
-Where that is not possible, as at a node of protocol 6, the append is *declined*: it becomes a condition that never
+Where that is not possible, as at a new leader, the append is *declined*: it becomes a condition that never
 holds. The batch keeps its sequence numbers. So if an earlier attempt has taken effect, the client gets its results.
 Otherwise the batch fails for good, and the client makes the puts itself.
 """

@@ -150,7 +150,7 @@ class Changefeed:
         """Check the arguments of `watch`. `after` is a cursor, or None to begin now.
 
         With `headers`, large values are not loaded, and `Change.stored` has their headers. `causes` asks for
-        `ChangeBatch.causes`; it implies `headers`, and needs nodes of protocol 4.
+        `ChangeBatch.causes`; it implies `headers`.
         """
         self.headers = headers or causes
         self.wants_causes = causes

@@ -20,7 +20,7 @@ class ShardPosition(NamedTuple):
     """Where one shard stands at a point of a continuous backup.
 
     `start` is its first partition key, and `counter` its version counter. `deciding` has the tables of the commit
-    shards of its prepared writes. `clock_ms` is the shard clock, or None if a process of protocol 4 was involved. For
+    shards of its prepared writes. `clock_ms` is the shard clock, or None if the reply has none. For
     `is_whole` and `has_old_records`, see ChangesPinned.
     """
 

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from zkv.core.access.changes import without_rates, without_secrets
-from zkv.core.access.rules import AccessPolicy, Right
+from zkv.core.access.changes import without_secrets
+from zkv.core.access.rules import Right
 from zkv.core.coordinator.admin.users import UserRequests
 from zkv.core.coordinator.incoming_messages import AccessMessage, AdmittedMessage, ClientMessage
 from zkv.core.coordinator.nodes.liveness import Liveness
@@ -16,7 +16,6 @@ from zkv.core.protocol.access_messages import (
     Login,
     PolicyAnswer,
     PolicyRequest,
-    RatesPolicyRequest,
     UserRequest,
     request_id,
 )
@@ -73,7 +72,7 @@ class CoordinatorAccess:
         if refusals := self.clients.refusals(source, message):
             return Admission(refusals)
         if isinstance(request, PolicyRequest):
-            return Admission([_answer(request, without_secrets(policy))])
+            return Admission([PolicyAnswer(request.id, without_secrets(policy))])
         if isinstance(request, RequestFrame | Login):
             return Admission()  # only nodes serve shards
         return Admission((), request, self.clients.rules.user_of(message.token))
@@ -126,8 +125,4 @@ class CoordinatorAccess:
             return Admission()
         if 0 < policy.version == request.known:
             return Admission([PolicyAnswer(request.id, None)])
-        return Admission([_answer(request, policy if self._users.has_keys else without_secrets(policy))])
-
-
-def _answer(request: PolicyRequest, policy: AccessPolicy) -> PolicyAnswer:
-    return PolicyAnswer(request.id, policy if isinstance(request, RatesPolicyRequest) else without_rates(policy))
+        return Admission([PolicyAnswer(request.id, policy if self._users.has_keys else without_secrets(policy))])

@@ -32,10 +32,10 @@ from zkv.core.protocol.access_messages import AddPassword, ChangeGrant, LimitUse
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ForceDrop
-from zkv.core.protocol.earlier_settings import SettingsChange, in_present_form
 from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import SetQuota
+from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.staging import RenewStaging, SwitchTables
 from zkv.core.raft.ready import Rng
 
@@ -90,9 +90,9 @@ class AdminRequests:
 
     def submit(self, source: bytes, message: PendingMessage, now_ms: int) -> m.AdminError | None:
         """Keep a request until its reply is due. Return an error if there are too many."""
-        if isinstance(message, SettingsChange):
-            return self.settings.submit(source, in_present_form(message), now_ms)
         match message:
+            case SetSettings():
+                return self.settings.submit(source, message, now_ms)
             case m.CreateTable():
                 return self.tables.submit(source, message, now_ms)
             case m.DropTable() | ForceDrop():

@@ -2,21 +2,18 @@
 
 from typing import Final
 
-from zkv.core.access.changes import without_rates
 from zkv.core.access.rules import AccessPolicy
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.message import Message
 from zkv.core.protocol.access_messages import PolicyAnswer
-from zkv.core.protocol.features import USER_RATES
 
 RESEND_MS: Final = 500
 
 
 class Publisher:
-    """Tracks which version of a value each connected node has confirmed. Nodes before `protocol` are left out."""
+    """Tracks which version of a value each connected node has confirmed."""
 
-    def __init__(self, liveness: Liveness, protocol: int = 0) -> None:
-        self._protocol = protocol
+    def __init__(self, liveness: Liveness) -> None:
         self._liveness = liveness
         self._confirmed: dict[bytes, int] = {}
         self._sent_version = 0
@@ -44,7 +41,7 @@ class Publisher:
 
     def _nodes(self) -> list[bytes]:
         """Return the routing id of each connected node."""
-        return [one.source for one in self._liveness.connections.values() if one.protocol >= self._protocol]
+        return [one.source for one in self._liveness.connections.values()]
 
 
 class PolicyPublisher(Publisher):
@@ -52,8 +49,4 @@ class PolicyPublisher(Publisher):
 
     def due(self, policy: AccessPolicy) -> list[tuple[bytes, Message]]:
         """Return the policy for each node that must get it now."""
-        receivers = self.receivers(policy.version)
-        if not receivers:
-            return []
-        older = {one.source for one in self._liveness.connections.values() if one.protocol < USER_RATES.since}
-        return [(source, PolicyAnswer(0, without_rates(policy) if source in older else policy)) for source in receivers]
+        return [(source, PolicyAnswer(0, policy)) for source in self.receivers(policy.version)]

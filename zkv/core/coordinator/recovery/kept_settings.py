@@ -8,7 +8,6 @@ from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, Table
 from zkv.core.coordinator.state.stored_settings import command_fields
 from zkv.core.message import Message
 from zkv.core.protocol.cluster_recovery import SettingsCopy
-from zkv.core.protocol.features import CLUSTER_RECOVERY
 
 
 class _Settings(msgspec.Struct, frozen=True):
@@ -42,7 +41,7 @@ class SettingsPublisher:
     """Sends the settings to each node until it confirms them. `nodes` takes the confirmations."""
 
     def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
-        self.nodes = Publisher(liveness, CLUSTER_RECOVERY.since)
+        self.nodes = Publisher(liveness)
         self._state = state
         self._copy: SettingsCopy | None = None
 

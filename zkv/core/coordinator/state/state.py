@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from zkv import limits
-from zkv.core.access.rules import AccessPolicy, LimitedUser
+from zkv.core.access.rules import AccessPolicy
 from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.merge_plan import MergePlan
 from zkv.core.coordinator.state.replace_plan import ReplacePlan
@@ -26,7 +26,7 @@ from zkv.core.message import Message
 from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.protocol.election_time import ELECTION_MS_MAX, ElectionSetting
-from zkv.core.protocol.features import OLDEST_PROTOCOL, USER_RATES
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.quotas import Quotas
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.protocol.settings import ELECTION_MS, LONGEST_ELECTION_MS, MAP_ROW, SETTINGS, SPLIT_BYTES, Setting
@@ -343,8 +343,6 @@ class CoordinatorState:
     def protocol_needed(self) -> int:
         """The oldest protocol whose coordinators can read this state and its log."""
         needed = [one.since for one in SETTINGS.values() if one.name in self.chosen]
-        if LimitedUser in map(type, self.access.users):
-            needed.append(USER_RATES.since)
         return max([OLDEST_PROTOCOL, *needed])
 
     @property

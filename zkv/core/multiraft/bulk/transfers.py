@@ -33,7 +33,7 @@ _decoder: Final[msgspec.msgpack.Decoder[WholeMessage]] = msgspec.msgpack.Decoder
 
 
 class BulkTransfers:
-    """The streams of one process, in both directions. A peer of an older protocol gets all messages whole.
+    """The streams of one process, in both directions.
 
     A stream that has lost a piece is dropped with all its messages. Their senders repeat them, as after any loss.
     """

@@ -21,8 +21,6 @@ from zkv.core.node.refusals import Refusal, reject_reason
 from zkv.core.node.request_service import RequestService
 from zkv.core.node.transactions.status_sender import StatusSender
 from zkv.core.node.turn_mode import TurnMode
-from zkv.core.protocol.features import APP_RIGHTS
-from zkv.core.protocol.frames import Forward
 from zkv.core.protocol.owners import RESTORING, UNLISTED_BUDGET_MS, OwnerAnswer, OwnerQuestion
 from zkv.core.protocol.required_rights import right_for
 from zkv.core.raft.replica import Role
@@ -46,7 +44,7 @@ _RESTORE_RUNS: Final = Refusal(
 )
 _UNKNOWN_OWNER: Final = Refusal(
     Reason.UNAVAILABLE,
-    f"{APP_RIGHTS.text} needs an answer from the leader of the catalogue's shard, with protocol {APP_RIGHTS.since}",
+    "a right on one database needs an answer from the leader of the catalogue's shard",
     _RETRY_MS,
 )
 
@@ -67,7 +65,6 @@ class AppAccess:
         requests: RequestService,
         *,
         mode: TurnMode,
-        protocol_of: Callable[[NodeId], int],
     ) -> None:
         self.is_active = False
         self._host = host
@@ -75,7 +72,6 @@ class AppAccess:
         self._shards = shards
         self._requests = requests
         self._mode = mode
-        self._protocol_of = protocol_of
         self._known = OwnerLeases(TableId(0))
         self._service = OwnerService(host, shards, self._send)
 
@@ -200,8 +196,7 @@ class AppAccess:
             self.receive(message, node)
             return
         messages = self._host.effects.messages.setdefault(peer_address(self._follower.map, node), [])
-        # A node states its protocol in reply to an empty Forward.
-        messages.append(message if self._protocol_of(node) >= APP_RIGHTS.since else Forward(b"", 0, ()))
+        messages.append(message)
 
 
 def _refusal_by_owners(rules: AccessRules, user: str, found: _Owners) -> Refusal | None:

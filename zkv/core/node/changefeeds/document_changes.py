@@ -17,7 +17,7 @@ def has_documents(follower: MapFollower, machine: ShardStateMachine) -> bool:
 
 
 def with_document_headers(page: Changes) -> Changes:
-    """Return the page with bytes for each header, because a LargeValue ends a change stream in a gateway of 0.4.0."""
+    """Return the page with bytes for each header. Clients also read these changes without asking for headers."""
     changes = [
         (key, version, document_header(value) if isinstance(value, LargeValue) else value)
         for key, version, value in page.changes

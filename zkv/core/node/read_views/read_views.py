@@ -300,9 +300,7 @@ class ReadViews:
         prepared = tuple(
             [(masked(one) if masked_table in (table, pin.table) else one, table) for one, table in prepared]
         )
-        commits = () if pin.table == masked_table else shard.commits
-        if masked_table is not None:  # a client of protocol 6 compares the ids only as they are
-            commits += tuple(map(masked, shard.commits))
+        commits = tuple(map(masked, shard.commits)) if pin.table == masked_table else shard.commits
         paused = (group.id, self._me, shard.counter, prepared, commits)
         changes = (*paused, not isinstance(shard, PinnedChanges), shard.has_old_records)
         if isinstance(group, PinChangesAndClock):

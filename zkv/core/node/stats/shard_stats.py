@@ -89,7 +89,7 @@ class ShardStatsCollector:
 
 
 def _rounded(info: ShardDescriptor, at: bytes) -> bytes:
-    """The split key at the beginning of a slot, in a hash table. A coordinator of protocol 3 would not round it.
+    """The split key at the beginning of a slot, in a hash table.
 
     In a range table, zeros at the end of the key are removed. Otherwise the split could separate the shorter key from
     the pieces of its large value. If the shorter key is the first of the shard, the split key lies after its pieces.

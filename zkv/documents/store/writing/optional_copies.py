@@ -13,7 +13,7 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.changes.copies import copy_rows
 from zkv.documents.store.layout.requests import Outcome, Steps, written
 
-_NO_SUCH_VERSION: Final = 2**63 - 1  # so the plain form of the condition fails, as it must beside protocol 5
+_NO_SUCH_VERSION: Final = 2**63 - 1  # so the condition fails if the shard keeps changes
 _COPYING_MS: Final = 60_000  # after the condition has failed, writes do not try it for this long
 
 

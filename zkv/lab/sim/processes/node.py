@@ -224,7 +224,7 @@ class SimNode(StatefulProcess):
         peers = [
             (one.sender, frame) for one, frame in zip(arrivals, messages, strict=True) if isinstance(frame, PeerFrame)
         ]
-        if any(self.node.notices.is_due(sender, frame.protocol, self.host.now_ms) for sender, frame in peers):
+        if any(self.node.notices.is_due(sender, self.host.now_ms) for sender, _ in peers):
             return False
         for node in (self.node,) if self._twin is None else (self.node, self._twin.node):
             node.host.tick(now_ms)

@@ -25,6 +25,7 @@ from zkv.core.shard.grants.reservations import EndReservation, Reserve
 from zkv.core.shard.large_values.read_groups import ReadPiece
 from zkv.core.shard.read_views import messages as views
 from zkv.core.shard.request_groups import Group
+from zkv.core.shard.stamped_reads import StampedRead, StampedReserve, StampedScan
 from zkv.core.shard.transactions.records import Participant
 from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
 from zkv.core.shardmap.partitioner import after_prefix
@@ -65,6 +66,7 @@ def range_reads(nodes: AppNodes, start: bytes, end: bytes) -> list[Group]:
         views.ScanPinned(*HEAD, 7, NodeId(nodes.first), start, end, 10, True),
         nodes.batch(check),
         WaitForChange(*HEAD, (check,)),
+        StampedScan(*HEAD, False, start, end, b"", 1, False, False),
         Reserve(*HEAD, 1, 1, (), (), ((start, end),)),
     ]
 
@@ -104,6 +106,8 @@ def test_each_use_of_a_key_needs_the_right(nodes: AppNodes, key: bytes, rights: 
         nodes.batch(Put(JOB, b""), check),
         WaitForChange(*HEAD, (check,)),
         *range_reads(nodes, key, key + b"\0"),
+        StampedRead(*HEAD, False, (key,), False),
+        StampedReserve(*HEAD, 1, 1, (), (), (), (key,)),
         Reserve(*HEAD, 1, 1, (key,), (), ()),
     ]
     assert {nodes.permits(group) for group in reads} == {"r" in rights}
@@ -112,6 +116,7 @@ def test_each_use_of_a_key_needs_the_right(nodes: AppNodes, key: bytes, rights: 
     writes: list[Group] = [
         *[nodes.batch(atomic.CheckVersion(JOB, 99), one) for one in changes],
         WaitInLine(*HEAD, (atomic.CheckVersion(JOB, 99),), key, b"t", 0),
+        StampedReserve(*HEAD, 1, 1, (), (key,), (), ()),
         Reserve(*HEAD, 1, 1, (), (key,), ()),
     ]
     assert {nodes.permits(group, nodes.others(node)[0]) for group in writes} == {"w" in rights}

@@ -53,6 +53,7 @@ from zkv.core.shard.read_views.messages import (
     SnapshotPage,
 )
 from zkv.core.shard.request_groups import Group
+from zkv.core.shard.stamped_reads import StampedRead, StampedReserve, StampedScan
 from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import NodeId, ShardId, TableId
@@ -175,6 +176,10 @@ GROUP_REQUESTS += [
     (CachedRead(*GROUP, False, (b"k",), ID, 1), READERS),
     (RenewLease(*GROUP, ID), READERS),
     (RenewWithHits(*GROUP, ID, ()), READERS),
+    (StampedRead(*GROUP, False, (b"k",), True), READERS),
+    (StampedScan(*GROUP, False, b"", b"", b"", 1, False, True), READERS),
+    (StampedReserve(*GROUP, 1, 0, (b"k",), (), (), (b"l",)), READERS),
+    (StampedReserve(*GROUP, 1, 0, (b"k",), (b"k",), (), ()), WRITERS),
     (Reserve(*GROUP, 1, 0, (b"k",), (), ()), READERS),
     (Reserve(*GROUP, 1, 0, (b"k",), (b"k",), ()), WRITERS),
     (EndReservation(*GROUP, 1), READERS),

@@ -43,6 +43,10 @@ from zkv.core.shard.grants.reservations import RESERVED
 from zkv.core.shard.large_values.read_groups import IN_PIECES
 from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.request_groups import GroupReply
+from zkv.core.shard.stamped_reads import (
+    StampedPage,
+    StampedValues,
+)
 from zkv.core.shard.waiting.messages import Changed
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import Conflict, NoSuchTable, QuotaExceeded
@@ -128,10 +132,14 @@ class ReplyHandler:
         elif type(reply) is Values and attempt.kind in (READ, PIECE):
             results = reply.rows
             info = ReplyInfo(shard, node, stale_ms=reply.stale_ms)
-        elif type(reply) is Page and attempt.kind == SCAN:
+        elif type(reply) is StampedValues and attempt.kind == READ:
+            results = reply.rows
+            info = ReplyInfo(shard, node, stamp=reply.stamp)
+        elif isinstance(reply, Page) and attempt.kind == SCAN:
             self._window.note_page(attempt.spans[0][0].request, reply)
             results = (self._page(attempt, reply),)
-            info = ReplyInfo(shard, node, stale_ms=reply.stale_ms)
+            stamp = reply.stamp if type(reply) is StampedPage else None
+            info = ReplyInfo(shard, node, stale_ms=reply.stale_ms, stamp=stamp)
         elif type(reply) is Changed and attempt.kind == WAIT:
             if not reply.changed and self._wait_again(attempt, now_ms):
                 return True

@@ -55,6 +55,11 @@ from zkv.core.shard.read_views.messages import (
     SnapshotPage,
 )
 from zkv.core.shard.request_groups import Group
+from zkv.core.shard.stamped_reads import (
+    StampedRead,
+    StampedReserve,
+    StampedScan,
+)
 from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
 from zkv.core.shardmap.messages import Partitioner
 
@@ -148,6 +153,8 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     ScanGarbage: Right.READ,
     ScanKeys: Right.READ,
     ReadKeys: Right.READ,
+    StampedRead: Right.READ,
+    StampedScan: Right.READ,
     WaitForChange: Right.READ,
     WaitInLine: Right.WRITE,  # it delays those behind it
     ReadChanges: Right.READ,
@@ -178,6 +185,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     RenewWithHits: Right.READ,
     ReleaseGrants: Right.READ,
     Reserve: Right.READ,  # WRITE if it has keys to write
+    StampedReserve: Right.READ,  # as Reserve
     CompareAgeClock: Right.READ,
     EndReservation: Right.READ,
     RenewReservation: Right.WRITE,
@@ -211,6 +219,6 @@ def right_for(group: Group) -> Right:
     """Return the right that a request group needs on its table."""
     if isinstance(group, AtomicGroup) and not keys_written(group):
         return Right.READ
-    if type(group) is Reserve and group.written:
+    if isinstance(group, Reserve) and group.written:
         return Right.WRITE
     return GROUPS[type(group)]

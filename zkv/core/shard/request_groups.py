@@ -43,21 +43,30 @@ from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import HeaderReads, ReadPiece, SnapshotHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, SnapshotReply
 from zkv.core.shard.read_views.spares import Digest, SpareGroup, StatePinned
+from zkv.core.shard.stamped_reads import (
+    StampedPage,
+    StampedRead,
+    StampedReserve,
+    StampedReserved,
+    StampedScan,
+    StampedValues,
+)
 from zkv.core.shard.waiting.messages import Changed, WaitForChange, WaitInLine
 
 WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
-_Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage
-_Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead
+_Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage | StampedScan
+_Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead | StampedRead
 ReadingGroup = _Reads | _Scans | WaitForChange | WaitInLine | ReadChanges | HeaderReads
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites | PinChanges | PinChangesAndClock  # for the leader of the shard
 _OfPins = PinnedGroup | SnapshotHeaders | SpareGroup
-ReservationGroup = Reserve | EndReservation | RenewReservation | CompareAgeClock
+ReservationGroup = Reserve | StampedReserve | EndReservation | RenewReservation | CompareAgeClock
 _OfCaches = RenewLease | RenewWithHits | ReleaseGrants
 Group = LeaderGroup | _OfPins | _OfCaches | ReservationGroup
 _Changes = Changes | CausedChanges
 _OfGrants = Granted | Renewed | WantsHits | Invalidate | Reserved | AgeClock
 PinReply = SnapshotReply | StatePinned | Digest
-GroupReply = Written | Values | Page | Changed | _Changes | PinReply | Rejected | _OfGrants
+_Stamped = StampedValues | StampedPage | StampedReserved
+GroupReply = Written | Values | Page | _Stamped | Changed | _Changes | PinReply | Rejected | _OfGrants
 
 
 def entry_bytes(group: WritingGroup) -> int:

@@ -7,7 +7,7 @@ from collections import OrderedDict
 from typing import Any, Final, NamedTuple, cast
 
 from zkv import limits
-from zkv.core.client.request import ANY_REPLICA, CACHED, WITH_TTL, KeyRequest, ReplyInfo
+from zkv.core.client.request import ANY_REPLICA, CACHED, STAMPED, WITH_TTL, KeyRequest, ReplyInfo
 from zkv.core.shard.key_layout import with_expiry
 from zkv.ids import ShardId, TableId
 
@@ -129,6 +129,8 @@ class ReadCache:
                 row.hits += 1
                 self._hits += 1
                 return request.convert(_with_ttl(row, now_ms) if level & WITH_TTL else row.stored, row.lease.reply)
+        elif level & STAMPED:  # only the leader gives a stamp
+            return MISS
         elif keys and level != ANY_REPLICA and (found := self._answer_batch(request, now_ms)) is not MISS:
             return found
         if self.capacity and level != ANY_REPLICA:

@@ -9,6 +9,7 @@ from typing import Final
 from zkv import limits
 from zkv.core.client.request import Holding, Request
 from zkv.core.client.steps import Steps
+from zkv.core.client.transactions.read_moment import Replies
 from zkv.core.shard.atomic_batch import Append, AppendUnique, AtomicOperation, CheckRange, CheckVersion
 from zkv.errors import ZkvError
 
@@ -23,10 +24,11 @@ _ROWS_S: Final = 0.1  # the rows of a reply replace reads for this long; later, 
 class ReserveCall(Request[Rows]):
     """Reserve keys and ranges at their leaders.
 
-    The result has the rows of some of the `read` keys. If a leader refuses, `holding.is_held` becomes False.
+    The result has the rows of some of the `read` keys. If a leader refuses, `holding.is_held` becomes False. With
+    `replies`, the call asks for stamps and adds them there, and the result can also have the `unreserved` rows.
     """
 
-    __slots__ = ("holding", "ranges", "read", "wait_ms", "written")
+    __slots__ = ("holding", "ranges", "read", "replies", "unreserved", "wait_ms", "written")
 
     def __init__(
         self, holding: Holding, read: list[RowKey], written: list[RowKey], ranges: list[KeyRange], wait_ms: int
@@ -37,6 +39,8 @@ class ReserveCall(Request[Rows]):
         self.written = written
         self.ranges = ranges
         self.wait_ms = wait_ms
+        self.replies: Replies | None = None
+        self.unreserved: Sequence[RowKey] = ()
 
 
 class ReleaseCall(Request[None]):

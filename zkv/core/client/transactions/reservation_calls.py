@@ -15,6 +15,7 @@ from zkv.core.client.timeouts import has_leader_moved
 from zkv.core.client.transactions.reservation import ReleaseCall, RenewCall, ReserveCall, RowKey, Rows
 from zkv.core.link_waits import stretched_ms
 from zkv.core.protocol import features
+from zkv.core.protocol.earlier_forms import in_form_for
 from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.grants.reservations import (
@@ -27,6 +28,10 @@ from zkv.core.shard.grants.reservations import (
 )
 from zkv.core.shard.key_layout import unpack_row
 from zkv.core.shard.request_groups import GroupReply
+from zkv.core.shard.stamped_reads import (
+    StampedReserve,
+    StampedReserved,
+)
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.core.shardmap.shard_map import ShardMap
@@ -47,6 +52,7 @@ class _Wanted:
         self.info = info
         self.read: list[bytes] = []
         self.written: list[bytes] = []
+        self.unreserved: list[bytes] = []
         self.ranges: list[tuple[bytes, bytes]] = []
 
 
@@ -151,6 +157,9 @@ class ReservationCalls:
             for key, stored in reply.rows:
                 row = None if stored is None else unpack_row(stored)
                 sent.call.rows[sent.wanted.table, key] = (None, 0) if row is None else (row.value, row.version)
+            if reply.rows and (replies := sent.call.request.replies) is not None:
+                stamp = reply.stamp if type(reply) is StampedReserved else None
+                replies.add_rows([stored for _, stored in reply.rows], stamp)
             self._answered(reply.id)
             return True
         if isinstance(reply, Rejected) and reply.descriptor is not None:
@@ -180,17 +189,23 @@ class ReservationCalls:
             return
         holding.shards[info.shard] = None
         self._compare_clock(info, now_ms)
-        ranges = _few(wanted.ranges)
+        ranges, unreserved = _few(wanted.ranges), tuple(wanted.unreserved[:_KEYS_MAX])
         for first in range(0, max(len(wanted.read), len(wanted.written), 1), _KEYS_MAX):
             read, written = wanted.read[first : first + _KEYS_MAX], wanted.written[first : first + _KEYS_MAX]
             self._last_id += 1
             head = (self._last_id, info.shard, info.range_version, budget_ms, holding.holder, holding.began_ms)
-            keys = [*read, *written, *[start + end for start, end in ranges]]
+            keys = [*read, *written, *unreserved, *[start + end for start, end in ranges]]
             size = GROUP_BYTES + sum([len(key) + OPERATION_BYTES for key in keys])
-            self._outbox.add_group(target, Reserve(*head, tuple(read), tuple(written), ranges), size)
+            if call.request.replies is None:
+                group = Reserve(*head, tuple(read), tuple(written), ranges)
+            else:
+                group = StampedReserve(*head, tuple(read), tuple(written), ranges, unreserved)
+            self._outbox.add_group(
+                target, in_form_for(self._endpoints.by_address[target.address].protocol, group), size
+            )
             self._sent[self._last_id] = _Sent(call, wanted, target)
             call.unanswered += 1
-            ranges = ()
+            ranges = unreserved = ()
 
     def _compare_clock(self, info: ShardDescriptor, now_ms: int) -> None:
         if now_ms >= self._compare_again_ms:
@@ -241,6 +256,9 @@ def _by_shard(request: ReserveCall, shard_map: ShardMap) -> list[_Wanted]:
         for shard in shard_map.shards_of(table.table):
             if (not shard.end or start < shard.end) and (not end or shard.start < end):
                 _wanted(shards, name, shard).ranges.append((start, end))
+    for row in request.unreserved:
+        if (info := _locate(row, shard_map)) is not None and info.shard in shards:
+            shards[info.shard].unreserved.append(row[1])
     return list(shards.values())
 
 

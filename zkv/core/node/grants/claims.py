@@ -6,6 +6,9 @@ from typing import Final
 from zkv.core.node.grants.changed_keys import ChangedKeys
 from zkv.core.shard.atomic_batch import appended_range
 from zkv.core.shard.grants.reservations import Reserve
+from zkv.core.shard.stamped_reads import (
+    keys_to_read,
+)
 
 _KEY_BYTES: Final = 128  # the memory of a key or range, beside its bytes
 
@@ -68,7 +71,7 @@ def claims_of(group: Reserve) -> Claims:
 
 def memory_of(group: Reserve) -> int:
     """The bytes that the node counts for a request, until its reservation has ended."""
-    keys = [*group.read, *group.written, *[start + end for start, end in group.ranges]]
+    keys = [*keys_to_read(group), *group.written, *[start + end for start, end in group.ranges]]
     return sum(map(len, keys)) + _KEY_BYTES * (len(keys) + 8)
 
 

@@ -6,6 +6,9 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersio
 from zkv.core.shard.commands import Delete
 from zkv.core.shard.grants.reservations import Reserve
 from zkv.core.shard.key_layout import FLAGS_AT, WriteBatch
+from zkv.core.shard.stamped_reads import (
+    keys_to_read,
+)
 from zkv.core.shard.state_machine import ShardStateMachine
 
 _ROWS_BYTES_MAX: Final = 32 * 1024
@@ -15,7 +18,7 @@ def meets_locks(machine: ShardStateMachine, group: Reserve) -> bool:
     """Whether a prepared transaction may still change the keys, or keep the holder from writing them."""
     if not machine.transactions.prepared:
         return False
-    operations: list[AtomicOperation] = [CheckVersion(key, 0) for key in group.read]
+    operations: list[AtomicOperation] = [CheckVersion(key, 0) for key in keys_to_read(group)]
     operations += [Delete(key) for key in group.written]
     operations += [CheckRange(start, end, 0, 0) for start, end in group.ranges]
     return bool(machine.transactions.holders(operations))
@@ -32,7 +35,7 @@ def rows_for_holder(
         return ()
     rows: list[tuple[bytes, bytes | None]] = []
     size = 0
-    for key in group.read:
+    for key in keys_to_read(group):
         partition_key = machine.partition(key)
         if not machine.descriptor.owns(partition_key):
             continue

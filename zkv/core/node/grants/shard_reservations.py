@@ -28,11 +28,15 @@ from zkv.core.node.grants.claims import Claims
 from zkv.core.node.grants.reservation import Reservation, ReservationCounts, ReserveRequest, Rest
 from zkv.core.node.grants.reserved_rows import meets_locks, rows_for_holder
 from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
+from zkv.core.node.transactions.read_stamps import stamped_reservation
 from zkv.core.raft.election import FOREVER_MS
 from zkv.core.shard.atomic_batch import CONDITIONS, AtomicGroup, ExtendTtl, PartGroup
 from zkv.core.shard.grants.reservations import RESERVED, EndReservation, Reserve, Reserved, shown_key
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.core.shard.request_groups import GroupReply, WritingGroup
+from zkv.core.shard.stamped_reads import (
+    StampedReserve,
+)
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shares import overflow_left
 
@@ -170,9 +174,11 @@ class ShardReservations:
                 self.settling.append(request)
                 continue
             may_read = not is_locked and machine.merging.state.frozen is None and leader.takes_lease_read(now_ms)
-            rows = rows_for_holder(machine, group, turn) if may_read else ()
+            reply = Reserved(group.id, True, rows_for_holder(machine, group, turn) if may_read else ())
+            if type(group) is StampedReserve:
+                reply = stamped_reservation(self._host, machine, reply)
             self._counts.given += 1
-            self._reply(request.route, Reserved(group.id, True, rows))
+            self._reply(request.route, reply)
 
     # Writes ---------------------------------------------------------------------------------------------------------
 

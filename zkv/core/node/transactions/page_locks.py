@@ -16,7 +16,7 @@ def with_holders(machine: ShardStateMachine, group: ScanGroup, page: Page) -> tu
     A page of a queue ends before its first locked key if a record precedes that, and then waits for nothing. Otherwise
     a worker would wait for a moment at which no transaction adds a job, which may never come.
     """
-    holders = machine.transactions.read_holders(_covered(group, page))
+    holders = machine.transactions.read_holders(covered(group, page))
     if not holders or group.reverse or type(group) in (CountKeys, ScanKeys) or not is_in_section(group.start):
         return page, holders
     locked = machine.transactions.first_written(holders, group.start)
@@ -26,7 +26,7 @@ def with_holders(machine: ShardStateMachine, group: ScanGroup, page: Page) -> tu
     return structs.replace(page, rows=rows, more=True, resume=locked), set()
 
 
-def _covered(group: ScanGroup, page: Page) -> ScanGroup:
+def covered(group: ScanGroup, page: Page) -> ScanGroup:
     """Return the request without the part of its range that is left to later pages."""
     if not page.more or type(group) is CountKeys:
         return group

@@ -27,13 +27,14 @@ class ExpiryFilter:
     `old` has the expiry times that are not stored in their rows (`OldRecords`).
 
     `next_ms` and `next_key`: the first of the shown rows that expires after `clock_ms`.
-    `held_key`: a shown row that has expired, and that only a lock keeps.
+    `held_key`: a shown row that has expired, and that only a lock keeps. `has_hidden`: a row was gone.
     """
 
-    __slots__ = ("_keeps_row", "_old", "clock_ms", "held_key", "next_key", "next_ms")
+    __slots__ = ("_keeps_row", "_old", "clock_ms", "has_hidden", "held_key", "next_key", "next_ms")
 
     def __init__(self, clock_ms: int, old: Mapping[bytes, int], keeps_row: Callable[[bytes], bool]) -> None:
         self.clock_ms = clock_ms
+        self.has_hidden = False
         self.next_ms = NEVER_MS
         self.next_key = b""
         self.held_key: bytes | None = None
@@ -56,6 +57,7 @@ class ExpiryFilter:
             return True
         if expires_at <= self.clock_ms:
             if is_gone(key, stored, self.clock_ms, self._keeps_row):
+                self.has_hidden = True
                 return False
             self.held_key = key
             return True

@@ -3,7 +3,7 @@
 import subprocess
 import sys
 from contextlib import ExitStack
-from itertools import count, islice
+from itertools import islice
 from pathlib import Path
 from typing import Any
 from zlib import crc32
@@ -14,10 +14,6 @@ import pytest
 import zkv
 from tests.cluster.released_cluster import GATEWAYS, ReleasedCluster, cluster
 from tests.cluster.waits import wait_until
-from zkv.client.documents import environment
-from zkv.client.runners import run
-from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.layout.collection import Namespace
 
 __all__ = ["cluster"]
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
@@ -115,38 +111,14 @@ def test_documents_and_tokens_work_during_and_after_the_upgrade(cluster: Release
         assert all(new.validate_collection(name)["valid"] for name in (*NAMES, "restored"))
 
 
-def test_the_last_release_never_misplaces_a_document(cluster: ReleasedCluster, tmp_path: Path) -> None:
-    documents, numbers = [{"_id": number, "tenant": number % 5} for number in range(20)], count()
-
-    def places_documents(name: str) -> bool:
-        new.client.admin.command("shardCollection", f"shop.{name}", key={"tenant": 1})
-        return "buckets" in new[name].find().explain()["queryPlanner"]["winningPlan"]
-
+def test_both_releases_place_documents_alike(cluster: ReleasedCluster) -> None:
     with ExitStack() as stack:
         cluster.upgrade(GATEWAYS[1])
         old, new = (database_at(cluster, name, stack) for name in GATEWAYS)
-        assert not places_documents("mixed")
-        old.mixed.insert_many(documents)
-
-        old.create_collection("placed")
-        assert old.placed.find_one() is None  # so it is cached
-        client = stack.enter_context(cluster.client(timeout_s=30))
-        run(client.ask, DocumentStore(environment).shard_collection(Namespace("shop", "placed"), {"tenant": 1}))
-        new.placed.insert_many(documents)
-        for call in (lambda: old.placed.insert_one({"tenant": 1}), old.placed.find_one, old.placed.drop):
-            with pytest.raises(pymongo.errors.OperationFailure, match="are missing"):
-                call()
-        assert sorted(old.list_collection_names()) == ["mixed", "placed"]
-
-        saved = str(tmp_path / "saved.zkv")
-        restore = ["restore", saved, "--collection", "shop.placed", "--as", "shop.copy", "--address", cluster.address]
-        subprocess.run(cluster.released("backup", saved, "--address", cluster.address), check=True)
-        assert subprocess.run(cluster.released(*restore), check=False).returncode
-        subprocess.run([sys.executable, "-m", "zkv", *restore], check=True)
-        for name in ("mixed", "placed", "copy"):
-            new[name].update_one({"_id": 0}, {"$set": {"tenant": 1}})
-            assert new[name].count_documents({"tenant": 1}) == 5
-            assert new.validate_collection(name)["valid"]
-
-        cluster.upgrade(GATEWAYS[0])
-        wait_until(lambda: places_documents(f"later{next(numbers)}"), "a new collection has a placement")
+        for name, first, second in (("by_old", old, new), ("by_new", new, old)):
+            first.client.admin.command("shardCollection", f"shop.{name}", key={"tenant": 1})
+            assert "buckets" in second[name].find().explain()["queryPlanner"]["winningPlan"]
+            first[name].insert_many([{"_id": number, "tenant": number % 5} for number in range(20)])
+            second[name].update_one({"_id": 0}, {"$set": {"tenant": 1}})
+            assert first[name].count_documents({"tenant": 1}) == 5
+            assert second.validate_collection(name)["valid"]

@@ -9,7 +9,6 @@ from tests.documents.store.shop import Shop
 from zkv.core.formats.apps import digits_of
 from zkv.documents.errors import Code
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.keys import transaction_key
 from zkv.documents.store.layout.retention_times import OUTCOME_TTL_MS
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
@@ -26,11 +25,11 @@ def two_databases() -> Shop:
     return shop
 
 
-def commit(shop: Shop, number: int, database: str = "shop", owner: str = "", *, has_older: bool = False) -> Paused:
+def commit(shop: Shop, number: int, database: str = "shop", owner: str = "") -> Paused:
     transaction = shop.client.begin_transaction()
     for name in ("a", "b"):
         shop.run(transaction.within(transaction.store.insert(Namespace(database, name), [{"_id": number}])))
-    return Paused(shop, transaction.commit(RetryId(SESSION, number, owner), has_older_gateways=has_older))
+    return Paused(shop, transaction.commit(RetryId(SESSION, number, owner)))
 
 
 def pass_time(shop: Shop, ms: int) -> None:
@@ -65,14 +64,14 @@ def test_session_that_alternates_between_databases_does_not_move_its_outcome_eac
 
 
 @pytest.mark.parametrize("idle_ms", [0, HOUR_MS, OUTCOME_TTL_MS, 2 * OUTCOME_TTL_MS])
-@pytest.mark.parametrize(("database", "has_older"), [("shop", False), ("blog", False), ("shop", True)])
-def test_repeated_commit_agrees_with_the_first_one(idle_ms: int, database: str, has_older: bool) -> None:
+@pytest.mark.parametrize("database", ["shop", "blog"])
+def test_repeated_commit_agrees_with_the_first_one(idle_ms: int, database: str) -> None:
     outcomes = set()
     for done, again_done in product(range(5), range(5)):
         shop = two_databases()
         commit(shop, 1).finish()
         pass_time(shop, idle_ms)
-        first = commit(shop, 2, database, has_older=has_older).advance(done)
+        first = commit(shop, 2, database).advance(done)
         again = Paused(shop, commit_again(RetryId(SESSION, 2))).advance(again_done)
         is_committed = first.finish() is None
         assert again.finish() is is_committed
@@ -105,11 +104,3 @@ def test_users_with_the_same_session_id_have_their_own_outcomes() -> None:
     assert shop.run(commit_again(RetryId(SESSION, 2, "bob")))
     assert not shop.run(commit_again(RetryId(SESSION, 6, "bob")))
     assert shop.run(commit_again(RetryId(SESSION, 6, "ann")))
-
-
-def test_older_gateway_finds_the_outcome_or_else_a_number_that_makes_it_refuse() -> None:
-    shop = two_databases()
-    commit(shop, 1).finish()
-    assert int(shop.memory.rows[transaction_key(SESSION)][1].partition(b" ")[0]) >= 2**63
-    commit(shop, 2, has_older=True).finish()
-    assert shop.memory.rows[transaction_key(SESSION)][1] == b"2 committed"

@@ -297,13 +297,17 @@ def test_the_events_of_an_id_keep_their_order_across_buckets() -> None:
     assert kinds(found) == [("insert", 1), ("delete", 1)] * 8
 
 
-@pytest.mark.parametrize("has_older", [False, True])
-def test_out_and_renames_keep_the_layout_and_events_have_the_key(has_older: bool) -> None:
-    shop, other = placed(4, has_older_gateways=has_older), Namespace("shop", "other")
+@pytest.mark.parametrize("is_by_id", [False, True])
+def test_out_and_renames_keep_the_layout_and_events_have_the_key(
+    is_by_id: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if is_by_id:  # as release 0.5.0 has stored its collections
+        monkeypatch.setattr("zkv.documents.store.spreading.shard_collection_command.ShardKey.placement", ())
+    shop, other = placed(4), Namespace("shop", "other")
     shop.run(all_of(shop.client.aggregate(USERS, [{"$out": "users"}])))
     shop.run(shop.client.rename_collection(USERS, other))
     shop.run(shop.client.rename_collection(other, USERS))
-    assert layout(shop).placement == (() if has_older else ("t",))
+    assert layout(shop).placement == (() if is_by_id else ("t",))
     stream = watch(shop)
     update(shop, {"_id": 1}, {"$set": {"n": 1}})
     assert [one["documentKey"] for one in all_events(shop, stream)] == [{"t": "b", "at": 1, "_id": 1}]

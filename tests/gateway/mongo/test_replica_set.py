@@ -55,7 +55,7 @@ def test_a_vanished_gateway_stays_listed_as_down_for_a_while_and_a_stopped_one_l
 
 
 @pytest.mark.slow
-def test_outcomes_of_transactions_lie_beside_their_collections_unless_an_older_gateway_runs():
+def test_outcomes_of_transactions_lie_beside_their_collections():
     async def nearby_rows(simulation: Any) -> int:
         await asyncio.sleep(NOTICED_S)
         session = await simulation.driver.mongo(1, is_hasty=False)
@@ -66,10 +66,6 @@ def test_outcomes_of_transactions_lie_beside_their_collections_unless_an_older_g
         return len([key async for key, _ in simulation.driver.client.scan(table="documents") if b"outcomes" in key])
 
     async def check(simulation: Any) -> None:
-        older = b"gateways/mongos/5-0123456789abcdef"
-        await simulation.driver.client.put(older, "older:1", table="documents")
-        assert not await nearby_rows(simulation)
-        await simulation.driver.client.delete(older, table="documents")
         assert await nearby_rows(simulation)
 
     with two_gateways() as simulation:

@@ -67,7 +67,7 @@ def tune(
     gather: Annotated[
         Literal["on", "off"] | None, typer.Option(help="Move leaders to one of the nodes that compete for cores.")
     ] = None,
-    spread: Annotated[Literal["on"] | None, typer.Option(help="Always on, unless an older coordinator leads.")] = None,
+    spread: Annotated[Literal["on"] | None, typer.Option(help="Always on.")] = None,
     scrub: ScrubOption = None,
     scrub_every: ScrubEveryOption = None,
     election: ElectionOption = None,

@@ -30,7 +30,7 @@ def keys_to_cut_at(table: str, delimiter: bytes) -> Steps[list[bytes]]:
     That key is the second of its key group, and scans find it. The list is empty if the coordinator allows no cuts.
     """
     answer: SpreadAnswer = yield admin.spreading(table)
-    sizes = {size.shard: size.bytes for size in answer.shards if size.oversized_group and answer.is_on}
+    sizes = {size.shard: size.bytes for size in answer.shards if size.oversized_group}
     found: list[bytes] = []
     for info in shards_of((yield admin.shard_map()), table) if sizes else ():
         if info.shard in sizes and (key := (yield from _in_large_group(table, delimiter, info, sizes[info.shard]))):

@@ -537,7 +537,6 @@ class PlacementDriver:
         update_tables(changeset, self.requests.tables, self.default_table, self.liveness.now_ms)
         self.requests.quotas.apply_to(changeset, without_quota)
         self.requests.leader_zones.apply_to(changeset)
-        changeset.allow_spreading()
         self.requests.backups.apply_to(changeset)
         return changeset.command()
 

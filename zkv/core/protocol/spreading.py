@@ -6,7 +6,7 @@ from zkv.ids import ShardId
 
 
 class AllowSpreading(Message, tag=180, frozen=True, gc=False):
-    """Client to coordinator: set `SpreadAnswer.is_on`. A coordinator of this release only confirms it."""
+    """Client to coordinator: finish an upgrade. The coordinator only confirms it."""
 
     id: int
 
@@ -33,9 +33,9 @@ class ShardSize(Message, frozen=True, gc=False):
 
 
 class SpreadAnswer(Message, tag=182, frozen=True, gc=False):
-    """Reply to SpreadRequest. `is_on` says that key groups may be cut.
+    """Reply to SpreadRequest. `is_on` is always true; clients of protocol 7 cut no key group without it.
 
-    Only protocol 5 can say False. `shards` has the table's shards whose leader has reported a size.
+    `shards` has the table's shards whose leader has reported a size.
     """
 
     id: int

@@ -11,10 +11,7 @@ _ROW_BYTES: Final = 200  # reading a row costs about as much as reading this man
 
 
 class ScanGarbage(ScanHeaders, tag=166, frozen=True, gc=False):
-    """As ScanHeaders, but the reply is that of `only_garbage`. It ignores locks, so it is only a hint.
-
-    An older node gets an ordinary scan in its place. So the client must also accept all rows, and no summary.
-    """
+    """As ScanHeaders, but the reply is that of `only_garbage`. It ignores locks, so it is only a hint."""
 
     at_ms: Count = 0  # since the epoch
 
@@ -31,10 +28,10 @@ _decode_summary = msgspec.msgpack.Decoder(Summary).decode
 
 
 def pop_summary(rows: list[tuple[bytes, int, bytes]]) -> Summary:
-    """Remove the summary from the rows of a reply and return it. That of an older node has only the cost."""
+    """Remove the summary from the rows of a reply and return it. A dropped table gives one without a counter."""
     if rows and rows[-1][:2] == (b"", 0):
         return _decode_summary(rows.pop()[2])
-    return Summary(sum([cost_of_row(key, value) for key, _, value in rows]), 0, None)
+    return Summary(0, 0, None)
 
 
 def cost_of_row(key: bytes, value: bytes) -> int:

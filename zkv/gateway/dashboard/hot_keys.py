@@ -25,7 +25,7 @@ SHOWN_MAX: Final = 10
 
 
 def reported(answers: Answers) -> list[HotKey]:
-    """Return the hot keys that the nodes report, the hottest first. A node of release 0.2.0 reports none."""
+    """Return the hot keys that the nodes report, the hottest first."""
     lists = [msgspec.convert(one.get("requested_keys", []), list[HotKey]) for one in answers.values() if one]
     return sorted([key for some in lists for key in some], reverse=True)
 

@@ -85,11 +85,6 @@ def topology_of(rows: Iterable[VersionedRow], own: Iterable[str], list_prefix: b
     return Topology(tuple(sorted(hosts | listed)), primary, election, tuple(sorted(set(routers))), down)
 
 
-def _is_of_older_gateway(key: bytes) -> bool:
-    name = key.rpartition(b"/")[2]
-    return key.startswith((GATEWAY_MEMBERS, GATEWAY_ROUTERS)) and not name.startswith(GATEWAY_FOLLOWS_POINTERS)
-
-
 class ReplicaSet:
     """This gateway's membership in the replica set, and the topology that it reports to drivers.
 
@@ -110,8 +105,6 @@ class ReplicaSet:
         self.process = ObjectId(machine.token_bytes(12))
         self.changes = 0  # of the topology
         self.has_others = True  # whether another gateway runs, or the rows have not been read yet
-        self.may_have_older = True  # whether a gateway of protocol 6 can be running
-        self.has_older = False  # whether one was running when the rows were last read
         self.may_lead = True  # of the workers at one address, only the first holds the primary's row
         self._client = client
         self._addresses = addresses
@@ -195,8 +188,6 @@ class ReplicaSet:
             self.on_join(numbers - {self.number})
             self.on_join = None
         topology = topology_of(rows, self._addresses, self._list_prefix)
-        self.has_older = any(_is_of_older_gateway(row.key) for row in rows)
-        self.may_have_older = bool(topology.down) or self.has_older
         may_be_primary = bool(self._addresses) or topology.hosts == topology.down
         if not may_be_primary:
             await self._resign()

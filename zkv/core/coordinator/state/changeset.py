@@ -63,7 +63,6 @@ class Changeset:
         self._coordinators: tuple[CoordinatorInfo, ...] = ()
         self._quotas: Quotas | None = None
         self._leader_zones: dict[str, str] | None = None
-        self._spreads: bool | None = None
         self._backups: BackupTimes | None = None
         self._access: AccessPolicy | None = None
         self._version_floor: int | None = None
@@ -304,11 +303,6 @@ class Changeset:
         times = self._state.backups | {kind: time_s}
         self._backups = times if times != self._state.backups else None
 
-    def allow_spreading(self) -> None:
-        """Store the flag without which a leader of protocol 5 turns features off, once the map has a node."""
-        if not self._state.spreads and self.nodes():
-            self._spreads = True
-
     def put_quotas(self, quotas: Iterable[Quota]) -> None:
         """Replace all quotas. They get the version of this command."""
         tables = tuple(sorted(quotas, key=lambda quota: quota.name))
@@ -399,7 +393,6 @@ class Changeset:
             access=self._access,
             quotas=self._quotas,
             leader_zones=self._leader_zones,
-            spreads=self._spreads,
             backups=self._backups,
             version_floor=self._version_floor,
             protocol=self._protocol if self._protocol != self._state.protocol else None,

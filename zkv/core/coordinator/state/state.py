@@ -46,7 +46,7 @@ _ACCESS: Final = b"ca"
 _VERSION_FLOOR: Final = b"cv"
 _QUOTAS: Final = b"ck"
 _LEADER_ZONES: Final = b"ci"
-_SPREADS: Final = b"cr"
+_SPREADS: Final = b"cr"  # releases up to 0.6.0 store this flag, and nothing depends on it
 _BACKUPS: Final = b"cz"
 _PROTOCOL: Final = b"cf"
 _CLOSED_TABLES: Final = b"cd"
@@ -192,7 +192,6 @@ class CoordinatorState:
         self.access = AccessPolicy()
         self.quotas = Quotas()
         self.leader_zones: dict[str, str] | None = None  # by table name; None: an operator has never set one
-        self.spreads = False  # see `Changeset.allow_spreading`
         self.backups: BackupTimes = {}
         self.version_floor: int | None = None  # see `first_versions`
         self.protocol = 0  # see `admin.cluster_protocol`
@@ -224,7 +223,7 @@ class CoordinatorState:
                 case b"ci":
                     state.leader_zones = msgspec.msgpack.decode(value, type=dict[str, str])
                 case b"cr":
-                    state.spreads = True
+                    pass
                 case b"cz":
                     state.backups = _backups.decode(value)
                 case b"cf":
@@ -310,7 +309,6 @@ class CoordinatorState:
         self.access = command.access or self.access
         self.quotas = command.quotas or self.quotas
         self.backups = command.backups or self.backups
-        self.spreads = self.spreads or bool(command.spreads)
         if command.leader_zones is not None:
             self.leader_zones = command.leader_zones
         if command.version_floor is not None:

@@ -15,22 +15,18 @@ _HASHED: Final = "hashed"
 
 
 class ShardKey(NamedTuple):
-    """The key that `shardCollection` was given. If it has a `collation`, that must be the simple one.
-
-    Without `may_place`, the key is only recorded, so that gateways of release 0.5.0 can use the collection.
-    """
+    """The key that `shardCollection` was given. If it has a `collation`, that must be the simple one."""
 
     pattern: Mapping[str, Any]
     is_unique: bool = False
     collation: Mapping[str, Any] | None = None
-    may_place: bool = True
 
     @property
     def placement(self) -> tuple[str, ...]:
         """The placing fields: those up to the hashed one, or else the first. `_id` alone needs no placement."""
         kinds = list(self.pattern.values())
         paths = tuple(self.pattern)[: kinds.index(_HASHED) + 1 if _HASHED in kinds else 1]
-        return paths if self.may_place and paths != ("_id",) else ()
+        return paths if paths != ("_id",) else ()
 
 
 def shard_collection(state: StoreState, namespace: Namespace, key: ShardKey) -> Steps[None]:

@@ -11,8 +11,6 @@ Invariants:
 - A pointer outlasts its nearby row. Each write of the pointer leaves a mark with a short TTL, and the nearby row is
   written alone only while that mark exists. So a session that alternates between databases also moves its row rarely.
 
-A gateway of protocol 6 takes a pointer for the outcome of a later transaction. It then refuses, and reports no abort.
-
 The session's row has the key and the value that release 0.2.0 reads, with no room for a user. So a second row names the
 user that owns it. Other users with the same session id get rows of their own, in the same shard.
 """
@@ -77,7 +75,7 @@ class StoredOutcome(NamedTuple):
         """Build the operations that store this outcome, on condition that no other one was stored since the read.
 
         Unless the pointer is recent, the outcome moves to `digits`, or into the session's row if they are empty. With
-        None it always goes into the session's row, where a gateway of protocol 6 finds it.
+        None it always goes into the session's row.
         """
         value, old = self._value(outcome), nearby_outcome_keys(self.key, self.digits)[0]
         if self.nearby is not None and self.is_marked and digits is not None:

@@ -81,12 +81,7 @@ async def shard_collection(call: Call) -> Reply:
     key, collation = call.document("key"), call.document("collation") or None
     is_unique = bool(call.command.get("unique"))
     namespace = Namespace(database, collection)
-    has_older = call.gateway.replica_set.has_older
-    await call.run(
-        call.store.shard_collection(
-            namespace, key, is_unique=is_unique, collation=collation, has_older_gateways=has_older
-        )
-    )
+    await call.run(call.store.shard_collection(namespace, key, is_unique=is_unique, collation=collation))
     return {"collectionsharded": name, "ok": 1.0}
 
 

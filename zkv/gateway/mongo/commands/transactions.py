@@ -64,8 +64,7 @@ async def commit(call: Call) -> Reply:
     try:
         call.share_rights(opened.opened)
         stores_outcome = opened.documents.has_writes or call.authority.may_some(Right.WRITE)
-        has_older = call.gateway.replica_set.may_have_older
-        await call.run(opened.documents.commit(retry if stores_outcome else None, has_older_gateways=has_older))
+        await call.run(opened.documents.commit(retry if stores_outcome else None))
     finally:
         transactions.end(retry, opened)
     return {"ok": 1.0}

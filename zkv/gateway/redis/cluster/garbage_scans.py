@@ -17,7 +17,7 @@ from zkv.gateway.redis.protocol import limits
 class Writes(NamedTuple):
     """The sum and a digest of the version counters of a table's shards. Each write, expiry or eviction changes both.
 
-    The digest is empty if a node of an earlier release has not told its counter.
+    The digest is empty if the table was dropped meanwhile.
     """
 
     total: int = 0

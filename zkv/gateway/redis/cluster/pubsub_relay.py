@@ -34,7 +34,6 @@ log = logging.getLogger("zkv")
 
 _GATEWAYS: Final = b"gateways/"
 _MESSAGES: Final = b"messages/"
-_KNOWS_MARKERS: Final = b"markers"  # in the row of a gateway; without it, release 0.4.0 writes no markers
 _RETRY_S: Final = 0.5
 _KEEP_S: Final = 60.0
 _TEMPORARY: Final = (Timeout, Unavailable, Overloaded)
@@ -251,7 +250,7 @@ class Peers:
     async def _register(self) -> float:
         """Write the row of this gateway. Returns until when it certainly exists."""
         began_s, ttl_s = machine.monotonic_s(), limits.GATEWAY_TTL_S
-        await self._client.put(self._row, _KNOWS_MARKERS, table=CHANNELS_TABLE, ttl_s=ttl_s, timeout_s=limits.REQUEST_S)
+        await self._client.put(self._row, b"", table=CHANNELS_TABLE, ttl_s=ttl_s, timeout_s=limits.REQUEST_S)
         return began_s + ttl_s / limits.CLOCK_MARGIN
 
     async def _stay_registered(self) -> None:

@@ -2,7 +2,9 @@
 
 import inspect
 from collections.abc import Callable
-from typing import Any, get_args, get_origin
+from functools import partial
+from types import SimpleNamespace
+from typing import Any, get_args, get_origin, get_type_hints
 
 from zkv.client.aio import AsyncClient
 from zkv.client.async_queues import AsyncJob
@@ -26,15 +28,16 @@ class JobFunction:
         job_type, client_type = (AsyncJob, AsyncClient) if self.is_async else (Job, Client)
         advice = f"let it take a value or a zkv.{job_type.__name__}, and optionally a zkv.{client_type.__name__}"
         try:
-            signature = inspect.signature(function, eval_str=True)
-            self.clients = [one.name for one in signature.parameters.values() if one.annotation is client_type]
+            signature = inspect.signature(function)
+            kinds = _needed_annotations(function, signature)
+            self.clients = [parameter for parameter, kind in kinds.items() if kind is client_type]
             signature.bind(None, **dict.fromkeys(self.clients))
         except (NameError, AttributeError) as error:
             what = f"an annotation of {name} cannot be evaluated: {error}"
             raise InvalidRequest(what, advice="import its type outside of `if TYPE_CHECKING`") from error
         except (TypeError, ValueError) as error:
             raise InvalidRequest(f"{name} cannot be called with a job: {error}", advice=advice) from error
-        annotation = next(iter(signature.parameters.values())).annotation
+        annotation = next(iter(kinds.values()))
         kind = get_origin(annotation) or annotation
         self.takes_job = kind in (Job, AsyncJob)
         if self.takes_job:
@@ -42,3 +45,27 @@ class JobFunction:
                 raise InvalidRequest(f"{name} cannot take a zkv.{kind.__name__}", advice=advice)
             (annotation,) = get_args(annotation) or (Any,)
         self.codec = codec_for(annotation)
+
+
+def _needed_annotations(function: Callable[..., Any], signature: inspect.Signature) -> dict[str, Any]:
+    """Evaluate the types of the parameters. Those that the worker does not fill may be known only to type checkers."""
+    kinds = {name: one.annotation for name, one in signature.parameters.items()}
+    for index, one in enumerate(signature.parameters.values()):
+        if not isinstance(one.annotation, str):
+            continue
+        annotated = SimpleNamespace(__annotations__={one.name: one.annotation})
+        try:
+            kinds |= get_type_hints(annotated, _globals(function), include_extras=True)
+        except (NameError, AttributeError):
+            if index == 0 or one.annotation.removeprefix("zkv.") in ("Client", "AsyncClient"):
+                raise
+    return kinds
+
+
+def _globals(function: Any) -> dict[str, Any]:
+    function = inspect.unwrap(function)
+    if isinstance(function, partial):
+        return _globals(function.func)
+    if not inspect.isroutine(function):
+        function = inspect.unwrap(getattr(function, "__init__" if inspect.isclass(function) else "__call__"))
+    return getattr(function, "__globals__", {})

@@ -3,6 +3,7 @@
 Stored keys depend on these texts. So state that few values have is appended only where it exists.
 """
 
+import dataclasses
 import inspect
 import sys
 from collections import OrderedDict
@@ -15,7 +16,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from zkv.core.client.codec_hooks import is_object_id
-from zkv.core.client.object_state import attributes_of, fields_of, layout_of
+from zkv.core.client.object_state import BOOKKEEPING, attributes_of, fields_of, layout_of
 
 # `str` gives the whole value of these classes. A subclass can have more state, so it does not count.
 _WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, str, date, timedelta, Decimal, UUID})
@@ -117,9 +118,13 @@ def _parts(value: Any) -> list[str]:
     kind: Any = type(value)
     if kind in (list, tuple, set, frozenset, dict, OrderedDict):
         return _content(kind, value)
-    base, attributes = layout_of(kind).base, attributes_of(value)
-    if (fields := fields_of(value)) is not None:
-        return _parts(_record_state(value, fields | attributes)) + _content(base, value)
+    layout, own = layout_of(kind), getattr(value, "__dict__", {})
+    assigned = {name: own[name] for name in layout.skipped.intersection(own) if _is_assigned(value, name, own[name])}
+    base, attributes = layout.base, attributes_of(value) | assigned
+    if dataclasses.is_dataclass(kind):  # also its private fields count, which can be left at the default in the class
+        attributes = {field.name: getattr(value, field.name) for field in dataclasses.fields(kind)} | attributes
+    if layout.is_record:
+        return _parts(_record_state(value, fields_of(value) | attributes)) + _content(base, value)
     if isinstance(value, str | PurePath) or (isinstance(value, tuple) and hasattr(kind, "_fields")):
         return _content(base, value) + ([f"attributes={written(attributes)}"] if attributes else [])
     raise TypeError(f"it is or contains a value of type {kind.__name__}")
@@ -144,7 +149,25 @@ def _content(base: Any, value: Any) -> list[str]:
 
 def _record_state(value: object, state: dict[str, Any]) -> dict[str, Any]:
     """Add which fields of a model were given. Its extra fields are among the others, unless their names clash."""
-    extra = state.pop("__pydantic_extra__", None)
+    extra = state.pop("__pydantic_extra__", None) or {}
     if extra and not extra.keys().isdisjoint(vars(value)):
         state["__pydantic_extra__"] = extra
+    state = extra | state
     return state | {name: getattr(value, name, None) for name in ("__pydantic_private__", "__pydantic_fields_set__")}
+
+
+def _is_assigned(value: object, name: str, cached: object) -> bool:
+    """Whether a cached property holds other data than its function gives. Objects such as connections are no data."""
+    if name in BOOKKEEPING or not _is_data(cached):
+        return False
+    try:
+        return bool(getattr(type(value), name).func(value) != cached)
+    except (ArithmeticError, AttributeError, LookupError, RuntimeError, TypeError, ValueError):  # it cannot be computed
+        return True
+
+
+def _is_data(value: Any) -> bool:
+    if isinstance(value, dict | list | tuple | set | frozenset):
+        return all(map(_is_data, value.values() if isinstance(value, dict) else value))
+    layout = layout_of(type(value))
+    return value is None or layout.is_record or layout.base is not object or isinstance(value, Enum)

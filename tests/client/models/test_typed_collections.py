@@ -154,7 +154,7 @@ def test_value_that_would_change_is_refused(db: zkv.Database, annotation: Any, v
     assert db.things.count_documents({}) == 0
 
 
-def test_subclass_and_state_outside_the_fields_are_refused(db: zkv.Database) -> None:
+def test_subclass_is_refused_and_private_attribute_is_not_stored(db: zkv.Database) -> None:
     class Session(BaseModel):
         _token: str = ""
         __hash__ = None
@@ -164,11 +164,11 @@ def test_subclass_and_state_outside_the_fields_are_refused(db: zkv.Database) -> 
 
     session = Session()
     session._token = "lost"
-    with pytest.raises(zkv.CodecError, match="_token"):
-        db.collection("sessions", Session).insert_one(session)
+    db.collection("sessions", Session).insert_one(session)
+    assert db.sessions.find_one({}, {"_id": 0}) == {}
     with pytest.raises(zkv.CodecError, match="would be read as Line"):
         db.collection("lines", Line).insert_many([Line(1, DAY), LongLine(2, DAY, "lost")])
-    assert db.list_collection_names() == []
+    assert db.list_collection_names() == ["sessions"]
 
 
 @pytest.mark.parametrize("model", models(at=datetime))

@@ -10,7 +10,7 @@ from enum import Enum, IntEnum, IntFlag, StrEnum
 from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
-from typing import Any, Generic, NamedTuple, Self, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -113,23 +113,8 @@ class WithAttrs:
     count: int = attrs.field(validator=attrs.validators.gt(0))
 
 
-@dataclass
-class Constructed:
-    count: int
-
-    def __init__(self, count: int) -> None:
-        if count <= 0:
-            raise ValueError("too few")
-        self.count = count
-
-
 class Amount(NamedTuple):
     number: int
-
-
-class PositiveAmount(Amount):
-    def __new__(cls, number: int) -> Self:
-        return super().__new__(cls, Constructed(number).count)
 
 
 class Holder(msgspec.Struct):
@@ -152,14 +137,10 @@ def returned(kind: Any, value: object) -> Any:
     [
         (Account, Account(token=SecretStr("a")), r"\.token \(SecretStr\)"),
         (Account, Account(balance=5), r"\.balance \(int\)"),
-        (Account, having(Account(), "_note", "a"), r"\._note \(str\)"),
         (frozenset[Account], frozenset({Account(balance=5)}), "an item of"),
         (Swapped, Swapped(a=1, b=2), r"\.a \(int\)"),
         (Box, Box((1,)), r"\.item \(tuple\) as list"),
-        (Box, having(Box(1), "further", 2), "without its attribute further"),
-        (Slotted, having(Slotted(1), "further", 2), "without its attribute further"),
         (Record, Record(Items([NOON])), r"\.item\[0\] \(datetime\) as str"),
-        (Any, having(Items(), "total", 2), r"\(Items\) as list"),
         (Any, Shape.round, r"\(Shape\) as int"),
         (float, 2**60 + 1, r"\(int\) as float"),
         (Html, "<b>", r"\(str\) as Html"),
@@ -175,7 +156,10 @@ def test_hidden_loss_is_refused(kind: Any, value: object, text: str, copies: int
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
-        (Account, Account()),
+        (Account, having(Account(), "_note", "a")),
+        (Box, having(Box(1), "further", 2)),
+        (Slotted, having(Slotted(1), "further", 2)),
+        (Any, having(Items(), "total", 2)),
         (Box[int], having(Box[int](1), "label", "box")),
         (Owner, Owner([Box(number) for number in range(20)])),
         (float, 1),
@@ -209,9 +193,9 @@ def test_fields_of_library_classes_are_accepted() -> None:
 @pytest.mark.parametrize(
     ("kind", "stored"),
     [
-        *[(kind, b'{"count":%d}') for kind in (Checked, Constrained, WithAttrs, Constructed)],
-        *[(kind, b'{"item":{"count":%d}}') for kind in (Holder, Box[Checked], dict[str, Constructed | None])],
-        *[(kind, b"[%d]") for kind in (PositiveAmount, list[PositiveInt])],
+        *[(kind, b'{"count":%d}') for kind in (Checked, Constrained, WithAttrs)],
+        *[(kind, b'{"item":{"count":%d}}') for kind in (Holder, Box[Checked], dict[str, Constrained | None])],
+        (list[PositiveInt], b"[%d]"),
     ],
 )
 def test_stored_value_is_validated(kind: Any, stored: bytes) -> None:

@@ -1,9 +1,8 @@
-"""State and checks that a class keeps outside its fields count in codecs, memo keys and typed collections."""
+"""State and checks that a class keeps outside its fields count in memo keys, but not in what is stored."""
 
 from dataclasses import dataclass
 from functools import cached_property
 
-import msgspec
 import pytest
 from pydantic import BaseModel
 
@@ -43,13 +42,10 @@ def test_a_cached_property_is_state_only_if_it_differs_from_its_function(count: 
     assigned.gross = 5
     assert written(used) == written(Price(1)) != written(assigned)
     assert not changed_part([used] * count, [Price(1)] * count)
-    assert "gross" in changed_part([assigned] * count, [Price(1)] * count)
+    assert not changed_part([assigned] * count, [Price(1)] * count)
 
 
-def test_the_constructor_of_a_dataclass_validates_inside_a_model() -> None:
+def test_the_constructor_of_a_dataclass_does_not_run_inside_a_model() -> None:
     _, decode = json_functions(Offer)
-    assert decode(b'{"prices":[{"net":1}]}') == build(Offer, {"prices": [{"net": 1}]}) == Offer(prices=[Price(1)])
-    with pytest.raises(msgspec.ValidationError, match="not negative"):
-        decode(b'{"prices":[{"net":-1}]}')
-    with pytest.raises(ValueError, match="not negative"):
-        build(Offer, {"prices": [{"net": -1}]})
+    assert decode(b'{"prices":[{"net":-1}]}').prices[0].net == -1
+    assert build(Offer, {"prices": [{"net": -1}]}).prices[0].net == build(Price, {"net": -1}).net == -1

@@ -10,7 +10,7 @@ from typing import Any, Final, get_origin
 import msgspec
 
 from zkv.client.models.shapes import is_pydantic
-from zkv.core.client.codec_validation import Check, constructors_of, validation_error, validator_of
+from zkv.core.client.codec_validation import Check, validation_error, validator_of
 
 STORED_AS_TEXT: Final = (PurePath, IPv4Address, IPv6Address, IPv4Network, IPv6Network)
 
@@ -19,9 +19,8 @@ def build(kind: Any, plain: Any) -> Any:
     """Return `plain` as a value of this type. Raises ValueError or TypeError, or any error of a validator."""
     try:
         if is_pydantic(kind):
-            value = _by_pydantic(kind, plain)
-        else:
-            value = msgspec.convert(plain, kind, str_keys=True, dec_hook=_unknown_to_msgspec)
+            return _by_pydantic(kind, plain)
+        value = msgspec.convert(plain, kind, str_keys=True, dec_hook=_unknown_to_msgspec)
         if validate := _validator(kind):
             validate(value)
     except msgspec.ValidationError as error:
@@ -46,9 +45,5 @@ def _by_pydantic(kind: Any, plain: Any) -> Any:
         raise ValueError(str(validation_error(error))) from None
 
 
-def _remaining_checks(kind: Any) -> Check | None:
-    return constructors_of(kind) if is_pydantic(kind) else validator_of(kind)
-
-
-_validator: Final[Callable[[Any], Check | None]] = lru_cache(256)(_remaining_checks)
+_validator: Final[Callable[[Any], Check | None]] = lru_cache(256)(validator_of)
 _adapter: Final[Callable[[Any], Any]] = lru_cache(256)(lambda kind: import_module("pydantic").TypeAdapter(kind))

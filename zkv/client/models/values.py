@@ -8,7 +8,6 @@ import dataclasses
 import re
 from collections import deque
 from collections.abc import Mapping
-from copy import deepcopy
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal, DecimalException
 from enum import Enum
@@ -107,8 +106,7 @@ class Values:
 
     def require_equal(self, given: Any, read: Any, place: str) -> None:
         """Raise Refused unless a value that was stored is read as it was given, apart from the adjusted times."""
-        expected = deepcopy(given, self.adjusted) if self.adjusted else given
-        if change := changed_part(expected, read, place):
+        if change := changed_part(given, read, place, self.adjusted):
             advice = "annotate the field with the class of its value, and let validators keep a valid value"
             raise Refused(f"a read would return {change}", advice)
 

@@ -15,7 +15,9 @@ from typing import Any, Final, NamedTuple, get_type_hints
 import msgspec
 
 from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.tasks.unset_fields import Unset, mark_unset, unset_fields
 from zkv.client.transaction import Transaction
+from zkv.core.client.codec_types import needs_pydantic
 from zkv.core.client.codecs import ValueCodec
 from zkv.core.formats import apps
 from zkv.errors import CodecError, InvalidRequest
@@ -34,6 +36,7 @@ class Call(NamedTuple):
 class _StoredCall(msgspec.Struct, omit_defaults=True):
     args: dict[str, msgspec.Raw] = {}
     trace: dict[str, str] = {}
+    unset: Unset = {}
 
 
 _DECODER: Final = msgspec.json.Decoder(_StoredCall)
@@ -80,6 +83,7 @@ class TaskSignature:
             self.transaction = hints[parameters.pop(0).name]
         self._signature = signature.replace(parameters=parameters)
         self._parts = {one.name: self._part(one, hints.get(one.name, Any)) for one in parameters}
+        self._with_models = [one.name for one in parameters if needs_pydantic(hints.get(one.name))]
         self.required = [one.name for one in parameters if one.default is one.empty and one.kind not in _VARIADIC]
         self._positional = [one.name for one in parameters if one.kind <= Parameter.POSITIONAL_OR_KEYWORD]
         self._result = _Part(f"the result of task {name}", hints.get("return", Any))
@@ -89,7 +93,8 @@ class TaskSignature:
         """Return the stored form of a call. Raises InvalidRequest if an argument is missing, unknown or wrong."""
         given = self._bound(call).arguments
         args = {name: msgspec.Raw(self._parts[name].encode(value)) for name, value in given.items()}
-        return msgspec.json.encode(_StoredCall(args, call.trace))
+        unset = unset_fields({name: given.get(name) for name in self._with_models}) if self._with_models else {}
+        return msgspec.json.encode(_StoredCall(args, call.trace, unset))
 
     def decode(self, data: bytes) -> Call:
         """Return a stored call. The job of a schedule has no data."""
@@ -98,6 +103,8 @@ class TaskSignature:
             advice = "keep a parameter until its last job has finished"
             raise InvalidRequest(f"task {self._name} has no parameter {min(unknown)}", advice=advice)
         values: Any = {name: self._parts[name].decode(bytes(raw)) for name, raw in stored.args.items()}
+        if stored.unset:
+            mark_unset(values, stored.unset)
         if list(values) == self._positional:
             return Call(tuple(values.values()), {}, stored.trace)
         bound = inspect.BoundArguments(self._signature, values)

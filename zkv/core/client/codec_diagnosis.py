@@ -5,9 +5,10 @@ A place is written as in Python, such as `value['items'][2].price`.
 
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
+from datetime import UTC, datetime
 from enum import Enum
 from math import isfinite
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -15,10 +16,12 @@ from zkv.core.client.codec_shortcuts import SCALARS, is_surely_equal
 from zkv.core.client.object_state import attributes_of, fields_of, layout_of
 
 ENCODING_ERRORS: Final = (TypeError, ValueError, OverflowError, msgspec.EncodeError)
-_MODEL_PARTS: Final = ("__pydantic_private__", "__pydantic_extra__")
-# The dicts and lists of these modules have attributes that are no data: the order of their keys, or their serializer.
-_PLAIN_CONTAINERS: Final = ("bson.son", "rest_framework.utils.serializer_helpers")
-_Seen: TypeAlias = set[tuple[int, int]]  # the pairs whose comparison has begun; an attribute can refer to its owner
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
+
+
+class _Walk(NamedTuple):
+    adjusted: Mapping[int, Any]
+    begun: set[tuple[int, int]]  # the pairs that are equal or being compared; an attribute can refer to its owner
 
 
 class _Change(NamedTuple):
@@ -37,81 +40,93 @@ def kind_of(value: object) -> str:
     return "None" if value is None else type(value).__name__
 
 
-def changed_part(given: Any, decoded: Any, place: str = "value") -> str:
+def changed_part(given: Any, decoded: Any, place: str = "value", adjusted: Mapping[int, Any] | None = None) -> str:
     """Describe the first part of `given` that encoding and decoding has changed, or return "" if none.
 
-    An example is "value['at'] (datetime) as str". Objects are compared by all their attributes, whatever their `__eq__`
+    An example is "value['at'] (datetime) as str". Only fields and items count, whatever the `__eq__` of their owner
     says. NaN equals NaN. A value may return as an equal one of a standard class, such as an OrderedDict as a dict.
+    `adjusted` has, by the `id` of a part, the value that is expected in its place.
     """
     if is_surely_equal(given, decoded):
         return ""
-    change = _change(given, decoded, set())
+    change = _change(given, decoded, _Walk(adjusted or {}, set()))
     return "" if change is None else f"{change.prefix}{place}{change.path} {change.what}"
 
 
 def refused_part(value: object, encode: Callable[[Any], bytes], place: str = "value") -> str:
     """Describe the innermost part at which `encode` fails, as in "value[2] (object)". It must fail for `value`."""
-    for step, part in (_parts(value) or {}).items():
+    for step, part in _parts(value).items():
         try:
             encode(part)
         except ENCODING_ERRORS:
-            return refused_part(part, encode, place + _written(step))
+            return refused_part(part, encode, place + step)
     return f"{place} ({kind_of(value)})"
 
 
-def _change(given: Any, decoded: Any, seen: _Seen) -> _Change | None:
+def _change(given: Any, decoded: Any, walk: _Walk) -> _Change | None:
+    given = walk.adjusted.get(id(given), given)
     kind: Any = type(given)
-    if kind is not type(decoded):
-        return _changed_class(given, decoded, seen)
-    if given is decoded or (kind in SCALARS and given == decoded):
+    if kind is not type(decoded) and _generic_class(given) is not _generic_class(decoded):
+        return _changed_class(given, decoded, walk)
+    if given is decoded or is_surely_equal(given, decoded):
         return None
-    if kind in (list, dict) and is_surely_equal(given, decoded):
+    layout = layout_of(kind)
+    if layout.base is not object:
+        change = _changed_content(layout.base, given, decoded, walk)
+        if change or not layout.is_record:
+            return change
+    if (pair := (id(given), id(decoded))) in walk.begun:
         return None
-    base, slots, has_dict, _, is_record = layout_of(kind)
-    if base is not object and (change := _changed_content(base, given, decoded, seen)):
-        return change
-    if not (has_dict or slots or is_record):
-        is_known = base is not object or kind.__module__ == "_thread"  # a lock holds no data
-        return None if is_known else _replaced(given, decoded)
-    if (pair := (id(given), id(decoded))) in seen:
-        return None
-    seen.add(pair)
-    attributes, others = attributes_of(given), attributes_of(decoded)
-    if len(attributes) != len(others):  # a dataclass can leave a field at the default in its class
-        attributes, others = (fields_of(given) or {}) | attributes, (fields_of(decoded) or {}) | others
-    change = _changed_attribute(attributes, others, seen)
-    return _replaced(given, decoded) if change and not is_record else change
+    walk.begun.add(pair)
+    if layout.is_record:
+        change = _changed_field(fields_of(given), fields_of(decoded), walk)
+        change = change or _changed_field(_extra_fields(given), _extra_fields(decoded), walk)
+    else:
+        change = None if _is_same_object(given, decoded, walk) else _replaced(given, decoded)
+    if change:
+        walk.begun.remove(pair)
+    return change
 
 
-def _changed_class(given: Any, decoded: Any, seen: _Seen) -> _Change | None:
-    """Compare values of different classes. They are equal only if neither holds more than a standard value."""
+def _generic_class(value: object) -> object:
+    """pydantic makes `Page[int]` a subclass of `Page`, but their instances are the same values."""
+    return getattr(type(value), "__pydantic_generic_metadata__", {}).get("origin") or type(value)
+
+
+def _extra_fields(record: object) -> dict[str, Any]:
+    return attributes_of(record).get("__pydantic_extra__") or {}
+
+
+def _is_same_object(given: Any, decoded: Any, walk: _Walk) -> bool:
+    """Compare objects without fields or items, such as secrets. Their `==` can excuse only private attributes."""
+    layout, own, others = layout_of(type(given)), attributes_of(given), attributes_of(decoded)
+    if not (layout.has_dict or layout.slots):
+        return type(given).__module__ == "_thread"  # a lock holds no data
+    changed = [name for name in own | others if _change(own.get(name, ...), others.get(name, ...), walk)]
+    return not changed or (all(name.startswith("_") for name in changed) and bool(given == decoded))
+
+
+def _changed_class(given: Any, decoded: Any, walk: _Walk) -> _Change | None:
+    """Compare values of different classes. They are equal only as instances of standard classes."""
     layout, other = layout_of(type(given)), layout_of(type(decoded))
-    if layout.is_record or other.is_record or object in (layout.base, other.base):
+    may_be_markup = other.base is str and type(decoded) is not str and not isinstance(decoded, Enum)
+    if layout.is_record or other.is_record or object in (layout.base, other.base) or may_be_markup:
         return _replaced(given, decoded)
-    if isinstance(given, str) and type(decoded) is str:
-        return _changed_content(str, given, decoded, seen)
-    if type(decoded) is layout.base and type(given).__module__ in _PLAIN_CONTAINERS:
-        return _changed_content(layout.base, given, decoded, seen)
-    for value in (given, decoded):
-        if not isinstance(value, Enum) and (attributes := attributes_of(value)) and attributes is not value:
-            return _replaced(given, decoded)
-    if other.base is str and not isinstance(decoded, Enum):  # plain text must not return as trusted markup
-        return _replaced(given, decoded)
-    return _changed_content(layout.base, given, decoded, seen)
+    return _changed_content(layout.base, given, decoded, walk)
 
 
-def _changed_content(base: Any, given: Any, decoded: Any, seen: _Seen) -> _Change | None:
+def _changed_content(base: Any, given: Any, decoded: Any, walk: _Walk) -> _Change | None:
     """Compare what two values hold as instances of the standard class `base`."""
     if base in (list, tuple, deque):
         if isinstance(decoded, base) and base.__len__(given) == base.__len__(decoded):
-            return _changed_item([*base.__iter__(given)], [*base.__iter__(decoded)], seen)
+            return _changed_item([*base.__iter__(given)], [*base.__iter__(decoded)], walk)
     elif base in (set, frozenset):
         if isinstance(decoded, set | frozenset) and len(given) == len(decoded):
-            return _changed_member(given, decoded, seen, "an item of ")
+            return _changed_member(given, decoded, walk, "an item of ")
     elif issubclass(base, Mapping):
         if isinstance(decoded, Mapping) and len(given) == len(decoded):
-            return _changed_member(given, decoded, seen, "a key of ") or _changed_entry(given, decoded, seen)
-    elif _is_equal(base, given, decoded):
+            return _changed_member(given, decoded, walk, "a key of ") or _changed_entry(given, decoded, walk)
+    elif _is_equal(base, given, decoded) or (base is datetime and _comparable(given) == _comparable(decoded)):
         return None
     return _replaced(given, decoded)
 
@@ -124,40 +139,43 @@ def _is_equal(base: Any, given: Any, decoded: Any) -> bool:
     return type(given) is type(decoded) and base.__ne__(given, given) is base.__ne__(decoded, decoded) is True  # NaN
 
 
-def _changed_item(given: list[Any], decoded: list[Any], seen: _Seen) -> _Change | None:
+def _comparable(value: object) -> object:
+    """By PEP 495, a time in a repeated or skipped hour equals none in another zone. So times count as instants."""
+    return (_EPOCH, value - _EPOCH) if isinstance(value, datetime) and value.utcoffset() is not None else value
+
+
+def _changed_item(given: list[Any], decoded: list[Any], walk: _Walk) -> _Change | None:
     for index, item in enumerate(given):
-        if change := _change(item, decoded[index], seen):
+        if change := _change(item, decoded[index], walk):
             return change._replace(path=f"[{index}]{change.path}")
     return None
 
 
-def _changed_member(given: Iterable[Any], decoded: Iterable[Any], seen: _Seen, prefix: str) -> _Change | None:
+def _changed_member(given: Iterable[Any], decoded: Iterable[Any], walk: _Walk, prefix: str) -> _Change | None:
     if SCALARS.issuperset(map(type, (*given, *decoded))) and set(given) == set(decoded):
         return None
-    twins = {member: member for member in decoded}
+    twins = {_comparable(member): member for member in decoded}
     for member, at_same_position in zip(given, decoded, strict=True):
-        if member not in twins or _change(member, twins[member], seen):
-            return _replaced(member, twins.get(member, at_same_position))._replace(prefix=prefix)
+        twin = twins.get(_comparable(walk.adjusted.get(id(member), member)), at_same_position)
+        if _change(member, twin, walk) and all(_change(member, other, walk) for other in decoded):
+            return _replaced(member, twin)._replace(prefix=prefix)
     return None
 
 
-def _changed_entry(given: Mapping[Any, Any], decoded: Mapping[Any, Any], seen: _Seen) -> _Change | None:
+def _changed_entry(given: Mapping[Any, Any], decoded: Mapping[Any, Any], walk: _Walk) -> _Change | None:
+    others = {_comparable(key): item for key, item in decoded.items()}
     for key, item in dict.items(given) if isinstance(given, dict) else given.items():
-        if change := _change(item, decoded[key], seen):
+        if change := _change(item, others.get(_comparable(key), ...), walk):
             return change._replace(path=f"[{key!r}]{change.path}")
     return None
 
 
-def _changed_attribute(given: dict[str, Any], decoded: dict[str, Any], seen: _Seen) -> _Change | None:
+def _changed_field(given: dict[str, Any], decoded: dict[str, Any], walk: _Walk) -> _Change | None:
     if given.keys() != decoded.keys():
         name = min(given.keys() ^ decoded.keys())
-        return _Change(f"{'without its' if name in given else 'with the further'} attribute {name}")
+        return _Change(f"{'without its' if name in given else 'with the further'} field {name}")
     for name, part in given.items():
-        other = decoded[name]
-        if name in _MODEL_PARTS:
-            if change := _changed_attribute(part or {}, other or {}, seen):
-                return change
-        elif change := _change(part, other, seen):
+        if change := _change(part, decoded[name], walk):
             return change._replace(path=f".{name}{change.path}")
     return None
 
@@ -166,16 +184,8 @@ def _replaced(given: object, decoded: object) -> _Change:
     return _Change(f"({kind_of(given)}) as {'another ' if type(given) is type(decoded) else ''}{kind_of(decoded)}")
 
 
-def _parts(value: Any) -> dict[tuple[bool, Any], Any] | None:
-    """The items or fields of a value, by (whether it is a field, its key or name). None: the value has no parts."""
-    if isinstance(value, dict):
-        return {(False, key): item for key, item in value.items()}
-    if isinstance(value, list | tuple):
-        return {(False, index): item for index, item in enumerate(value)}
-    fields = fields_of(value)
-    return None if fields is None else {(True, name): field for name, field in fields.items()}
-
-
-def _written(step: tuple[bool, Any]) -> str:
-    is_field, name = step
-    return f".{name}" if is_field else f"[{name!r}]"
+def _parts(value: Any) -> dict[str, Any]:
+    """The items or fields of a value, by their places in it."""
+    if isinstance(value, dict | list | tuple):
+        return {f"[{key!r}]": item for key, item in (value.items() if isinstance(value, dict) else enumerate(value))}
+    return {f".{name}": field for name, field in (fields_of(value) | _extra_fields(value)).items()}

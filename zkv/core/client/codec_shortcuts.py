@@ -3,6 +3,7 @@
 import marshal
 from collections.abc import Callable
 from functools import lru_cache
+from itertools import repeat
 from operator import attrgetter
 from typing import Any, Final, TypeAlias
 
@@ -15,8 +16,11 @@ _Test: TypeAlias = Callable[[Any, Any, int], bool]
 
 
 def is_surely_equal(given: Any, decoded: Any, depth: int = 4) -> bool:
-    """Whether two values have the same state. False decides nothing, as for records deeper than `depth`."""
-    return type(given) is type(decoded) and _test_for(type(given))(given, decoded, depth)
+    """Whether two values have equal fields and items. False decides nothing, as for records below `depth`."""
+    try:
+        return type(given) is type(decoded) and _test_for(type(given))(given, decoded, depth)
+    except (AttributeError, KeyError):  # a field has no value
+        return False
 
 
 def _choose_test(kind: Any) -> _Test:
@@ -24,20 +28,29 @@ def _choose_test(kind: Any) -> _Test:
         return _by_equality
     if kind in (list, tuple, dict):
         return _by_items
-    base, slots, has_dict, _, is_record = layout_of(kind)
-    if not is_record or base is not object:
-        return _by_identity
+    layout = layout_of(kind)
+    if not layout.is_record or layout.base is not object:
+        return lambda given, decoded, _depth: given is decoded
+    read = _reader(kind)
 
-    def by_attributes(given: Any, decoded: Any, depth: int) -> bool:
-        if not depth or (has_dict and not _by_entries(given.__dict__, decoded.__dict__, depth - 1)):
-            return False
-        for name in slots:
-            part, other = getattr(given, name, ...), getattr(decoded, name, ...)
-            if part is not other and not is_surely_equal(part, other, depth - 1):
+    def by_fields(given: Any, decoded: Any, depth: int) -> bool:
+        for part, other in zip(read(given), read(decoded), strict=True):
+            if type(part) in SCALARS:
+                if type(other) not in SCALARS or part != other:
+                    return False
+            elif not (depth and is_surely_equal(part, other, depth - 1)):
                 return False
         return True
 
-    return by_attributes
+    return by_fields
+
+
+def _reader(kind: Any) -> Callable[[Any], tuple[Any, ...]]:
+    """Return what reads the fields of a record."""
+    names = layout_of(kind).fields
+    if hasattr(kind, "model_fields_set"):
+        return lambda model: (*map(model.__dict__.__getitem__, names), model.__pydantic_extra__)
+    return attrgetter(*names) if names[1:] else lambda record: tuple(map(record.__getattribute__, names))
 
 
 _test_for: Final[Callable[[Any], _Test]] = lru_cache(1024)(_choose_test)
@@ -45,21 +58,6 @@ _test_for: Final[Callable[[Any], _Test]] = lru_cache(1024)(_choose_test)
 
 def _by_equality(given: object, decoded: object, _depth: int) -> bool:
     return given == decoded
-
-
-def _by_identity(given: object, decoded: object, _depth: int) -> bool:
-    return given is decoded
-
-
-def _by_entries(given: dict[str, Any], decoded: dict[str, Any], depth: int) -> bool:
-    for name, part in given.items():
-        other = decoded.get(name, ...)
-        if type(part) in SCALARS:
-            if type(other) not in SCALARS or part != other:
-                return False
-        elif not is_surely_equal(part, other, depth):
-            return False
-    return len(given) == len(decoded)
 
 
 def _by_items(given: Any, decoded: Any, depth: int) -> bool:
@@ -76,18 +74,7 @@ def _by_items(given: Any, decoded: Any, depth: int) -> bool:
         if _test_for(type(given[0])) is _by_equality:
             return bool(given == decoded)
         if layout.is_record and layout.base is object:
-            return depth > 0 and _by_columns(given, decoded, depth - 1)
-    return all(map(is_surely_equal, given, decoded, [depth] * len(given)))
-
-
-def _by_columns(given: Any, decoded: Any, depth: int) -> bool:
-    """Compare records of one class, one attribute of all at a time."""
-    _, slots, has_dict, skipped, _ = layout_of(type(given[0]))
-    names = set(slots).union(*map(vars, given + decoded)) if has_dict else set(slots)
-    if names & skipped:
-        return False
-    try:
-        columns = [([*map(read, given)], [*map(read, decoded)]) for read in map(attrgetter, names)]
-    except AttributeError:
-        return False
-    return all(_by_items(column, other, depth) for column, other in columns)
+            read = _reader(type(given[0]))
+            columns, others = zip(*map(read, given), strict=True), zip(*map(read, decoded), strict=True)
+            return depth > 0 and all(map(_by_items, columns, others, repeat(depth - 1)))
+    return all(map(is_surely_equal, given, decoded, repeat(depth)))

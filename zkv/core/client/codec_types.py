@@ -3,13 +3,11 @@
 pydantic is no dependency. It is imported only for a type that the program has made with it.
 """
 
-import dataclasses
 import inspect
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from functools import partial
 from importlib import import_module
-from typing import Annotated, Any, Final, TypeAlias, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, TypeAlias, get_args, get_origin
 
 import msgspec
 import msgspec.inspect
@@ -25,7 +23,7 @@ from zkv.core.client.codec_hooks import (
 )
 from zkv.core.client.codec_validation import (
     ALIAS_TARGETS,
-    constructors_of,
+    declared_parts,
     open_adapter,
     reachable,
     validation_error,
@@ -42,10 +40,15 @@ def is_type(codec: object) -> bool:
     return isinstance(codec, type) or get_origin(codec) is not None or is_alias
 
 
+def needs_pydantic(kind: Any) -> bool:
+    """Whether a type contains a model or another class that only pydantic converts."""
+    return any(hasattr(part, "__get_pydantic_core_schema__") for part in reachable(kind, _inner_types))
+
+
 def json_functions(kind: Any) -> Functions:
     """Return the conversions of a type to JSON and back. Raises TypeError or NameError if there are none."""
     parts = list(reachable(kind, _inner_types))
-    if any(hasattr(part, "__get_pydantic_core_schema__") for part in parts):
+    if needs_pydantic(kind):
         return _pydantic_functions(kind, parts)
     try:
         return _msgspec_functions(kind)
@@ -107,19 +110,13 @@ def _pydantic_functions(kind: Any, parts: list[object]) -> Functions:
         data: bytes = adapter.dump_json(value, by_alias=False, round_trip=True, warnings=False, fallback=convert)
         return data.replace(b'{"$oid":', ID_MARK) if ids else data
 
-    validate = constructors_of(kind)
-
     def decode(data: bytes) -> Any:
         try:
             if has_marked_ids(data):  # pydantic takes an ObjectId only from Python values
-                value = adapter.validate_python(with_object_ids(msgspec.json.decode(data)), strict=False, by_name=True)
-            else:
-                value = adapter.validate_json(data, by_name=True)
+                return adapter.validate_python(with_object_ids(msgspec.json.decode(data)), strict=False, by_name=True)
+            return adapter.validate_json(data, by_name=True)
         except pydantic.ValidationError as error:
             raise validation_error(error) from error
-        if validate is not None:
-            validate(value)
-        return value
 
     return encode, decode
 
@@ -127,12 +124,9 @@ def _pydantic_functions(kind: Any, parts: list[object]) -> Functions:
 def _inner_types(kind: Any) -> Iterable[object]:
     if get_origin(kind) is Annotated:
         return get_args(kind)[:1]
-    if get_origin(kind) is not None:
-        return get_origin(kind), *get_args(kind)
-    if isinstance(kind, type) and (dataclasses.is_dataclass(kind) or issubclass(kind, dict | tuple)):
-        with suppress(NameError):  # msgspec reports the name if it needs it
-            return get_type_hints(kind).values()
-    return [getattr(kind, name) for name in ALIAS_TARGETS if hasattr(kind, name)]
+    is_for_msgspec = hasattr(kind, "__struct_fields__") or hasattr(kind, "__attrs_attrs__")
+    is_closed = isinstance(kind, type) and (is_for_msgspec or hasattr(kind, "model_fields_set"))
+    return () if is_closed else declared_parts(kind)
 
 
 def _required_parts(info: object) -> Iterable[object]:

@@ -1,13 +1,12 @@
-"""Runs the checks that msgspec skips, because it makes objects without calling their classes.
+"""Runs the checks of pydantic that msgspec skips: those of its dataclasses, and its constraints in annotations.
 
-These are the validators of pydantic's dataclasses, its constraints in annotations, and hand-written constructors.
-A check can refuse a stored value, but does not change it.
+A check can refuse a stored value, but does not change it. Stored fields are already converted. So no constructor runs,
+and no validator that takes raw input.
 """
 
-import dataclasses
-import inspect
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from copy import copy
 from functools import partial
 from importlib import import_module
 from typing import Annotated, Any, Final, NewType, TypeAlias, get_args, get_origin, get_type_hints
@@ -18,6 +17,7 @@ from zkv.core.client.object_state import attributes_of, is_record
 
 Check: TypeAlias = Callable[[Any], object]
 ALIAS_TARGETS: Final = ("__value__", "__supertype__")  # of a `type` statement, and of a NewType
+_TAKING_RAW_INPUT: Final = ("BeforeValidator", "WrapValidator", "PlainValidator", "Json")
 
 
 def validator_of(kind: Any) -> Check | None:
@@ -26,24 +26,7 @@ def validator_of(kind: Any) -> Check | None:
     It raises msgspec.ValidationError.
     """
     classes = [part for part in reachable(kind, declared_parts) if _has_fields(part)]
-    return _validator({one: list(_checks(one)) for one in classes}, _constraints(kind))
-
-
-def constructors_of(kind: Any) -> Check | None:
-    """As `validator_of`, for a value from pydantic, which skips only the constructors of plain dataclasses."""
-    checks: dict[Any, list[Check]] = {part: [] for part in reachable(kind, _pydantic_parts) if _has_fields(part)}
-    for one, own in checks.items():
-        if dataclasses.is_dataclass(one) and not hasattr(one, "__pydantic_fields__"):
-            own.extend(_constructor_checks(one))
-    return _validator(checks, None)
-
-
-def _pydantic_parts(kind: Any) -> Iterable[object]:
-    fields = getattr(kind, "__pydantic_fields__", None)
-    return declared_parts(kind) if fields is None else [field.annotation for field in fields.values()]
-
-
-def _validator(checks: dict[Any, list[Check]], whole: Check | None) -> Check | None:
+    checks, whole = {one: list(_checks(one)) for one in classes}, _constraints(kind)
     if whole is None and not any(checks.values()):
         return None
 
@@ -76,10 +59,11 @@ def validation_error(error: Any) -> msgspec.ValidationError:
     return msgspec.ValidationError(f"{first['msg']} - at `{place}`")
 
 
-def open_adapter(kind: Any) -> Any:
+def open_adapter(kind: Any, **config: object) -> Any:
     """Return pydantic's adapter for a type that may contain classes which pydantic does not know."""
     new_type: Any = NewType  # pydantic takes no configuration together with a class
-    return import_module("pydantic").TypeAdapter(new_type("Value", kind), config={"arbitrary_types_allowed": True})
+    config["arbitrary_types_allowed"] = True
+    return import_module("pydantic").TypeAdapter(new_type("Value", kind), config=config)
 
 
 def reachable(first: object, parts_of: Callable[[Any], Iterable[object]]) -> Iterator[Any]:
@@ -94,14 +78,14 @@ def reachable(first: object, parts_of: Callable[[Any], Iterable[object]]) -> Ite
 
 def declared_parts(kind: Any) -> Iterable[object]:
     """The types of a class's fields, or the arguments of a form such as `list[int]`."""
-    return _hints(kind).values() if _has_fields(kind) else _arguments(kind)
+    return field_types(kind).values() if _has_fields(kind) else _arguments(kind)
 
 
 def _arguments(kind: Any) -> Iterable[object]:
     if get_origin(kind) is not None:
         return get_origin(kind), *get_args(kind)
     if isinstance(kind, type) and issubclass(kind, dict):  # the values of a TypedDict do not know their class
-        return _hints(kind).values()
+        return field_types(kind).values()
     return [getattr(kind, name) for name in ALIAS_TARGETS if hasattr(kind, name)]
 
 
@@ -109,52 +93,78 @@ def _has_fields(kind: object) -> bool:
     return isinstance(kind, type) and (is_record(kind) or hasattr(kind, "_fields"))
 
 
-def _hints(kind: type) -> dict[str, Any]:
+def field_types(kind: type) -> dict[str, Any]:
+    """Return the annotations of a class by name, or none if one cannot be evaluated."""
     with suppress(NameError):  # msgspec reports the name if it needs it
         return get_type_hints(kind, include_extras=True)
     return {}
 
 
 def _checks(kind: Any) -> Iterator[Check]:
-    if dataclasses.is_dataclass(kind) and "__pydantic_validator__" in vars(kind):
-        yield _check_pydantic_dataclass
+    if hasattr(kind, "__dataclass_fields__") and "__pydantic_validator__" in vars(kind):
+        yield _dataclass_check(kind)
         return
-    for name, hint in _hints(kind).items():
+    for name, hint in field_types(kind).items():
         if check := _constraints(hint):
             yield partial(_check_field, name, check)
-    yield from _constructor_checks(kind)
-
-
-def _constructor_checks(kind: Any) -> Iterator[Check]:
-    hints = _hints(kind)
-    if _has_own_constructor(kind) and (names := list(inspect.signature(kind).parameters)) and hints.keys() >= {*names}:
-        yield lambda value: type(value)(**{name: getattr(value, name) for name in names})
 
 
 def _check_field(name: str, check: Check, value: object) -> None:
     check(getattr(value, name))
 
 
-def _check_pydantic_dataclass(value: Any) -> None:
-    fields = {name: getattr(value, name) for name, one in value.__pydantic_fields__.items() if one.init is not False}
-    # msgspec takes `Field(...)` itself for the default of an absent field.
-    stored = {name: part for name, part in fields.items() if type(part).__module__ != "pydantic.fields"}
-    arguments = import_module("pydantic_core").ArgsKwargs((), stored)
-    checked = value.__pydantic_validator__.validate_python(arguments, strict=False, by_alias=False, by_name=True)
-    for name in fields.keys() - stored.keys():
-        object.__setattr__(value, name, getattr(checked, name))
+def _dataclass_check(kind: Any) -> Check:
+    """Return the check of a pydantic dataclass. Its own validator would make a new instance from raw input."""
+    import_module("pydantic.dataclasses").rebuild_dataclass(kind, raise_errors=False)  # resolves later classes
+    pydantic = import_module("pydantic")
+    after, decorators = pydantic.AfterValidator, kind.__pydantic_decorators__
+    hints, config = {}, getattr(kind, "__pydantic_config__", {})
+    fields = {name: field for name, field in kind.__pydantic_fields__.items() if field.init is not False}
+    for name, field in fields.items():
+        own = [one for one in decorators.field_validators.values() if {name, "*"} & {*one.info.fields}]
+        notes = [*field.metadata, *(after(one.func) for one in own if one.info.mode == "after")]
+        is_replaced = any(one.info.mode in ("plain", "wrap") for one in own)  # these can bypass the other checks
+        hints[name] = Any if is_replaced else _for_stored(Annotated[field.annotation, None, *notes])
+        if not field.is_required():
+            hints[name] = Annotated[hints[name], pydantic.WrapValidator(partial(_unless_default, field))]
+    of_fields = open_adapter(import_module("typing_extensions").TypedDict("Fields", hints), **config)
+    last = [after(one.func) for one in decorators.model_validators.values() if one.info.mode == "after"]
+    of_whole = open_adapter(Annotated[Any, None, *last])
+
+    def check(value: Any) -> None:
+        stored: dict[str, Any] = {}
+        for name, field in fields.items():
+            if type(getattr(value, name)) is type(field):  # msgspec takes `Field(...)` itself for the default
+                if field.is_required():
+                    raise ValueError(f"Object missing required field `{name}`")
+                object.__setattr__(value, name, field.get_default(call_default_factory=True, validated_data=stored))
+            stored[name] = getattr(value, name)
+        twin = copy(value)  # a validator may change what it gets
+        for name, part in of_fields.validate_python(stored, strict=False, by_alias=False, by_name=True).items():
+            object.__setattr__(twin, name, part)
+        of_whole.validate_python(twin)
+
+    return check
 
 
-def _has_own_constructor(kind: Any) -> bool:
-    """Generated methods are compiled outside a class body, so their code has no class in its name."""
-    owners = {one.__qualname__ for one in kind.__mro__}
-    methods = filter(inspect.isfunction, (kind.__init__, kind.__new__, kind.__setattr__))
-    return any(one.__code__.co_qualname.rpartition(".")[0] in owners for one in methods)
+def _unless_default(field: Any, value: object, check: Check) -> object:
+    """pydantic validates no default. A factory other than that of an empty container must not run again."""
+    default = field.default_factory() if field.default_factory in (list, dict, set) else field.default
+    return copy(value) if value == default else check(value)
+
+
+def _notes(hint: Any) -> list[object]:
+    return [note for part in reachable(hint, _arguments) if get_origin(part) is Annotated for note in get_args(part)]
+
+
+def _for_stored(hint: Any) -> Any:
+    """Return Any in place of an annotation that converts raw input."""
+    return Any if any(type(note).__name__ in _TAKING_RAW_INPUT for note in _notes(hint)) else hint
 
 
 def _constraints(hint: Any) -> Check | None:
     """Return the check of an annotation such as `list[PositiveInt]`. The classes in it have their own checks."""
-    notes = [note for part in reachable(hint, _arguments) if get_origin(part) is Annotated for note in get_args(part)]
+    notes = _notes(_for_stored(hint))
     if not any(type(note).__module__.partition(".")[0] in ("pydantic", "annotated_types") for note in notes):
         return None
     try:

@@ -3,7 +3,6 @@
 import dataclasses
 import sys
 from collections.abc import Callable
-from enum import Enum
 from functools import cached_property, lru_cache
 from types import MemberDescriptorType, WrapperDescriptorType
 from typing import Any, Final, NamedTuple
@@ -11,7 +10,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 # These say how an object was made, and are no part of its value.
-_BOOKKEEPING: Final = ("__orig_class__", "__pydantic_fields_set__", "__pydantic_initialised__", "_attrs_cached_hash")
+BOOKKEEPING: Final = ("__orig_class__", "__pydantic_fields_set__", "__pydantic_initialised__", "_attrs_cached_hash")
 
 
 class Layout(NamedTuple):
@@ -22,6 +21,7 @@ class Layout(NamedTuple):
     has_dict: bool
     skipped: frozenset[str]  # cached properties and bookkeeping
     is_record: bool
+    fields: tuple[str, ...]
 
 
 def is_record(kind: type) -> bool:
@@ -30,15 +30,19 @@ def is_record(kind: type) -> bool:
     return any(hasattr(kind, mark) for mark in marks)
 
 
-def fields_of(value: Any) -> dict[str, Any] | None:
-    """Return the fields of a Struct, dataclass or pydantic model by name, or None for any other value."""
-    if isinstance(value, msgspec.Struct):
-        return msgspec.structs.asdict(value)
-    if dataclasses.is_dataclass(type(value)):
-        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
-    if hasattr(type(value), "model_fields_set"):
-        return {**{name: getattr(value, name) for name in type(value).model_fields}, **(value.model_extra or {})}
-    return None
+def fields_of(value: Any) -> dict[str, Any]:
+    """Return the declared fields of a record by name. Other values have none."""
+    own, names = getattr(value, "__dict__", {}), layout_of(type(value)).fields  # `getattr` warns of deprecated fields
+    return {name: own[name] if name in own else getattr(value, name, dataclasses.MISSING) for name in names}
+
+
+def _field_names(kind: Any) -> tuple[str, ...]:
+    """A field that has a private name and is left out of `==` counts as a private attribute."""
+    if dataclasses.is_dataclass(kind):
+        return tuple(one.name for one in dataclasses.fields(kind) if one.compare or not one.name.startswith("_"))
+    if hasattr(kind, "__attrs_attrs__"):
+        return tuple(one.name for one in kind.__attrs_attrs__ if one.eq or not one.name.startswith("_"))
+    return tuple(kind.model_fields if hasattr(kind, "model_fields_set") else getattr(kind, "__struct_fields__", ()))
 
 
 def _layout_of(kind: Any) -> Layout:
@@ -46,45 +50,28 @@ def _layout_of(kind: Any) -> Layout:
     own = [one for one in kind.__mro__ if not _is_standard(one)]
     members = {name: member for one in reversed(own) for name, member in vars(one).items()}
     cached = {name for name, member in members.items() if _is_cached(member)}
-    skipped = frozenset(cached.difference(getattr(kind, "__dataclass_fields__", ())).union(_BOOKKEEPING))
+    skipped = frozenset(cached.difference(getattr(kind, "__dataclass_fields__", ())).union(BOOKKEEPING))
     slots = [name for name, member in members.items() if isinstance(member, MemberDescriptorType)]
     kept = tuple(name for name in slots if name not in skipped and name not in ("__dict__", "__weakref__"))
     base = next(filter(_has_value, kind.__mro__))
-    return Layout(base, kept, bool(own and kind.__dictoffset__), skipped, is_record(kind))
+    return Layout(base, kept, bool(own and kind.__dictoffset__), skipped, is_record(kind), _field_names(kind))
 
 
 layout_of: Final[Callable[[Any], Layout]] = lru_cache(1024)(_layout_of)
 
 
 def attributes_of(value: Any) -> dict[str, Any]:
-    """Return the fields and all other attributes of an object, private ones too. Do not change the result."""
-    _, slots, has_dict, skipped, _ = layout_of(type(value))
+    """Return all attributes of an object except its cached properties. Do not change the result."""
+    _, slots, has_dict, skipped, _, _ = layout_of(type(value))
     found: dict[str, Any] = value.__dict__ if has_dict else {}
     if not skipped.isdisjoint(found):
-        found = {name: part for name, part in found.items() if name not in skipped or _is_assigned(value, name, part)}
+        found = {name: part for name, part in found.items() if name not in skipped}
     if slots:
         found = found.copy()
         for name in slots:
             if (part := getattr(value, name, dataclasses.MISSING)) is not dataclasses.MISSING:
                 found[name] = part
     return found
-
-
-def _is_assigned(value: object, name: str, cached: object) -> bool:
-    """Whether a cached property holds other data than its function gives. Objects such as connections are no data."""
-    if name in _BOOKKEEPING or not _is_data(cached):
-        return False
-    try:
-        return bool(getattr(type(value), name).func(value) != cached)
-    except (ArithmeticError, AttributeError, LookupError, RuntimeError, TypeError, ValueError):  # it cannot be computed
-        return True
-
-
-def _is_data(value: Any) -> bool:
-    if isinstance(value, dict | list | tuple | set | frozenset):
-        return all(map(_is_data, value.values() if isinstance(value, dict) else value))
-    layout = layout_of(type(value))
-    return value is None or layout.is_record or layout.base is not object or isinstance(value, Enum)
 
 
 def _is_cached(member: object) -> bool:

@@ -1,5 +1,6 @@
 """Creates, fills and reads logs on a disk."""
 
+import os
 from pathlib import Path
 
 from tests.storage.powercut import UnsyncedDisk
@@ -43,3 +44,12 @@ def create_log(directory: Path, *indexes: int) -> Log:
     for index in indexes:
         log.write(log.encode(batch(index)))
     return log
+
+
+def create_format_7_log(directory: Path, entries: int) -> None:
+    """Create a log without end marks, in which each file ends with its last record."""
+    create_log(directory, *range(1, entries + 1)).close()
+    found = recovery.read(directory, Disk())
+    assert found is not None
+    for segment in found.needed:
+        os.truncate(segment.path, segment.end)

@@ -168,11 +168,6 @@ class PowerDisk(Disk):
         super().truncate_path(path, size)
         self._bytes[path.stat().st_ino].pending.append((size, None))
 
-    def truncate(self, file: int, size: int) -> None:
-        self._count("truncate")
-        super().truncate(file, size)
-        self._of(file).pending.append((size, None))
-
     def _of(self, file: int) -> Bytes:
         return self._bytes[os.fstat(file).st_ino]
 

@@ -297,6 +297,14 @@ def test_member_without_log_or_rows_is_a_lost_disk(lose: Callable[[Path], None],
         open_dir(tmp_path / "data")
 
 
+def test_rows_without_a_log_are_a_lost_disk_before_the_cluster_is_known(tmp_path: Path) -> None:
+    open_dir(tmp_path).close()
+    (tmp_path / "rows").mkdir()
+    (tmp_path / "rows" / "rows.sqlite").touch()
+    with pytest.raises(CorruptionError, match="has lost its log"):
+        open_dir(tmp_path)
+
+
 def test_directory_that_never_joined_may_be_empty(tmp_path: Path) -> None:
     open_dir(tmp_path).close()
     data_dir = open_dir(tmp_path)

@@ -19,6 +19,7 @@ from zkv.storage import log as log_module
 from zkv.storage.disk import Disk
 from zkv.storage.errors import DiskFull, FlushFailed
 from zkv.storage.log import Log, RecoveredReplica
+from zkv.storage.segment_format import END_MARK
 
 
 def checkpoint_batch(replicas: dict[ReplicaId, RecoveredReplica], *, start: int) -> LogBatch:
@@ -185,6 +186,11 @@ class FailingDisk(Disk):
             raise DiskFull("no space")
         super().allocate(file, size)
 
+    def write(self, file: int, parts: list[bytes], offset: int) -> None:
+        if "end mark" in self.failing and parts[-1] == END_MARK:
+            raise DiskFull("no space")
+        super().write(file, parts, offset)
+
     def flush(self, file: int) -> None:
         if "flush" in self.failing:
             raise FlushFailed("EIO")
@@ -192,14 +198,15 @@ class FailingDisk(Disk):
 
 
 @pytest.mark.parametrize("call", ["write", "checkpoint"])
-def test_write_on_full_disk_changes_nothing_and_can_be_retried(call: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("step", ["allocate", "end mark"])
+def test_write_on_full_disk_changes_nothing_and_can_be_retried(call: str, step: str, tmp_path: Path) -> None:
     disk = FailingDisk()
     log, _ = open_log(tmp_path, disk)
     log.write(log.encode(batch(1)))
     big = batch(2, size=SEGMENT)
     payload = log.encode(LogBatch((*batch(1).items, *big.items)) if call == "checkpoint" else big)
     act: Callable[[bytes], None] = getattr(log, call)
-    disk.failing.add("allocate")
+    disk.failing.add(step)
     with pytest.raises(DiskFull):
         act(payload)
     assert [path.suffix for path in tmp_path.iterdir()] == [".log"]
@@ -231,7 +238,6 @@ def test_system_errors_map_to_flush_failed(tmp_path: Path) -> None:
         lambda: disk.write(file, [b"x"], 0),
         lambda: disk.flush(file),
         lambda: disk.zero(file, 0, 1),
-        lambda: disk.truncate(file, 0),
         lambda: disk.allocate(file, 10),
         lambda: disk.sync_directory(tmp_path / "missing"),
         lambda: disk.delete(tmp_path / "missing"),

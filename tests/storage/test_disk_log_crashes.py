@@ -1,16 +1,32 @@
 """Simulates a power cut before each disk operation, combined with each possible subset of unflushed data."""
 
 from collections.abc import Callable
+from contextlib import suppress
+from itertools import count
 from pathlib import Path
+from random import Random
 
 import pytest
 
-from tests.storage.disk_logs import FIRST, ONE, SEGMENT, batch, create_log, open_log, read_log, read_open_log
-from tests.storage.powercut import SURVIVING_BYTES, SURVIVING_NAMES, PowerCut, PowerDisk
+from tests.storage.disk_logs import (
+    FIRST,
+    ONE,
+    SEGMENT,
+    batch,
+    create_format_7_log,
+    create_log,
+    open_log,
+    read_log,
+    read_open_log,
+)
+from tests.storage.powercut import SURVIVING_BYTES, SURVIVING_NAMES, PowerCut, PowerDisk, UnsyncedDisk
 from zkv.core.raft.messages import Entry, HardState, LogBatch, LogItem
 from zkv.ids import ReplicaId
+from zkv.lab.sim.environment.disk import PowerLoss, SimulatedDisk
 from zkv.storage import log as log_module
+from zkv.storage.errors import CorruptionError
 from zkv.storage.log import Log, RecoveredReplica
+from zkv.storage.segment_file import add_room_for_end_marks
 
 State = dict[ReplicaId, RecoveredReplica]
 WRITTEN = 31  # entries in the log at the start of a scenario
@@ -38,6 +54,14 @@ def write_all_kinds(log: Log) -> None:
 
 
 SCENARIOS: list[Callable[[Log], None]] = [write, write_with_new_segment, write_checkpoint, write_all_kinds]
+
+
+def check_that_a_lost_segment_is_noticed(directory: Path) -> None:
+    *older, newest = sorted(directory.iterdir())
+    newest.unlink()
+    if older:
+        with pytest.raises(CorruptionError):
+            open_log(directory)
 
 
 def after_each_call(directory: Path, scenario: Callable[[Log], None]) -> list[State]:
@@ -84,6 +108,7 @@ def test_power_cut_leaves_the_state_before_or_after_a_call(
         disk.write_survivors(survivors, how, names)
         assert read_log(survivors) in allowed[done:], f"cut before {cut_at}, after {disk.calls[-3:]}"
         assert read_log(survivors) == read_log(survivors)
+        check_that_a_lost_segment_is_noticed(survivors)
         if done:
             break
     assert cut_at >= 5
@@ -130,10 +155,10 @@ def test_open_syncs_checkpoint_name_before_deleting_segments(names: str, tmp_pat
     for cut_at in range(100):
         directory = tmp_path / f"log{cut_at}"
         directory.mkdir()
-        for name, content in (older | newest).items():
+        for name, content in (newest | older).items():
             (directory / name).write_bytes(content)
         disk = PowerDisk(directory, cut_at=cut_at)
-        disk.set_name_unflushed(directory / next(iter(newest)))
+        disk.set_name_unflushed(directory / max(newest))
         opening = True
         try:
             open_log(directory, disk)
@@ -146,3 +171,45 @@ def test_open_syncs_checkpoint_name_before_deleting_segments(names: str, tmp_pat
         if not opening:
             return
     raise AssertionError("open never completed")
+
+
+@pytest.mark.parametrize("how", SURVIVING_BYTES)
+def test_power_cut_while_a_torn_log_of_format_7_is_upgraded_and_opened(how: str, tmp_path: Path) -> None:
+    for cut_at in count():
+        directory, survivors = tmp_path / f"log{cut_at}", tmp_path / f"left{cut_at}"
+        create_format_7_log(directory, 50)
+        newest = max(directory.iterdir())
+        newest.write_bytes(newest.read_bytes()[:-20] + bytes(20))
+        disk, is_upgraded = PowerDisk(directory, cut_at=cut_at), False
+        with suppress(PowerCut):
+            add_room_for_end_marks(disk, directory)
+            is_upgraded = True
+            open_log(directory, disk)
+        disk.write_survivors(survivors, how, "old names")
+        if not is_upgraded:
+            add_room_for_end_marks(UnsyncedDisk(), survivors)
+        assert read_log(survivors)[ONE].last_index == 49
+        check_that_a_lost_segment_is_noticed(survivors)
+        if len(disk.calls) < cut_at:
+            return
+
+
+@pytest.mark.parametrize("scenario", [write_with_new_segment, write_checkpoint])
+def test_start_after_a_kill_makes_the_end_mark_durable(scenario: Callable[[Log], None], tmp_path: Path) -> None:
+    for killed_at in range(10):
+        disk = SimulatedDisk(Random(killed_at))
+        for _ in range(8):  # a power loss keeps a random part
+            log, _ = open_log(tmp_path, disk)
+            for index in range(1, WRITTEN + 1):
+                log.write(log.encode(batch(index)))
+            disk.cut_power_within(killed_at)
+            with suppress(PowerLoss):
+                scenario(log)
+            disk.end_process()
+            open_log(tmp_path, disk)
+            disk.lose_power()
+            disk.lose(max(disk.files(tmp_path, ".log")))
+            while left := disk.files(tmp_path, ".log"):
+                with pytest.raises(CorruptionError):
+                    open_log(tmp_path, disk)
+                disk.lose(max(left))

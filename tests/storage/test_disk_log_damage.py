@@ -1,16 +1,18 @@
 """Tests of rule 4: the torn tail of an unfinished batch is cut off, and all other damage is refused."""
 
+import json
 import os
 import shutil
 from pathlib import Path
 
 import pytest
 
-from tests.storage.disk_logs import FIRST, ONE, batch, create_log, open_log, read_log
+from tests.storage.disk_logs import FIRST, ONE, batch, create_format_7_log, create_log, open_log, read_log
 from zkv.storage import segment_format
+from zkv.storage.data_dir import DataDir
 from zkv.storage.errors import CorruptionError
 from zkv.storage.log import Log
-from zkv.storage.segment_format import HEADER_BYTES, RECORD_BYTES
+from zkv.storage.segment_format import END_MARK_BYTES, HEADER_BYTES, RECORD_BYTES
 
 
 def record_ends(directory: Path, count: int) -> list[int]:
@@ -130,7 +132,7 @@ def test_torn_record_in_an_older_segment_is_corruption(tmp_path: Path) -> None:
     create_log(tmp_path, *range(1, 90)).close()
     older = tmp_path / "000000000002.log"
     content = older.read_bytes().rstrip(b"\0")
-    overwrite(older, len(content) - 20, bytes(20))
+    overwrite(older, len(content) - 40, bytes(40))
     with pytest.raises(CorruptionError, match=r"000000000002\.log.*so records are missing"):
         open_log(tmp_path)
 
@@ -202,3 +204,48 @@ def test_unfinished_segments_are_deleted(tmp_path: Path) -> None:
     (tmp_path / "000000000002.new").write_bytes(b"half")
     assert read_log(tmp_path)[ONE].last_index == 1
     assert [path.name for path in tmp_path.iterdir()] == [FIRST]
+
+
+def test_newest_segment_cut_at_any_byte_is_refused_unless_it_lost_only_spare_zeros(tmp_path: Path) -> None:
+    end = record_ends(tmp_path, 3)[-1]
+    whole = (tmp_path / FIRST).read_bytes()
+    for size in reversed(range(end + END_MARK_BYTES)):
+        os.truncate(tmp_path / FIRST, size)
+        with pytest.raises(CorruptionError, match="the log is damaged"):
+            open_log(tmp_path)
+    (tmp_path / FIRST).write_bytes(whole[: end + END_MARK_BYTES])
+    create_log(tmp_path, 4).close()
+    assert read_log(tmp_path)[ONE].last_index == 4
+
+
+@pytest.mark.parametrize("left", [1, 2, 3])
+def test_missing_newest_segments_are_corruption(left: int, tmp_path: Path) -> None:
+    create_log(tmp_path, *range(1, 130)).close()
+    for path in sorted(tmp_path.iterdir())[left:]:
+        path.unlink()
+    with pytest.raises(CorruptionError, match="the segment after it is missing"):
+        open_log(tmp_path)
+
+
+def test_missing_checkpoint_does_not_restore_a_segment_that_is_being_freed(tmp_path: Path) -> None:
+    log = create_log(tmp_path, 1, 2)
+    log.checkpoint(log.encode(batch(1)))
+    log.close()
+    max(tmp_path.iterdir()).unlink()
+    for size in reversed(range(400)):
+        os.truncate(tmp_path / FIRST, size)
+        with pytest.raises(CorruptionError):
+            open_log(tmp_path)
+
+
+@pytest.mark.parametrize("left", [1, 2, 3])
+def test_full_segments_of_format_7_open_and_are_then_protected(left: int, tmp_path: Path) -> None:
+    identity = {"format": 7, "role": "node", "name": "n1", "incarnation": 1, "cluster": 0}
+    (tmp_path / "identity.json").write_text(json.dumps(identity))
+    create_format_7_log(tmp_path / "log", 129)
+    DataDir.open(tmp_path, name="n1", role="node").close()
+    assert read_log(tmp_path / "log")[ONE].last_index == 129
+    for path in sorted(tmp_path.glob("log/*"))[left:]:
+        path.unlink()
+    with pytest.raises(CorruptionError, match="the segment after it is missing"):
+        open_log(tmp_path / "log")

@@ -33,7 +33,7 @@ from zkv.errors import StorageError
 from zkv.storage.disk import FULL, Disk, storage_error
 from zkv.storage.errors import REJOIN_ADVICE, CorruptionError, DiskFull
 from zkv.storage.open_engine import stored_kind
-from zkv.storage.segment_file import SUFFIX
+from zkv.storage.segment_file import SUFFIX, add_room_for_end_marks
 
 FORMAT = 8
 SALVAGED_ROWS: Final = "rows.new"
@@ -51,10 +51,15 @@ def _no_change(path: Path) -> None:
     """
 
 
+def _to_format_8(path: Path) -> None:
+    """Make room for the end marks of the log's segments. `Log.open` writes the marks."""
+    add_room_for_end_marks(Disk(), path / "log")
+
+
 # Each migration is listed under its source format and upgrades the files by one format. `identity.json` is updated
 # after the migration returned. An interrupted migration therefore runs again, and its partial output must still be
-# readable as the old format: it only adds files.
-MIGRATIONS: Final[dict[int, Migration]] = dict.fromkeys(range(1, 8), _no_change)
+# readable as the old format: it only adds files, or zeros at the end of a segment.
+MIGRATIONS: Final[dict[int, Migration]] = dict.fromkeys(range(1, 7), _no_change) | {7: _to_format_8}
 _IDENTITY, _LOCK, _PID, _FAILED, _STARTS = "identity.json", "lock", "pid", "failed", "starts"
 _SPARE, _SPARE_BYTES = "spare", 4 * 1024 * 1024
 _IDENTITY_TMP = _IDENTITY + ".new"
@@ -327,7 +332,8 @@ def _check_owner(path: Path, owner: DirOwner) -> DataDirIdentity | None:
     if failed.exists():
         raise CorruptionError(f"{path} may lack acknowledged data ({_first_line(failed)})")
     missing = _missing_part(path)
-    if identity.cluster and missing:
+    # The log is created before the engine. A coordinator votes before it knows its cluster.
+    if missing and (identity.cluster or stored_kind(path / "rows")):
         raise CorruptionError(
             f"the data directory {path} has lost its {missing}", advice=f"restore it, or {REJOIN_ADVICE}"
         )

@@ -157,13 +157,6 @@ class Disk:
         except OSError as error:
             raise FlushFailed(f"cannot truncate {path}: {error.strerror}") from error
 
-    def truncate(self, file: int, size: int) -> None:
-        """Truncate the open file to `size` bytes. Raises FlushFailed."""
-        try:
-            os.ftruncate(file, size)
-        except OSError as error:
-            raise FlushFailed(f"cannot truncate the torn tail of the log: {error.strerror}") from error
-
     def close(self, file: int) -> None:
         """Close the descriptor."""
         os.close(file)

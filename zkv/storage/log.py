@@ -5,6 +5,9 @@ is written under the suffix `.new`. It is renamed after its header and first rec
 its final name has an intact first record, and only the newest segment can have a torn tail. The first record of a
 checkpoint segment contains everything that is still needed. The older segments are deleted after it was renamed.
 
+Before the first record of a new segment is acknowledged, the previous segment gets an end mark. So a log that has lost
+its newest segments ends with such a mark. `zkv.storage.data_dir` notices a log that has lost all of them.
+
 Damage at the end of the newest segment, without a record header after it, is a torn tail. Its batch was never
 acknowledged, so it is cut off. All other damage is a `CorruptionError`, and the process does not start. Damage inside
 the last batch looks like a torn tail until a later record exists. An idle log therefore gets one more record from
@@ -21,6 +24,7 @@ flush on that disk by 13-17 ms. Some of the next flushes take 30-50 ms longer. O
 """
 
 from collections import deque
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -79,8 +83,8 @@ class Log:
     ) -> tuple["Log", Recovered]:
         """Open or create the log in `directory`, and return it with its content, which is flushed first (rule 3).
 
-        It cuts off a torn tail, deletes unfinished and obsolete segments, and writes a durability mark. Raises
-        CorruptionError if durable records are missing, DiskFull, FlushFailed.
+        It cuts off a torn tail, deletes unfinished and obsolete segments, and writes missing end marks and a durability
+        mark. Raises CorruptionError if durable records are missing, DiskFull, FlushFailed.
         """
         disk = disk or Disk()
         disk.make_directory(directory)
@@ -97,10 +101,13 @@ class Log:
         log._obsolete += [(path, disk.size(path)) for path in found.obsolete]
         log._checkpoint_end = found.checkpoint_end
         log._ends_with_mark = found.ends_with_mark
-        disk.sync_directory(directory)  # the newest name must be durable before older segments are deleted
+        disk.sync_directory(directory)  # the newest name must be durable before older segments are deleted or marked
         while log._obsolete:
             log.delete_obsolete(whole=True)
+        if found.obsolete:
+            disk.sync_directory(directory)  # they may lack their end marks, so a power cut must not bring them back
         try:
+            _complete_end_marks(disk, found.needed[:-1])
             log.write_durability_mark()
         except DiskFull:
             log.close()
@@ -142,6 +149,10 @@ class Log:
     def has_obsolete_segments(self) -> bool:
         """Whether segments that a checkpoint has replaced still wait for `delete_obsolete`."""
         return bool(self._obsolete)
+
+    def has_room(self, payload: bytes) -> bool:
+        """Whether `write` needs no new segment for this payload."""
+        return self._current.has_room(payload)
 
     def write(self, payload: bytes) -> None:
         """Write one encoded batch. It is on disk when the call returns.
@@ -208,10 +219,26 @@ class Log:
     def _roll(self, payload: bytes, *, head: bool) -> None:
         old = self._current
         header = SegmentHeader(old.header.salt, head, old.header.number + 1, old.position)
-        self._current = SegmentFile.make(self._disk, self._directory, header, payload, self._segment_bytes)
+        new = SegmentFile.make(self._disk, self._directory, header, payload, self._segment_bytes)
+        try:
+            old.write_end_mark()
+        except DiskFull:  # a copy-on-write file system needs space to overwrite
+            new.close()
+            self._disk.delete(new.path)
+            self._disk.sync_directory(self._directory)
+            raise
+        self._current = new
         self._older[old.path] = old.size
         old.close()
 
     def _raise_if_failed(self) -> None:
         if self._failed is not None:
             raise FlushFailed(f"an earlier flush failed, so further writes are refused ({self._failed.what})")
+
+
+def _complete_end_marks(disk: Disk, older: list[recovery.StoredSegment]) -> None:
+    """Flush the end marks of these segments, and write those that a crash or an earlier data format has left out."""
+    for segment in older:
+        with closing(SegmentFile.reopen(disk, segment.path, segment.header, end=segment.end, torn=0)) as file:
+            if not segment.has_end_mark:
+                file.write_end_mark()

@@ -23,6 +23,8 @@ class StoredSegment:
     path: Path
     header: SegmentHeader
     end: int
+    has_end_mark: bool
+    is_cut_short: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +52,7 @@ def read(directory: Path, disk: Disk) -> Found | None:
     chain = _since_checkpoint(paths, disk)
     reader = _Reader(disk)
     stored = [reader.read(path, header) for path, header in chain]
+    _check_newest(stored[-1])
     reader.replay.check()
     return Found(
         stored, paths[: -len(chain)], reader.replay, reader.checkpoint_end, reader.torn_bytes, reader.ends_with_mark
@@ -84,7 +87,8 @@ class _Reader:
                 path, end, "the first record is damaged, although it was flushed before the segment was renamed"
             )
         self._check_tail(path, header, data, end)
-        self._previous = StoredSegment(path, header, end)
+        has_end_mark = segment_format.has_end_mark(data, header, end)
+        self._previous = StoredSegment(path, header, end, has_end_mark, segment_format.is_cut_short(data, header, end))
         return self._previous
 
     def _apply(self, path: Path, offset: int, body: bytes) -> None:
@@ -106,6 +110,14 @@ class _Reader:
                 path, end, f"the record at byte {later_record} was written after a flush of all before it"
             )
         self.torn_bytes = len(data[end:].rstrip(b"\0"))
+
+
+def _check_newest(segment: StoredSegment) -> None:
+    """Raise CorruptionError unless the log ends in this segment. The end of an older one is known from the next."""
+    if segment.has_end_mark:
+        raise _corruption(segment.path, segment.end, "the segment after it is missing")
+    if segment.is_cut_short:
+        raise _corruption(segment.path, segment.end, "the file was shortened, so records may be missing")
 
 
 def _since_checkpoint(paths: list[Path], disk: Disk) -> list[tuple[Path, SegmentHeader]]:

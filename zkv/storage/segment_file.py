@@ -5,7 +5,7 @@ from pathlib import Path
 from zkv.storage import segment_format
 from zkv.storage.disk import Disk
 from zkv.storage.errors import DiskFull
-from zkv.storage.segment_format import HEADER_BYTES, SegmentHeader
+from zkv.storage.segment_format import END_MARK, END_MARK_BYTES, HEADER_BYTES, SegmentHeader
 
 ZERO_AHEAD_BYTES = 1024 * 1024
 _LARGE_RECORD_BYTES = 64 * 1024  # for such records, writing each byte twice costs more than the zeros save
@@ -16,6 +16,17 @@ UNFINISHED_SUFFIX = ".new"
 def segment_path(directory: Path, number: int) -> Path:
     """The path of segment `number`."""
     return directory / f"{number:012d}{SUFFIX}"
+
+
+def add_room_for_end_marks(disk: Disk, directory: Path) -> None:
+    """Lengthen each segment by zeros. Before data format 8, a record could end at the last byte of its file."""
+    for path in disk.files(directory, SUFFIX):
+        file = disk.open(path)
+        try:
+            disk.allocate(file, disk.size(path) + END_MARK_BYTES)
+            disk.flush(file)
+        finally:
+            disk.close(file)
 
 
 class SegmentFile:
@@ -43,7 +54,7 @@ class SegmentFile:
         """
         path = segment_path(directory, header.number)
         temporary = path.with_suffix(UNFINISHED_SUFFIX)
-        size = max(size, HEADER_BYTES + segment_format.record_bytes(payload))
+        size = max(size, HEADER_BYTES + segment_format.room_for(payload))
         file = disk.create(temporary)
         segment = cls(disk, path, header, file=file, size=size, end=0)
         try:
@@ -59,20 +70,19 @@ class SegmentFile:
 
     @classmethod
     def reopen(cls, disk: Disk, path: Path, header: SegmentHeader, *, end: int, torn: int) -> "SegmentFile":
-        """Open a segment with records up to `end`, cut off a torn tail, and flush the file.
+        """Open a segment with records up to `end`, overwrite a torn tail with zeros, and flush the file.
 
         Raises DiskFull, StorageError, FlushFailed.
         """
         file, size = disk.open(path), disk.size(path)
         if torn:
-            disk.truncate(file, end)
-            disk.allocate(file, size)
+            disk.zero(file, end, end + torn)  # after a truncation, a power cut could leave a shortened file
         disk.flush(file)  # after kill -9, records may exist only in the page cache (rule 3)
         return cls(disk, path, header, file=file, size=size, end=end)
 
     def has_room(self, payload: bytes) -> bool:
         """Whether a record with this payload fits."""
-        return self.end + segment_format.record_bytes(payload) <= self.size
+        return self.end + segment_format.room_for(payload) <= self.size
 
     def append(self, payload: bytes) -> None:
         """Append one record and flush it. The caller has checked `has_room`.
@@ -80,6 +90,12 @@ class SegmentFile:
         Raises FlushFailed, or DiskFull, after which the same call may be retried.
         """
         self._write([segment_format.prefix(payload, self.position, self.header.salt), payload])
+
+    def write_end_mark(self) -> None:
+        """Record that the next segment exists, whose name must be durable already. Raises as `append`."""
+        prefix = segment_format.prefix(END_MARK, self.position, self.header.salt)
+        self._disk.write(self._file, [prefix, END_MARK], self.end)
+        self._disk.flush(self._file)
 
     def close(self) -> None:
         """Close the file."""

@@ -12,6 +12,9 @@ A record is written only after all earlier ones were flushed. Its position is th
 durable when it was written (rule 4). One intact record header proves that everything before it was on disk, even if its
 own body is torn.
 
+A record without a body is an end mark. It says that the next segment exists, and does not count for positions. Each
+other record leaves room for an end mark after it. So the file shows whether the log ends in it, or has lost its end.
+
 The salt is random and seeds the CRCs of record headers, so that no stored value can imitate a record.
 """
 
@@ -31,6 +34,8 @@ _POSITION = struct.Struct("<Q")
 HEADER_BYTES = _HEADER.size + _CRC.size
 RECORD_BYTES = _PREFIX.size + _BODY.size
 BODY_BYTES_MAX = 1 << 30
+END_MARK = _BODY.pack(crc32(b""), 0)  # as a sealed body
+END_MARK_BYTES = RECORD_BYTES
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,9 +74,9 @@ def seal(body: bytes) -> bytes:
     return _BODY.pack(crc32(body), len(body)) + body
 
 
-def record_bytes(sealed: bytes) -> int:
-    """The size of a record with this sealed body."""
-    return _PREFIX.size + len(sealed)
+def room_for(sealed: bytes) -> int:
+    """The bytes that a segment needs for a record with this sealed body, and for an end mark after it."""
+    return _PREFIX.size + len(sealed) + END_MARK_BYTES
 
 
 def prefix(sealed: bytes, position: int, salt: int) -> bytes:
@@ -83,11 +88,11 @@ def prefix(sealed: bytes, position: int, salt: int) -> bytes:
 
 
 def records(data: bytes, header: SegmentHeader) -> Iterator[tuple[int, bytes]]:
-    """Yield the end offset and the body of each record in a segment's bytes, until a damaged one or the end."""
+    """Yield the end offset and the body of each record in a segment's bytes, until damage, zeros or an end mark."""
     offset = HEADER_BYTES
     while True:
         length = _length_at(data, offset, header)
-        if length is None:
+        if not length:
             return
         start = offset + RECORD_BYTES
         body = data[start : start + length]
@@ -96,6 +101,22 @@ def records(data: bytes, header: SegmentHeader) -> Iterator[tuple[int, bytes]]:
             return
         offset = start + length
         yield offset, body
+
+
+def has_end_mark(data: bytes, header: SegmentHeader, end: int) -> bool:
+    """Whether an end mark follows the intact records, which end at the offset `end`."""
+    return _length_at(data, end, header) == 0
+
+
+def is_cut_short(data: bytes, header: SegmentHeader, end: int) -> bool:
+    """Whether the file was shortened so far that it may have lost records after the offset `end`.
+
+    A torn write never changes the size of the file, so even a torn record has room for an end mark after it.
+    """
+    torn_length = _length_at(data, end, header)
+    if torn_length:
+        end += RECORD_BYTES + torn_length
+    return end + END_MARK_BYTES > len(data)
 
 
 def next_record_header(data: bytes, header: SegmentHeader, offset: int) -> int | None:

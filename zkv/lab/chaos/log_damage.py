@@ -7,7 +7,7 @@ from random import Random
 from zkv.storage import recovery, segment_format
 from zkv.storage.disk import Disk
 from zkv.storage.recovery import StoredSegment
-from zkv.storage.segment_format import HEADER_BYTES, RECORD_BYTES
+from zkv.storage.segment_format import END_MARK_BYTES, HEADER_BYTES, RECORD_BYTES
 
 
 def tear(log: Path, rng: Random) -> str:
@@ -16,7 +16,10 @@ def tear(log: Path, rng: Random) -> str:
     Existing records stay intact, because kill -9 cannot tell which of them were acknowledged.
     """
     last = _read(log)[-1]
-    body = rng.randbytes(rng.randint(100, 4_000))
+    room = last.path.stat().st_size - last.end - RECORD_BYTES - END_MARK_BYTES
+    if room < 100:
+        return f"no torn record, because {last.path.name} is full"
+    body = rng.randbytes(rng.randint(100, min(room, 4_000)))
     record = segment_format.seal(body)
     whole = segment_format.prefix(record, last.header.position_of(last.end), last.header.salt) + record
     match rng.choice(("cut", "holed", "noise")):

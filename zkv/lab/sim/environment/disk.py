@@ -1,4 +1,4 @@
-"""A simulated disk in memory, used by the real log. It can lose or tear unflushed writes, fill up, fail and flip bits.
+"""A simulated disk in memory, used by the real log. It can tear unflushed writes, fill up, fail and damage files.
 
 A file's bytes are durable after a flush of the file, its name after a flush of its directory. At a power loss, each
 unflushed write is kept, lost or cut at some byte. Of the unflushed name changes, only the first few are kept.
@@ -74,6 +74,17 @@ class SimulatedDisk(Disk):
     def flip(self, path: Path, offset: int) -> None:
         """Flip a random bit of this byte."""
         self._names[path].content[offset] ^= 1 << self._rng.randrange(8)
+
+    def shorten(self, path: Path, size: int) -> None:
+        """Cut a file to `size` bytes for good."""
+        file = self._names[path]
+        del file.content[size:]
+        file.pending = [write for write in file.pending if write.offset + len(write.new) <= size]
+
+    def lose(self, path: Path) -> None:
+        """Delete a file for good."""
+        for names in (self._names, self._durable_names, *self._unflushed_names):
+            names.pop(path, None)
 
     def _tear(self, file: _File) -> None:
         writes, file.pending = file.pending, []
@@ -159,13 +170,6 @@ class SimulatedDisk(Disk):
         self._count()
         del self._names[path]
         self._unflushed_names.append(dict(self._names))
-
-    def truncate(self, file: int, size: int) -> None:
-        self._count()
-        opened = self._open[file]
-        tail = bytes(opened.content[size:])
-        opened.pending.append(_Write(size, tail, bytes(len(tail))))  # the log allocates this space again, as zeros
-        del opened.content[size:]
 
     def close(self, file: int) -> None:
         self._open.pop(file, None)

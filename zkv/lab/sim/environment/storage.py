@@ -1,7 +1,8 @@
 """The storage of a simulated process: durable state, flush times and the effects of a crash.
 
 The log is the real one, on files in memory (`SimulatedDisk`). After a crash, unflushed writes may be kept, lost or
-torn. The real recovery must also find flipped bits. The state engine loses any number of its newest unflushed batches.
+torn. The real recovery must also find flipped bits, and files that are shortened or gone. The state engine loses any
+number of its newest unflushed batches.
 
 `SimulatedDataDir.expected_log` is a second record of the log's content. Every recovery is compared with it.
 """
@@ -26,8 +27,8 @@ from zkv.ids import ReplicaId
 from zkv.lab.sim.environment.disk import PowerLoss, SimulatedDisk
 from zkv.lab.sim.environment.kept_log import SimulatedKeptLog
 from zkv.lab.sim.environment.world import InvariantViolation, World
-from zkv.storage import segment_format
-from zkv.storage.errors import DiskFull, FlushFailed
+from zkv.storage import kept_files, segment_format
+from zkv.storage.errors import CorruptionError, DiskFull, FlushFailed
 from zkv.storage.kept_files import KeptFiles
 from zkv.storage.log import Log
 from zkv.storage.memory import MemoryEngine
@@ -40,7 +41,7 @@ _LOG = Path("log")
 _FREE_SPACE_CHECK_MS = 500
 _CONFIRM_MS = 1_000
 _POLL_MS = 20  # how often a process that waits only for its disk checks it
-_DISK_CALLS_PER_FLUSH = 4  # disk calls of a batch; a checkpoint has more
+_APPEND_CALLS, _NEW_SEGMENT_CALLS = 4, 9  # a write to the log makes at most so many calls to the disk
 _NOTHING = LogBatch(())
 _EMPTY_BODY = msgspec.msgpack.encode(_NOTHING)
 _NEVER_MS = 1 << 62
@@ -118,6 +119,8 @@ class SimulatedDataDir:
 
         Raises CorruptionError, DiskFull, or InvariantViolation if the content is wrong.
         """
+        if self.was_damaged and not self.disk.files(_LOG, SUFFIX):
+            raise CorruptionError("the data directory has lost its log")  # as `DataDir.open` does
         log, found = Log.open(_LOG, segment_bytes=self._segment_bytes, disk=self.disk)
         for expected in (self.expected_log, self.possible_log):
             if expected is not None and expected.replicas == found.replicas:
@@ -167,6 +170,20 @@ class SimulatedDataDir:
         self.disk.flip(path, offset)
         self.was_damaged = True
         return f"a bit of byte {offset} of {path.name} is flipped"
+
+    def cut_file(self) -> str:
+        """Shorten, empty or delete a file of the log or of the kept log, and return a description."""
+        segments = sorted(self.disk.files(_LOG, SUFFIX))
+        any_file = self._rng.choice(segments + self.disk.files(_LOG, kept_files.SUFFIX))
+        path = self._rng.choice([segments[-1], any_file])
+        self.was_damaged = self.was_damaged or path in segments
+        if self._rng.random() < 0.4:
+            self.disk.lose(path)
+            return f"{path.name} is gone"
+        data = self.disk.read(path)
+        size = self._rng.randint(0, self._rng.choice([0, _used(data), _used(data), len(data)]))
+        self.disk.shorten(path, size)
+        return f"{path.name} is cut to {size} bytes"
 
     def salvage(self, logs: Mapping[ReplicaId, RecoveredReplica]) -> None:
         """Lose the `unreadable` ranges and mark the damaged replicas, as `zkv.storage.salvage` does in its copy."""
@@ -411,7 +428,9 @@ class SimulatedStore:
         self._closed = True
         if self._jobs:
             job = self._jobs[0]
-            self.data_dir.disk.cut_power_within(self._rng.randrange(1 + _DISK_CALLS_PER_FLUSH * (1 + job.kind.value)))
+            is_append = job.kind is not Kind.CHECKPOINT and self.log.has_room(job.payload)
+            calls = _APPEND_CALLS if is_append else _NEW_SEGMENT_CALLS
+            self.data_dir.disk.cut_power_within(self._rng.randint(0, calls))
             try:
                 self._put(job)
             except (PowerLoss, DiskFull, FlushFailed):

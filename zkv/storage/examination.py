@@ -6,7 +6,7 @@ from pathlib import Path
 from zkv.core.multiraft.restart import LostStateError
 from zkv.core.node.repair.outdated_engine import RECORDS, compare_with_log
 from zkv.ids import ReplicaId
-from zkv.storage import rocks_manifest
+from zkv.storage import rocks_manifest, sqlite_salvage
 from zkv.storage.disk import UNREADABLE, storage_error
 from zkv.storage.engine import AFTER_ALL_KEYS
 from zkv.storage.errors import CorruptionError, DamagedRows
@@ -18,7 +18,7 @@ def examine(directory: Path, logs: Mapping[ReplicaId, RecoveredReplica]) -> None
     """Raise DamagedRows if the engine is older than the log allows, and CorruptionError if the log lacks a replica."""
     try:
         if outdated_ranges(directory, logs):
-            raise DamagedRows(f"the state engine has lost writes that the log no longer has, in {directory}")
+            raise DamagedRows(f"the state engine has lost writes that it had flushed, in {directory}")
     except OSError as error:
         kind = DamagedRows if error.errno in UNREADABLE else CorruptionError
         raise storage_error(error, f"cannot read {directory}", otherwise=kind) from error
@@ -29,7 +29,8 @@ def outdated_ranges(directory: Path, logs: Mapping[ReplicaId, RecoveredReplica])
     kind = stored_kind(directory)
     if kind is None:
         return []
-    if kind == "rocksdb" and rocks_manifest.has_gap(directory):
+    lacks_flush = rocks_manifest.has_gap if kind == "rocksdb" else sqlite_salvage.has_lost_flush
+    if lacks_flush(directory):
         return [(b"", AFTER_ALL_KEYS)]
     try:
         return compare_with_log(read_ranges(directory, RECORDS), logs)

@@ -10,9 +10,10 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
+from zkv.storage import sqlite_flushes
 from zkv.storage.engine import AFTER_ALL_KEYS
 from zkv.storage.errors import DamagedRows
-from zkv.storage.sqlite import FILE_NAME, agreed_row, has_checksums, storage_error, unseal
+from zkv.storage.sqlite import FILE_NAME, agreed_row, count_flushes, has_checksums, storage_error, unseal
 
 _RANGE = "SELECT key, value FROM rows WHERE key >= ? AND key < ?"
 _JOINED = "SELECT one.key, value, crc FROM {} AS one LEFT JOIN {} AS other ON other.key = one.key ORDER BY one.key"
@@ -46,6 +47,15 @@ def read_ranges(directory: Path, ranges: list[tuple[bytes, bytes]]) -> dict[byte
     except (sqlite3.Error, UnicodeDecodeError) as error:
         raise storage_error(error) from error
     return {key: unseal(key, stored) for key, stored in rows}
+
+
+def has_lost_flush(directory: Path) -> bool:
+    """Whether the database lacks a flush that it once had. Raises StorageError."""
+    try:
+        with closing(_open_read_only(directory)) as connection:
+            return count_flushes(connection) < sqlite_flushes.load(directory)
+    except (sqlite3.Error, UnicodeDecodeError) as error:
+        raise storage_error(error) from error
 
 
 def _open_read_only(directory: Path) -> sqlite3.Connection:

@@ -106,6 +106,18 @@ def test_each_step_changes_what_the_process_accepts(address: str, keys: ClusterK
     restarted.close()
 
 
+def test_a_lost_file_does_not_undo_the_move(address: str, keys: ClusterKeys, tmp_path: Path) -> None:
+    file, copy = tmp_path / "key_step", tmp_path / "key_step_copy"
+    file.write_text(f"{KeyStep.ENFORCED:d}\n")  # data format 7 had no copy
+    for lose in (lambda: None, file.unlink, copy.unlink, lambda: file.write_text("")):
+        lose()
+        process = Process(keys.node, tmp_path, address)
+        process.migration.serving()
+        step = process.migration.step
+        process.close()
+        assert step is KeyStep.ENFORCED
+
+
 def test_a_start_without_keys_lets_the_next_move_begin(address: str, keys: ClusterKeys, tmp_path: Path) -> None:
     for own, step in ((keys.node, KeyStep.PLAIN), (None, KeyStep.ENFORCED), (keys.node, KeyStep.PLAIN)):
         process = Process(own, tmp_path, address)

@@ -1,7 +1,7 @@
 """Moves a running process to keys, step by step, as `zkv keys enforce` requests. Its service continues all the while.
 
 The step is in the file `key_step` of the data directory. After a restart, the process continues with it, also if it
-still has the option `--accept-plain`.
+still has the option `--accept-plain`. The file has a copy, because its loss would admit connections without keys again.
 """
 
 import logging
@@ -15,10 +15,10 @@ import zmq
 from zkv.core.protocol.key_migration import KeyStep, KeyStepAnswer
 from zkv.errors import BadFrame
 from zkv.net import sockets
-from zkv.storage.flushing import flush_fully
+from zkv.storage.whole_files import whole_file
 from zkv.wire import codec
 
-_FILE: Final = "key_step"
+_FILES: Final = ("key_step", "key_step_copy")
 _PLAIN: Final = "accepts connections without keys, until `zkv keys enforce` ends them"
 _ENFORCED: Final = (
     "accepts only connections with keys: `zkv keys enforce` has ended --accept-plain, which can be removed"
@@ -49,7 +49,7 @@ class KeyMigration:
         plain_hosts: Callable[[], list[str]],
     ) -> None:
         self._context = context
-        self._file = data / _FILE
+        self._files = [data / name for name in _FILES]
         self._listening = listening
         self._reconnect = reconnect
         self._unconnected = unconnected
@@ -66,11 +66,14 @@ class KeyMigration:
     def serving(self) -> None:
         """Delete the stored step if the process runs without keys, so that a later move to keys begins anew.
 
-        Call this once the data directory belongs to this process.
+        Otherwise restore a lost file. Call this once the data directory belongs to this process.
         """
         if sockets.keys_of(self._context) is None:
-            with suppress(OSError):
-                self._file.unlink(missing_ok=True)
+            for file in self._files:
+                with suppress(OSError):
+                    file.unlink(missing_ok=True)
+        elif (stored := self._stored()) is not KeyStep.PLAIN:
+            self._store(stored)
 
     def answer(self, frame: bytes) -> KeyStepAnswer | None:
         """Handle a frame that may be a SetKeyStep: take its step if that is allowed, and return the present state.
@@ -97,20 +100,17 @@ class KeyMigration:
         log.info("step %d of the move to keys: %s", step, step.name.lower())
 
     def _stored(self) -> KeyStep:
-        try:
-            return KeyStep(int(self._file.read_text()))
-        except (OSError, ValueError):
-            return KeyStep.PLAIN
+        for file in self._files:
+            with suppress(OSError, ValueError):
+                return KeyStep(int(file.read_text()))
+        return KeyStep.PLAIN
 
     def _store(self, step: KeyStep) -> bool:
-        temporary = self._file.with_suffix(".new")
-        try:
-            with temporary.open("w") as file:
-                file.write(f"{step:d}\n")
-                file.flush()
-                flush_fully(file.fileno())
-            temporary.replace(self._file)
-        except OSError as error:
-            log.error("cannot write %s: %s", self._file, error.strerror)
-            return False
+        for path in reversed(self._files):  # the step is taken when the first file has it
+            try:
+                with whole_file(str(path)) as file:
+                    file.write(b"%d\n" % step)
+            except OSError as error:
+                log.error("cannot write %s: %s", path, error.strerror)
+                return False
         return True

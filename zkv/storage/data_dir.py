@@ -4,7 +4,7 @@
   lock            locked while a process uses the directory; the kernel releases the lock when the process ends
   pid             of that process, for operators and scripts
   starts          the number of starts of the process
-  key_step        how far it has moved to keys (`zkv.server.key_migration`)
+  key_step        how far it has moved to keys (`zkv.server.key_migration`); `key_step_copy` has the same
   scrub           how far the check of the rows has come (`scrub`)
   spare           space that a start needs; deleted if a start finds the disk full
   failed          the reason why the last process exited for good, if it did

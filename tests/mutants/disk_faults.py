@@ -79,7 +79,7 @@ FAULTS = (
         "no flush after a log write",
         "3",
         "every acknowledged write is lost in a power failure",
-        (Edit("zkv/storage/segment_file.py", "        self._disk.flush(self._file)\n", ""),),
+        (Edit("zkv/storage/segment_file.py", "self._disk.flush(self._file)\n        self.position", "self.position"),),
         seeds=10,
         tests=(
             "tests/storage/test_disk_log.py",
@@ -165,6 +165,22 @@ FAULTS = (
         (Edit("zkv/storage/recovery.py", "if later_record is not None:", "if False:"),),
         seeds=10,
         tests=(_TEST_DISK_LOG_DAMAGE,),
+    ),
+    Mutant(
+        "shortened log treated as a torn tail",
+        "4",
+        "a node votes without the entries that it has acknowledged",
+        (Edit("zkv/storage/recovery.py", "if segment.is_cut_short:", "if False:"),),
+        tests=(_TEST_DISK_LOG_DAMAGE,),
+        include=("cut file",),
+    ),
+    Mutant(
+        "segment gets no end mark",
+        "4",
+        "a node that has lost its newest segment votes without the entries in it",
+        (Edit("zkv/storage/log.py", "old.write_end_mark()", "pass"),),
+        tests=(_TEST_DISK_LOG_DAMAGE,),
+        include=("cut file",),
     ),
     Mutant(
         "restarted after a failed flush",

@@ -15,6 +15,7 @@ from zkv.lab.sim.faults.clocks import ClockFaults
 from zkv.lab.sim.faults.cluster_changes import CLUSTER_CHANGE_FAULTS, ClusterChangeFaults, Order
 from zkv.lab.sim.faults.conflicting_admin import CONFLICTING_ADMIN_FAULTS, ConflictingAdminFaults
 from zkv.lab.sim.faults.coordinator_group import CoordinatorReplacement
+from zkv.lab.sim.faults.cut_files import CutFiles
 from zkv.lab.sim.faults.lost_map import MapLoss
 from zkv.lab.sim.faults.raft_scenarios import RaftFaultScenarios
 from zkv.lab.sim.faults.swarm import Swarm
@@ -67,6 +68,7 @@ class FaultInjector:
         self._admin |= dict.fromkeys(CLUSTER_CHANGE_FAULTS, changes)
         self._admin |= dict.fromkeys(CONFLICTING_ADMIN_FAULTS, conflicts)
         map_loss = MapLoss(cluster, self._start_coordinator, self._later)
+        cut_files = CutFiles(cluster, self._start_server, self._later)
         self._replacement = CoordinatorReplacement(cluster, order, self._later)
         self._actions: dict[str, Callable[[], str]] = {
             "kill": self._kill,
@@ -82,6 +84,7 @@ class FaultInjector:
             "full disk": self._full_disk,
             "lost disk": self._lose_disk,
             "bad disk": self._damage_disk,
+            "cut file": lambda: cut_files.inject(self._rng),
             "failed flush": self._fail_flush,
             "coordinator": self._kill_coordinator,
             "coordinator disk": self._impair_coordinator_disk,
@@ -119,7 +122,7 @@ class FaultInjector:
     def stop(self) -> None:
         """Cancel the scheduled faults, repair the links and disks, and resume or start all servers.
 
-        A node that refuses its data directory gets an empty one. Nodes that were removed for good stay down.
+        A server that refuses its data directory gets an empty one. Nodes that were removed for good stay down.
         """
         self._period += 1
         cluster = self._cluster
@@ -142,7 +145,7 @@ class FaultInjector:
         return dict(sorted(Counter(fault.rpartition(" ")[0] for fault in self.injected).items()))
 
     def _restart_processes(self, period: int) -> None:
-        """Resume the paused servers and start those that are down. A node with a damaged data directory gets a new one.
+        """Resume the paused servers and start those that are down. A damaged data directory is replaced.
 
         This repeats for a while, because a stopping process exits later. It ends with the next `start` or `stop`, which
         makes `period` outdated.
@@ -151,7 +154,7 @@ class FaultInjector:
             return
         for process in self._cluster.servers():
             process.resume()
-            if not process.alive and isinstance(process, SimNode) and process.broken:
+            if not process.alive and process.broken:
                 self._cluster.replace_data_dir(process)
             if not process.alive:
                 process.start()
@@ -260,7 +263,15 @@ class FaultInjector:
         down = self.undo_later(2_000, lambda: self._start_coordinator(coordinator))
         return f"{coordinator.name} loses its disk and is down {down}"
 
+    def _start_server(self, server: SimNode | SimCoordinator) -> None:
+        if isinstance(server, SimNode):
+            self._start(server)
+        else:
+            self._start_coordinator(server)
+
     def _start_coordinator(self, coordinator: SimCoordinator) -> None:
+        if coordinator.broken:
+            self._cluster.replace_data_dir(coordinator)
         if not coordinator.alive:
             coordinator.start()
         if not coordinator.alive:
@@ -378,7 +389,7 @@ class FaultInjector:
         return f"{'no' if folder.disk.full else 'little'} space {self.undo_later(3_000, repair)}"
 
     def _damage_disk(self) -> str:
-        """Kill a node, flip a bit of its log or delete its rows, and restart it later. Return a description.
+        """Kill a node, damage a file of its log or delete its rows, and restart it later. Return a description.
 
         Its next start must detect the damage, unless no data is missing. If the cluster cannot lose a disk now, nothing
         happens and the result is "".
@@ -388,7 +399,7 @@ class FaultInjector:
             return ""
         node.kill(power=self._rng.random() < 0.5)
         folder = node.machine.data_dir
-        effect = folder.flip() if self._rng.random() < 0.7 else folder.lose_rows()
+        effect = self._rng.choices([folder.flip, folder.cut_file, folder.lose_rows], [45, 25, 30])[0]()
         return f"{node.name}: {effect or 'no damage'}, down {self.undo_later(1_000, lambda: self._start(node))}"
 
     def _fail_flush(self) -> str:

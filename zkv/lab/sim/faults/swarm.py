@@ -29,7 +29,8 @@ TIMED_FAULTS = (
     "slow disk",  # flushes of up to 2 s
     "full disk",
     "lost disk",  # a node returns with an empty data directory
-    "bad disk",  # a flipped bit in the log, or lost state rows
+    "bad disk",  # a flipped bit in the log, a shortened or deleted file of it, or lost state rows
+    "cut file",  # a file of a log is shortened or gone, while another process lags; only if a plan includes it
     "failed flush",  # a node exits for good, and rejoins empty
     "coordinator",  # a coordinator fails
     "coordinator disk",  # a coordinator's disk is slow or full
@@ -73,10 +74,11 @@ _FACTOR = {
     "lost disk": 3,
     "leave": 3,
     "bad disk": 3,
+    "cut file": 0.1,
     "failed flush": 3,
 }  # factor on the time between faults
 # Factor on the probability of a kind that impairs most other cluster-wide faults, or that tests only clients.
-_RARE = {"lost map": 0.2, "queue": 0.4, "quota": 0.4, "large values": 0.4, READ_CACHE: 0.6, BACKUPS: 0}
+_RARE = {"lost map": 0.2, "cut file": 0, "queue": 0.4, "quota": 0.4, "large values": 0.4, READ_CACHE: 0.6, BACKUPS: 0}
 # These times decide how long pieces are kept that no row names. Each is well below the wait of the final check. A
 # snapshot whose close is lost keeps such pieces until it expires.
 _SHORT_UPLOADS = {
@@ -164,7 +166,7 @@ def draw(rng: Callable[[str], Random], without: tuple[str, ...], include: tuple[
         if rng(f"swarm {kind}").random() < probability * _RARE.get(kind, 1) or kind in include
     )
     every_us = {
-        kind: int(rng(f"pace {kind}").choice([0.25, 0.7, 2, 5]) * SECOND) * _FACTOR.get(kind, 1)
+        kind: int(rng(f"pace {kind}").choice([0.25, 0.7, 2, 5]) * SECOND * _FACTOR.get(kind, 1))
         for kind in TIMED_FAULTS
     }
     if rng("aim").random() < _SCENARIOS_ONLY and not include:

@@ -31,7 +31,7 @@ from zkv.lab.sim.processes.process import (
     open_store,
     rng_of,
 )
-from zkv.storage.errors import DiskFull
+from zkv.storage.errors import CorruptionError, DiskFull
 from zkv.wire import codec
 
 _TRANSFER_TIMEOUT_MS = 1_000
@@ -67,13 +67,13 @@ class SimCoordinator(StatefulProcess):
         self._subscribers = subscribers
 
     def start(self) -> None:
-        """Build a new coordinator core from the data directory and run it. With a full disk, it stays down."""
+        """Build a new coordinator core from the data directory and run it. A full or damaged disk prevents that."""
         data_dir = self.machine.data_dir
         rng = self.world.rng(f"core {self.name} {self.starts}")
         try:
             self.store = open_store(self, self.machine, rng_of(rng), self._disk_failed)
-        except DiskFull as error:
-            self.world.log(f"{self.name}: does not start: {error}")
+        except (DiskFull, CorruptionError) as error:
+            self._refuse(str(error), permanent=isinstance(error, CorruptionError))
             return
         self.core = Coordinator(
             NodeId(self.name),

@@ -28,7 +28,7 @@ from zkv.ids import NodeId, ReplicaId
 from zkv.lab.sim.environment.network import Network, ReceivedFrame
 from zkv.lab.sim.environment.old_format import index_as_format_6, remove_derived_data
 from zkv.lab.sim.environment.row_loader import SimulatedRowLoader
-from zkv.lab.sim.environment.world import Clock, InvariantViolation, World
+from zkv.lab.sim.environment.world import Clock, World
 from zkv.lab.sim.processes.client import target_of
 from zkv.lab.sim.processes.durability import check_durable
 from zkv.lab.sim.processes.heartbeats import idle_frame
@@ -158,11 +158,6 @@ class SimNode(StatefulProcess):
         """The host of this node's replicas."""
         return self.node.host
 
-    @property
-    def broken(self) -> bool:
-        """Whether the node refuses its data directory permanently."""
-        return bool(self.machine.data_dir.start_error)
-
     def _speed(self) -> NodeSpeed:
         """Return one drawn flush time and the distance to the nearest node, in place of measurements."""
         trips_ms = [self.network.round_trip_us(self.name, peer) / 1_000 for peer in self.node.addresses()]
@@ -173,18 +168,6 @@ class SimNode(StatefulProcess):
         self.ended()
         self.machine.data_dir.was_damaged = True
         self._refuse("a flush failed", permanent=True)
-
-    def _refuse(self, reason: str, *, permanent: bool) -> None:
-        """Log why the node does not start. With `permanent`, it never starts with this data directory again.
-
-        A permanent refusal of an undamaged directory raises InvariantViolation.
-        """
-        data_dir = self.machine.data_dir
-        self.world.log(f"{self.name}: does not start: {reason}")
-        if permanent and not data_dir.was_damaged:
-            raise InvariantViolation(f"{self.name} refuses an undamaged data directory: {reason}")
-        if permanent:
-            data_dir.start_error = reason
 
     def turn(self) -> None:
         """Run the same turn as `server/node.py`, and let a twin repeat it. End the process after a clean stop."""

@@ -15,7 +15,7 @@ from zkv.core.multiraft.link_monitor import BULK_LINK, RAFT_LINK
 from zkv.core.raft.ready import Timing
 from zkv.lab.sim.environment.network import Network, ReceivedFrame
 from zkv.lab.sim.environment.storage import DiskSpeed, SimulatedDataDir, SimulatedStore
-from zkv.lab.sim.environment.world import Clock, World
+from zkv.lab.sim.environment.world import Clock, InvariantViolation, World
 
 ROUTER, BULK, REPLIES, BROADCAST, WORDS = "router", "bulk", "replies", "broadcast", "words"
 _TURN_US = (30, 120)  # the least and greatest duration of a turn without messages
@@ -238,6 +238,23 @@ class StatefulProcess(Process):
         super().__init__(world, network, name, clock)
         self.machine = machine
         self._stopping_ms: int | None = None
+
+    @property
+    def broken(self) -> bool:
+        """Whether the process refuses its data directory permanently."""
+        return bool(self.machine.data_dir.start_error)
+
+    def _refuse(self, reason: str, *, permanent: bool) -> None:
+        """Log why the process does not start. With `permanent`, it never starts with this data directory again.
+
+        A permanent refusal of an undamaged directory raises InvariantViolation.
+        """
+        data_dir = self.machine.data_dir
+        self.world.log(f"{self.name}: does not start: {reason}")
+        if permanent and not data_dir.was_damaged:
+            raise InvariantViolation(f"{self.name} refuses an undamaged data directory: {reason}")
+        if permanent:
+            data_dir.start_error = reason
 
     def read_clock(self) -> dict[str, object]:
         """Return the metric `clock`. Each process has a clock of its own."""

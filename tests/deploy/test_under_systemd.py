@@ -191,7 +191,8 @@ def test_backups_run_as_a_service(tmp_path: Path) -> None:
 
 
 def test_earlier_units_keep_their_data(tmp_path: Path) -> None:
-    unit, settings = (Path(__file__).with_name(f"released_{one}") for one in ("unit.service", "settings.toml"))
+    unit = Path(__file__).parents[2] / "packaging" / "zkv@.service"
+    settings = Path(__file__).with_name("released_settings.toml")
     drop_in = "[Service]\nSupplementaryGroups=zkv-keys\nEnvironment=ZKV_CONFIG=/etc/zkv/zkv.toml\n"
     with empty_hosts(tmp_path) as site:
         site.run("zkv keys init zkv-cluster/keys; zkv init zkv1=rack1 zkv2=rack2 zkv3=rack3")

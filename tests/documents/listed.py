@@ -28,6 +28,10 @@ class Listed:
             yield Wait(at_once(list))
             yield document
 
+    def is_random(self, name: str) -> bool:
+        """See Collections."""
+        return False
+
     def rows_read(self, name: str, query: Find) -> Steps[list[object]]:
         """See Collections."""
         return at_once(lambda: [query.filter if self._is_indexed else None])

@@ -126,6 +126,9 @@ class Collections(Protocol):
     def find(self, name: str, query: Find) -> Iterator[Item]:
         """Yield the documents of the collection `name` that the query finds, and a Wait wherever a read is needed."""
 
+    def is_random(self, name: str) -> bool:
+        """Return whether an earlier read has found `name` to be a view that draws random numbers."""
+
     def rows_read(self, name: str, query: Find) -> Steps[list[object]]:
         """Return a value for each plan of the query, without running it. Plans with equal values read the same rows."""
 

@@ -13,6 +13,7 @@ Paths = frozenset[str] | None  # None: the whole document
 
 _LOGICAL: Final = ("$and", "$or", "$nor")
 _DOCUMENT: Final = ("$$ROOT", "$$CURRENT")
+_RANDOM: Final = ("$rand", "$sampleRate", "$sample")
 # These read the document by themselves, define variables, quote or are random. The others see only their operands.
 _NOT_OF_OPERANDS: Final = frozenset(
     ("$getField", "$let", "$map", "$filter", "$reduce", "$const", "$rand", "$sampleRate")
@@ -40,6 +41,13 @@ def has_expression(spec: Any) -> bool:
         return False
     parts = [item for name in _LOGICAL if isinstance(spec.get(name), list) for item in spec[name]]
     return "$expr" in spec or any(map(has_expression, each(parts)))
+
+
+def is_random(spec: object) -> bool:
+    """Return whether a filter or pipeline may draw random numbers, so that two runs can have different results."""
+    if isinstance(spec, Mapping):
+        return any(name in _RANDOM or is_random(value) for name, value in each(spec.items()))
+    return isinstance(spec, list) and any(map(is_random, each(spec)))
 
 
 def sort_paths(spec: Mapping[str, Any]) -> Paths:

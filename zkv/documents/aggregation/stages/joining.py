@@ -9,7 +9,7 @@ from bson import Int64
 
 from zkv.documents import limits
 from zkv.documents.aggregation.conditions import query_part
-from zkv.documents.aggregation.join_keys import Values, by_key, elements, field_key
+from zkv.documents.aggregation.join_keys import Equality, Values, by_key, elements, equal_fields, field_key
 from zkv.documents.aggregation.joins import Join
 from zkv.documents.aggregation.lookups import Lookup, Wanted, plan_lookup
 from zkv.documents.aggregation.pushdown import leading_find
@@ -33,6 +33,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Evaluate, Variables
 from zkv.documents.expressions.compiler import check_field, check_path
 from zkv.documents.meter import Hold, each
+from zkv.documents.query.used_paths import is_random
 from zkv.documents.scalars.numbers import to_integer
 from zkv.documents.scalars.sizes import (
     OBJECT_BYTES,
@@ -80,14 +81,20 @@ def _compile_lookup(spec: Any, scope: Scope) -> Stage:
     inner = scope.compile_pipeline(spec.get("pipeline", []), "$lookup", let, None if "localField" in spec else name)
     fields = [_string("$lookup", spec, part) for part in ("localField", "foreignField") if part in spec]
     list(map(check_path, fields))
-    if not fields and not let:
-        read = _compile_read(name, inner)
-        return lambda context: _SameForAll(target, read(context))
+    if not fields and not let and not is_random(spec["pipeline"]):
+        return partial(_SameForAll, target, name, _compile_read(name, inner))
     lookup = _Lookup(target, define, inner, _unwinds(*scope.following, spec["as"]))
-    if scope.is_checked and name is not None and not any(stage == GEO_NEAR for stage, _ in inner.parsed):
+    if _has_own_input(inner):
+        lookup = lookup._replace(equality=equal_fields(*fields) if fields else None)
+    elif scope.is_checked and name is not None:
         plan = partial(plan_lookup, name, fields, inner, scope.names.union(let))
         lookup = lookup._replace(plan=plan(), fallback=cache(partial(plan, joins_by_variables=False)))
     return lambda context: _InBatches(lookup, context)
+
+
+def _has_own_input(inner: Stages) -> bool:
+    """Return whether the first stage produces the documents, so that the collection must not be fed into it."""
+    return bool(inner.parsed) and inner.parsed[0][0] in ("$documents", GEO_NEAR)
 
 
 def _unwinds(name: str, spec: Any, path: str) -> bool:
@@ -101,10 +108,10 @@ def _unwinds(name: str, spec: Any, path: str) -> bool:
 
 
 def _compile_read(name: str | None, inner: Stages) -> Callable[[Context], Iterator[Item]]:
-    """Return a function that runs `inner` on the collection `name`, or without input if `name` is None."""
+    """Return a function that runs `inner` on the collection `name`, or without input if it needs none."""
 
     def read(context: Context) -> Iterator[Item]:
-        if name is None:
+        if name is None or _has_own_input(inner):
             yield from inner(context).run(())
             return
         query, rest = leading_find(inner.parsed, context.variables)
@@ -125,25 +132,31 @@ def _collected(items: Iterable[Item], memory: Memory) -> Generator[Wait, None, l
 
 
 class _SameForAll(Step):
-    """A `$lookup` whose result does not depend on the input document, so it runs only once."""
+    """A `$lookup` that does not depend on the input document. It runs only once, unless `name` is a random view."""
 
     waits = True
 
-    def __init__(self, target: list[str], results: Iterator[Item]) -> None:
+    def __init__(
+        self, target: list[str], name: str | None, read: Callable[[Context], Iterator[Item]], context: Context
+    ) -> None:
         self._target = target
-        self._results = results
-        self._memory = Memory(LOOKUP_MEMORY)
+        self._name = name
+        self._read = read
+        self._context = context
         self._found: list[Document] | None = None
 
     def feed(self, documents: Iterable[Document]) -> Iterator[Item]:
         for document in documents:
-            if self._found is None:
-                self._found = yield from _collected(self._results, self._memory)
+            if self._found is None or (self._name is not None and self._context.foreign.is_random(self._name)):
+                self._memory = Memory(LOOKUP_MEMORY)
+                self._found = yield from _collected(self._read(self._context), self._memory)
             yield with_value(document, self._target, list(self._found))
 
 
 class _Lookup(NamedTuple):
     """A compiled `$lookup`. `plan` is None if its pipeline `inner` needs no input.
+
+    `equality` then has `localField` and `foreignField`, if given. It selects among the results of the first stage.
 
     `is_unwound` says that an `$unwind` of the result follows. Each match is then passed on in a document of its own, so
     the number of matches is not limited by memory.
@@ -158,6 +171,7 @@ class _Lookup(NamedTuple):
     is_unwound: bool
     plan: Lookup | None = None
     fallback: Callable[[], Lookup] | None = None
+    equality: Equality | None = None
 
     def wanted(self, document: Document, context: Context, held: Hold) -> Wanted:
         own = self.define(document, context)
@@ -175,8 +189,12 @@ class _Lookup(NamedTuple):
             plan = self.fallback()
             wanted = Wanted(wanted.document, wanted.variables, plan.values(wanted.document, wanted.variables))
             table = yield from plan.load([wanted], wanted.values or {}, context)
+        if plan is not None and context.foreign.is_random(plan.join.collection):
+            table = None  # each document gets a draw of its own
         items: Iterable[Item] = () if plan is None else plan.found(wanted, table, context)
         inner = self.inner if plan is None else plan.stages
+        if self.equality is not None:
+            items, inner = self._equal_results(self.equality, wanted, context), inner.after(1)
         if inner.stages:
             items = inner(context._replace(variables=wanted.variables)).run(items)
         if self.is_unwound:
@@ -188,6 +206,12 @@ class _Lookup(NamedTuple):
             found = list(items)
             memory.held.add(VALUE_BYTES * len(found))
         yield with_value(wanted.document, self.target, found)
+
+    def _equal_results(self, equality: Equality, wanted: Wanted, context: Context) -> Iterator[Item]:
+        values = by_key(equality.values(wanted.document, wanted.variables) or ())
+        for item in each(self.inner.stages[0](context._replace(variables=wanted.variables)).finish()):
+            if isinstance(item, Wait) or not values.keys().isdisjoint(equality.key.keys(item)):
+                yield item
 
     def _singly(self, document: Document, items: Iterable[Item]) -> Iterator[Item]:
         is_empty = True

@@ -8,6 +8,7 @@ from zkv.core.client.steps import Together
 from zkv.documents.aggregation.pipeline import Pipeline, compile_pipeline
 from zkv.documents.aggregation.stage import Find, Item, waiting
 from zkv.documents.aggregation.stages.geo_near import GEO_NEAR
+from zkv.documents.query.used_paths import is_random
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.view import IsView
 from zkv.documents.store.layout.collection import Namespace
@@ -32,6 +33,7 @@ class Foreign:
         self._database = database
         self._depth = depth  # of the views whose pipelines read these collections
         self._views: dict[str, tuple[Resolved, Foreign]] = {}
+        self._random_views: set[str] = set()
         self._planned: dict[str, tuple[Find, Matches]] = {}  # the last query of `rows_read`, which often runs next
         self._examined = 0
 
@@ -55,6 +57,10 @@ class Foreign:
         pipeline = _on_view(view, query)
         documents = inner.find(view.source.collection, pipeline.pushed)
         yield from pipeline.run(documents, inner, self._state.environment(), self._state.disk)
+
+    def is_random(self, name: str) -> bool:
+        """Whether an earlier read has found `name` to be a view that draws random numbers."""
+        return name in self._random_views
 
     def rows_read(self, name: str, query: Find) -> Steps[list[object]]:
         """Describe the rows that each plan of a valid query would read. An absent collection has no plans."""
@@ -89,6 +95,8 @@ class Foreign:
         require_collation(view, self._state.collation)
         resolved = yield from resolve(self._state, view, self._depth)
         self._views.setdefault(name, (resolved, Foreign(resolved.state, self._database, resolved.depth)))
+        if any(map(is_random, resolved.stages)):
+            self._random_views.add(name)
         return None
 
     def location_key(self, name: str) -> Steps[str]:

@@ -16,6 +16,7 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Changed, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import Filter
+from zkv.documents.query.used_paths import is_random
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.keys import DOCUMENT, kind_of
 from zkv.documents.store.layout.requests import Steps
@@ -49,7 +50,7 @@ def searching(steps: Steps[T], spec: object, filter: Filter) -> Steps[T]:
     A filter with `$rand` or `$sampleRate` can match other documents each time. Its requests stay unwrapped, so all rows
     count.
     """
-    if _is_random(spec):
+    if is_random(spec):
         return (yield from steps)
     answer: Any = None
     try:
@@ -109,9 +110,3 @@ def _can_match(filter: Filter, row: ScanRow) -> bool:
         return not stored.is_complete or bool(filter.matches(stored.seen_by(filter)))
     except DocumentError:
         return True
-
-
-def _is_random(spec: object) -> bool:
-    if isinstance(spec, dict):
-        return "$rand" in spec or "$sampleRate" in spec or any(map(_is_random, each(spec.values())))
-    return isinstance(spec, list) and any(map(_is_random, each(spec)))

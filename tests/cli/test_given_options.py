@@ -2,17 +2,15 @@
 
 import os
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
-import typer
 from typer.main import get_command
 
 from zkv.cli.given_options import checked_arguments
 from zkv.cli.main import app_for, run
 from zkv.cli.options import add_keys_option
-
-WRAPPED = (["up"], ["node"], ["coordinator"], ["gateway"], ["backups", "follow"], ["chaos"])
 
 
 @pytest.fixture(scope="module")
@@ -30,14 +28,11 @@ def options_of(command: Any, path: list[str]) -> Iterator[tuple[list[str], Any]]
 
 def outcome(root: Any, words: list[str]) -> str:
     told: list[str] = []
-    try:
-        assert checked_arguments(root, words, told.append) == words
-    except typer.BadParameter:
-        return "refused"
+    assert checked_arguments(root, words, told.append)[-1] == words[-1]
     return "overridden" if told else "accepted"
 
 
-def test_each_option_of_each_command_is_honoured_or_refused_when_repeated(root: Any) -> None:
+def test_each_option_of_each_command_warns_when_it_is_overridden(root: Any) -> None:
     options = list(options_of(root, []))
     assert len(options) > 400
     for path, option in options:
@@ -45,23 +40,21 @@ def test_each_option_of_each_command_is_honoured_or_refused_when_repeated(root: 
         name = option.opts[0]
         first, other = ([name], option.secondary_opts) if option.is_flag else ([name, "1"], [option.opts[-1], "2"])
         assert outcome(root, [*path, *first, *first]) == "accepted"
-        expected = "overridden" if path in WRAPPED or name in ("--address", "--timeout", "--keep") else "refused"
-        if option.multiple or not other:
-            expected = "accepted"
+        expected = "accepted" if option.multiple or not other else "overridden"
         assert outcome(root, [*path, *first, *other]) == expected, (path, name)
 
 
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        ("get -ta key --table=b", "refused"),
+        ("get -ta key --table=b", "overridden"),
         ("get -ta key --table=a -t a", "accepted"),
-        ("-- get key -t a -t b", "refused"),
+        ("-- get key -t a -t b", "overridden"),
         ("put -t a -- -t b", "accepted"),
         ("scan --prefix -tb -t a", "accepted"),
-        ("scan --prefix -- -t a -t b", "refused"),
+        ("scan --prefix -- -t a -t b", "overridden"),
         ("get key -t a -t", "accepted"),  # typer reports the missing value
-        ("queues -t a dead mail -t b", "refused"),
+        ("queues -t a dead mail -t b", "overridden"),
     ],
 )
 def test_options_are_recognized_in_each_spelling(root: Any, line: str, expected: str) -> None:
@@ -69,14 +62,22 @@ def test_options_are_recognized_in_each_spelling(root: Any, line: str, expected:
 
 
 def test_options_of_a_group_go_to_its_subcommand(root: Any) -> None:
-    words = ["nodes", "--address", "drain", "--json", "drain", "n1"]
-    assert checked_arguments(root, words, print) == ["nodes", "drain", "--address", "drain", "--json", "n1"]
+    words = ["nodes", "--address", "drain", "--timeout=1", "drain", "n1"]
+    assert checked_arguments(root, words, print) == ["nodes", "drain", "--address", "drain", "--timeout=1", "n1"]
 
 
-def test_refusal_names_the_option_and_no_value(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run(["import", "absent.csv", "--dry-run", "--key", "hunter2", "--key", "b"]) == 2
-    message = capsys.readouterr().err
-    assert "--key is given with different values" in message
+def test_option_of_a_group_that_its_subcommand_lacks_gives_a_warning(root: Any) -> None:
+    told: list[str] = []
+    words = checked_arguments(root, ["nodes", "--json", "drain", "n1"], told.append)
+    assert (words, told) == (["nodes", "drain", "n1"], ["zkv: --json has no effect on `zkv nodes drain`"])
+
+
+def test_last_value_counts_and_the_warning_has_no_value(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "a.csv").write_text("a,b\n1,2\n")
+    assert run(["import", str(tmp_path / "a.csv"), "--dry-run", "--key", "hunter2", "--key", "b"]) == 0
+    rows, message = capfd.readouterr()
+    assert rows.startswith("2\t")
+    assert "--key is given more than once" in message
     assert "hunter2" not in message
 
 

@@ -11,7 +11,6 @@ from typer.main import get_command
 
 from tools.reference.markdown import link, names, prose, table
 from zkv.cli.declarations import declaration_of, value_type
-from zkv.cli.given_options import OVERRIDING_COMMANDS, OVERRIDING_OPTIONS
 from zkv.cli.main import COMMANDS, app_for
 from zkv.cli.options import add_keys_option
 
@@ -32,9 +31,8 @@ def paragraphs() -> Iterator[str]:
     yield "Command line"
     yield "Each command prints its part of this page with `--help`."
     yield (
-        "An option that takes one value is refused if it is given with different ones. The exceptions let a script set"
-        f" defaults: for {names(OVERRIDING_OPTIONS)}, and in the commands {names(OVERRIDING_COMMANDS)}, the last value"
-        " overrides the others, and a line on stderr says so."
+        "If an option that takes one value is given with different ones, the last value counts, and a line on stderr"
+        " says so. A script can therefore put its defaults before the options of its caller."
     )
     yield from _help(root.help.partition("\n\n")[2])
     yield "\n".join(f"- {panel}: {', '.join(link(f'zkv {one}') for one in some)}" for panel, some in panels.items())

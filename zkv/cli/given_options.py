@@ -7,12 +7,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
-import typer
-
-# Here a later value overrides an earlier one, because wrappers put their defaults before the options of their user.
-# Aliases do so for the connection. The scripts in bin/, the Helm chart and `zkv.testing` do so for the others.
-OVERRIDING_OPTIONS: Final = ("--address", "--timeout", "--keep")
-OVERRIDING_COMMANDS: Final = ("up", "node", "coordinator", "gateway", "backups follow", "chaos")
 # What a group runs without a subcommand. With options of its own, `keys` would read ZKV_KEYS before `init` writes it.
 _DEFAULT_SUBCOMMANDS: Final = {"keys": "list"}
 
@@ -25,12 +19,13 @@ class _Given(NamedTuple):
 
 
 def checked_arguments(root: Any, arguments: list[str], tell: Callable[[str], None]) -> list[str]:
-    """Return the arguments with the options of a group moved behind its subcommand, which then takes or refuses them.
+    """Return the arguments with the options of a group moved behind its subcommand.
 
-    Raises BadParameter if an option that takes one value has different ones. Where the last value overrides the others,
-    `tell` gets a line that says so. No message quotes a value, since it can have a password.
+    The last value of a repeated option counts, because wrappers put their defaults before the options of their user.
+    `tell` gets a line for each option that is overridden or has no effect. No line quotes a value, since it can have a
+    password.
     """
-    command, path, words = _subcommand(root, arguments)
+    command, path, words = _subcommand(root, arguments, tell)
     default = _DEFAULT_SUBCOMMANDS.get(" ".join(path))
     if default and (not words or (words[0].startswith("-") and words[0] not in ("-h", "--help"))):
         command, path = command.commands[default], [*path, default]
@@ -41,24 +36,30 @@ def checked_arguments(root: Any, arguments: list[str], tell: Callable[[str], Non
             if not option.multiple:
                 values.setdefault("/".join([option.opts[0], *option.secondary_opts]), set()).add(value)
     for name in [name for name, given in values.items() if len(given) > 1]:
-        if name not in OVERRIDING_OPTIONS and " ".join(path) not in OVERRIDING_COMMANDS:
-            raise typer.BadParameter(f"{name} is given with different values, but takes only one; give it once")
         tell(f"zkv: {name} is given more than once; the last one overrides the others")
     return [*path, *words]
 
 
-def _subcommand(root: Any, arguments: list[str]) -> tuple[Any, list[str], list[str]]:
+def _subcommand(root: Any, arguments: list[str], tell: Callable[[str], None]) -> tuple[Any, list[str], list[str]]:
     """Return the command that the line runs, the words that name it, and all other words."""
     command, path, words = root, [], arguments
     while hasattr(command, "commands"):
         unread, start = deque(words), 0
-        while command is not root and unread and _take_options(command, unread):
-            start = len(words) - len(unread)
+        leading: list[tuple[str, list[str]]] = []  # the name and the words of each option of the group
+        while command is not root and unread and (given := _take_options(command, unread)):
+            end = len(words) - len(unread)
+            leading.append((given[0].option.opts[0], words[start:end]))
+            start = end
         place = start + 1 if words[start : start + 1] == ["--"] else start
         if place == len(words) or words[place] not in command.commands:
             break
         path.append(words[place])
-        command, words = command.commands[words[place]], [*words[:start], *words[place + 1 :]]
+        command, words = command.commands[words[place]], words[place + 1 :]
+        for name, spelling in reversed(leading):
+            if any(name in option.opts for option in command.params):
+                words = [*spelling, *words]
+            else:
+                tell(f"zkv: {name} has no effect on `zkv {' '.join(path)}`")
     return command, path, words
 
 

@@ -3,6 +3,7 @@
 import re
 from collections import Counter
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Final
 
 from zkv.errors import InvalidRequest
@@ -21,19 +22,22 @@ _VALUE: Final = re.compile(
     re.VERBOSE | re.IGNORECASE,
 )
 _PERIOD: Final = re.compile(r"(19|20)\d\d(-\d\d){0,2}")
+_YEAR: Final = re.compile(r"[12]\d{3}\b")
+_WHOLE: Final = re.compile(r"\d{1,9}")
 _DAY_OR_SHARE: Final = re.compile(r"\d+([-/])\d+\1\d+|[\d.]+%")
 _MISSING: Final = ("", "na", "n/a", "nan", "null", "none", "\\n", "-", "?")
 
 
 def check_first_row(rows: list[list[str]], fields: tuple[str, ...] | None) -> bool:
-    """Raise InvalidRequest if the first row looks like data, or with `fields` like a header.
+    """Raise InvalidRequest if the first row has only signs of data, or with `fields` looks like a header.
 
     `rows` are the first rows of a file for which no option says whether it has a header. Returns whether the
     first row is taken for a header, although it could be data.
     """
     first = [cell.strip() for cell in rows[0]]
-    titles, values = _count_signs(first, [row for row in rows if row != rows[0]])
-    if fields is None and values and values >= titles and first[0] != "_id":  # an export begins with `_id`
+    others = [[cell.strip() for cell in row] for row in rows if row != rows[0]]
+    titles, values = _count_signs(first, others)
+    if fields is None and values and not titles and not _may_be_header(first, others):
         raise InvalidRequest(
             f"the first row looks like data, not like a header: {', '.join(first)}",
             advice="use --no-header to import it, with --fields NAME,NAME,... to name the columns; or use --header",
@@ -46,6 +50,21 @@ def check_first_row(rows: list[list[str]], fields: tuple[str, ...] | None) -> bo
     return fields is None and first[0] != "_id" and (not titles or values > 0 or any(map(_VALUE.fullmatch, first)))
 
 
+def _may_be_header(first: list[str], others: list[list[str]]) -> bool:
+    """Return whether the values in the first row can be titles: a year above other numbers, or a series of sizes."""
+    for place, cell in enumerate(first):
+        below = [row[place] for row in others if place < len(row)]
+        if _PERIOD.fullmatch(cell) and not all(_YEAR.match(one) or one.lower() in _MISSING for one in below):
+            return True
+    return _is_series(first) and not all(map(_is_series, others))
+
+
+def _is_series(row: list[str]) -> bool:
+    """Return whether the row's whole numbers rise in equal steps, as in `shoe,36,38,40`."""
+    steps = [after - before for before, after in pairwise(int(cell) for cell in row if _WHOLE.fullmatch(cell))]
+    return len(steps) > 1 and min(steps) == max(steps) > 0
+
+
 def _count_signs(first: list[str], others: list[list[str]]) -> tuple[int, int]:
     """Return how many cells of the first row look like titles, and how many look like the values below them."""
     titles = values = 0
@@ -54,7 +73,7 @@ def _count_signs(first: list[str], others: list[list[str]]) -> tuple[int, int]:
     for place, cell in enumerate(first):
         if cell.lower() in _MISSING:
             continue
-        below = [row[place].strip() for row in others if place < len(row)]
+        below = [row[place] for row in others if place < len(row)]
         below = [one for one in below if one.lower() not in _MISSING]
         has_values = sum(bool(_VALUE.fullmatch(one)) for one in below) * 2 > len(below)
         if below and any(label.fullmatch(cell) and not any(map(label.fullmatch, below)) for label in labels):

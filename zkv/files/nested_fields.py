@@ -1,5 +1,6 @@
 """Turns csv columns with dots in their names, such as `name.common`, into nested fields."""
 
+import re
 from collections.abc import Callable
 from itertools import accumulate
 from typing import Any, Final
@@ -7,6 +8,8 @@ from typing import Any, Final
 from zkv.files.csv_columns import RENAME_ADVICE
 
 _LEVELS_MAX: Final = 100
+# A dot that separates no names: a decimal point as in `PM2.5` or `p<.05`, or an abbreviation as in `Avg. price`.
+_PUNCTUATION: Final = re.compile(r"\d\.\d|[\s<>=]\.|\.[^\w$@#]")
 
 
 def field_paths(names: list[str], tell: Callable[[str], None]) -> dict[str, list[str]]:
@@ -17,9 +20,10 @@ def field_paths(names: list[str], tell: Callable[[str], None]) -> dict[str, list
     paths, known = {}, set(names)
     for name in names:
         path = name.split(".")
+        is_path = "" not in path and len(path) <= _LEVELS_MAX and not _PUNCTUATION.search(name)
         if not name:
             tell(f"a column has no title, so its field has an empty name; {RENAME_ADVICE}")
-        elif "" in path or len(path) > _LEVELS_MAX or known.intersection(accumulate(path[:-1], "{}.{}".format)):
+        elif not is_path or known.intersection(accumulate(path[:-1], "{}.{}".format)):
             tell(f"column {name!r} keeps its dots, so a filter on this name does not find it; {RENAME_ADVICE}")
         elif len(path) > 1:
             paths[name] = path

@@ -133,6 +133,32 @@ class TestOwnSetting:
     def test_other(self):
         assert os.environ["ZKV_ADDRESS"] == f"zkv://{REAL}"
 
+class TestOwnCluster:
+    @pytest.fixture(scope="class")
+    @classmethod
+    def own(cls):
+        from zkv.testing.single_node import SingleNode
+        with SingleNode() as cluster, pytest.MonkeyPatch.context() as patch:
+            patch.setenv("ZKV_ADDRESS", cluster.address.replace("127.0.0.1", "zkv://localhost"))
+            yield cluster
+
+    @pytest.fixture(scope="class", autouse=True)
+    @classmethod
+    def seed(cls, own):
+        write("own")
+        yield
+        assert read("own") == {b"test"}
+
+    def test_client_replaces_it(self, zkv_client):
+        assert read("own") == {None}
+
+    def test_second_cluster_does_not(self, zkv_shared_cluster, own):
+        with own.client(timeout_s=30) as client:
+            assert read("own") == {client.get("own")} == {b"test"}
+
+def test_after_own_cluster(zkv_shared_cluster):
+    assert os.environ["ZKV_ADDRESS"] == zkv_shared_cluster.address
+
 class TestOwnFixture:
     @pytest.fixture
     def zkv_client(self):

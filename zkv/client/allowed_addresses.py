@@ -30,8 +30,8 @@ def refused(addresses: Iterable[str]) -> list[str]:
     listed = os.environ.get(VARIABLE)
     if listed is None:
         return []
-    allowed = {_numeric(address) for address in listed.split(",")}
-    return [address for address in addresses if _numeric(address) not in allowed]
+    allowed = {numeric(address) for address in listed.split(",")}
+    return [address for address in addresses if numeric(address) not in allowed]
 
 
 def require(addresses: Iterable[str]) -> None:
@@ -42,6 +42,7 @@ def require(addresses: Iterable[str]) -> None:
         raise InvalidRequest(what, advice=f"give no address and leave ZKV_ADDRESS unchanged, or add {marker}")
 
 
-def _numeric(address: str) -> str:
+def numeric(address: str) -> str:
+    """Return the address with `127.0.0.1` in place of `localhost`."""
     host, _, port = address.rpartition(":")
     return f"127.0.0.1:{port}" if host == "localhost" else address

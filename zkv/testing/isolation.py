@@ -7,8 +7,11 @@ from typing import Any, Final, NamedTuple
 from zkv.client import allowed_addresses
 from zkv.client.aio import AsyncClient
 from zkv.client.app_connections import restart_all
+from zkv.client.arguments import parse_addresses
 from zkv.client.client import Client
 from zkv.client.lazy import AsyncLazyClient, LazyClient, addresses_of, disconnect_all, forget_cluster
+from zkv.core.protocol.connection_string import parse_target
+from zkv.errors import InvalidRequest
 from zkv.net import keys
 from zkv.testing.cluster import CLUSTERS_OF_TESTS, Cluster
 
@@ -17,10 +20,14 @@ _VARIABLES: Final = (*_SETTINGS, allowed_addresses.VARIABLE)
 
 
 class Target(NamedTuple):
-    """The cluster of a test, and the addresses of its markers `zkv_allow`."""
+    """The cluster of a test, and the addresses of its markers `zkv_allow`.
+
+    If the project has set ZKV_ADDRESS to another cluster of the tests, that stays, unless the target `overrides` it.
+    """
 
     cluster: Cluster
     allowed: tuple[str, ...] = ()
+    overrides: bool = False
 
 
 class Isolation:
@@ -34,14 +41,15 @@ class Isolation:
 
     def switch(self, target: Target | None) -> None:
         """Use this target from now on. Between two targets, no thread can connect to the real cluster."""
+        before = self._reached()
         if target is not None:
             self._enter(target)
         elif self.target is not None:
             _set_variables(self._variables)
             while self._redirections:
                 self._redirections.popitem()[1].undo()
-        if target != self.target:
-            self.target = target
+        self.target = target
+        if self._reached() != before:
             self.reconnect()
 
     def set_aside_changes(self) -> Callable[[], None]:
@@ -50,7 +58,7 @@ class Isolation:
         changed = {name: os.environ.get(name) for name in _SETTINGS if os.environ.get(name) != self._applied[name]}
         before = {name: self._variables[name] for name in changed}
         self._variables.update(changed)
-        self._enter(self.target)
+        self.switch(self.target)
         return lambda: self._variables.update(before)
 
     def reconnect(self) -> None:
@@ -60,6 +68,10 @@ class Isolation:
         for client in self._redirections:
             forget_cluster(client)
 
+    def _reached(self) -> object:
+        """Return a value that changes whenever clients must connect again."""
+        return self.target and (self.target.cluster, self.target.allowed, [self._applied[name] for name in _SETTINGS])
+
     def _enter(self, target: Target) -> None:
         if self.target is None:
             self._variables = {name: os.environ.get(name) for name in _VARIABLES}
@@ -67,6 +79,10 @@ class Isolation:
         own = [address for one in {cluster, *CLUSTERS_OF_TESTS} for address in (one.address, *one.addresses())]
         values = (cluster.address, str(cluster.keys) if cluster.keys else None, None, ",".join([*own, *target.allowed]))
         self._applied = dict(zip(_VARIABLES, values, strict=True))
+        if not target.overrides and (chosen := _cluster_of_tests(self._variables["ZKV_ADDRESS"])) is not None:
+            self._applied |= {name: self._variables[name] for name in _SETTINGS}
+            if chosen.keys is None:  # a key file is then that of the real cluster
+                self._applied[keys.VARIABLE] = None
         _set_variables(self._applied)
         for client in list(allowed_addresses.WITHOUT_ADDRESS):
             if client not in self._redirections and set(addresses_of(client)).isdisjoint(own):
@@ -110,6 +126,17 @@ class _Delegate:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._current(), name)
+
+
+def _cluster_of_tests(setting: str | None) -> Cluster | None:
+    """Return the cluster of the tests that has all addresses of this value of ZKV_ADDRESS, if there is one."""
+    if not setting:
+        return None
+    try:
+        named = set(map(allowed_addresses.numeric, parse_addresses((parse_target(setting).addresses,))))
+    except InvalidRequest:
+        return None
+    return next((one for one in CLUSTERS_OF_TESTS if named <= {one.address, *one.addresses()}), None)
 
 
 def _set_variables(values: dict[str, str | None]) -> None:

@@ -56,7 +56,7 @@ class ClusterHooks:
             definition.execute = partial(self._execute, definition)
         if self._test is not None and (name == "zkv_client" or self._test not in self._uses):
             self._note(self._test, {name}, request.fixturenames)
-            self._switch(_target(cluster, self._test))
+            self._switch(_target(cluster, self._test, overrides=name == "zkv_client"))
 
     def empty(self, cluster: "SingleNode") -> None:
         """Delete the cluster's data, unless that was done for the present test."""
@@ -135,6 +135,8 @@ class ClusterHooks:
         before = self._target
         if user is not None and self._test not in users:
             self._switch(self._target_of(user, request.scope))
+        elif before is not None:
+            self._switch(before._replace(overrides=False))
         yield
         if before is not None or self._test not in self._uses:  # otherwise the fixture has requested a cluster
             self._switch(before)
@@ -148,7 +150,7 @@ class ClusterHooks:
     def _target_of(self, test: pytest.Item, scope: str) -> "Target":
         if self._uses[test] == {"zkv_cluster"} and scope not in ("package", "session"):
             return _target(self.module_cluster(test.getparent(pytest.Module)), test)
-        return _target(self.shared_cluster(), test)
+        return _target(self.shared_cluster(), test, overrides=scope == "function" and "zkv_client" in self._uses[test])
 
     def _switch(self, target: "Target | None") -> None:
         if target is not None or self._target is not None:
@@ -171,7 +173,7 @@ def _repeatable(definition: "pytest.FixtureDef[Any]") -> Iterator[None]:
         raise
 
 
-def _target(cluster: "Cluster", test: pytest.Item) -> "Target":
+def _target(cluster: "Cluster", test: pytest.Item, *, overrides: bool = False) -> "Target":
     from zkv.client.socket_loop import target_of
     from zkv.testing.isolation import Target
 
@@ -180,7 +182,7 @@ def _target(cluster: "Cluster", test: pytest.Item) -> "Target":
         if marker.kwargs or not marker.args:
             raise TypeError('the marker zkv_allow takes addresses, as in zkv_allow("127.0.0.1:7400")')
         allowed += target_of(marker.args, None)[0]
-    return Target(cluster, tuple(allowed))
+    return Target(cluster, tuple(allowed), overrides)
 
 
 def _fixtures_of(test: pytest.Item) -> list["pytest.FixtureDef[Any]"]:

@@ -32,7 +32,7 @@ from zkv.documents.aggregation.stages.shaping import check_fields, with_value
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Evaluate, Variables
 from zkv.documents.expressions.compiler import check_field, check_path
-from zkv.documents.meter import Hold, each
+from zkv.documents.meter import Hold, each, tick
 from zkv.documents.query.used_paths import is_random
 from zkv.documents.scalars.numbers import to_integer
 from zkv.documents.scalars.sizes import (
@@ -209,7 +209,8 @@ class _Lookup(NamedTuple):
 
     def _equal_results(self, equality: Equality, wanted: Wanted, context: Context) -> Iterator[Item]:
         values = by_key(equality.values(wanted.document, wanted.variables) or ())
-        for item in each(self.inner.stages[0](context._replace(variables=wanted.variables)).finish()):
+        for item in self.inner.stages[0](context._replace(variables=wanted.variables)).finish():
+            tick()
             if isinstance(item, Wait) or not values.keys().isdisjoint(equality.key.keys(item)):
                 yield item
 

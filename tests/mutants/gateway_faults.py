@@ -395,7 +395,7 @@ FAULTS = (
         "transaction does not check its earlier reads",
         "41",
         "the function of a transaction sees half of another one",
-        (Edit(_STORE + "transactions/conflict_checks.py", "        if self._is_checked:\n", "        if True:\n"),),
+        (Edit(_STORE + "transactions/conflict_checks.py", "        if self.is_checked:\n", "        if True:\n"),),
         include=("mongo bank", "quiet"),
     ),
     Mutant(

@@ -15,7 +15,7 @@ from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes
 from zkv.core.client.request import Request
 from zkv.core.client.transactions import reserved_attempt
-from zkv.core.client.transactions.hot_rows import HotRows
+from zkv.core.client.transactions.hot_rows import HotRows, kind_of_function
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.retry_rules import Attempts
 from zkv.core.client.transactions.transaction import TransactionBuffer, commit_in_task_error, scan_range
@@ -102,16 +102,15 @@ async def transact(
         buffer = transaction._buffer
         buffer.gives_way = True
         buffer.may_assume = last is None
-        if last is None and hot is not None and hot.by_code:
-            reservation = hot.begin(getattr(function, "__code__", None), buffer, attempts, machine.monotonic_s())
+        if last is None and hot is not None and hot.by_kind:
+            reads = hot.of(kind_of_function(function), machine.monotonic_s())
+            reservation = reserved_attempt.begin_first(buffer, reads, attempts)
         with attempts.repeating(buffer.is_conflict):
             if reservation is not None:
-                return await _reserving(transaction, function, last, reservation, attempts)
+                return await _reserving(transaction, function, last, reservation, attempts, hot=hot)
             async with transaction:
                 return await awaitable(function(transaction))
         last, attempts.owes_attempt = buffer, buffer.has_assumed
-        if hot is not None:
-            hot.note(getattr(function, "__code__", None), buffer, machine.monotonic_s())
     raise attempts.conflict
 
 
@@ -121,6 +120,8 @@ async def _reserving(
     last: TransactionBuffer | None,
     reservation: Reservation,
     attempts: Attempts,
+    *,
+    hot: HotRows | None,
 ) -> T:
     try:
         async with transaction:
@@ -130,6 +131,8 @@ async def _reserving(
             return await awaitable(function(transaction))
     finally:
         await transaction._run(transaction._ask, reserved_attempt.end(transaction._buffer, reservation))
+        if hot is not None and last is not None:
+            hot.note(kind_of_function(function), transaction._buffer.contested(last), machine.monotonic_s())
 
 
 def awaitable(result: Awaitable[T]) -> Awaitable[T]:

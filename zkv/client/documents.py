@@ -243,11 +243,12 @@ class Database:
         self._scope.require_no_transaction()
         require_no_generator(change)
 
+        @wraps(change, assigned=(), updated=())  # for `kind_of_function`
         def attempt(txn: Transaction) -> T:
             txn._timeout_s = None  # each request has the client's timeout
             return change(self.within(txn))
 
-        return transact(self._scope.ask, attempt, timeout_s)
+        return transact(self._scope.ask, attempt, timeout_s, self._scope.client_store().hot_rows)
 
 
 def _within(scope: Scope[Ask], txn: Transaction) -> Scope[Ask]:

@@ -14,7 +14,7 @@ from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions import reserved_attempt
-from zkv.core.client.transactions.hot_rows import HotRows
+from zkv.core.client.transactions.hot_rows import HotRows, kind_of_function
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.retry_rules import Attempts
 from zkv.core.client.transactions.transaction import TransactionBuffer, commit_in_task_error, scan_range
@@ -114,16 +114,15 @@ def transact(ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration
         buffer = transaction._buffer
         buffer.gives_way = True
         buffer.may_assume = last is None
-        if last is None and hot is not None and hot.by_code:
-            reservation = hot.begin(getattr(function, "__code__", None), buffer, attempts, machine.monotonic_s())
+        if last is None and hot is not None and hot.by_kind:
+            reads = hot.of(kind_of_function(function), machine.monotonic_s())
+            reservation = reserved_attempt.begin_first(buffer, reads, attempts)
         with attempts.repeating(buffer.is_conflict):
             if reservation is not None:
-                return _reserving(transaction, function, last, reservation, attempts)
+                return _reserving(transaction, function, last, reservation, attempts, hot=hot)
             with transaction:
                 return finished(function(transaction))
         last, attempts.owes_attempt = buffer, buffer.has_assumed
-        if hot is not None:
-            hot.note(getattr(function, "__code__", None), buffer, machine.monotonic_s())
     raise attempts.conflict
 
 
@@ -133,6 +132,8 @@ def _reserving(
     last: TransactionBuffer | None,
     reservation: Reservation,
     attempts: Attempts,
+    *,
+    hot: HotRows | None,
 ) -> T:
     try:
         with transaction:
@@ -142,6 +143,8 @@ def _reserving(
             return finished(function(transaction))
     finally:
         transaction._run(transaction._ask, reserved_attempt.end(transaction._buffer, reservation))
+        if hot is not None and last is not None:
+            hot.note(kind_of_function(function), transaction._buffer.contested(last), machine.monotonic_s())
 
 
 def attempts_of(function: Callable[..., Any], timeout_s: Duration) -> Attempts:

@@ -11,6 +11,7 @@ from zkv.core.client.request import (
     PIECE,
     READ,
     SCAN,
+    STAMPED,
     WATCH,
     AdminRequest,
     CommitRequest,
@@ -48,9 +49,11 @@ from zkv.core.shard.key_layout import FLAGS_AT, pack_row
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shard.large_values.rows import with_flags
 from zkv.core.shard.read_views.messages import PinnedPage
+from zkv.core.shard.recent_deletions import RecentDeletions
 from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.keys import TABLE
+from zkv.documents.store.reading.transaction_scans import range_check
 from zkv.errors import NoSuchTable, SnapshotGone, ZkvError
 
 T = TypeVar("T")
@@ -91,6 +94,8 @@ class MemoryStore:
         self.has_table = False
         self.version = 0
         self.requests = 0
+        self.deletions = RecentDeletions(1, 0)
+        self.gives_stamps = True  # a node of protocol 7 does not
         self.writes: list[tuple[object, ...]] = []  # the operations of each atomic batch
         self.cuts: list[bytes] = []  # between the shards of changefeeds, which reply in any order
         self.random = random.Random(1)
@@ -156,7 +161,18 @@ class MemoryStore:
             return None
         request.holding.shards[1] = None
         self.reserved.setdefault(request.holding, []).append(request)
-        return {}
+        if request.replies is None:
+            return {}
+        rows = {key: self.rows.get(key) for _, key in (*request.unreserved, *request.read)}
+        rows = {key: row for key, row in rows.items() if row is None or isinstance(row[1], bytes)}
+        if rows:
+            stamp = self.stamped(self.deletions.last_of(key for key in rows if rows[key] is None)).stamp
+            request.replies.add_rows([row and _packed(*row) for row in rows.values()], stamp)
+        return {(TABLE, key): (None, 0) if row is None else row[::-1] for key, row in rows.items()}
+
+    def stamped(self, absent_since: int) -> ReplyInfo:
+        """The details of the reply to a read of a transaction."""
+        return REPLY._replace(stamp=self.deletions.stamp(self.version, absent_since)) if self.gives_stamps else REPLY
 
     def is_reserved(self, key: bytes, *, to_write: bool = False) -> bool:
         """Whether a leader would delay a write of the key; with `to_write`, also another reservation of it."""
@@ -182,7 +198,9 @@ class MemoryStore:
         assert isinstance(request, KeyRequest)
         if request.kind == READ:
             raws = [_packed(*self.rows[key]) if key in self.rows else None for key in request.items]
-            return dict(zip(request.items, request.convert(raws, REPLY), strict=True))
+            absent = (key for key in request.items if key not in self.rows)
+            reply = self.stamped(self.deletions.last_of(absent)) if request.level & STAMPED else REPLY
+            return dict(zip(request.items, request.convert(raws, reply), strict=True))
         if request.kind == WATCH:
             return self._changes_page(*request.items[0][:4])
         if request.kind == PIECE:
@@ -192,7 +210,11 @@ class MemoryStore:
         if isinstance(request.items[0], PutPiece | EndUpload):
             return request.convert(self.upload(request.items[0]), REPLY)
         if request.kind == SCAN:
-            return request.convert(self.page(request.items[0]), REPLY)
+            page = self.page(request.items[0])
+            if not request.level & STAMPED:
+                return request.convert(page, REPLY)
+            covered = range_check(request.items[0], page)
+            return request.convert(page, self.stamped(self.deletions.last_in(covered.start, covered.end)))
         if request.is_atomic:
             results = self.write(request.items)
             return request.convert(results[0] if request.single else results, REPLY)
@@ -328,6 +350,7 @@ class MemoryStore:
     def store(self, key: bytes, row: tuple[int, bytes] | None) -> None:
         """Set or delete a row."""
         if key in self.rows and row is None:
+            self.deletions.add([key])
             del self.rows[key]
             del self.keys[bisect_left(self.keys, key)]
         elif row is not None:

@@ -53,11 +53,11 @@ def test_read_after_a_change_of_an_earlier_one_is_a_conflict(first: dict[str, An
 
 
 def test_error_that_comes_from_a_part_of_another_transaction_is_a_conflict() -> None:
-    shop = bank()
     for write in (
         lambda store: store.insert(USERS, [{"_id": 9}]),
         lambda store: store.find_and_modify(USERS, {"query": {"_id": 9}, "update": {"$inc": {"name": 1}}}),
     ):
+        shop = bank()
         transaction = shop.client.begin_transaction()
         found(shop, transaction, filter={"_id": 0})
         transfer(shop, 0, 1)
@@ -89,8 +89,9 @@ def test_transaction_without_writes_commits_after_a_change() -> None:
 @pytest.mark.parametrize("seed", range(8))
 def test_document_that_moves_between_collections_is_seen_once(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """It can come and go between any two requests of the reader."""
-    monkeypatch.setattr(limits, "RECHECKED_BYTES", 1 if seed % 2 else 1_000)
+    monkeypatch.setattr("zkv.limits.RECENT_DELETION_BYTES", 1 if seed % 2 else 1_000)
     source, shop = random.Random(seed), Shop()
+    shop.memory.gives_stamps = seed > 1
     places = [USERS, ORDERS]
     shop.insert({"_id": 1})
     shop.run(shop.client.create_collection(ORDERS))

@@ -12,7 +12,7 @@ from zkv.core.client.transactions.reservation import Reservation, ReserveCall
 from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
 from zkv.documents.errors import WriteConflict
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.keys import DESCRIPTION, DOCUMENT, INDEXES, TURN, kind_of
+from zkv.documents.store.layout.keys import DESCRIPTION, DOCUMENT, ENTRY, INDEXES, TURN, kind_of
 from zkv.documents.store.transactions.repetitions import History, Repetition
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.errors import Conflict, Unavailable
@@ -71,7 +71,7 @@ def report(shop: Shop, transaction: DocumentTransaction, seconds: float = 0.0) -
     shop.wait(seconds)
     if seconds * 1_000 >= RESERVATION_MS:
         shop.memory.reserved.clear()
-    interfere(shop, 0)
+    interfere(shop, 0), interfere(shop, 3)
     found(shop, transaction, filter={"_id": 3})
 
 
@@ -101,16 +101,60 @@ def test_checkout_commits_at_its_second_attempt(where: dict[str, Any]) -> None:
     assert [one for one in requests if isinstance(one, CommitRequest)][-1].reservation is not None
 
 
-@pytest.mark.parametrize("where", [{"_id": 1}, {"name": None}])
-def test_written_document_is_reserved_for_one_holder_when_it_is_read(where: dict[str, Any]) -> None:
+def test_repetition_gets_its_earlier_reads_with_one_reservation() -> None:
     shop = bank()
-    first = shop.client.begin_transaction()
-    move(shop, first, 1, 1, 5)
+
+    def function(transaction: DocumentTransaction) -> None:
+        found(shop, transaction, filter={"_id": 0})
+        move(shop, transaction, 1, 2, 5)
+
+    function(first := shop.client.begin_transaction())
+    pay(shop, 1)
+    requests, second = recorded(shop), after(shop, first.history())
+    function(second)
+    assert [*map(type, requests)] == [ReserveCall]
+    assert [shop.memory.is_reserved(key_of(shop, user)) for user in range(4)] == [True, True, True, False]
+    assert [shop.memory.is_reserved(key_of(shop, user), to_write=True) for user in range(3)] == [False, True, True]
+    shop.run(second.commit())
+    assert [user["money"] for user in shop.find()] == [10, 6, 15, 10]
+
+
+def test_row_of_a_lost_reservation_is_not_used_beside_a_later_read() -> None:
+    shop = bank()
+    move(shop, first := shop.client.begin_transaction(), 0, 1, 0)
     second = after(shop, first.history())
     found(shop, second, filter={"_id": 0})
-    assert not shop.memory.is_reserved(key_of(shop, 1))
-    found(shop, second, filter=where)
-    assert shop.memory.is_reserved(key_of(shop, 1), to_write=True)
+    pay(shop, 1, -3), pay(shop, 2, 3)
+    assert [found(shop, second, filter={"_id": user})[0]["money"] for user in (2, 1)] == [13, 7]
+
+
+def test_repetition_reserves_only_documents_and_their_entries() -> None:
+    shop = bank()
+    shop.run(shop.client.create_collection(ORDERS))
+
+    def checkout(transaction: DocumentTransaction) -> None:
+        move(shop, transaction, 0, 1, 5)
+        shop.run(transaction.within(transaction.store.insert(ORDERS, [{}])))
+        interfere(shop, 0)
+
+    requests = recorded(shop)
+    assert transact(shop, checkout) == 2
+    calls = [one for one in requests if isinstance(one, ReserveCall)]
+    assert {kind_of(key) for call in calls for _, key in call.read + call.written} == {DOCUMENT, ENTRY}
+
+
+def test_first_attempt_reserves_only_the_read_that_had_a_conflict() -> None:
+    shop = bank()
+    move(shop, first := shop.client.begin_transaction(), 0, 1, 5)
+    pay(shop, 1)
+    move(shop, second := after(shop, first.history()), 0, 1, 5)
+    shop.run(second.repeated.release())
+    hot = Repetition(History(), lambda: Reservation(0.0), second.contested(), is_first=True)
+    requests, later = recorded(shop), shop.client.begin_transaction(None, hot)
+    move(shop, later, 2, 3, 5)
+    shop.run(later.commit())
+    assert (len(requests), count(requests, ReserveCall)) == (3, 1)
+    assert [shop.memory.is_reserved(key_of(shop, user), to_write=True) for user in (2, 3)] == [False, True]
 
 
 def test_commit_checks_the_reads_although_they_were_reserved() -> None:

@@ -11,7 +11,6 @@ from tests.documents.store.bank import ORDERS, bank, found, move
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.request import READ, KeyRequest
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction, commit_again
 
@@ -127,8 +126,7 @@ def test_write_above_the_size_of_a_transaction_leaves_nothing_in_it(monkeypatch:
     assert shop.run(shop.client.count(USERS)) == 5
 
 
-def test_long_transaction_checks_its_reads_only_after_a_newer_document(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "RECHECKED_BYTES", 100)
+def test_long_transaction_checks_its_reads_only_after_a_newer_document() -> None:
     shop, keys = Shop(), []
     shop.insert(*({"_id": number} for number in range(100)))
     transaction = shop.client.begin_transaction()

@@ -76,6 +76,11 @@ def is_in_section(key: bytes) -> bool:
     return _IN_SECTION.match(key) is not None
 
 
+def is_task_bookkeeping(key: bytes) -> bool:
+    """Whether the key is that of a count, a wakeup, a timer or another row by which a queue of tasks finds its jobs."""
+    return _TASK_BOOKKEEPING.match(key) is not None
+
+
 class QueueLayout(Layout):
     """The layout of key groups that can be work queues."""
 

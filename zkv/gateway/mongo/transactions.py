@@ -1,7 +1,7 @@
 """Keeps the open transactions of a gateway. Their writes stay in its memory until the commit."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -27,6 +27,7 @@ class OpenTransaction:
 
     - `retry`: its session and its number.
     - `used`: the monotonic time at which its last command ended. `began`: when its first attempt began.
+    - `kind`: what it shares with the transactions that have the same hot reads.
     - `running`: a lock that the command in progress holds. A driver that got no answer can already send the next.
     - `opened`: the rights that its commands have used.
     - `cursors`: the ids of its cursors, which are closed with it.
@@ -38,6 +39,7 @@ class OpenTransaction:
     documents: DocumentTransaction
     used: float
     began: float
+    kind: Hashable
     running: asyncio.Lock = field(default_factory=asyncio.Lock)
     opened: Opened = field(default_factory=dict)
     cursors: list[int] = field(default_factory=list)
@@ -74,7 +76,7 @@ class Transactions:
         self._open: dict[bytes, OpenTransaction] = {}  # by owner and session, the least recently used first
         self._aborted: dict[RetryId, None] = {}  # the latest that an error has ended, the oldest first
 
-    def begin(self, retry: RetryId, owner: Owner, store: DocumentStore) -> None:
+    def begin(self, retry: RetryId, owner: Owner, store: DocumentStore, kind: Hashable = None) -> None:
         """Register a new transaction for the session in `retry`, and abort the session's earlier one.
 
         Raises DocumentError if the earlier one does not have a lower number, or the owner has too many transactions.
@@ -84,8 +86,8 @@ class Transactions:
         if earlier is not None and earlier.retry.number >= retry.number:
             what = f"Transaction {retry.number} is not newer than {earlier.retry.number}, which is in progress"
             raise DocumentError(what, Code.TransactionTooOld)
-        repeats, began = self._repetitions.take(retry.owned_session)
-        transaction = OpenTransaction(retry, owner, store.begin_transaction(retry, repeats), self._clock(), began)
+        repeats, began = self._repetitions.take(retry.owned_session, kind)
+        transaction = OpenTransaction(retry, owner, store.begin_transaction(retry, repeats), self._clock(), began, kind)
         if earlier is not None:
             self._remove(earlier)
         self._aborted.pop(retry, None)
@@ -180,6 +182,8 @@ class Transactions:
             self._repetitions.add(transaction.retry.owned_session, failure)
         if documents.repeated is not None:
             self._start(documents.repeated.release())
+            if documents.has_writes:
+                self._repetitions.hot_rows.note(transaction.kind, documents.contested(), self._clock())
 
     def _close_cursors(self, transaction: OpenTransaction) -> None:
         """Close the cursors of a transaction, which would otherwise keep its caches in memory."""

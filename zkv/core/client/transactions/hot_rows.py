@@ -1,52 +1,65 @@
-"""Remembers the rows on which the transactions of a client have had conflicts recently (rule 74).
+"""Remembers the reads at which the transactions of a client have had conflicts recently (rule 74).
 
-A first attempt on such a hot row would probably fail again, and waste its requests. So it reserves the row when it
-reads it.
+A first attempt would probably fail there again, and waste its requests. So it reserves the row when it reads it. A hot
+read is known by its place, such as "the first document that this function reads in `accounts`". So one conflict is
+enough to learn about all accounts, and the rows that the function reads elsewhere stay free.
 """
 
-from typing import Final, NamedTuple
+from collections.abc import Container, Hashable, Iterable, Mapping
+from functools import partial
+from typing import Final
 
-from zkv.core.client.transactions.reads import ReservedReads
-from zkv.core.client.transactions.reservation import Reservation, RowKey
-from zkv.core.client.transactions.retry_rules import Attempts
-from zkv.core.client.transactions.transaction import TransactionBuffer
-from zkv.core.shard.atomic_batch import CheckRange, CheckVersion
+_HOT_S: Final = 10.0  # after a conflict; then a first attempt shows whether the read is still hot
+_KINDS_MAX: Final = 64
+_PLACES_MAX: Final = 64  # of one table or collection
 
-_HOT_S: Final = 2.0  # after a conflict; then a first attempt shows whether the row is still hot
-_FUNCTIONS_MAX: Final = 64
-
-
-class _HotRow(NamedTuple):
-    row: RowKey
-    until_s: float
+ReadPlace = tuple[str | bytes, int]  # a table or the id of a collection, and the number of earlier reads in it
+HotReads = Mapping[ReadPlace, bool]  # True: the transaction also writes the row
 
 
 class HotRows:
-    """The hot row of each transaction function, which is identified by its code object.
-
-    Each function has at most one. So a function that only reads never reserves the row that another function writes.
-    `by_code` is replaced and never changed, because threads share it.
-    """
+    """The hot reads of each kind of transaction. `by_kind` is replaced and never changed, because threads share it."""
 
     def __init__(self) -> None:
-        self.by_code: dict[object, _HotRow] = {}
+        self.by_kind: dict[Hashable, dict[ReadPlace, tuple[bool, float]]] = {}
 
-    def note(self, code: object, failed: TransactionBuffer, now_s: float) -> None:
-        """After a conflict, mark a row as hot for the function `code` if `failed` checked only it, and wrote it."""
-        if code is None or len(failed.checks) != 1:
-            return
-        table, check = failed.checks[0]
-        written = [one.key for own, one in failed.own_writes() if own == table and not isinstance(one, CheckRange)]
-        if isinstance(check, CheckVersion) and check.key in written:
-            kept = [item for item in self.by_code.items() if now_s < item[1].until_s][-_FUNCTIONS_MAX:]
-            self.by_code = dict([*kept, (code, _HotRow((table, check.key), now_s + _HOT_S))])
+    def note(self, kind: Hashable, contested: HotReads, now_s: float) -> None:
+        """Mark these reads as hot for the transactions of this kind."""
+        if contested:
+            hot = {place: one for place, one in self.by_kind.get(kind, {}).items() if now_s < one[1]}
+            hot |= {place: (to_write, now_s + _HOT_S) for place, to_write in contested.items()}
+            self.by_kind = dict([*list(self.by_kind.items())[-_KINDS_MAX:], (kind, hot)])
 
-    def begin(self, code: object, first: TransactionBuffer, attempts: Attempts, now_s: float) -> Reservation | None:
-        """Let a first attempt reserve its function's hot row when it reads it. Returns the reservation, or None."""
-        self.by_code = {own: hot for own, hot in self.by_code.items() if now_s < hot.until_s}
-        found = self.by_code.get(code)
-        if found is None:
+    def of(self, kind: Hashable, now_s: float) -> HotReads:
+        """Return the reads that a transaction of this kind should reserve."""
+        known = self.by_kind.get(kind, {})
+        return {place: to_write for place, (to_write, until_s) in known.items() if now_s < until_s}
+
+
+class ReadPlaces:
+    """Numbers the rows that one attempt reads, and knows which of these reads are `hot`."""
+
+    def __init__(self, hot: HotReads) -> None:
+        self.hot = hot
+        self._counts: dict[str | bytes, int] = {}
+        self._places: dict[Hashable, ReadPlace] = {}
+
+    def add(self, group: str | bytes, row: Hashable) -> bool | None:
+        """Note the first read of a row. Return whether to reserve it for a write, or None if the read is not hot."""
+        number = self._counts.get(group, 0)
+        if number >= _PLACES_MAX:
             return None
-        reservation = attempts.new_reservation()
-        first.reserved = ReservedReads(reservation, found.row)
-        return reservation
+        self._counts[group] = number + 1
+        self._places[row] = group, number
+        return self.hot.get((group, number))
+
+    def of(self, rows: Iterable[Hashable], written: Container[Hashable]) -> HotReads:
+        """Return the reads of these rows."""
+        return {self._places[row]: row in written for row in rows if row in self._places}
+
+
+def kind_of_function(function: object) -> Hashable:
+    """Return what all calls of one transaction's function have in common: its code, or the class of a callable."""
+    while isinstance(function, partial):
+        function = function.func
+    return getattr(getattr(function, "__wrapped__", function), "__code__", type(function).__qualname__)

@@ -8,6 +8,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.operations import VersionedValue
 from zkv.core.client.scan import Scan, ScanPage
 from zkv.core.client.steps import Steps, Together
+from zkv.core.client.transactions.hot_rows import HotReads, ReadPlaces
 from zkv.core.client.transactions.reservation import KeyRange, Reservation, RowKey
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import InvalidRequest
@@ -23,26 +24,28 @@ class ReadValue(NamedTuple):
 class ReservedReads:
     """The reads of an attempt with a reservation: it reserves each key and range first, and reads each only once.
 
-    Once `is_reserving` is False, it reserves nothing further, but still returns what it has read before. With a `hot`
-    row, it reserves only that row, for a write.
+    Once `is_reserving` is False, it reserves nothing further, but still returns what it has read before. A first
+    attempt has `hot` reads, and reserves only these.
     """
 
-    def __init__(self, reservation: Reservation, hot: RowKey | None = None) -> None:
+    def __init__(self, reservation: Reservation, hot: HotReads | None = None) -> None:
         self.reservation = reservation
         self.is_reserving = hot is None
-        self._hot = hot
+        self.places = ReadPlaces(hot or {})
         self._rows: dict[RowKey, ReadValue] = {}
         self._pages: dict[KeyRange, list[ScanPage]] = {}
 
     def rows(self, table: str, keys: Sequence[bytes]) -> Steps[list[ReadValue]]:
         """Return the rows of these keys, each read only once. While `is_reserving`, the keys are reserved first.
 
-        Otherwise only the hot row is reserved. Rows that came with the reservation need no further read.
+        Otherwise only the hot reads are reserved. Rows that came with the reservation need no further read.
         """
+        hot = {key: to_write for key in keys if (to_write := self.places.add(table, (table, key))) is not None}
         if self.is_reserving:
             yield from self.reservation.keys(table, keys)
-        elif self._hot is not None and self._hot[0] == table and self._hot[1] in keys:
-            yield from self.reservation.keys(table, [self._hot[1]], to_write=True)
+        elif hot:
+            yield from self.reservation.keys(table, [key for key in hot if hot[key]], to_write=True)
+            yield from self.reservation.keys(table, hot)
         known, given = self._rows, self.reservation.rows
         for key in keys:
             if (table, key) in given:

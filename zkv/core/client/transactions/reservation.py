@@ -3,7 +3,7 @@
 A reservation is only a hint. No step here raises an error if a leader gives none.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from zkv import limits
@@ -116,13 +116,17 @@ class Reservation(Holding):
         rows = [(table, key) for key in keys]
         yield from self._reserve(rows, rows if to_write else [], [])
 
-    def await_turn(self, table: str, keys: Iterable[bytes]) -> Steps[None]:
-        """Reserve the keys that will probably be written, before the first read.
+    def read(self, table: str, keys: Sequence[bytes], claims: Mapping[bytes, bool], replies: Replies) -> Steps[Rows]:
+        """Reserve the `claims`, each for a write if it maps to True, and return some or all rows of `keys`.
 
-        An older holder can take some while this waits for the others. So each is requested again when it is read.
+        The stamps of these rows are added to `replies`. Keys that were reserved before are requested again.
         """
-        yield from self._reserve([], [(table, key) for key in keys], [])
-        self._keys.clear()
+        for key, to_write in claims.items():
+            self._keys[table, key] = to_write or self._keys.get((table, key), False)
+        read = [(table, key) for key in keys if key in claims]
+        call = ReserveCall(self, read, [(table, key) for key in claims if claims[key]], [], self._wait_ms)
+        call.replies, call.unreserved = replies, [(table, key) for key in keys if key not in claims]
+        return self._send(call)
 
     def range(self, table: str, start: bytes, end: bytes) -> Steps[None]:
         """Reserve the keys [start, end) of a range table before a scan. `end` b"": no end."""
@@ -154,15 +158,18 @@ class Reservation(Holding):
         self._keys.update(dict.fromkeys(read, False))
         self._keys.update(dict.fromkeys(written, True))
         self._ranges += ranges
+        rows = yield from self._send(ReserveCall(self, read, written, ranges, self._wait_ms))
+        self.rows.update(rows)
+
+    def _send(self, call: ReserveCall) -> Steps[Rows]:
         if len(self._keys) > self.keys_max or len(self._ranges) > limits.RESERVATIONS_PER_SHARD_MAX:
             self.is_held = False
-            return
         try:
-            rows: Rows = yield ReserveCall(self, read, written, ranges, self._wait_ms)
+            rows: Rows = (yield call) if self.is_held else {}
         except ZkvError:
             self.is_held = False
-        else:
-            self.rows.update(rows)
+            return {}
+        return rows
 
     def _has_range(self, table: str, start: bytes, end: bytes) -> bool:
         """Whether the reserved ranges together cover this one. A scan leaves one range for each page."""

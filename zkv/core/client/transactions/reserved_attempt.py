@@ -5,6 +5,7 @@ reservation. Its function then gets these consistent rows. So a long read-only t
 """
 
 from zkv.core.client.steps import Steps
+from zkv.core.client.transactions.hot_rows import HotReads
 from zkv.core.client.transactions.reads import ReservedReads
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.retry_rules import Attempts
@@ -21,6 +22,14 @@ def begin(
     if last.joined is not None:
         assert buffer.reserved is not None
         buffer.joined = last.joined.repeat(last, buffer.reserved, attempts.reservation)
+
+
+def begin_first(buffer: TransactionBuffer, hot: HotReads, attempts: Attempts) -> Reservation | None:
+    """Let a first attempt reserve its `hot` reads. Returns its reservation, or None if it needs none."""
+    if not hot:
+        return None
+    buffer.reserved = ReservedReads(attempts.new_reservation(), hot)
+    return buffer.reserved.reservation
 
 
 def end(buffer: TransactionBuffer, reservation: Reservation) -> Steps[None]:

@@ -114,11 +114,10 @@ DROP_REQUESTS = 20  # A drop deletes rows with this many requests. Garbage colle
 LEASE_MS = 30_000  # after so long without its client, others roll back `$out` or a restore
 # A commit is tried this many times if it meets locks, or writes of documents that its searches do not find.
 COMMIT_ATTEMPTS = 60
-RECHECKED_BYTES = 16 * 1024  # A transaction checks this much of rows one by one. Above it, it checks their buckets.
 
 # Transactions that are repeated after a conflict
 
-# A repetition remembers this much of the keys that earlier attempts have written. It shares further keys.
+# A repetition remembers this much of the keys that earlier attempts have read, and of those that they have written.
 REMEMBERED_KEY_BYTES = 8 * 1024
 # The first read asks for its reservation this many times. Then the attempt goes on without one.
 RESERVATION_REQUESTS = 3

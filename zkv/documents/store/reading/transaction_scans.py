@@ -9,8 +9,9 @@ from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Any, NamedTuple, TypeVar, cast
 
-from zkv.core.client.request import Request
+from zkv.core.client.request import STAMPED_VERSIONS, Request
 from zkv.core.client.scan import ScanPage, ScanRow, ScanWindow
+from zkv.core.client.transactions.read_moment import Replies
 from zkv.core.shard.atomic_batch import CheckRange
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Changed, DocumentError
@@ -72,7 +73,25 @@ def search_of(filter: Filter, rows: Sequence[ScanRow]) -> Search:
     return Search(filter, sum(int.from_bytes(blake2b(one, digest_size=16).digest(), "big") for one in found))
 
 
-def scan_again(check: CheckRange, searches: Sequence[Search]) -> Steps[dict[CheckRange, tuple[Search, ...]]]:
+def is_unchanged(check: CheckRange, replies: Replies) -> Steps[bool]:
+    """Read the versions of a range, and return whether it still has exactly the rows of its condition.
+
+    Each write since the first scan has a version above `check.newest`, also after a split or a merge (rule 33).
+    """
+    left, position = check.rows, None
+    while True:
+        request = requests.scan_page(check.start, check.end, limit=left + 1, position=position)
+        page: ScanPage = yield replies.to(request, STAMPED_VERSIONS)
+        left, position = left - len(page.rows), page.position
+        if left < 0 or any(version > check.newest for _, version, _ in page.rows):
+            return False
+        if position is None:
+            return not left
+
+
+def scan_again(
+    check: CheckRange, searches: Sequence[Search], replies: Replies
+) -> Steps[dict[CheckRange, tuple[Search, ...]]]:
     """Scan a changed range again, and return conditions for its present state.
 
     Raises Conflict if one of the searches now has other matches. Each page gets its own condition, because one count
@@ -82,7 +101,7 @@ def scan_again(check: CheckRange, searches: Sequence[Search]) -> Steps[dict[Chec
     position: bytes | None = None
     while not pages or position is not None:
         request = requests.scan_page(check.start, check.end, limit=limits.PAGE_ROWS, position=position)
-        page: ScanPage = yield request
+        page: ScanPage = yield replies.to(request)
         covered = range_check(cast(ScanWindow, request.items[0]), page)
         pages[covered], position = tuple([search_of(one.filter, page.rows) for one in searches]), page.position
     for place, search in enumerate(searches):

@@ -31,7 +31,8 @@ async def run_in_transaction(call: Call) -> Reply:
         raise DocumentError(what, Code.OperationNotSupportedInTransaction)
     transactions, retry = call.gateway.transactions, call.retry_id
     if call.command.get("startTransaction"):
-        transactions.begin(retry, call.owner, call.gateway.store)
+        kind = hash((retry.owner, call.name, str(call.command.get("$db")), str(call.command.get(call.name))))
+        transactions.begin(retry, call.owner, call.gateway.store, kind)
     opened = await transactions.enter(retry)
     call.transaction = opened.documents
     has_failed = True

@@ -1,4 +1,4 @@
-"""A transaction trusts the markers of a bucket only for rows that change with them."""
+"""What a transaction finds to be absent was absent at the moment of its other reads."""
 
 from collections.abc import Callable
 from itertools import count
@@ -9,14 +9,13 @@ import pytest
 from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import all_of
-from zkv.core.client.request import CommitRequest
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.keys import DOCUMENT, kind_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import RetryId
-from zkv.documents.store.transactions import conflict_checks
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 
 BARBARA = {"_id": "barbara"}  # in the last of the 16 buckets
@@ -85,44 +84,40 @@ def test_search_for_an_id_in_the_default_collation_agrees_with_the_count() -> No
 
 
 @pytest.mark.slow
-def test_first_scan_of_a_bucket_keeps_the_markers_that_cover_its_count() -> None:
+def test_scan_of_a_bucket_agrees_with_its_count() -> None:
     operations: list[Read] = [lambda store: store.count(USERS), number_of({})]
     assert outcomes(with_default_collation, operations, lambda shop: shop.insert(BARBARA)) == {(0, 0), (1, 1)}
 
 
-def test_duplicate_in_a_unique_index_agrees_with_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "RECHECKED_BYTES", 0)  # markers stand for all rows
+def test_duplicate_in_a_unique_index_agrees_with_the_document() -> None:
     shop = with_unique_index()
     transaction = shop.client.begin_transaction()
     reply = shop.run(transaction.within(transaction.store.insert(USERS, [{"_id": 1, "email": "b"}])))
     assert reply["writeErrors"][0]["code"] == Code.DuplicateKey
     set_email(shop, "barbara", "a")
-    monkeypatch.undo()
     assert Paused(shop, results_of(transaction, [number_of(BARBARA)])).finish().code == Code.WriteConflict
 
 
-def test_more_gaps_than_one_batch_has_are_checked_at_one_moment(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("gives_stamps", [True, False])
+def test_gaps_in_several_replies_are_checked_at_one_moment(gives_stamps: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """One of two documents exists at each moment. It is always the one that the next request does not ask for."""
-    monkeypatch.setattr(conflict_checks, "BATCH_OPERATIONS_MAX", 1)
     shop = Shop()
+    shop.memory.gives_stamps = gives_stamps
     shop.insert({"_id": 1})
+    (first,) = [key for key in shop.memory.keys if kind_of(key) == DOCUMENT]
 
-    def keep_only(user: int) -> None:
+    def evade(request: Any) -> None:
+        shop.memory.before = lambda request: None
         mover = shop.client.begin_transaction()
         shop.run(mover.within(mover.store.delete(USERS, [{"q": {}, "limit": 0}])))
-        shop.run(mover.within(mover.store.insert(USERS, [{"_id": user}])))
+        shop.run(mover.within(mover.store.insert(USERS, [{"_id": 2 if first in request.items else 1}])))
         shop.run(mover.commit())
+        shop.memory.before = evade
 
-    keep_only(2)
-    transaction = shop.client.begin_transaction()
-    assert shop.run(transaction.within(number_of({"_id": 1})(transaction.store))) == 0
-    keep_only(1)
-    reader, checks = Paused(shop, results_of(transaction, [number_of({"_id": 2})])), count()
-    while reader.request is not None:
-        if isinstance(reader.request, CommitRequest):
-            keep_only(1 if next(checks) else 2)
-        reader.advance()
-    assert reader.result.code == Code.WriteConflict
+    monkeypatch.setattr(limits, "READ_ROWS", 2)
+    shop.memory.before = evade
+    operations = [number_of({"_id": 1}), number_of({"_id": 2})]
+    assert Paused(shop, results_of(shop.client.begin_transaction(), operations)).finish().code == Code.WriteConflict
 
 
 def test_absent_collection_that_comes_and_goes_is_a_conflict() -> None:
@@ -137,8 +132,6 @@ def test_absent_collection_that_comes_and_goes_is_a_conflict() -> None:
     assert shop.run(transaction.within(transaction.store.count(orders))) == 0
     move(lambda store: store.delete(USERS, [{"q": {}, "limit": 1}]), lambda store: store.insert(orders, [{"_id": 1}]))
     reader = Paused(shop, results_of(transaction, [number_of({"_id": 1})]))
-    while not isinstance(reader.request, CommitRequest):
-        reader.advance()
     reader.advance()
     move(lambda store: store.drop_collection(orders), lambda store: store.insert(USERS, [{"_id": 1}]))
     assert reader.finish().code == Code.WriteConflict
@@ -154,8 +147,6 @@ def test_absent_view_that_comes_and_goes_is_a_conflict() -> None:
     shop.run(shop.client.create_collection(recent, {"viewOn": "orders"}))
     shop.run(shop.client.delete(USERS, [{"q": {}, "limit": 1}]))
     reader = Paused(shop, results_of(transaction, [number_of({"_id": 1})]))
-    while not isinstance(reader.request, CommitRequest):
-        reader.advance()
     reader.advance()
     shop.insert({"_id": 1})
     shop.run(shop.client.drop_collection(recent))

@@ -157,6 +157,22 @@ def test_first_attempt_reserves_only_the_read_that_had_a_conflict() -> None:
     assert [shop.memory.is_reserved(key_of(shop, user), to_write=True) for user in (2, 3)] == [False, True]
 
 
+@pytest.mark.parametrize("payer", [0, 2])
+def test_reservation_of_a_hot_read_also_checks_the_earlier_reads(payer: int) -> None:
+    shop = bank()
+    hot = {(shop.client.cached(USERS).id, 1): True}
+    transaction = shop.client.begin_transaction(
+        None, Repetition(History(), lambda: Reservation(0.0), hot, is_first=True)
+    )
+    found(shop, transaction, filter={"_id": 0})
+    pay(shop, payer, -1), pay(shop, 1)
+    if payer == 0:
+        with pytest.raises(WriteConflict):
+            found(shop, transaction, filter={"_id": 1})
+    else:
+        assert shop.requests_of(lambda: found(shop, transaction, filter={"_id": 1})) == 1
+
+
 def test_commit_checks_the_reads_although_they_were_reserved() -> None:
     shop = bank()
     transaction = after(shop, History(has_written=True))

@@ -35,6 +35,8 @@ _PAUSE_S: Final = 0.004  # after the first lock, at most; it doubles each time
 _PAUSE_S_MAX: Final = 0.25
 _SEARCHES_MAX: Final = 16  # of one range; with more, all of its rows count
 _ROUNDS_MAX: Final = 4  # of reading versions, before a commit checks the gaps
+_FEW_ROWS_BYTES: Final = 4096  # reading so much again costs less than a round trip
+_ROW_BYTES: Final = 256  # the cost of a row, beside its value
 _READS_AT_ONCE: Final = 64
 _SEARCHES_AT_ONCE: Final = 16  # their pages have values
 
@@ -62,6 +64,7 @@ class Reads:
         self._run_all = run_all
         self._moment: ReadMoment | None = None
         self._must_read_again = False
+        self._rows_bytes = 0
 
     def add_range(self, check: CheckRange, search: Search | None) -> None:
         """Record a scanned page. With a `search`, only the documents that it has matched must stay unchanged."""
@@ -72,10 +75,24 @@ class Reads:
         """Record the versions of rows that an operation gets, for the next `check`. Known keys are ignored."""
         for key, row in rows.items():
             if key not in self.rows:
-                self.rows[key] = 0 if row is None else row.version
+                self.rows[key], value = row or (0, b"")
+                self._rows_bytes += len(value) + _ROW_BYTES
                 self.is_checked = False
                 if key not in self.fetched:
                     self._must_read_again = True
+
+    def few_keys(self) -> list[bytes]:
+        """Return the keys of all reads so far, if they are few enough to read them again for `begin_again`."""
+        return [] if self.ranges or self._rows_bytes > _FEW_ROWS_BYTES else list(self.rows)
+
+    def begin_again(self, rows: Mapping[bytes, Row | None]) -> None:
+        """If these rows, which have just arrived, confirm all reads so far, treat them as the first reads.
+
+        So the read of a row that has probably changed since the transaction's moment needs no further request.
+        """
+        versions = {key: 0 if row is None else row.version for key, row in rows.items()}
+        if not self.ranges and self.rows.items() <= versions.items():
+            self._moment, self.fetched, self.is_checked = None, set(rows), False
 
     def check(self) -> Steps[None]:
         """If there are new reads, raise Conflict unless all reads hold at one moment."""

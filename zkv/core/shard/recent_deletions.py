@@ -1,4 +1,4 @@
-"""Remembers which rows a replica has deleted recently, because an absent row has no version of its own (rule 90)."""
+"""Remembers which rows a replica has deleted recently, because an absent row has no version of its own (rule 88)."""
 
 from bisect import bisect_left, insort
 from collections.abc import Iterable

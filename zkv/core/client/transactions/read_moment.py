@@ -1,4 +1,4 @@
-"""Decides from the stamps of replies whether all reads of a transaction show one moment (rule 90).
+"""Decides from the stamps of replies whether all reads of a transaction show one moment (rule 88).
 
 A reply shows rows that were unchanged from some version of their shard until the read. If the shard had reached that
 version at the transaction's moment, and the request was sent after that moment, the reply shows the moment too.

@@ -1,4 +1,4 @@
-"""Adds a stamp to the leader's reply to a read of a transaction (rule 90).
+"""Adds a stamp to the leader's reply to a read of a transaction (rule 88).
 
 A row that has expired is absent before it is deleted, and no version marks that moment. So the stamp of a reply that
 `hides_expired` rows holds only for the moment of the read.

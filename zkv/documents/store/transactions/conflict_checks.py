@@ -1,4 +1,4 @@
-"""Checks that everything a transaction has read was in the table at one moment (rule 90).
+"""Checks that everything a transaction has read was in the table at one moment (rule 88).
 
 Usually the stamps of the replies show that, and a check sends nothing. Otherwise the transaction's moment moves to the
 present, and it reads the versions of all its rows and ranges again. A row gets each version only once, so a row with

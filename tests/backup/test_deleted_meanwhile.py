@@ -32,7 +32,7 @@ def delete_at_open(monkeypatch, directory: Path, deleted: str, opening: int = 1)
     monkeypatch.setattr(Directory, "open", late_open)
 
 
-@pytest.mark.parametrize("opening", [1, 2])
+@pytest.mark.parametrize("opening", [1, 2, 3])
 def test_list_leaves_it_out(tmp_path, monkeypatch, capsys, opening):
     delete_at_open(monkeypatch, tmp_path, NAMES[0], opening)
     assert run(["backups", "list", str(tmp_path), "--json"]) == 0

@@ -76,7 +76,7 @@ def test_encrypted_job_in_s3(cluster: Cluster, s3: str, monkeypatch: pytest.Monk
         file.write(b"an old backup")
     job = ["backup", s3, "--keep", "1", "--address", cluster.address]
     assert subprocess.run([sys.executable, "-c", KILLED_AFTER_HALF, *job]).returncode == -9
-    assert [one.name for one in location.list()] == [backup_name(0)]
+    assert [one.name for one in location.list() if not one.name.startswith(".")] == [backup_name(0)]
     assert measured(cluster, *job[:4]) < 250 * 10**6
     (backup,) = backups_in(location)
     assert backup.size > ROWS * VALUE_BYTES
@@ -96,7 +96,7 @@ def test_killed_backup_never_looks_complete(cluster: Cluster, tmp_path: Path) ->
     address = ["--address", cluster.address]
     killed = [sys.executable, "-c", KILLED_AFTER_HALF, "backup"]
     assert subprocess.run([*killed, tmp_path, *address]).returncode == -9
-    (part,) = tmp_path.iterdir()
+    (part,) = tmp_path.glob("zkv-*")
     assert backups_in(open_location(str(tmp_path))) == []
     part.unlink()
     with subprocess.Popen([*killed, "-", *address], stdout=subprocess.PIPE) as source:

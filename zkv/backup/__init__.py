@@ -6,5 +6,5 @@ for the checks and `row_writer` for the writes.
 
 A location is a directory or a prefix in S3 that holds backups. `locations` combines its storage (`stores`, `s3`) with
 `encryption`. `names` says how backups are named there, and `retention` deletes the old ones. The package `points` adds
-continuous backups, which can be restored to a point in time.
+continuous backups, which can be restored to a point in time. The package `owners` keeps clusters apart.
 """

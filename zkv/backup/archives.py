@@ -3,7 +3,7 @@
 import errno
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import contextmanager
 from tempfile import TemporaryFile
 from typing import BinaryIO, Protocol
@@ -61,13 +61,13 @@ class FileArchive:
 
 
 @contextmanager
-def open_archive(source: str, keys: Keys) -> Iterator[Archive]:
+def open_archive(source: str, keys: Keys, ignored: Container[str] = ()) -> Iterator[Archive]:
     """Open the backup at a path or URL. If `source` is a location, open its newest backup of all tables.
 
-    Raises FileNotFoundError if there is no such backup. `keys` decrypt the backup when it is read.
+    Raises FileNotFoundError if there is no such backup besides the `ignored` ones. `keys` decrypt it when it is read.
     """
     location, name = locate(source, keys)
-    with stored_archive(location, name or _newest(location), check_time=not name) as archive:
+    with stored_archive(location, name or _newest(location, ignored), check_time=not name) as archive:
         yield archive
 
 
@@ -117,8 +117,8 @@ def streamed_archive(name: str, file: BinaryIO, keys: Keys, named_s: int = 0) ->
         yield FileArchive(name, copy, keys, named_s)
 
 
-def _newest(location: Location) -> str:
-    names = [backup.name for backup in backups_in(location) if not backup.series]
+def _newest(location: Location, ignored: Container[str]) -> str:
+    names = [backup.name for backup in backups_in(location) if not backup.series and backup.name not in ignored]
     if not names:
         what = "no backup of all tables is there; `zkv backups list` shows the names of others"
         raise FileNotFoundError(errno.ENOENT, what, location.address())

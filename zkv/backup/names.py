@@ -1,4 +1,4 @@
-"""The names of the backups in a location. Other files there are not touched.
+"""The names of the backups in a location. `owners.marks` adds hidden files. Other files are not touched.
 
 zkv-TIME.zkv           a backup of all tables; TIME is in UTC
 zkv-TIME-SERIES.zkv    a backup of some tables; SERIES is a hash of their names
@@ -16,6 +16,9 @@ from typing import Final, NamedTuple
 from zkv.backup.locations import Location
 from zkv.backup.points.timeline import Timeline
 
+# An unfinished file without a write for so long has no writer. If the writer of a deleted file was only slow, it fails,
+# and reports no backup.
+ABANDONED_S: Final = 86_400
 _TIME: Final = "%Y%m%dT%H%M%SZ"
 _NAME: Final = re.compile(r"zkv-([0-9]{8}T[0-9]{6}Z)(?:-([0-9a-f]{8})|\.[0-9a-f]{8})?\.zkv")
 
@@ -34,6 +37,11 @@ class Backup(NamedTuple):
     size: int = 0
     log: int = 0
     log_until_s: float = 0
+
+    @property
+    def until_ms(self) -> int:
+        """The time of the last point, or without a log that of the backup."""
+        return round(max(self.created_s, self.log_until_s) * 1_000)
 
 
 def series_of(tables: Iterable[str]) -> str:

@@ -1,22 +1,20 @@
 """Deletes the old backups of a location.
 
-A series is the set of backups that have the same selection of tables. Nothing of a series is deleted unless a newer
-backup of it has just been read completely and found intact.
+A series is the set of backups that have the same selection of tables. Each cluster's backups are counted apart.
+Nothing is deleted unless a newer backup of the same series and cluster has just been read whole and found intact.
 """
 
-from collections.abc import Callable, Container, Sequence
-from typing import Final, NamedTuple
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from zkv.backup.archives import stored_archive, unless_deleted
 from zkv.backup.interruptions import check_interruption
 from zkv.backup.locations import Location
-from zkv.backup.names import Backup, backup_of_log, backups_in, named
+from zkv.backup.names import ABANDONED_S, Backup, backup_of_log, named
+from zkv.backup.owners.inventory import Inventory
+from zkv.backup.owners.marks import file_of
 from zkv.errors import InvalidRequest
 from zkv.storage.whole_files import UNFINISHED
-
-# An unfinished file without a write for so long has no writer. If the writer of a deleted file was only slow, it fails,
-# and reports no backup.
-_ABANDONED_S: Final = 86_400
 
 
 class Policy(NamedTuple):
@@ -69,16 +67,18 @@ def prune(
     policy: Policy,
     now_s: float,
     *,
-    series: str | None = None,
-    spared: Container[str] = (),
+    saved: str | None = None,
     dry_run: bool = False,
 ) -> Pruned:
     """Delete the backups that the policy does not keep, with their logs and with abandoned files. Raises OSError.
 
-    If `series` is given, only that series is pruned. The backups named in `spared` stay in any case. With `dry_run`,
-    nothing is deleted, and the result names what would be.
+    A job passes the name of its new backup as `saved`. That one stays, and only backups of its series and its cluster
+    are deleted. With `dry_run`, nothing is deleted, and the result names what would be.
     """
-    backups = backups_in(location)
+    found = Inventory(location)
+    groups: dict[tuple[str, str], list[Backup]] = {}
+    for backup in found.backups:
+        groups.setdefault((backup.series, found.clusters[backup.name]), []).append(backup)
     result = Pruned([], {})
 
     def is_good(backup: Backup) -> bool:
@@ -91,14 +91,24 @@ def prune(
             result.refused[backup.name] = error.what
         return False
 
-    for chosen in sorted({one.series for one in backups}) if series is None else [series]:
-        found = expired([one for one in backups if one.series == chosen], policy, now_s, is_good)
-        result.deleted.extend([one.name for one in found if one.name not in spared])
+    for _, group in sorted(groups.items()):
+        if saved is None or saved in [one.name for one in group]:
+            result.deleted.extend([one.name for one in expired(group, policy, now_s, is_good) if one.name != saved])
     if not dry_run:
         for name in result.deleted:
             location.delete(name)  # before its log, so that no backup has a log with a gap
-        _delete_leftovers(location, result.deleted, now_s)
+        gone = [*result.deleted, *_deleted_before(found)]
+        _delete_leftovers(location, gone, now_s)
+        for label in [one for one in found.labels if one.backup in result.deleted]:
+            location.delete(file_of(label))
     return result
+
+
+def _deleted_before(found: Inventory) -> list[str]:
+    """Return the labelled names that precede all backups of their cluster. A killed job can have left their logs."""
+    oldest = {found.clusters[one.name]: one.name for one in reversed(found.backups)}
+    labels = [one for one in found.labels if one.backup not in found.clusters]
+    return [one.backup for one in labels if one.backup < oldest.get(one.cluster, "")]
 
 
 def _delete_leftovers(location: Location, deleted: Sequence[str], now_s: float) -> None:
@@ -115,5 +125,5 @@ def _delete_leftovers(location: Location, deleted: Sequence[str], now_s: float) 
             location.delete(file.name)
     for file in files:
         is_unfinished = file.name.endswith(UNFINISHED) and named(file.name.rsplit(".", 2)[0]) is not None
-        if is_unfinished and now_s - file.modified_s > _ABANDONED_S:
+        if is_unfinished and now_s - file.modified_s > ABANDONED_S:
             location.delete(file.name)

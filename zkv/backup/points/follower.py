@@ -12,6 +12,9 @@ import zkv
 from zkv.backup.format import ArchivedAccess, Header, HeaderWithQuotas
 from zkv.backup.last_success import record_success
 from zkv.backup.locations import Location
+from zkv.backup.owners.duties import adopt, after_backup
+from zkv.backup.owners.inventory import Inventory
+from zkv.backup.owners.marks import Label, cluster_name
 from zkv.backup.points.merging import checked_segment
 from zkv.backup.points.recording import Recorder, record_point
 from zkv.backup.points.segment import Point
@@ -34,7 +37,7 @@ class Settings(NamedTuple):
     """The options of `zkv backups follow`.
 
     `keep_changes_s` is how long the shards keep their changes for the next point. `timeout_s` applies to each request
-    for rows.
+    for rows. With `adopt`, the cluster owns the location from the first point on.
     """
 
     every_s: float
@@ -43,6 +46,7 @@ class Settings(NamedTuple):
     policy: Policy | None
     users: bool
     timeout_s: float
+    adopt: bool = False
 
 
 class Follower:
@@ -72,6 +76,7 @@ class Follower:
         self._quotas: tuple[Quota, ...] = ()
         self._check_at_s = self._full_at_s = self._coordinator_at_s = 0.0
         self._problem = ""
+        self._has_begun = False
         self._said: set[str] = set()
 
     def run(self, thread: ThreadPoolExecutor) -> NoReturn:
@@ -79,10 +84,12 @@ class Follower:
 
         Raises OSError if the location cannot be listed at the start, and any error that a retry cannot cure.
         """
-        self._resume()
+        self._location.store.children("")
         while True:
             next_s = time.monotonic() + self._settings.every_s
             try:
+                if self._last is None:
+                    self._resume()
                 self._next_point()
                 self._renew_full(thread)
                 self._check()
@@ -92,13 +99,14 @@ class Follower:
             time.sleep(max(0.0, next_s - time.monotonic()))
 
     def _resume(self) -> None:
-        timeline, self._last = timeline_of(self._location), None
+        others = Inventory(self._location).of_others(cluster_name(self._client.shard_map().cluster))
+        timeline = timeline_of(self._location, ignored=others)
         try:
             if timeline.points:
                 self._last, _ = checked_segment(self._location.reading, timeline.choose(None))
                 self._note(f"continuing after the point {shown_time(self._last.name.time_ms)}")
         except InvalidRequest as error:
-            self._note(f"zkv: the last log cannot be continued: {error.what}")
+            self._note_once(f"zkv: the last log cannot be continued: {error.what}")
 
     def _next_point(self) -> None:
         previous = self._last
@@ -108,8 +116,16 @@ class Follower:
                 f"there is no point from {shown_time(previous.name.time_ms)} to {shown_time(point.name.time_ms)}"
             )
         self._problem = ""
+        if self._settings.adopt and not self._has_begun:
+            adopt(self._location, cluster_name(point.cluster), point.name.time_ms // 1_000)
         if point.name.parent == NO_PARENT:
             self._after_full(point)
+        elif not self._has_begun:
+            self._check_owner(point)
+        self._has_begun = True
+
+    def _check_owner(self, point: Point) -> None:
+        after_backup(self._location, Label(point.name.base, cluster_name(point.cluster)), self._note)
 
     def _record(self, previous: Point | None) -> Point:
         point = run(self._client.ask, record_point(self._recorder, previous), self._settings.timeout_s)
@@ -136,10 +152,11 @@ class Follower:
     def _after_full(self, point: Point) -> None:
         self._note(f"a full backup is saved to {self._location.address(point.name.base)}")
         self._report("full", point)
+        self._check_owner(point)
         if self._settings.policy is None:
             return
         try:
-            pruned = prune(self._location, self._settings.policy, time.time(), series="", spared=[point.name.base])
+            pruned = prune(self._location, self._settings.policy, time.time(), saved=point.name.base)
         except OSError as error:
             self._note(f"zkv: deleting older backups has failed: {error}")
             return
@@ -162,7 +179,7 @@ class Follower:
             self._report("continuous", self._last)
         else:
             self._note(f"zkv: {self._last.name.base} or a segment of its log is missing")
-            self._resume()
+            self._last = None
 
     def _report(self, kind: BackupKind, point: Point) -> None:
         if why := record_success(self._client, kind, point.name.time_ms / 1_000):

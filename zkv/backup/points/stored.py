@@ -2,7 +2,7 @@
 
 import errno
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import closing, contextmanager
 from hashlib import blake2b
 from typing import BinaryIO, Final
@@ -19,17 +19,19 @@ _DIGEST_BYTES: Final = 16
 _KEYS_IN_MEMORY: Final = 500_000  # about 50 MB
 
 
-def timeline_of(location: Location, base: str = "") -> Timeline:
+def timeline_of(location: Location, base: str = "", ignored: Container[str] = ()) -> Timeline:
     """List the points in the log of the full backup `base`, or in all logs if `base` is "". Raises OSError.
 
     Only file names are read. The Timeline also has the points that cannot be restored because a file is missing.
+    It lacks the logs of the `ignored` backups.
     """
-    return Timeline(_sizes(location, base))
+    return Timeline(_sizes(location, base, ignored))
 
 
-def _sizes(location: Location, base: str) -> dict[str, int]:
+def _sizes(location: Location, base: str, ignored: Container[str]) -> dict[str, int]:
     files, prefixes = location.store.children("")
     logs = [prefix for prefix in prefixes if (name := backup_of_log(prefix)) and base in ("", name)]
+    logs = [prefix for prefix in logs if backup_of_log(prefix) not in ignored]
     return {file.name: file.size for file in [*files, *[file for log in logs for file in location.list(log)]]}
 
 
@@ -54,11 +56,11 @@ class PointArchive:
     """Presents one point of a continuous backup as an Archive, so that it is restored like a full backup.
 
     It takes the last point at or before `time_ms`, or the latest point if `time_ms` is None. Raises InvalidRequest if
-    no point covers that time, or OSError.
+    no point covers that time, or OSError. The logs of the `ignored` backups do not count.
     """
 
-    def __init__(self, location: Location, time_ms: int | None) -> None:
-        self._sizes = _sizes(location, "")
+    def __init__(self, location: Location, time_ms: int | None, ignored: Container[str] = ()) -> None:
+        self._sizes = _sizes(location, "", ignored)
         timeline = Timeline(self._sizes)
         self.point: PointName = timeline.choose(time_ms)
         self._chain = timeline.chain(self.point)

@@ -13,7 +13,9 @@ from zkv.backup.encryption import Keys, encrypting, load_keys
 from zkv.backup.format import ArchivedAccess, Header, HeaderWithQuotas
 from zkv.backup.last_success import record_success
 from zkv.backup.locations import Location, locate
-from zkv.backup.names import backup_name, series_of
+from zkv.backup.names import backup_name
+from zkv.backup.owners import duties
+from zkv.backup.owners.marks import Label, cluster_name
 from zkv.backup.quotas import archived_quotas
 from zkv.backup.retention import Policy, prune
 from zkv.backup.saving import contents, write_archive
@@ -40,6 +42,7 @@ def backup(
     encryption_key: b.KeyOption = None,
     keep: b.KeepOption = None,
     keep_for: b.KeepForOption = None,
+    adopt: b.AdoptOption = False,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = b.TIMEOUT_S,
     as_json: o.JsonOption = False,
@@ -47,7 +50,7 @@ def backup(
     """Save all tables as of one moment, and the users and roles, while the cluster serves.
 
     An existing file is replaced only after a complete backup. In a directory or under a prefix, the backup is named
-    after the time, and --keep and --keep-for then delete older ones of the same tables.
+    after the time, and --keep and --keep-for then delete older ones of the same tables and the same cluster.
 
     Example: zkv backup monday.zkv
     Example: zkv backup backups/ --keep 7
@@ -57,19 +60,28 @@ def backup(
     if policy is not None and name:
         advice = "give a directory, or s3://BUCKET/PREFIX/"
         raise InvalidRequest("--keep and --keep-for need a place for several backups", advice=advice)
-    created_s = int(time.time())
-    if location is not None and not name:
-        name = backup_name(created_s, chosen)
-        path = location.address(name)
+    if adopt and (name or chosen):
+        advice = "give a directory or s3://BUCKET/PREFIX/, and no --table"
+        raise InvalidRequest("--adopt needs a backup of all tables in a place for several backups", advice=advice)
+    created_s, label = int(time.time()), None
     with o.connected(address, timeout) as client:
         access = saved_access(client) if (not chosen if users is None else users) else ArchivedAccess()
+        if location is not None and not name:
+            cluster = cluster_name(client.shard_map().cluster)
+            created_s = duties.reserve_name(location, cluster, chosen)
+            name = backup_name(created_s, chosen)
+            path, label = location.address(name), Label(name, cluster)
         with ExitStack() as stack:
             with noting_damage(client, chosen):
                 snapshot = stack.enter_context(with_spares(client.snapshot(*chosen)))
             _note_missing_spares(snapshot)
             header = header_of(client, snapshot, created_s, access, only=chosen)
             rows = save(_stdout(keys) if location is None else location.writing(name), client, snapshot, header)
-        deleted = _prune(location, policy, name, chosen) if location is not None and policy is not None else []
+        if location is not None and label is not None:
+            if adopt:
+                duties.adopt(location, label.cluster, created_s)
+            duties.after_backup(location, label, note)
+        deleted = _prune(location, policy, name) if location is not None and policy is not None else []
         if why := record_success(client, "partial" if chosen else "full", created_s):
             note(f"zkv: the metric of the last backup is not updated: {why}")
     tables, names = [one.name for one in header.tables], [user.name for user in access.users]
@@ -125,14 +137,14 @@ def _stdout(keys: Keys) -> Iterator[BinaryIO]:
         yield file
 
 
-def _prune(location: Location, policy: Policy, name: str, tables: Sequence[str]) -> list[str]:
-    """Delete the older backups of the same `tables` that the policy does not keep, and return their names.
+def _prune(location: Location, policy: Policy, name: str) -> list[str]:
+    """Delete the older backups of the same tables and cluster that the policy does not keep, and return their names.
 
     `name` is the new backup, which always stays. It is read back only if some backup is to be deleted, and
     InvalidRequest is raised if that fails.
     """
     try:
-        pruned = prune(location, policy, time.time(), series=series_of(tables), spared=[name])
+        pruned = prune(location, policy, time.time(), saved=name)
     except OSError:
         note(f"zkv: {location.address(name)} is saved, but deleting older backups has failed")
         raise

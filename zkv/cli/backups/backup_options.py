@@ -1,6 +1,6 @@
 """What the commands about backups share: options, and their lines of output."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Annotated
 
@@ -36,6 +36,9 @@ KeepOption = Annotated[
 KeepForOption = Annotated[
     str | None, typer.Option("--keep-for", metavar="TIME", help="Delete backups older than this, such as 30d.")
 ]
+AdoptOption = Annotated[
+    bool, typer.Option("--adopt", help="Make this cluster the owner of another cluster's location. Give it only once.")
+]
 SourceArgument = Annotated[
     str,
     typer.Argument(
@@ -51,9 +54,10 @@ def policy_of(keep: int | None, keep_for: str | None) -> Policy | None:
 
 
 @contextmanager
-def source_archive(source: str, keys: Keys) -> Iterator[Archive]:
+def source_archive(source: str, keys: Keys, ignored: Container[str] = ()) -> Iterator[Archive]:
     """Open the backup that a SOURCE argument names: a file or URL, a location's newest backup, or "-" for stdin."""
-    with streamed_archive("-", data_input(), keys) if source == "-" else open_archive(source, keys) as archive:
+    opened = streamed_archive("-", data_input(), keys) if source == "-" else open_archive(source, keys, ignored)
+    with opened as archive:
         yield archive
 
 

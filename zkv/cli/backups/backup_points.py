@@ -4,6 +4,7 @@ import re
 import signal
 import sys
 import threading
+from collections.abc import Container
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta
@@ -48,6 +49,7 @@ def follow(
     ] = "1h",
     keep: b.KeepOption = None,
     keep_for: b.KeepForOption = None,
+    adopt: b.AdoptOption = False,
     users: b.UsersOption = None,
     encryption_key: b.KeyOption = None,
     address: o.AddressOption = o.ADDRESS,
@@ -66,7 +68,7 @@ def follow(
     if not max(1, 2 * every_s) <= changes_s <= limits.KEEP_CHANGES_MS_MAX / 1_000:
         most = limits.KEEP_CHANGES_MS_MAX // 86_400_000
         raise InvalidRequest(f"--keep-changes must be from 1s to {most}d, and at least twice --every")
-    settings = Settings(every_s, full_s, changes_s, b.policy_of(keep, keep_for), users is not False, timeout)
+    settings = Settings(every_s, full_s, changes_s, b.policy_of(keep, keep_for), users is not False, timeout, adopt)
     location = _location(path, load_keys(encryption_key))
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     stopped = threading.Event()
@@ -87,10 +89,10 @@ def _print_point(point: Point) -> None:
     sys.stdout.flush()
 
 
-def point_archive(path: str, keys: Keys, to: str) -> PointArchive:
+def point_archive(path: str, keys: Keys, to: str, ignored: Container[str] = ()) -> PointArchive:
     """Open the point that `--to` names, and print its time. Raises InvalidRequest."""
     time_ms = None if to == "latest" else parse_time(to, datetime.now(UTC))
-    archive = PointArchive(_location(path, keys), time_ms)
+    archive = PointArchive(_location(path, keys), time_ms, ignored)
     before = "" if time_ms is None else f", {(time_ms - archive.point.time_ms) / 1_000:.1f} s before the given time"
     note(f"the point is {shown_time(archive.point.time_ms)}{before}")
     return archive

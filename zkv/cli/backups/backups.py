@@ -13,6 +13,7 @@ from zkv.backup.encryption import is_encrypted, load_keys, new_key
 from zkv.backup.format import rows_in
 from zkv.backup.locations import Location, locate
 from zkv.backup.names import Backup, backups_in
+from zkv.backup.owners.inventory import Inventory
 from zkv.backup.points.stored import timeline_of
 from zkv.backup.retention import prune
 from zkv.backup.stores import OWNER_ONLY
@@ -44,19 +45,30 @@ def list_backups(path: LocationArgument, encryption_key: b.KeyOption = None, as_
     Example: zkv backups list backups/
     """
     location = _location(path, encryption_key)
-    rows = []
-    for backup in backups_in(location):
+    rows: list[dict[str, Any]] = []
+    found = Inventory(location)
+    owner = found.owner()
+    for backup in found.backups:
+        cluster = found.clusters[backup.name]
         with unless_deleted(location, backup.name):
-            rows.append(_described(location, backup))
+            rows.append(_described(location, backup) | {"cluster": cluster, "owner": cluster == owner})
     if as_json:
         print_json(rows)
         return
-    columns = ("name", "created", "size", "log", "encrypted", "tables")
+    columns = ["name", "created", "size", "log", "encrypted", "tables"]
+    if len(set(found.clusters.values())) > 1:
+        columns += ["cluster", "owner"]
     for row in rows:
         row.update(size=human_bytes(row["bytes"]), log=human_bytes(row["log_bytes"]) if row["log_bytes"] else None)
         row["tables"] = f"({row['problem']})" if row["problem"] else "all" if row["full"] else ", ".join(row["tables"])
     show_table(columns, [[row[name] for name in columns] for row in rows])
-    show_ranges(timeline_of(location))
+    with_logs = dict.fromkeys([found.clusters[one.name] for one in found.backups if one.log])
+    if len(with_logs) <= 1:
+        show_ranges(timeline_of(location))
+        return
+    for cluster in with_logs:
+        print(f"cluster {cluster}:")
+        show_ranges(timeline_of(location, ignored=found.of_others(cluster)))
 
 
 def _described(location: Location, backup: Backup) -> dict[str, Any]:
@@ -135,7 +147,7 @@ def prune_backups(
 ) -> None:
     """Delete old backups, and print their names. The newest one that is intact always stays.
 
-    Backups of different tables are counted apart. With both options, a backup stays if one of them keeps it.
+    Backups of different tables or clusters are counted apart. With both options, a backup stays if either keeps it.
 
     Example: zkv backups prune backups/ --keep 7 --keep-for 30d
     """

@@ -3,14 +3,20 @@
 import signal
 import sys
 import time
-from contextlib import nullcontext
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Annotated
 
 import typer
 
 from zkv.backup.archives import Archive
-from zkv.backup.encryption import load_keys
+from zkv.backup.encryption import Keys, load_keys
 from zkv.backup.interruptions import interrupted_when
+from zkv.backup.locations import Location, locate
+from zkv.backup.names import named
+from zkv.backup.owners.duties import after_restore, check_choice
+from zkv.backup.owners.inventory import Inventory
+from zkv.backup.owners.marks import cluster_name
 from zkv.backup.restoring import Checked, Restore, check
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.selection import Selection
@@ -21,11 +27,15 @@ from zkv.cli.file_progress import progress
 from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import is_terminal, note, print_json
 from zkv.client.callback_client import CallbackClient
+from zkv.errors import InvalidRequest
 
 
 def restore(
     path: b.SourceArgument,
     to: ToOption = None,
+    cluster: Annotated[
+        str | None, typer.Option(metavar="ID", help="The cluster whose backup to take, if the location has several.")
+    ] = None,
     table: b.TablesOption = None,
     collection: Annotated[
         list[str] | None,
@@ -60,10 +70,52 @@ def restore(
     selection = Selection(table or (), collection or (), new_name, app or ())
     selection.check()
     keys = load_keys(encryption_key)
-    with b.source_archive(path, keys) if to is None else nullcontext(point_archive(path, keys, to)) as archive:
-        if to is None:
-            note_later_points(path, keys, archive)
-        restore_archive(archive, selection, address, timeout, replace=replace, yes=yes, users=users, as_json=as_json)
+    location, name = (None, path) if path == "-" else locate(path, keys)
+    backup = named(name)
+    is_whole = selection.is_all and (not name or (backup is not None and not backup.series))
+    with _chosen_archive(path, keys, to, cluster) as archive:
+        restore_archive(
+            archive,
+            selection,
+            address,
+            timeout,
+            replace=replace,
+            yes=yes,
+            users=users,
+            as_json=as_json,
+            adopted=location if is_whole else None,
+        )
+
+
+@contextmanager
+def _chosen_archive(path: str, keys: Keys, to: str | None, cluster: str | None) -> Iterator[Archive]:
+    """Open the backup or the point that the options choose. Raises InvalidRequest if its cluster is in doubt."""
+    parent, name = (None, path) if path == "-" else locate(path, keys)
+    location = None if name else parent
+    ignored = set() if cluster is None else _of_other_clusters(location, cluster.lower())
+    if to is not None:
+        point = point_archive(path, keys, to, ignored)
+        if location is not None and cluster is None:
+            check_choice(location, point, point.point.base, point.point.time_ms, note)
+        yield point
+        return
+    with b.source_archive(path, keys, ignored) as archive:
+        if location is not None and cluster is None:
+            check_choice(location, archive, archive.name.rpartition("/")[2], None, note)
+        note_later_points(path, keys, archive)
+        yield archive
+
+
+def _of_other_clusters(location: Location | None, cluster: str) -> set[str]:
+    if location is None:
+        raise InvalidRequest(
+            "--cluster chooses among several backups", advice="give a directory, or s3://BUCKET/PREFIX/"
+        )
+    found = Inventory(location)
+    if cluster not in found.last:
+        what = f"{location.address()} has no backup of all tables of cluster {cluster}"
+        raise InvalidRequest(what, advice=f"its clusters are: {', '.join(found.last) or 'none'}")
+    return found.of_others(cluster)
 
 
 def restore_archive(
@@ -76,15 +128,17 @@ def restore_archive(
     yes: bool,
     users: bool | None,
     as_json: bool,
+    adopted: Location | None = None,
 ) -> None:
     """Verify an open backup, restore its selected parts into the cluster at `address`, and print a summary.
 
     With `replace` but not `yes`, it asks on a terminal before it writes. If `users` is None, users and roles are
-    restored only with the whole backup.
+    restored only with the whole backup. After a complete restore, the cluster claims the location `adopted`.
     """
     with progress("rows checked", archive, archive.size) as report:
         checked = check(archive, selection, report, users=selection.is_all if users is None else users)
     with o.connected(address, timeout_s) as client:
+        cluster = cluster_name(client.shard_map().cluster)
         job = Restore(client, checked, timeout_s, replace=replace)
         for name in job.skipped:
             note(f"zkv: the quota of {name} is not restored: the table has rows, and is not in the backup")
@@ -98,6 +152,8 @@ def restore_archive(
         job.restore_users()
         with job.running():
             rows = _write(job, archive, address, timeout_s)
+    if adopted is not None:
+        after_restore(adopted, cluster, note)
     tables, names = [one.name for one in checked.tables.values()], [user.name for user in checked.access.users]
     collections = [*map(str, checked.collections)]
     if as_json:

@@ -1,6 +1,6 @@
 """Counts bytecodes by role and function, with `sys.settrace`.
 
-The counts include libraries in Python. They omit this tool, imports, and asyncio, for which a gateway can use uvloop.
+The counts include libraries in Python. They omit the tools, imports, and asyncio, for which a gateway can use uvloop.
 """
 
 import asyncio
@@ -13,7 +13,7 @@ from types import CodeType, FrameType
 from typing import Any, Final
 
 _OMITTED: Final = (
-    os.path.dirname(__file__),
+    os.path.dirname(os.path.dirname(__file__)),
     os.path.dirname(asyncio.__file__),
     selectors.__file__,
     "<frozen importlib",

@@ -20,6 +20,7 @@ from tools.costs.cluster import ADDRESS, Cluster
 from tools.costs.counter import BytecodeCounter, uncounted
 from tools.costs.loads import Load, prepare
 from tools.costs.table import Profiles
+from tools.costs.transactions import transaction_loads
 
 _PAUSE_S: Final = 0.002
 _BURSTS: Final = 4
@@ -43,6 +44,8 @@ async def run_loads(cluster: Cluster, counter: BytecodeCounter) -> Profiles:
         profiles[name] = await _usual_round(load, cluster, counter)
     async for name, bulk in bulk_loads(cluster, client):
         profiles[name] = await _with_later_work(bulk, cluster, counter)
+    for name, load in (await transaction_loads(client)).items():
+        profiles[name] = await _usual_round(load, cluster, counter, bursts=1)
     return {**profiles, "a second of rest": rest}
 
 
@@ -52,10 +55,12 @@ def _counts_since(traffic: Counter[str], cluster: Cluster, counter: BytecodeCoun
         return counts | {name: Counter(all=total - traffic[name]) for name, total in totals.items()}
 
 
-async def _usual_round(load: Load, cluster: Cluster, counter: BytecodeCounter) -> dict[str, dict[str, float]]:
+async def _usual_round(
+    load: Load, cluster: Cluster, counter: BytecodeCounter, bursts: int = _BURSTS
+) -> dict[str, dict[str, float]]:
     await asyncio.sleep(1 - time.monotonic() % 1)  # the duration of one load does not shift the next
     rounds, burst_size = [], _WARM_ROUNDS + _COUNTED_ROUNDS
-    for burst in range(_BURSTS):
+    for burst in range(bursts):
         await asyncio.sleep(_BURST_PAUSE_S)
         for place in range(burst_size):
             counter.is_on = place >= _WARM_ROUNDS - 1  # each process begins a call that is counted

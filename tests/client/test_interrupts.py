@@ -1,54 +1,22 @@
 """Ctrl-C and alarms: a signal handler can raise before any line of the main thread."""
 
-import sys
 import time
 from collections.abc import Callable, Iterator
 from itertools import count
 from threading import Thread
-from types import FrameType
 
 import pytest
 
 import zkv
 from tests.client.fake_server import FakeServer, open_lane
-from zkv.client import future, io_thread, lanes, pipeline
+from tests.client.interrupts import is_interrupted
+from zkv.client import pipeline
 from zkv.client.future import ResultFuture, WakeupChain
-from zkv.core.client import shortcut
 
 pytestmark = pytest.mark.interpreted
 
-_FILES = {module.__file__ for module in (io_thread, pipeline, future, lanes, shortcut)}
 _SOON_S = 0.7  # less than the interval at which waiting threads check the outcome
 _DEADLINE_S = 10
-
-
-class Interrupt(Exception):
-    """What the signal handler raises."""
-
-
-def is_interrupted(call: Callable[[], object], step: int) -> bool:
-    """Call the function and raise before line number `step` of the client's code. False: it runs fewer lines."""
-    left = step
-
-    def trace(frame: FrameType, event: str, _: object) -> Callable[..., object] | None:
-        nonlocal left
-        if frame.f_code.co_filename not in _FILES:
-            return None
-        if event == "line":
-            if not left:
-                raise Interrupt
-            left -= 1
-        return trace
-
-    original = sys.gettrace()
-    sys.settrace(trace)
-    try:
-        call()
-    except Interrupt:
-        return True
-    finally:
-        sys.settrace(original)
-    return False
 
 
 def ends(call: Callable[[], object], *, within_s: float = _DEADLINE_S) -> bool:
@@ -100,8 +68,8 @@ def test_interrupted_wait_blocks_no_thread() -> None:
 def test_interrupted_call_does_not_delay_next_call(client: zkv.Client) -> None:
     for step in count():
         time.sleep(0.005)  # until the I/O thread sleeps again
-        was_interrupted = is_interrupted(lambda: client.mget(["k"]), step)
-        assert ends(lambda: client.mget(["k"]), within_s=_SOON_S), f"step {step}"
+        was_interrupted = is_interrupted(lambda: client.get("k", r="any"), step)
+        assert ends(lambda: client.get("k", r="any"), within_s=_SOON_S), f"step {step}"
         if not was_interrupted:
             break
     assert step > 20

@@ -14,7 +14,9 @@ import zkv
 from tests.client.fake_server import FakeServer, open_lane
 from tests.core.client.fake_shards import REPLY_LOST, REQUEST_LOST
 from zkv import limits
+from zkv.client import runners
 from zkv.core.client.shortcut import IDS_PER_SHORTCUT
+from zkv.core.client.steps import result_of
 from zkv.core.shard.request_groups import Group
 
 _DEADLINE_S = 20
@@ -170,3 +172,13 @@ def test_client_works_without_select_poll(server: Server, monkeypatch: pytest.Mo
     with zkv.connect(server.coordinator, timeout_s=_DEADLINE_S) as client:
         assert [client.increment("n") for _ in range(5)] == [1, 2, 3, 4, 5]
     assert client._io._sockets.context.closed
+
+
+@pytest.mark.usefixtures("long_attempts")
+def test_steps_use_the_io_thread_while_many_lanes_are_in_use(server: Server, client: zkv.Client) -> None:
+    lanes = client._io.lanes
+    for others in (3, 4):
+        lanes._users |= {lane: [0] for lane in lanes._lanes[-others:]}
+        runners.run(client.ask, result_of(zkv.requests.get("n")))
+    lanes._users.clear()
+    assert [group.id // IDS_PER_SHORTCUT for group in server.seen] == [1, 0]

@@ -1,6 +1,7 @@
 """Lanes of the synchronous client with real processes."""
 
 import threading
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -16,31 +17,46 @@ pytestmark = [pytest.mark.cluster, pytest.mark.release]
 THREADS = 4
 
 
-def test_each_increment_is_applied_once_although_leaders_fail() -> None:
+def increment_alone(client: zkv.Client) -> int:
+    return client.increment("n", table="counts")
+
+
+def increment_after_scan(client: zkv.Client) -> int:
+    def increment(txn: zkv.Transaction) -> int:
+        total = 1 + sum(int(value) for _, value in txn.scan(table="counts"))
+        txn.put("n", str(total), table="counts")
+        return total
+
+    return client.transact(increment)
+
+
+@pytest.mark.parametrize("increment", [increment_alone, increment_after_scan])
+def test_each_increment_is_applied_once_although_leaders_fail(increment: Callable[[zkv.Client], int]) -> None:
     with Cluster() as cluster, cluster.client(timeout_s=60) as client, ThreadPoolExecutor(THREADS) as pool:
+        client.create_table("counts", "range")
         sums: list[int] = []
         stopped = threading.Event()
 
         def count() -> None:
             while not stopped.is_set():
-                sums.append(client.increment("n"))
+                sums.append(increment(client))
 
         def wait_for_progress() -> None:
-            wanted = len(sums) + 300
+            wanted = len(sums) + 100
             wait_until(lambda: len(sums) > wanted or any(one.done() for one in counters), "the increments continue")
 
         counters = [pool.submit(count) for _ in range(THREADS)]
         try:
             for fail, recover in [(cluster.kill, cluster.start), (cluster.pause, cluster.resume)] * 2:
                 wait_for_progress()
-                fail(leader := cluster.leader_of("n"))
+                fail(leader := cluster.leader_of("n", table="counts"))
                 wait_for_progress()
                 recover(leader)
         finally:
             stopped.set()
         assert [one.result() for one in counters] == [None] * THREADS
         assert sorted(sums) == list(range(1, len(sums) + 1))
-        assert client.get("n") == b"%d" % len(sums)
+        assert client.get("n", table="counts") == b"%d" % len(sums)
         assert sum(lane.path._sequence for lane in client._io.lanes._lanes) > len(sums) / 4, "lanes were in use"
 
 

@@ -21,6 +21,7 @@ from zkv.client.socket_loop import SocketLoop
 from zkv.core.client.loop_shortcuts import CALLS_MAX
 from zkv.core.client.request import KeyRequest, LongBatch, Request
 from zkv.core.client.results import Finished
+from zkv.core.client.shortcut import CALL_TYPES
 from zkv.errors import Forked, ZkvError
 from zkv.net.clock import now_ms
 
@@ -102,7 +103,7 @@ class AsyncIo:
         self._start(request, done, now + timeout_ms, now, CALLS_MAX)
 
     def _start(self, request: Request[object], token: object, deadline_ms: int, now: int, open_max: int) -> None:
-        if self._sending is None and not self._is_working and isinstance(request, KeyRequest):
+        if self._sending is None and not self._is_working and isinstance(request, CALL_TYPES):
             self._is_working = True
             try:
                 is_sent = self._sockets.send_shortcut(request, token, deadline_ms, now, open_max)

@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 from collections import deque
-from typing import Final, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 from zkv.client import guards
 from zkv.client.cache import ClientCache
@@ -17,7 +17,8 @@ from zkv.client.lanes import Lanes
 from zkv.client.socket_loop import SocketLoop
 from zkv.core.client.request import READ, WRITE, KeyRequest, Request
 from zkv.core.client.router import CLOSED
-from zkv.core.client.shortcut import Handover
+from zkv.core.client.shortcut import UNUSUAL, Handover
+from zkv.core.client.steps import Awaited, Together
 from zkv.errors import StartError, Unavailable
 from zkv.net import clock
 
@@ -66,13 +67,24 @@ class IoThread:
             raise StartError(f"cannot start the client's thread: {error}") from error
 
     def ask(self, request: Request[T], deadline_ms: int, now_ms: int) -> ResultFuture[T]:
-        """Submit a request and return its future. Raises InvalidRequest after `stop`, and Forked in a child."""
+        """Submit a request and return its future. Raises InvalidRequest after `stop`, and Forked in a child.
+
+        If its token is an Awaited, this thread first tries to run it in a lane.
+        """
         if self._process.is_forked_child:
             self._process.check()
         if self._stopping:
             raise guards.closed()
         is_write = not isinstance(request, KeyRequest) or request.kind == WRITE
         future: ResultFuture[T] = ResultFuture(self.wakeups, deadline_ms, is_write=is_write)
+        if type(awaited := request.token) is Awaited:
+            request.token = None
+            outcome = self._in_lane(request, awaited, deadline_ms, now_ms, is_write=is_write)
+            if type(outcome) is Handover:
+                return self._hand_over(outcome)
+            if outcome is not UNUSUAL:
+                future.set_result(outcome)
+                return future
         self._inbox.append((request, future, deadline_ms, now_ms))
         if self._is_sleeping and not self.wakeups:  # otherwise the last thread of the chain wakes the I/O thread
             self._wake_once()
@@ -80,18 +92,36 @@ class IoThread:
             future.set_result(Unavailable(CLOSED))
         return future
 
-    def _finish(self, call: Handover) -> object:
-        """Let the router finish a call that a lane has sent, wait for it, and return its result or ZkvError.
+    def _in_lane(
+        self, request: Request[Any], awaited: Awaited, deadline_ms: int, now_ms: int, *, is_write: bool
+    ) -> object:
+        """Return the result or ZkvError, a Handover for one of several reads, or UNUSUAL if nothing was sent."""
+        if awaited.outcomes is None:
+            awaited.outcomes = {}
+            if is_write and self.cache.is_on:  # only the router releases the cached rows together with the write
+                return UNUSUAL
+            if self.lanes.is_crowded(now_ms):
+                return UNUSUAL
+            if len(awaited.requests) == 1:
+                return self.lanes.call(request, deadline_ms, now_ms)
+            if isinstance(outcomes := self.lanes.call(Together(awaited.requests), deadline_ms, now_ms), dict):
+                awaited.outcomes = outcomes
+        return awaited.outcomes.pop(request, UNUSUAL)
 
-        The call was sent already, so a write can have taken effect even if this thread has ended.
-        """
+    def _finish(self, call: Handover) -> object:
+        """Let the router finish a call that a lane has sent, wait for it, and return its result or ZkvError."""
+        future = self._hand_over(call)
+        return future.error() or future.result()
+
+    def _hand_over(self, call: Handover) -> ResultFuture[Any]:
+        """Submit a call that a lane has sent. So a write can have taken effect even if this thread has ended."""
         deadline_ms = call.request.deadline_ms
-        future: ResultFuture[object] = ResultFuture(self.wakeups, deadline_ms, is_write=call.request.kind == WRITE)
+        future: ResultFuture[object] = ResultFuture(self.wakeups, deadline_ms, is_write=call.is_write)
         self._inbox.append((call, future, deadline_ms, clock.now_ms()))
         self._wake()
         if self._ended:
             self._reject_inbox()
-        return future.error() or future.result()
+        return future
 
     def in_this_process(self) -> "IoThread":
         """Return this object. In a forked child, return a new one with its own thread and connections.
@@ -216,7 +246,7 @@ class IoThread:
                 request, future, _, _ = self._inbox.popleft()
             except IndexError:
                 break
-            was_sent = isinstance(request, Handover) and request.request.kind == WRITE
+            was_sent = isinstance(request, Handover) and request.is_write
             future.set_result(Unavailable(CLOSED, effect="unknown" if was_sent else "none"))
         self.wakeups.wake_all()
 

@@ -8,7 +8,7 @@ import select
 import sys
 import time
 from collections import deque
-from collections.abc import Callable, Sized
+from collections.abc import Callable, Sequence, Sized
 from threading import get_ident
 from typing import Any, Final
 
@@ -17,9 +17,12 @@ import zmq
 from zkv import limits
 from zkv.client import guards
 from zkv.client.socket_loop import SocketLoop
-from zkv.core.client.request import KeyRequest
+from zkv.core.client.request import Request
 from zkv.core.client.retry_policy import ATTEMPT_MS, attempt_ms
 from zkv.core.client.shortcut import LOOK_MS, UNUSUAL, Handover, Shortcut
+from zkv.core.client.steps import Together
+from zkv.core.client.transactions.reservation import ReleaseCall
+from zkv.core.message import Message
 from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.errors import BadFrame, StartError
@@ -32,6 +35,7 @@ from zkv.wire.codec import decode_to_client, encode
 
 _CONNECT_MS: Final = 5_000  # a socket without a connection for this long is replaced
 _RELEASE_S, _PAUSE_S = 5.0, 0.002  # at the end, the I/O thread waits for the callers to leave their lanes
+_CROWD, _CROWDED_MS = 4, 100  # see `is_crowded`
 _EVENTS: Final = int(zmq.EVENTS)
 _IN: Final = int(zmq.POLLIN)
 _NO_REPLIES: Final = ReplyFrame(0, NodeId(""), ())
@@ -86,7 +90,7 @@ class _Lane:
         self.lines: dict[str, _Line] = {}
         self.is_closed = False
 
-    def call(self, request: KeyRequest[Any], deadline_ms: int, now: int) -> object:
+    def call(self, request: Request[Any], deadline_ms: int, now: int) -> object:
         """Send the request and wait for its reply. Returns the result or ZkvError.
 
         Returns a Handover if the router must finish the call, and UNUSUAL if nothing was sent.
@@ -94,42 +98,85 @@ class _Lane:
         path = self.path
         group = path.begin(request, deadline_ms, now)
         if group is None:
-            return UNUSUAL
-        line = self.lines.get(path.address)
+            if type(request) is Together:
+                return self._read_together(request.requests, deadline_ms, now)
+            return self._release(request) if type(request) is ReleaseCall else UNUSUAL
+        line = self._send(path.address, path.frame((group,)))
         if line is None:
-            return self._not_sent()
+            path.not_sent()
+            return UNUSUAL
+        sent_ms = now
+        while True:
+            frame = line.receive(deadline_ms - now)
+            for reply in frame.replies:
+                if reply.id == path.id:
+                    result = path.end(reply, frame)
+                    return path.hand_over(reply, frame) if result is UNUSUAL else result
+                path.note_other(reply, now_ms())
+            now = now_ms()
+            if self.is_closed or not path.is_waiting(now):
+                self._give_up(line, path.address, now - sent_ms)
+                return path.hand_over(None, None)
+
+    def _read_together(self, requests: Sequence[Request[Any]], deadline_ms: int, now: int) -> object:
+        """Send reads in one frame. Return the result, ZkvError or Handover of each by its request, or else UNUSUAL."""
+        begun = self.path.begin_reads(requests, deadline_ms, now)
+        if begun is None:
+            return UNUSUAL
+        paths, message = begun
+        line = self._send(paths[0].address, message)
+        if line is None:
+            for path in paths:
+                path.not_sent()
+            return UNUSUAL
+        waiting = {path.id: (path, request) for path, request in zip(paths, requests, strict=True)}
+        outcomes: dict[Request[Any], object] = {}
+        sent_ms = now
+        while waiting:
+            frame = line.receive(deadline_ms - now)
+            for reply in frame.replies:
+                if reply.id in waiting:
+                    path, request = waiting.pop(reply.id)
+                    result = path.end(reply, frame)
+                    outcomes[request] = path.hand_over(reply, frame) if result is UNUSUAL else result
+            now = now_ms()
+            if self.is_closed or not all(path.is_waiting(now) for path, _ in waiting.values()):
+                self._give_up(line, paths[0].address, now - sent_ms)
+                return outcomes | {request: path.hand_over(None, None) for path, request in waiting.values()}
+        return outcomes
+
+    def _release(self, request: ReleaseCall) -> object:
+        message = self.path.release(request.holding)
+        if message is None or self._send(self.path.address, message) is None:
+            return UNUSUAL
+        request.holding.shards.clear()
+        return None
+
+    def _send(self, address: str, message: Message) -> _Line | None:
+        """Send a message, and return the connection. If there is no usable one, ask for one and return None."""
+        line = self.lines.get(address)
+        if line is None:
+            self._order_line(address)
+            return None
         try:
             if line.introduction:
                 _send(line.dealer, line.introduction, NOW)
                 line.introduction = b""
-            _send(line.dealer, encode(path.frame((group,))), NOW)
+            _send(line.dealer, encode(message), NOW)
         except zmq.Again:
-            return self._not_sent()
-        sent_ms, line.tried_ms = now, 0
-        while True:
-            frame = line.receive(deadline_ms - now)
-            for reply in frame.replies:
-                if reply.id == path.id:  # others are late replies to earlier calls
-                    result = path.end(reply, frame)
-                    return path.hand_over(reply, frame) if result is UNUSUAL else result
-            now = now_ms()
-            if self.is_closed or not path.is_waiting(now):
-                return self._give_up(line, now - sent_ms)
+            self._order_line(address)
+            return None
+        line.tried_ms = 0
+        return line
 
-    def _not_sent(self) -> object:
-        self.path.not_sent()
-        self._order_line()
-        return UNUSUAL
-
-    def _give_up(self, line: _Line, waited_ms: int) -> Handover:
+    def _give_up(self, line: _Line, address: str, waited_ms: int) -> None:
         if waited_ms >= ATTEMPT_MS:  # only this connection may be broken
             line.is_silent = True
-            self._order_line()
-        return self.path.hand_over(None, None)
+            self._order_line(address)
 
-    def _order_line(self) -> None:
-        self.lines.pop(self.path.address, None)
-        self.orders.append((self, self.path.address))
+    def _order_line(self, address: str) -> None:
+        self.lines.pop(address, None)
+        self.orders.append((self, address))
 
 
 class Lanes:
@@ -140,7 +187,7 @@ class Lanes:
     - A lane has at most one user at a time, as recorded in `_users`.
     - No call begins while the I/O thread has requests in `inbox` or `running`. The call then joins their frames, and
       does not overtake them.
-    - Any thread may use `call`, `stop` and `is_used_here`. The other methods are for the I/O thread.
+    - Any thread may use `call`, `is_crowded`, `stop` and `is_used_here`. The others are for the I/O thread.
 
     `finish` gives a Handover to the I/O thread and returns its outcome. `_lines` has all open connections of the lanes.
     """
@@ -158,11 +205,13 @@ class Lanes:
         self._followed_changes = 0  # the value of the endpoints' `changes` that the connections match
         self._followed_welcomes = 0
         self._is_stopped = False
+        self._crowded_until_ms = 0
 
-    def call(self, request: KeyRequest[Any], deadline_ms: int, now: int) -> object:
+    def call(self, request: Request[Any], deadline_ms: int, now: int) -> object:
         """Run the call in a free lane, and return its result or ZkvError.
 
-        UNUSUAL means that nothing was sent, and the caller must submit the request to the I/O thread.
+        UNUSUAL means that nothing was sent, and the caller must submit the request to the I/O thread. For a Together,
+        the result is a dict with the result, ZkvError or Handover of each request.
         """
         if self._inbox or self._running or self._is_stopped or self._process.is_forked_child or sys.is_finalizing():
             return UNUSUAL
@@ -182,6 +231,15 @@ class Lanes:
                     del users[lane]
                 raise
         return UNUSUAL
+
+    def is_crowded(self, now: int) -> bool:
+        """Whether _CROWD lanes were in use at once within the last _CROWDED_MS.
+
+        With so many callers, the steps of longer operations cost less in the I/O thread, where they share frames.
+        """
+        if len(self._users) >= _CROWD:
+            self._crowded_until_ms = now + _CROWDED_MS
+        return now < self._crowded_until_ms
 
     def stop(self) -> None:
         """Let no further call begin. Calls in progress are handed over to the I/O thread."""

@@ -12,7 +12,7 @@ from zkv.client import guards
 from zkv.client.future import ResultFuture
 from zkv.core.client.durations import Duration
 from zkv.core.client.request import Request
-from zkv.core.client.steps import Pause, Steps, TimeLimited, Together, Unawaited
+from zkv.core.client.steps import Pause, Steps, TimeLimited, Together, Unawaited, mark_awaited
 from zkv.errors import ZkvError
 
 if TYPE_CHECKING:
@@ -158,6 +158,7 @@ def _answer(ask: Ask, step: Request[Any], timeout_s: Duration | None) -> Any:
     if isinstance(step, TimeLimited):
         return ask(step.request, timeout_s=step.timeout_s).result()
     if isinstance(step, Together):
+        mark_awaited(step.requests)
         futures = [ask(one, timeout_s=timeout_s) for one in step.requests]
         return [future.error() or future.result() for future in futures]
     if isinstance(step, Pause):
@@ -166,4 +167,5 @@ def _answer(ask: Ask, step: Request[Any], timeout_s: Duration | None) -> Any:
         with suppress(ZkvError):
             ask(step.request)
         return None
+    mark_awaited((step,))
     return ask(step, timeout_s=timeout_s).result()

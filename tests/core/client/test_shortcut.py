@@ -5,14 +5,19 @@ import pytest
 from tests.core.client.fake_cluster import Call, FakeCluster
 from zkv import limits
 from zkv.core.client import operations as ops
+from zkv.core.client.one_shard import KEYS_MAX
 from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, SeparateBatches
 from zkv.core.client.retry_policy import ATTEMPT_MS
+from zkv.core.client.scan import Scan
 from zkv.core.client.shortcut import UNUSUAL, Shortcut
+from zkv.core.client.transactions.reservation import Reservation, ReserveCall
+from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.protocol.frames import ReplyFrame
-from zkv.core.shard.atomic_batch import Append, CheckVersion
-from zkv.core.shard.commands import EFFECT_NONE, MAJORITY, Put, Reason, Rejected
+from zkv.core.shard.atomic_batch import Append, CheckRange, CheckVersion
+from zkv.core.shard.commands import EFFECT_NONE, MAJORITY, Put, Reason, Rejected, ScanGroup, Written
+from zkv.core.shard.grants.reservations import AgeClock, EndReservation, Reserve, Reserved
 from zkv.core.shardmap.messages import Partitioner
-from zkv.errors import ConditionFailed, Timeout, Unavailable
+from zkv.errors import ConditionFailed, Conflict, Timeout, Unavailable
 
 
 class Cluster(FakeCluster):
@@ -72,10 +77,10 @@ def batch_of(*operations: object, kind: type[AtomicRequest[object]] = AtomicRequ
 
 def test_batch_is_short_only_with_a_few_simple_operations_in_one_shard() -> None:
     cluster, put = Cluster(partitioner=Partitioner.RANGE, splits=(b"m",)), Put(b"a", b"")
-    others = [batch_of(put, Put(b"m", b"")), batch_of(*[put] * 9), batch_of(put, Append(b"a/", b"")), batch_of()]
-    for request in (*others, batch_of(put, put, kind=SeparateBatches)):
+    others = [batch_of(put, Put(b"m", b"")), batch_of(put, Append(b"a/", b"")), batch_of()]
+    for request in (*others, batch_of(*[put] * (KEYS_MAX + 1)), batch_of(put, put, kind=SeparateBatches)):
         assert cluster.path.begin(request, cluster.now_ms + 100, cluster.now_ms) is None
-    assert cluster.path.begin(batch_of(*[put] * 8), cluster.now_ms + 100, cluster.now_ms) is not None
+    assert cluster.path.begin(batch_of(*[put] * KEYS_MAX), cluster.now_ms + 100, cluster.now_ms) is not None
 
 
 def test_batch_keeps_a_number_for_each_operation_at_a_handover() -> None:
@@ -92,7 +97,8 @@ def test_other_requests_are_left_to_the_router(cluster: Cluster) -> None:
     submitted = ops.get("k")
     cluster.result(submitted)
     large = ops.put("k", bytes(limits.VALUE_BYTES_MAX + 1))
-    others = [ops.get("k", table="other"), ops.get("k", r="any"), ops.put("k", "v", w="all"), ops.mget(["k"])]
+    others = [ops.get("k", table="other"), ops.get("k", r="any"), ops.put("k", "v", w="all")]
+    others.append(ops.mget([cluster.key_in(1), cluster.key_in(2)]))
     for request in (*others, ops.append("k/", "v"), large, submitted):
         assert cluster.path.begin(request, cluster.now_ms + 100, cluster.now_ms) is None
 
@@ -165,3 +171,90 @@ def test_deadline_and_close_leave_the_effect_unknown(cluster: Cluster) -> None:
     [(_, closed)] = cluster.router.abandon()
     assert (type(late), late.effect, type(closed), closed.effect) == (Timeout, "unknown", Unavailable, "unknown")
     assert cluster.groups() == []
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+@pytest.mark.parametrize("options", [{}, {"partitioner": Partitioner.RANGE, "splits": (b"m",)}], ids=["hash", "range"])
+def test_scan_returns_each_row_once_across_shards_and_new_leaders(options: dict[str, object], reverse: bool) -> None:
+    cluster, keys = Cluster(**options), [bytes([letter]) for letter in b"abcdefmnopqr"]
+    cluster.result(ops.mput(dict.fromkeys(keys, b"")))
+    cluster.sent.clear()
+    scan, found = Scan("default", start=b"b", page_size=2, reverse=reverse), []
+    while (request := scan.next_request()) is not None:
+        scan.add_page(page := cluster.short(request))
+        if page.rows and not found:
+            for shard in (1, 2):
+                cluster.set_leader(shard, "n3", publish=False)
+        found += [key for key, _, _ in page.rows]
+    assert sorted(found) == keys[1:]
+    assert 1 <= len(cluster.groups(ScanGroup)) <= 2, "only a rejected page needs the router"
+
+
+def test_reads_go_together_only_to_one_node_and_without_a_write(cluster: Cluster) -> None:
+    times, first = (cluster.now_ms + 100, cluster.now_ms), ops.get(cluster.key)
+    for other in (ops.get(cluster.key_in(2)), ops.put(cluster.key, ""), ops.get("k", r="any")):
+        assert cluster.path.begin_reads([first, other], *times) is None
+        assert (first.deadline_ms, other.deadline_ms) == (0, 0)
+    paths, message = cluster.path.begin_reads([first, ops.mget([cluster.key])], *times)
+    frame = cluster.reply_to(paths[0].address, message)
+    assert paths[0].end(frame.replies[0], frame) is None
+    assert cluster.result(paths[1].hand_over(None, None)) == {cluster.key: None}
+    assert len({paths[0].id, paths[1].id, cluster.path.begin(ops.get("k"), *times).id}) == 3
+
+
+def test_commit_is_short_only_with_all_keys_and_ranges_in_one_shard() -> None:
+    cluster = Cluster(partitioner=Partitioner.RANGE, splits=(b"m",))
+
+    def is_short(check: object, table: str = "default") -> bool:
+        request = commit_request([(table, check)], [("default", Put(b"a", b""))])
+        return cluster.path.begin(request, cluster.now_ms + 100, cluster.now_ms) is not None
+
+    assert [is_short(CheckRange(b"a", end, 0, 0)) for end in (b"m", b"m0", b"")] == [True, False, False]
+    assert [is_short(CheckVersion(key, 0)) for key in (b"l", b"m")] == [True, False]
+    assert not is_short(CheckVersion(b"l", 0), "other")
+
+
+def test_commit_that_only_checks_rows_reads_them_again(cluster: Cluster) -> None:
+    checks = [("default", CheckVersion(cluster.key, cluster.short(ops.put(cluster.key, "1"))))]
+    assert cluster.short(commit_request(checks, [])) is None
+    cluster.short(ops.put(cluster.key, "2"))
+    assert isinstance(cluster.short(commit_request(checks, [])), Conflict)
+    assert cluster.sent == []
+    cluster.send(commit_request(checks, []))
+    assert isinstance(cluster.result(cluster.path.hand_over(None, None)), Conflict)
+
+
+def reserve(cluster: Cluster) -> tuple[Reservation, tuple[object, ...]]:
+    """Begin to reserve a key, and return the request groups."""
+    holding, rows = Reservation(0), [("default", cluster.key)]
+    group = cluster.path.begin(ReserveCall(holding, rows, rows, [], 2_000), cluster.now_ms + 5_000, cluster.now_ms)
+    return holding, cluster.path.frame((group,)).groups
+
+
+def test_reservation_waits_beyond_an_attempt_and_ends_with_its_commit(cluster: Cluster) -> None:
+    path, frame = cluster.path, ReplyFrame(0, "n1", ())
+    holding, _ = reserve(cluster)
+    assert [path.is_waiting(cluster.now_ms + ms) for ms in (2_000, 2_000 + ATTEMPT_MS)] == [True, False]
+    assert path.end(Reserved(path.id, True, ((cluster.key, None),)), frame) == {("default", cluster.key): (None, 0)}
+    request = commit_request([], [("default", Put(cluster.key, b""))])
+    request.reservation = holding
+    end, batch = path.frame((path.begin(request, cluster.now_ms + 100, cluster.now_ms),)).groups
+    assert end == EndReservation(0, batch.shard, batch.range_version, 0, holding.holder, batch.client, batch.first)
+    assert path.end(Written(path.id, (1,), True, (1, 2)), frame) is None
+    assert (holding.is_held, holding.shards) == (True, {})
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_router_awaits_an_adopted_reservation_unless_its_reply_is_lost(cluster: Cluster, is_lost: bool) -> None:
+    holding, _ = reserve(cluster)
+    call = cluster.ask(cluster.path.hand_over(None, None, is_lost=is_lost))
+    cluster.reply(cluster.path.address, ReplyFrame(0, "n1", (Reserved(cluster.path.id, True),)), after_ms=900)
+    cluster.run(call)
+    assert (call.outcome, holding.is_held, [*holding.shards], cluster.groups(Reserve)) == ({}, not is_lost, [1], [])
+
+
+def test_reservation_advances_the_age_clock_of_the_client(cluster: Cluster) -> None:
+    first, (comparison, _) = reserve(cluster)
+    cluster.path.note_other(AgeClock(comparison.id, comparison.now_ms + 777), cluster.now_ms)
+    cluster.path = cluster.router.new_shortcut()
+    assert reserve(cluster)[0].began_ms == first.began_ms + 777

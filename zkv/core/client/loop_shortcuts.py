@@ -7,7 +7,7 @@ shortcut, because in the router's queues they share request groups and frames. N
 from typing import Any, Final
 
 from zkv.core.client.attempts import NEVER
-from zkv.core.client.request import WRITE, KeyRequest
+from zkv.core.client.request import WRITE, KeyRequest, Request
 from zkv.core.client.results import Finished
 from zkv.core.client.router import Router, ToClient
 from zkv.core.client.shortcut import LOOK_MS, UNUSUAL, Handover, Shortcut
@@ -41,7 +41,7 @@ class LoopShortcuts:
         self._adopted: dict[int, Shortcut] = {}  # by the identity of the token
 
     def begin(
-        self, request: KeyRequest[Any], token: object, deadline_ms: int, now_ms: int, open_max: int
+        self, request: Request[Any], token: object, deadline_ms: int, now_ms: int, open_max: int
     ) -> Message | None:
         """Begin a call, and return the message to send to `address`. After None, submit the request to the router.
 
@@ -49,7 +49,7 @@ class LoopShortcuts:
         """
         if now_ms < self.batching_until_ms or deadline_ms - now_ms < LOOK_MS:
             return None
-        if request.kind == WRITE and self._router.has_queued:
+        if (not isinstance(request, KeyRequest) or request.kind == WRITE) and self._router.has_queued:
             return None
         free = self._free
         if len(self.open) >= open_max or (not free and len(self.open) + len(self._adopted) >= CALLS_MAX):

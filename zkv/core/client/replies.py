@@ -21,6 +21,7 @@ from zkv.core.client.retry_policy import (
     rejection_error,
 )
 from zkv.core.client.scan import ScanWindow, page_of
+from zkv.core.client.sending.read_groups import details_of
 from zkv.core.client.shard_lookup import restart
 from zkv.core.client.state import ClientState
 from zkv.core.client.transactions.reservation_calls import ReservationCalls
@@ -43,10 +44,6 @@ from zkv.core.shard.grants.reservations import RESERVED
 from zkv.core.shard.large_values.read_groups import IN_PIECES
 from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.request_groups import GroupReply
-from zkv.core.shard.stamped_reads import (
-    StampedPage,
-    StampedValues,
-)
 from zkv.core.shard.waiting.messages import Changed
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import Conflict, NoSuchTable, QuotaExceeded
@@ -129,17 +126,13 @@ class ReplyHandler:
                 return True
             results = rows_for(attempt.spans[0][0].request.level, reply)
             info = ReplyInfo(shard, node)
-        elif type(reply) is Values and attempt.kind in (READ, PIECE):
+        elif isinstance(reply, Values) and attempt.kind in (READ, PIECE):
             results = reply.rows
-            info = ReplyInfo(shard, node, stale_ms=reply.stale_ms)
-        elif type(reply) is StampedValues and attempt.kind == READ:
-            results = reply.rows
-            info = ReplyInfo(shard, node, stamp=reply.stamp)
+            info = details_of(reply, shard, node)
         elif isinstance(reply, Page) and attempt.kind == SCAN:
             self._window.note_page(attempt.spans[0][0].request, reply)
             results = (self._page(attempt, reply),)
-            stamp = reply.stamp if type(reply) is StampedPage else None
-            info = ReplyInfo(shard, node, stale_ms=reply.stale_ms, stamp=stamp)
+            info = details_of(reply, shard, node)
         elif type(reply) is Changed and attempt.kind == WAIT:
             if not reply.changed and self._wait_again(attempt, now_ms):
                 return True

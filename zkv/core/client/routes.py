@@ -7,10 +7,11 @@ from typing import Final, NamedTuple
 
 from zkv.core.client.endpoints import Endpoint, Endpoints, RequestTarget
 from zkv.core.client.retry_policy import attempt_ms
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.ids import NodeId
+from zkv.ids import NodeId, ShardId
 
 
 class Route:
@@ -32,24 +33,38 @@ class TableRoutes(NamedTuple):
     starts: tuple[bytes, ...]
     shards: tuple[ShardDescriptor, ...]
 
+    @property
+    def partitioner(self) -> Partitioner:
+        """How the table orders its keys."""
+        return Partitioner.HASH if self.is_hashed else Partitioner.RANGE
+
 
 class Routes:
     """An unchanging copy of the shard map's tables and the usable connections.
 
     `token` is the token of the login, or None if the client has no user. Until the client has a map and is logged in,
-    `tables` is empty, so no call takes a shortcut.
+    `tables` is empty, so no call takes a shortcut. `known` has the results of `find` so far.
     """
 
-    __slots__ = ("_forwarder", "_nodes", "cluster", "map_version", "tables", "token")
+    __slots__ = ("_forwarder", "_nodes", "cluster", "known", "map_version", "tables", "token")
 
     def __init__(self, shard_map: ShardMap | None, endpoints: Endpoints, token: bytes | None) -> None:
         is_ready = shard_map is not None and token != b""
         self.token: Final = token
+        self.known: Final[dict[ShardId, Route]] = {}
         self.cluster: Final = shard_map.cluster if shard_map is not None else 0
         self.map_version: Final = shard_map.version if shard_map is not None else 0
         self.tables: Final = _tables(shard_map) if shard_map is not None and is_ready else {}
         self._nodes: Final = _nodes(shard_map, endpoints) if shard_map is not None and endpoints.direct else {}
         self._forwarder: Final = None if endpoints.direct else _forwarder(endpoints)
+
+    def find(self, info: ShardDescriptor) -> Route | None:
+        """Return and remember the route to a shard of `tables`, if its node has stated its protocol."""
+        route = self.route_of(info)
+        if route is None or route.protocol < OLDEST_PROTOCOL:
+            return None
+        self.known[info.shard] = route
+        return route
 
     def route_of(self, info: ShardDescriptor) -> Route | None:
         """Return the route for requests to this shard's leader: the forwarding node if one is set, or else the leader.

@@ -57,6 +57,28 @@ class Pause(Request[None]):
         self.pause_s = pause_s
 
 
+class Awaited:
+    """The token with which a blocking runner submits a step's requests. It tells the client that the caller only waits.
+
+    The client may then run all `requests` in the calling thread as soon as it gets the first one. It keeps what it has
+    for the others in `outcomes`.
+    """
+
+    __slots__ = ("outcomes", "requests")
+
+    def __init__(self, requests: Sequence[Request[Any]]) -> None:
+        self.requests = requests
+        self.outcomes: dict[Request[Any], object] | None = None
+
+
+def mark_awaited(requests: Sequence[Request[Any]]) -> None:
+    """Give these requests a common Awaited."""
+    awaited = Awaited(requests)
+    for request in requests:
+        if not request.deadline_ms:  # the router needs the token of a request that was submitted before
+            request.token = awaited
+
+
 def result_of(request: Request[T]) -> Steps[T]:
     """Send one request and return its result. `yield from` this is like `yield request`, but has a known type."""
     result: T = yield request

@@ -5,55 +5,24 @@ No request is repeated. After a rejection or without a reply, the attempt goes o
 
 from typing import Final, NamedTuple
 
-from zkv import limits
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.endpoints import RequestTarget
 from zkv.core.client.request import Holding
-from zkv.core.client.retry_policy import ATTEMPT_MS
 from zkv.core.client.state import ClientState
 from zkv.core.client.timeouts import has_leader_moved
 from zkv.core.client.transactions.reservation import ReleaseCall, RenewCall, ReserveCall, RowKey, Rows
-from zkv.core.link_waits import stretched_ms
+from zkv.core.client.transactions.reservation_groups import HolderAges, SentReserve, Wanted
 from zkv.core.protocol import features
-from zkv.core.protocol.earlier_forms import in_form_for
-from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Rejected
+from zkv.core.shard.commands import GROUP_BYTES, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.grants.reservations import (
-    AgeClock,
-    CompareAgeClock,
-    EndReservation,
-    RenewReservation,
-    Reserve,
-    Reserved,
-)
-from zkv.core.shard.key_layout import unpack_row
+from zkv.core.shard.grants.reservations import AgeClock, EndReservation, RenewReservation, Reserved
 from zkv.core.shard.request_groups import GroupReply
-from zkv.core.shard.stamped_reads import (
-    StampedReserve,
-    StampedReserved,
-)
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import ShardId
 
 _FIRST_ID: Final = 3 << 61  # above the ids of attempts and snapshots, with which these share the frames
-_COMPARE_MS: Final = 50  # between two comparisons of the age clock with one shard
-_KEYS_MAX: Final = (
-    limits.BATCH_OPERATIONS_MAX // 4
-)  # read keys, and written keys, in one request; the longest fit a frame
-
-
-class _Wanted:
-    """What a call asks of one shard."""
-
-    def __init__(self, table: str, info: ShardDescriptor) -> None:
-        self.table = table
-        self.info = info
-        self.read: list[bytes] = []
-        self.written: list[bytes] = []
-        self.unreserved: list[bytes] = []
-        self.ranges: list[tuple[bytes, bytes]] = []
 
 
 class _Call:
@@ -68,7 +37,7 @@ class _Call:
 
 class _Sent(NamedTuple):
     call: _Call
-    wanted: _Wanted
+    wanted: Wanted
     target: RequestTarget
 
 
@@ -80,13 +49,10 @@ class ReservationCalls:
         self._endpoints = state.endpoints
         self._outbox = state.outbox
         self._results = state.results
-        self._rng = state.rng
+        self.ages = HolderAges(state.endpoints, state.rng, state.sessions.wall_ms(0))
         self.next_ms = NEVER
         self._sent: dict[int, _Sent] = {}
         self._last_id = _FIRST_ID
-        self._age_offset_ms = state.sessions.wall_ms(0)
-        self._compared: set[ShardId] = set()
-        self._compare_again_ms = 0
 
     def reserve(self, request: ReserveCall, now_ms: int) -> None:
         """Send a call's keys and ranges to the leaders of all their shards at once, to be reserved.
@@ -94,13 +60,8 @@ class ReservationCalls:
         The call ends when all have replied or its time is over. If one gives no reservation, `is_held` becomes False.
         """
         holding, shard_map = request.holding, self._map_cache.map
-        most_ms = stretched_ms(limits.RESERVATION_WAIT_MS, self._endpoints.distance_ms)
-        if not holding.holder:
-            holding.holder = self._rng.randrange(1, 2**62)
-            holding.began_ms = max(self._age_offset_ms + now_ms - holding.age_ms, 0)
-            holding.is_patient = holding.age_ms < most_ms
-        budget_ms = max(min(request.wait_ms, most_ms, request.deadline_ms - now_ms), 0)
-        call = _Call(request, min(now_ms + budget_ms + ATTEMPT_MS, request.deadline_ms))
+        budget_ms, end_ms = self.ages.begin(request, now_ms)
+        call = _Call(request, end_ms)
         if shard_map is None:
             holding.is_held = False
         else:
@@ -110,6 +71,15 @@ class ReservationCalls:
             self.next_ms = min(self.next_ms, call.end_ms)
         else:
             self._results.complete(request.token, call.rows)
+
+    def adopt(self, sent: SentReserve, *, is_given_up: bool) -> None:
+        """Wait for the reply to a call that a Shortcut has sent. With `is_given_up`, end the call without it."""
+        call = _Call(sent.wanted.request, sent.end_ms)
+        call.unanswered = 1
+        self._sent[sent.id] = _Sent(call, sent.wanted, sent.target)
+        self.next_ms = min(self.next_ms, call.end_ms)
+        if is_given_up:
+            self._give_up([sent.id])
 
     def release(self, request: ReleaseCall, now_ms: int) -> None:
         """End the reservation in each shard that may still have it."""
@@ -149,17 +119,13 @@ class ReservationCalls:
         Returns whether the reply belongs to a reservation. A late one does too, and is ignored.
         """
         if type(reply) is AgeClock:
-            self._age_offset_ms = max(self._age_offset_ms, reply.now_ms - now_ms)
+            self.ages.advance(reply, now_ms)
+            return True
         sent = self._sent.get(reply.id)
         if sent is None:
             return reply.id > _FIRST_ID
         if isinstance(reply, Reserved) and reply.is_held:
-            for key, stored in reply.rows:
-                row = None if stored is None else unpack_row(stored)
-                sent.call.rows[sent.wanted.table, key] = (None, 0) if row is None else (row.value, row.version)
-            if reply.rows and (replies := sent.call.request.replies) is not None:
-                stamp = reply.stamp if type(reply) is StampedReserved else None
-                replies.add_rows([stored for _, stored in reply.rows], stamp)
+            sent.call.rows.update(sent.wanted.take_rows(reply))
             self._answered(reply.id)
             return True
         if isinstance(reply, Rejected) and reply.descriptor is not None:
@@ -181,41 +147,21 @@ class ReservationCalls:
         sent = self._sent.items()
         self._give_up([number for number, one in sent if has_leader_moved(one.wanted.info, one.target, shard_map)])
 
-    def _send(self, call: _Call, wanted: _Wanted, budget_ms: int, now_ms: int) -> None:
+    def _send(self, call: _Call, wanted: Wanted, budget_ms: int, now_ms: int) -> None:
         holding, info = call.request.holding, wanted.info
         target = self._target(info, now_ms)
         if target is None:
             holding.is_held = False
             return
-        holding.shards[info.shard] = None
-        self._compare_clock(info, now_ms)
-        ranges, unreserved = _few(wanted.ranges), tuple(wanted.unreserved[:_KEYS_MAX])
-        for first in range(0, max(len(wanted.read), len(wanted.written), 1), _KEYS_MAX):
-            read, written = wanted.read[first : first + _KEYS_MAX], wanted.written[first : first + _KEYS_MAX]
-            self._last_id += 1
-            head = (self._last_id, info.shard, info.range_version, budget_ms, holding.holder, holding.began_ms)
-            keys = [*read, *written, *unreserved, *[start + end for start, end in ranges]]
-            size = GROUP_BYTES + sum([len(key) + OPERATION_BYTES for key in keys])
-            if call.request.replies is None:
-                group = Reserve(*head, tuple(read), tuple(written), ranges)
-            else:
-                group = StampedReserve(*head, tuple(read), tuple(written), ranges, unreserved)
-            self._outbox.add_group(
-                target, in_form_for(self._endpoints.by_address[target.address].protocol, group), size
-            )
-            self._sent[self._last_id] = _Sent(call, wanted, target)
+        self._last_id += 1
+        if (comparison := self.ages.comparison(self._last_id, info, now_ms)) is not None:
+            self._outbox.add_group(target, comparison, GROUP_BYTES)
+        protocol = self._endpoints.by_address[target.address].protocol
+        for group, size in wanted.groups(self._last_id + 1, budget_ms, protocol):
+            self._outbox.add_group(target, group, size)
+            self._sent[group.id] = _Sent(call, wanted, target)
+            self._last_id = group.id
             call.unanswered += 1
-            ranges = unreserved = ()
-
-    def _compare_clock(self, info: ShardDescriptor, now_ms: int) -> None:
-        if now_ms >= self._compare_again_ms:
-            self._compared, self._compare_again_ms = set(), now_ms + _COMPARE_MS
-        target = None if info.shard in self._compared else self._target(info, now_ms)
-        if target is not None:
-            self._compared.add(info.shard)
-            self._last_id += 1
-            group = CompareAgeClock(self._last_id, info.shard, info.range_version, 0, 0, self._age_offset_ms + now_ms)
-            self._outbox.add_group(target, group, GROUP_BYTES)
 
     def _target(self, info: ShardDescriptor, now_ms: int) -> RequestTarget | None:
         """Return where to send a reservation, or None if no node is reachable or its protocol is unknown."""
@@ -240,22 +186,22 @@ class ReservationCalls:
             self.next_ms = NEVER
 
 
-def _by_shard(request: ReserveCall, shard_map: ShardMap) -> list[_Wanted]:
+def _by_shard(request: ReserveCall, shard_map: ShardMap) -> list[Wanted]:
     """The keys and ranges of each shard. Those without a shard in the map are left out."""
-    shards: dict[ShardId, _Wanted] = {}
+    shards: dict[ShardId, Wanted] = {}
     for row in request.read:
         if (info := _locate(row, shard_map)) is not None:
-            _wanted(shards, row[0], info).read.append(row[1])
+            _wanted(shards, request, row[0], info).read.append(row[1])
     for row in request.written:
         if (info := _locate(row, shard_map)) is not None:
-            _wanted(shards, row[0], info).written.append(row[1])
+            _wanted(shards, request, row[0], info).written.append(row[1])
     for name, start, end in request.ranges:
         table = shard_map.tables_by_name.get(name)
         if table is None or table.partitioner != Partitioner.RANGE:
             continue
         for shard in shard_map.shards_of(table.table):
             if (not shard.end or start < shard.end) and (not end or shard.start < end):
-                _wanted(shards, name, shard).ranges.append((start, end))
+                _wanted(shards, request, name, shard).ranges.append((start, end))
     for row in request.unreserved:
         if (info := _locate(row, shard_map)) is not None and info.shard in shards:
             shards[info.shard].unreserved.append(row[1])
@@ -267,15 +213,7 @@ def _locate(row: RowKey, shard_map: ShardMap) -> ShardDescriptor | None:
     return None if table is None else shard_map.locate(table.table, partition_key(table.partitioner, row[1]))
 
 
-def _wanted(shards: dict[ShardId, _Wanted], table: str, info: ShardDescriptor) -> _Wanted:
+def _wanted(shards: dict[ShardId, Wanted], request: ReserveCall, table: str, info: ShardDescriptor) -> Wanted:
     if info.shard not in shards:
-        shards[info.shard] = _Wanted(table, info)
+        shards[info.shard] = Wanted(request, table, info)
     return shards[info.shard]
-
-
-def _few(ranges: list[tuple[bytes, bytes]]) -> tuple[tuple[bytes, bytes], ...]:
-    """The ranges, or one that covers them if they are too many for a request."""
-    if len(ranges) <= limits.RESERVED_RANGES_MAX:
-        return tuple(ranges)
-    ends = [end for _, end in ranges]
-    return ((min([start for start, _ in ranges]), max(ends) if all(ends) else b""),)

@@ -10,6 +10,7 @@ from zkv.client.async_io import AsyncIo, Done, set_outcome
 from zkv.client.cache import ClientCache
 from zkv.core.client.loop_shortcuts import CALLS_MAX
 from zkv.core.client.request import KeyRequest, Request
+from zkv.core.client.shortcut import CALL_TYPES
 from zkv.errors import ZkvError
 from zkv.lab.sim.environment.world import SECOND, describe_error
 from zkv.lab.sim.gateways.event_loop import SimulatedLoop
@@ -96,7 +97,7 @@ class _Io:
     def _start(self, request: Request[Any], timeout_ms: int, done: Done, open_max: int) -> None:
         if self._loop.is_ended:
             return
-        if not isinstance(request, KeyRequest) or not self._process.send_shortcut(request, timeout_ms, done, open_max):
+        if not isinstance(request, CALL_TYPES) or not self._process.send_shortcut(request, timeout_ms, done, open_max):
             self._process.send_admin(request, timeout_ms, done)
 
 

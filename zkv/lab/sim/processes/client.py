@@ -10,7 +10,7 @@ from zkv.core.client.cache.read_cache import MISS
 from zkv.core.client.liveness import Traffic
 from zkv.core.client.loop_shortcuts import LoopShortcuts
 from zkv.core.client.operations import Receipt
-from zkv.core.client.request import ANY_REPLICA, READ, WRITE, AtomicRequest, KeyRequest
+from zkv.core.client.request import ANY_REPLICA, READ, WRITE, AtomicRequest, KeyRequest, Request
 from zkv.core.client.results import Finished
 from zkv.core.client.router import Router
 from zkv.core.client.scan import Scan, ScanPage
@@ -204,7 +204,7 @@ class SimClient(Process):
         self.wake()
 
     def send_shortcut(
-        self, request: KeyRequest[object], deadline_ms: int, on_result: Callable[[object], None], open_max: int
+        self, request: Request[object], deadline_ms: int, on_result: Callable[[object], None], open_max: int
     ) -> bool:
         """Send a single request at once by the shortcut of the asyncio client, without recording it.
 

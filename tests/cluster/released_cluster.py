@@ -19,22 +19,27 @@ from tests.cluster.waits import wait_until
 from zkv.testing import Cluster
 from zkv.testing.cluster import coordinator_names
 
-LAST_RELEASE = "ac9e15df"  # 0.6.0
-RELEASE_0_5 = "14ad43c0"
+RELEASES = {"0.5.0": "14ad43c0", "0.6.0": "ac9e15df"}  # those whose code the tests run
+LAST_RELEASE = RELEASES["0.6.0"]
 ROOT = Path(__file__).parents[2]
 RUN_RELEASE = "import sys; sys.path.insert(0, sys.argv.pop(1)); from zkv.__main__ import main; main()"
 GATEWAYS = ("gateway1", "gateway2")
 
 
-def extract_release(commit: str, directory: Path) -> Path:
-    """Write the package of a release into the directory, and return that. Skips the test without the git history."""
-    archive = subprocess.run(["git", "archive", commit, "zkv"], cwd=ROOT, capture_output=True, check=False)
+def extract_files(commit: str, directory: Path, *paths: str) -> None:
+    """Write these paths of a commit into the directory. Skips the test without the git history."""
+    archive = subprocess.run(["git", "archive", commit, *paths], cwd=ROOT, capture_output=True, check=False)
     if archive.returncode and (not (ROOT / ".git").exists() or (ROOT / ".git/shallow").exists()):
         pytest.skip("needs the git history")
     assert archive.returncode == 0, archive.stderr
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
         files.extractall(directory, filter="data")
-    if commit == RELEASE_0_5:
+
+
+def extract_release(commit: str, directory: Path) -> Path:
+    """Write the package of a release into the directory, and return that."""
+    extract_files(commit, directory, "zkv")
+    if commit == RELEASES["0.5.0"]:
         shutil.copytree(_released_typer(), directory / "typer", dirs_exist_ok=True)
     return directory
 

@@ -62,6 +62,9 @@ ONLY_IN_FULL_SUITE = frozenset(
             f"tests/cluster/test_health.py::test_node_with_slow_disk_or_network_is_named[{reason}]"
             for reason in ("disk", "network")
         ),
+        # These take minutes. `tests/released/test_usage.py` guards the same promise.
+        "tests/released/test_last_manual.py::test_guides_run",
+        "tests/released/test_last_manual.py::test_shop_passes_its_tests",
         # This test checks the measurement, not the product.
         "tests/bench/test_costs.py::test_two_runs_count_the_same_in_each_function",
         # This case needs both cores for a minute. The smaller case of the same test guards the promise.

@@ -1,0 +1,73 @@
+"""Short programs: transactions, a MongoDB driver, and apps."""
+
+import contextlib
+from decimal import Decimal
+from typing import Any
+
+import pymongo
+
+import zkv
+import zkv.testing
+from tests.released.usage import models as m
+from tests.released.usage.case import Case, Site, expect
+
+
+def skip_duplicates(site: Site) -> None:
+    inbox = site.client.documents(site.name)
+    inbox.events.insert_one({"_id": 2, "status": "done"})
+
+    def take(txn: zkv.Transaction) -> None:
+        with contextlib.suppress(zkv.DocumentError):
+            inbox.within(txn).events.insert_many([{"_id": n, "status": "done"} for n in (1, 2, 3)], ordered=False)
+
+    site.client.transact(take)
+
+
+def update_key_field(site: Site) -> None:
+    with pymongo.MongoClient(site.cluster.mongo_uri) as mongo:
+        mongo.admin.command("shardCollection", f"{site.name}.events", key={"tenant": 1, "status": 1})
+        mongo[site.name].events.insert_many({"tenant": "ada", "status": "open"} for _ in range(3))
+        mongo[site.name].events.update_many({"tenant": "ada"}, {"$set": {"status": "done"}})
+
+
+def read_events(site: Site) -> None:
+    expect([event["status"] for event in site.client.documents(site.name).events.find()], ["done"] * 3)
+
+
+def in_app(value: object) -> Case:
+    """The value must return equal as a document, and as the argument and the result of a task."""
+    model = type(value)
+
+    def declare(site: Site) -> tuple[Any, Any, Any]:
+        app = site.client.app(site.name)
+
+        @app.task(result_ttl_s=3600)
+        def echo(argument: model) -> model:
+            expect(argument, value)
+            return argument
+
+        return app, echo, app.collection("values", model)
+
+    def write(site: Site) -> None:
+        _, echo, values = declare(site)
+        values.insert_one(value)
+        echo.using(id="first").enqueue(value)
+
+    def read(site: Site) -> None:
+        app, echo, values = declare(site)
+        expect(values.find_one(), value)
+        zkv.testing.run_jobs(app, raises=True)
+        expect(echo.job("first").result(timeout_s=30), value)
+        echo.enqueue(value)  # this job runs after the upgrade
+
+    return Case(write, read, fails_in="0.5.0")
+
+
+CASES = {
+    "transaction that skips duplicates": Case(skip_duplicates, read_events, fails_in="0.6.0"),
+    "update of a key field that places nothing": Case(update_key_field, read_events, fails_in="0.6.0"),
+    "app with a dataclass": in_app(m.Square(3)),
+    "app with a Struct": in_app(m.Reading("roof")),
+    "app with a computed field": in_app(m.Basket(prices=(Decimal("1.10"),))),
+    "app with a tagged union": in_app(m.Checkout(method=m.Cash())),
+}

@@ -24,6 +24,7 @@ from zkv.client.transaction import require_no_generator
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
+from zkv.core.client.transactions.hot_rows import of_kind
 from zkv.documents.methods import CollectionMethods, CursorReader, Projection, QueryBuilder, SortSpec, Spec
 from zkv.documents.store.layout.bson_codec import decode
 from zkv.documents.store.layout.collection import Namespace
@@ -121,12 +122,11 @@ class AsyncDatabase:
         self._scope.require_no_transaction()
         require_no_generator(change)
 
-        @wraps(change, assigned=(), updated=())  # for `kind_of_function`
         def attempt(txn: AsyncTransaction) -> Awaitable[T]:
             txn._timeout_s = None  # each request has the client's timeout
             return change(self.within(txn))
 
-        return await transact(self._scope.ask, attempt, timeout_s, self._scope.client_store().hot_rows)
+        return await transact(self._scope.ask, of_kind(attempt, change), timeout_s, self._scope.client_store().hot_rows)
 
 
 def _awaited(

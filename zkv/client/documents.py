@@ -18,6 +18,7 @@ from zkv.client.shared_methods import defined_by
 from zkv.client.transaction import Transaction, require_no_generator, transact
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
+from zkv.core.client.transactions.hot_rows import of_kind
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.documents.environment import Environment
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, refusal_for
@@ -243,12 +244,11 @@ class Database:
         self._scope.require_no_transaction()
         require_no_generator(change)
 
-        @wraps(change, assigned=(), updated=())  # for `kind_of_function`
         def attempt(txn: Transaction) -> T:
             txn._timeout_s = None  # each request has the client's timeout
             return change(self.within(txn))
 
-        return transact(self._scope.ask, attempt, timeout_s, self._scope.client_store().hot_rows)
+        return transact(self._scope.ask, of_kind(attempt, change), timeout_s, self._scope.client_store().hot_rows)
 
 
 def _within(scope: Scope[Ask], txn: Transaction) -> Scope[Ask]:

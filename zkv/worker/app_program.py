@@ -25,6 +25,7 @@ from zkv.core.client.queues.endings import Ending, Way, ending_of
 from zkv.core.client.queues.source import Source
 from zkv.core.client.tasks.held import TaskJob
 from zkv.core.client.tasks.source import task_sources
+from zkv.core.client.transactions.hot_rows import of_kind
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import InvalidRequest
 from zkv.worker.attempt import Attempt
@@ -117,7 +118,7 @@ class _TaskAttempt(Attempt):
             if self._task.signature.transaction is None:
                 self._keep(self._call(*call.args, **call.kwargs))
             else:
-                self._task.app.blocking().started().transact(self._transact)
+                self._task.app.blocking().started().transact(of_kind(self._transact, self._task.function))
 
     async def _run_async(self) -> None:
         if self._task.options.rate is not None:
@@ -129,7 +130,7 @@ class _TaskAttempt(Attempt):
                 self._keep(await self._limited(self._call_async(*call.args, **call.kwargs)))
             else:
                 client = await self._task.app.aio().started()
-                await self._limited(client.transact(self._transact_async))
+                await self._limited(client.transact(of_kind(self._transact_async, self._task.function)))
 
     def _transact(self, txn: Transaction) -> None:
         with self._acknowledging(txn) as call:

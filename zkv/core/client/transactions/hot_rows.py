@@ -5,11 +5,15 @@ read is known by its place, such as "the first document that this function reads
 enough to learn about all accounts, and the rows that the function reads elsewhere stay free.
 """
 
-from collections.abc import Container, Hashable, Iterable, Mapping
-from functools import partial
-from typing import Final
+from collections.abc import Callable, Container, Hashable, Iterable, Mapping
+from functools import partial, update_wrapper
+from typing import Final, TypeVar
+
+T = TypeVar("T")
+R = TypeVar("R")
 
 _HOT_S: Final = 10.0  # after a conflict; then a first attempt shows whether the read is still hot
+_WRAPPERS_MAX: Final = 16
 _KINDS_MAX: Final = 64
 _PLACES_MAX: Final = 64  # of one table or collection
 
@@ -60,6 +64,14 @@ class ReadPlaces:
 
 def kind_of_function(function: object) -> Hashable:
     """Return what all calls of one transaction's function have in common: its code, or the class of a callable."""
-    while isinstance(function, partial):
-        function = function.func
-    return getattr(getattr(function, "__wrapped__", function), "__code__", type(function).__qualname__)
+    for _ in range(_WRAPPERS_MAX):
+        inner = getattr(function, "__wrapped__", function.func if isinstance(function, partial) else None)
+        if inner is None:
+            break
+        function = inner
+    return getattr(function, "__code__", type(function).__qualname__)
+
+
+def of_kind(run: Callable[[T], R], function: Callable[..., object]) -> Callable[[T], R]:
+    """Return `run`, which calls the user's `function`, as a transaction's function of the same kind as that one."""
+    return update_wrapper(partial(run), function, assigned=(), updated=())

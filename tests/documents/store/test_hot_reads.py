@@ -1,0 +1,50 @@
+"""The hot reads of one function do not hold up other transactions (rule 74)."""
+
+from collections.abc import Callable
+from functools import partial, wraps
+from typing import Any
+
+import pytest
+
+import zkv
+from tests.core.client.queue_site import Site
+from tests.documents.store.application import Application
+from tests.documents.store.shop import Shop
+from zkv.core.client.transactions.reservation import Reservation, ReserveCall
+from zkv.documents.store.transactions.repetitions import History, Repetition
+
+
+def decorated(function: Callable[..., None]) -> Callable[..., None]:
+    @wraps(function)
+    def call(shop: zkv.Database) -> None:
+        function(shop)
+
+    return call
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wrap", [lambda function: function, partial, decorated], ids=["plain", "partial", "decorated"])
+def test_conflict_of_one_function_lets_no_other_one_reserve(wrap: Callable[..., Any]) -> None:
+    app, rivals = Application(Site()), [1]
+    app.shop.accounts.insert_one({"_id": 1})
+
+    def pay(shop: zkv.Database) -> None:
+        shop.accounts.update_one({"_id": 1}, {"$inc": {"money": 1}})
+        if rivals:
+            app.shop.accounts.update_one({"_id": rivals.pop()}, {"$inc": {"money": 1}})
+
+    def look(shop: zkv.Database) -> None:
+        shop.accounts.find_one({"_id": 1})
+
+    def reserves(function: Callable[..., None]) -> bool:
+        app.requests.clear()
+        app.shop.transact(wrap(function), timeout_s=60)
+        return ReserveCall in map(type, app.requests)
+
+    assert [reserves(function) for function in (pay, pay, look)] == [True, True, False]
+
+
+def test_report_that_outlasts_a_reservation_gets_a_snapshot_although_its_kind_is_hot() -> None:
+    """For a gateway, a report is of the same kind as the transfers that begin with the same command."""
+    repetition = Repetition(History(has_outlasted=True), lambda: Reservation(1.0), {(b"accounts", 0): True})
+    assert Shop().client.begin_transaction(None, repetition).repeated.is_on_snapshot

@@ -78,7 +78,7 @@ _CALLED: Final = (
     *("client/transaction.py", "client/async_transaction.py", "core/client/transactions/writes.py"),
     *("client/pipeline.py", "client/same_cluster.py"),
     *(f"zkv/client/tasks/{name}.py" for name in ("decorators", "definitions", "handles", "running_job", "task")),
-    *("client/tasks/tracing.py", "client/job_log.py"),
+    *("client/tasks/tracing.py", "client/tasks/unset_fields.py", "client/job_log.py"),
     *("client/tables.py", "client/queues.py", "client/codecs.py", "client/lock_rules.py"),  # jobs inherit from the last
     *(f"client/queues/{name}.py" for name in ("claims", "endings", "held_job", "queue", "rows", "settings")),
     *(f"client/queues/{name}.py" for name in ("dispatcher", "due_jobs", "plain_source", "source", "task_rows")),
@@ -89,7 +89,7 @@ _CALLED: Final = (
     *("client/concurrent_steps.py", "client/queues/read_ahead.py"),
     *("client/app.py", "client/app_connections.py", "client/app_start.py"),
     *("client/lazy.py", "client/memoized.py", "client/memo_keys.py", "client/memo_entry.py"),
-    *("client/memo_groups.py", "client/group_keys.py"),
+    *("client/memo_groups.py", "client/group_keys.py", "client/memo_labels.py"),
     "client/files.py",
     *(f"large_values/{name}.py" for name in ("files", "reads", "whole_reads")),
     "client/large_values/uploads.py",

@@ -1,4 +1,4 @@
-"""Calls with different results never share a key, whatever wraps the function and whatever an argument holds."""
+"""Calls with different results never share a key and form, whatever the wrappers and the arguments hold."""
 
 import logging
 import random
@@ -8,7 +8,8 @@ from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
 from functools import cache, partial, update_wrapper, wraps
-from hashlib import sha256
+from hashlib import blake2b, sha256
+from itertools import product
 from pathlib import Path, PurePosixPath, PureWindowsPath
 from typing import Any, NamedTuple
 from uuid import UUID
@@ -140,8 +141,8 @@ def test_hidden_state_of_an_argument_counts() -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_drawn_calls_share_a_key_only_if_they_share_the_result(seed: int) -> None:
-    draw, results, shared = random.Random(seed), dict[bytes, object](), 0
+def test_drawn_calls_share_a_key_and_form_only_if_they_share_the_result(seed: int) -> None:
+    draw, results, shared = random.Random(seed), dict[object, object](), 0
     values = [0, 1, 2, 1.0, True, "1", *holders(0), *holders(1)]
     weights = [40] * 3 + [1] * (len(values) - 3)
 
@@ -164,7 +165,7 @@ def test_drawn_calls_share_a_key_only_if_they_share_the_result(seed: int) -> Non
                 result = identity(function(*args, **kwargs))
             except TypeError:
                 continue
-            key = keys.key(args, kwargs)
+            key = keys.key(args, kwargs), keys.form(args, kwargs)
             shared += key in results
             assert results.setdefault(key, result) == result, (function, args, kwargs)
     assert min(shared, len(results)) > 100
@@ -205,7 +206,7 @@ def test_decorators_above_and_below_memoize_keep_the_key() -> None:
         "for n in (7, 19):\n @memoize\n @(lambda f: wrappers(f, n)['tagging'])\n def page(): ...",
         "@memoize\ndef page(): return 1\n@memoize\ndef page(): return 2",
         "@memoize\n@logged\n@memoize\ndef page(): ...",
-        "memoize(logged(search))",
+        "def page(): ...\nmemoize(logged(page))\nmemoize(logged(page))",
     ],
 )
 def test_callable_that_its_name_does_not_identify_is_refused(source: str) -> None:
@@ -213,21 +214,47 @@ def test_callable_that_its_name_does_not_identify_is_refused(source: str) -> Non
         module_with(source)
 
 
-def test_supplied_argument_is_no_parameter() -> None:
-    keys = CallKeys(wrappers(search, 0)["supplying"], "search")
-    assert keys.key((), {}) == keys.key((1,), {"size": 2}) != keys.key((1, 1), {})
-    assert keys.argument("page", (7,), {}) == 7
+def test_wrapper_with_unknown_state_gets_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+    module_with("def page(): ...\nmemoize(logged(page))")
+    assert "leave out the state" in caplog.text
+    module_with("import tenacity\ndef app():\n @memoize\n @tenacity.retry\n def page(): ...\napp(), app()")
 
 
-def test_invalidation_covers_all_forms_that_a_wrapper_can_tell_apart() -> None:
-    function = wrappers(search, 0)["counting"]
-    keys = CallKeys(function, "search")
-    forms: list[Any] = [(("a",), {}), (("a", 1, 2), {}), (("a",), {"size": 2}), ((), {"text": "a", "page": 1})]
-    for form in forms:
-        assert {keys.key(*one) for one in forms} <= set(keys.of_all_forms(*form))
-        assert keys.key(("a", 2), {}) not in keys.of_all_forms(*form)
-    with pytest.raises(zkv.InvalidRequest, match="memoize a plain function"):
-        CallKeys(function, "search", ignore=["page"])
+def spellings(values: dict[str, object], defaults: dict[str, object]) -> list[Any]:
+    found = []
+    for length, *omits in product(range(len(values) + 1), *[(None, name) for name in defaults]):
+        named = [*values.items()][length:]
+        kwargs = {name: value for name, value in named if name not in omits or value != defaults[name]}
+        found.append((tuple(values.values())[:length], kwargs))
+    return found
+
+
+def test_all_spellings_of_a_decorated_call_have_one_row() -> None:
+    keys = CallKeys(wrappers(search, 0)["counting"], "search")
+    calls = spellings({"text": "a", "page": 1, "size": 2}, {"page": 1, "size": 2})
+    assert {keys.key(*one) for one in calls} == {CallKeys(search, "search").key(("a",), {})}
+    assert not {keys.key(("a", 3), {}), keys.key(("b",), {})} & {*keys.to_invalidate(("a",), {})}
+
+
+@pytest.mark.parametrize(
+    "parameters",
+    ["a, b=1, c=2", "db, a, b=1, c=2", "db, user, a, b=1, c=2", "a, b=1, c=2, *, db", "a, b=1, c=2, db=len"],
+)
+def test_invalidations_and_groups_reach_each_spelling_whatever_a_wrapper_supplies(parameters: str) -> None:
+    keys = CallKeys(module_with(f"@logged\ndef page({parameters}): ...")["page"], "page")
+    for b, c in product((1, 5), (2, 6)):
+        calls = spellings({"a": "x", "b": b, "c": c}, {"b": 1, "c": 2})
+        rows = {keys.key(*one) for one in calls}
+        for call in calls:
+            assert rows <= {*keys.to_invalidate(*call)}
+            assert "x" in keys.values_of("a", *call)
+            assert b in keys.values_of("b", *call)
+
+
+def test_shifted_argument_is_not_taken_for_an_ignored_one() -> None:
+    keys = CallKeys(wrappers(search, 0)["supplying"], "search", ignore=["page"])
+    assert keys.form((None, 5), {}) != keys.form((None, 6), {})
+    assert keys.key((object(), 5), {}) == keys.unstored
 
 
 def test_ignored_argument_is_no_part_of_the_key() -> None:
@@ -262,7 +289,9 @@ def test_keys_do_not_depend_on_the_source_file(tmp_path: Path) -> None:
 
 def test_invalidation_covers_the_key_of_the_previous_release() -> None:
     keys = CallKeys(wrappers(anything, 0)["counting"], "named")
-    assert CallKeys(anything, "named").key((1,), {}) in keys.of_all_forms((1,), {})
+    assert b"named:" + blake2b(b"0=builtins.int('0x1')", digest_size=20).hexdigest().encode() in keys.to_invalidate(
+        (1,), {}
+    )
 
 
 def test_id_is_in_the_group_of_its_text() -> None:

@@ -6,8 +6,6 @@ from typing import Final
 
 from zkv.client.memo_keys import CallKeys
 from zkv.core.client.memo_groups import Keys
-from zkv.core.client.operations import key_bytes
-from zkv.core.formats import apps
 from zkv.errors import InvalidRequest
 
 _REMEMBERED_GROUPS: Final = 256
@@ -16,40 +14,40 @@ _REMEMBERED_GROUPS: Final = 256
 class GroupKeys:
     """Makes the keys for the option `group` of one function. Raises InvalidRequest for an invalid option."""
 
-    def __init__(self, calls: CallKeys, group: str | bool | None, app: str) -> None:
+    def __init__(self, calls: CallKeys, group: str | bool | None) -> None:
         if not isinstance(group, str | bool | None):
             raise InvalidRequest(f"group must be the name of one parameter, or True, not {group!r}")
         if isinstance(group, str):
             calls.require_parameter(group, "group")
-        self.has_groups = bool(group)
+        self._has_groups = bool(group)
         self._parameter = group if isinstance(group, str) else ""
         self._calls = calls
-        self._app = app
-        self._all = self._key("")
+        self._all = calls.with_suffix("#")
         self._remembered = lru_cache(_REMEMBERED_GROUPS)(self.of_group)
 
-    def of_call(self, key: bytes, args: tuple[object, ...], kwargs: Mapping[str, object]) -> Keys:
+    def of_call(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> Keys:
         """Return the key of a call, followed by those of its generations."""
+        keys: Keys = self._calls.key(args, kwargs), self._all
         if not self._parameter:
-            return key, self._all
-        value = self._calls.argument(self._parameter, args, kwargs)
-        # Equal values of other types can have different keys.
-        return key, self._all, self._remembered(value) if type(value) in (str, int) else self.of_group(value)
+            return keys if self._has_groups else keys[:1]
+        for value in self._calls.values_of(self._parameter, args, kwargs):
+            # Equal values of other types can have different keys.
+            if (group := self._remembered(value) if type(value) in (str, int) else self.of_group(value)) not in keys:
+                keys += (group,)
+        if not keys[2:]:
+            raise InvalidRequest(f"this call of {self._calls.name} has no group", advice=f"pass {self._parameter}")
+        return keys
 
     def of_group(self, value: object) -> bytes:
         """Return the key of a group's generation. Raises InvalidRequest if no parameter forms groups."""
         if not self._parameter:
             what = f"the results of {self._calls.name} are not grouped by a parameter"
             raise InvalidRequest(what, advice='give memoize `group="PARAMETER"`')
-        return self._key(self._calls.digest(self._parameter, value))
+        return self._calls.with_suffix("#" + self._calls.digest(self._parameter, value))
 
     def of_all(self) -> bytes:
         """Return the key of the function's generation. Raises InvalidRequest if it has none."""
-        if not self.has_groups:
+        if not self._has_groups:
             what = f"the results of {self._calls.name} can be invalidated only one by one"
             raise InvalidRequest(what, advice='give memoize `group=True` or `group="PARAMETER"`')
         return self._all
-
-    def _key(self, digest: str) -> bytes:
-        key = key_bytes(f"{self._calls.name}#{digest}")  # the key of a call has ":" before its digest
-        return apps.result_key(self._app, key) if self._app else key

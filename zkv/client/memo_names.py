@@ -1,19 +1,20 @@
 """Names a memoized function, so that no callable with other results has the same name.
 
 The name of a `def` belongs to what its module defines under that name, decorators included. Any other wrapper of that
-function gets a digest of its own name and of the values that it captures.
+function gets a digest of its own name and of the values that it captures. If these have no stable text, a process
+may memoize only one such wrapper.
 """
 
 import inspect
 import logging
-from collections.abc import Iterator
 from functools import WRAPPER_ASSIGNMENTS, partial
 from hashlib import blake2b
 from types import CodeType, FunctionType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
 from zkv.client.memo_arguments import class_text, found_by_name, full_name, module_name, written
-from zkv.client.memo_signatures import without_caches
+from zkv.client.memo_signatures import is_retrying, without_caches
+from zkv.core.client.codec_validation import reachable
 from zkv.errors import InvalidRequest
 
 _OWNERS: Final[dict[str, tuple[Any, object]]] = {}  # by name: the callable, and the `__spec__` that its module had
@@ -33,7 +34,16 @@ def function_name(function: Any) -> str:
     try:
         return f"{name}.{blake2b(_captured(function, (inner,)).encode(), digest_size=16).hexdigest()}"
     except (TypeError, ValueError, RecursionError) as error:
-        raise _refusal(function, f"the state of a wrapper has no stable key ({error})") from None
+        reason = str(error)
+    wrappers: list[Any] = []
+    inspect.unwrap(function, stop=wrappers.append)
+    kinds = [one.__code__.co_qualname if type(one) is FunctionType else type(one).__qualname__ for one in wrappers]
+    name += "." + blake2b(ascii(kinds).encode(), digest_size=16).hexdigest()
+    if not all(map(is_retrying, wrappers)):  # tests call a program's `create_app` many times
+        _reserve(name, function, inner)
+    warning = "the keys of %s leave out the state of its decorators (%s); give memoize a `name` if results depend on it"
+    logging.getLogger("zkv.memoize").warning(warning, full_name(inner), reason)
+    return name
 
 
 def _owns_name(function: Any, inner: FunctionType) -> bool:
@@ -97,19 +107,13 @@ def _place(function: FunctionType) -> str:
     code = function.__code__
     decorator = SimpleNamespace(__qualname__=code.co_qualname.partition(".<locals>")[0])
     outer = getattr(inspect.unwrap(found_by_name(decorator, function.__globals__)), "__code__", None)
-    namesakes = [one for one in _codes_in(outer) if one.co_qualname == code.co_qualname] if outer else []
+    codes = reachable(outer, lambda one: [part for part in one.co_consts if isinstance(part, CodeType)])
+    namesakes = [one for one in codes if one.co_qualname == code.co_qualname] if outer else []
     if code in namesakes:
         place = f"{code.co_qualname}#{sum(one.co_firstlineno < code.co_firstlineno for one in namesakes)}"
         if _LINES.setdefault((code.co_filename, place), code.co_firstlineno) == code.co_firstlineno:
             return place
     return f"{code.co_qualname}:{code.co_firstlineno}"
-
-
-def _codes_in(code: CodeType) -> Iterator[CodeType]:
-    yield code
-    for one in code.co_consts:
-        if isinstance(one, CodeType):
-            yield from _codes_in(one)
 
 
 def _refusal(function: object, reason: str) -> InvalidRequest:

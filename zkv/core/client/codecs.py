@@ -44,6 +44,7 @@ class ValueCodec(Generic[T]):
         if not isinstance(table, str):
             raise InvalidRequest(f"the table name must be a str, not {table!r}")
         self._table = table
+        self.given = codec
         self._encode, self._decode = _functions(codec)
         self._other_codec = 'give codec="json"' if codec in ("bytes", "text") else "use another codec"
         self._reads_counters = codec in ("bytes", "text", "json", int)

@@ -20,7 +20,7 @@ from typing import Final, TypeAlias, TypeVar
 from zkv import limits
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
-from zkv.core.client.memo_entry import CLAIM, Hit, MemoEntry, MemoPolicy, hit_in
+from zkv.core.client.memo_entry import CLAIM, UNLABELLED, Hit, Labels, MemoEntry, MemoPolicy, hit_in
 from zkv.core.client.request import READ, WITH_TTL, KeyRequest, ReplyInfo
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.tables import TableCodec
@@ -42,7 +42,7 @@ def read_rows(table: str, keys: Keys) -> KeyRequest[StoredRows]:
     return KeyRequest(READ, table, WITH_TTL, keys, _as_stored, size, single=False)
 
 
-def current_hit(codec: TableCodec[T], keys: Keys, rows: StoredRows) -> Hit[T] | None:
+def current_hit(codec: TableCodec[T], keys: Keys, rows: StoredRows, labels: Labels = UNLABELLED) -> Hit[T] | None:
     """Return the call's result if its stamp is that of the generations, or else None."""
     stamp = b""
     for key in keys[1:]:
@@ -50,7 +50,7 @@ def current_hit(codec: TableCodec[T], keys: Keys, rows: StoredRows) -> Hit[T] | 
             return None
         stamp += generation[-_TOKEN_BYTES:]
     stored = rows[keys[0]]
-    return None if stored is None else hit_in(codec, keys[0], unpack_row_with_ttl(stored)[0].value, stamp)
+    return None if stored is None else hit_in(codec, keys[0], unpack_row_with_ttl(stored)[0].value, stamp, labels)
 
 
 @dataclass(slots=True)

@@ -1,0 +1,50 @@
+"""The label of a cached result: a digest of its type and of the form of its call. A changed label costs only a miss."""
+
+import inspect
+from collections.abc import Callable
+from enum import EnumType
+from hashlib import blake2b
+from types import SimpleNamespace
+from typing import Any, get_type_hints
+
+from zkv.core.client.codec_validation import declared_parts
+from zkv.core.client.memo_entry import UNLABELLED, Labels
+from zkv.core.client.object_state import layout_of
+
+
+def labels_of(types: str, form: str) -> Labels:
+    """Return the labels of a call. Earlier releases wrote none, so their rows count only if the form is certain."""
+    label = b"~" + blake2b(f"{types} {form}".encode(), digest_size=12).hexdigest().encode()
+    return (label,) if form else (label, *UNLABELLED)
+
+
+def return_type(function: Callable[..., Any]) -> Any:
+    """Evaluate the return annotation alone, because the other types may be imported only for type checkers."""
+    inner = inspect.unwrap(function)
+    result = SimpleNamespace(__annotations__={"return": getattr(inner, "__annotations__", {}).get("return", Any)})
+    return get_type_hints(result, getattr(inner, "__globals__", {}), include_extras=True)["return"]
+
+
+def result_types(function: Callable[..., Any], codec: object) -> str:
+    """Describe the codec and the return type, with the fields of all classes in them, equally in every process."""
+    try:
+        return _described(codec, []) + _described(return_type(function), [])
+    except (NameError, AttributeError, TypeError, SyntaxError):  # a function with a codec needs no valid annotation
+        return _name(codec) + _name(getattr(function, "__annotations__", {}).get("return"))
+
+
+def _described(kind: Any, seen: list[object]) -> str:
+    if kind in seen:
+        return f"#{seen.index(kind)}"
+    seen.append(kind)
+    parts = declared_parts(kind)
+    if fields := getattr(kind, "__pydantic_fields__", None):
+        parts = [field.annotation for field in fields.values()]
+    elif isinstance(kind, EnumType):
+        parts = [f"{name}={_name(member.value)}" for name, member in dict[str, Any](kind.__members__).items()]
+    names = (layout_of(kind).fields or [*getattr(kind, "__annotations__", ())]) if isinstance(kind, type) else ()
+    return f"{_name(kind)}{names}[{','.join(_described(part, seen) for part in parts)}]"
+
+
+def _name(kind: object) -> str:
+    return repr(kind) if isinstance(kind, str | int) else getattr(kind, "__name__", type(kind).__name__)

@@ -5,7 +5,6 @@ A place is written as in Python, such as `value['items'][2].price`.
 
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
-from datetime import UTC, datetime
 from enum import Enum
 from math import isfinite
 from typing import Any, Final, NamedTuple
@@ -16,7 +15,6 @@ from zkv.core.client.codec_shortcuts import SCALARS, is_surely_equal
 from zkv.core.client.object_state import attributes_of, fields_of, layout_of
 
 ENCODING_ERRORS: Final = (TypeError, ValueError, OverflowError, msgspec.EncodeError)
-_EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
 
 class _Walk(NamedTuple):
@@ -126,7 +124,9 @@ def _changed_content(base: Any, given: Any, decoded: Any, walk: _Walk) -> _Chang
     elif issubclass(base, Mapping):
         if isinstance(decoded, Mapping) and len(given) == len(decoded):
             return _changed_member(given, decoded, walk, "a key of ") or _changed_entry(given, decoded, walk)
-    elif _is_equal(base, given, decoded) or (base is datetime and _comparable(given) == _comparable(decoded)):
+    elif _is_equal(base, given, decoded) or (
+        hasattr(base, "astimezone") and _comparable(given) == _comparable(decoded)
+    ):
         return None
     return _replaced(given, decoded)
 
@@ -139,9 +139,12 @@ def _is_equal(base: Any, given: Any, decoded: Any) -> bool:
     return type(given) is type(decoded) and base.__ne__(given, given) is base.__ne__(decoded, decoded) is True  # NaN
 
 
-def _comparable(value: object) -> object:
+def _comparable(value: Any) -> object:
     """By PEP 495, a time in a repeated or skipped hour equals none in another zone. So times count as instants."""
-    return (_EPOCH, value - _EPOCH) if isinstance(value, datetime) and value.utcoffset() is not None else value
+    offset = value.utcoffset() if hasattr(type(value), "astimezone") else None
+    if offset is None:
+        return value
+    return "instant", value.replace(tzinfo=None) - value.replace(1970, 1, 1, 0, 0, 0, 0, tzinfo=None) - offset
 
 
 def _changed_item(given: list[Any], decoded: list[Any], walk: _Walk) -> _Change | None:

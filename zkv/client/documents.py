@@ -87,11 +87,12 @@ class Scope(NamedTuple, Generic[A]):
         """Return the scope of a transaction, whose operations use that transaction's client and timeout."""
         txn._admit(self.ask)
         joined = join(txn._buffer, self.client_store())
+        ask: Any = txn._ask
 
         def run_joined(steps: Steps[Any]) -> Any:
-            return txn._run(cast(A, txn._ask), joined.within(txn._buffer, steps), txn._timeout_s)
+            return txn._run(ask, joined.within(txn._buffer, steps), txn._timeout_s)
 
-        return self._replace(buffer=txn._buffer, run_joined=run_joined)
+        return Scope(self.ask, self.client_store, self.types, txn._buffer, run_joined)
 
     def require_no_transaction(self) -> None:
         """Raise DocumentError if this is the scope of a transaction."""
@@ -259,10 +260,11 @@ def _within(scope: Scope[Ask], txn: Transaction) -> Scope[Ask]:
 
 def _run(scope: Scope[Ask], steps: Steps[T]) -> T:
     try:
-        return run(scope.ask, steps) if scope.run_joined is None else cast(T, scope.run_joined(steps))
+        result: T = run(scope.ask, steps) if scope.run_joined is None else scope.run_joined(steps)
     except AccessDeniedError:
         scope.client_store().access_denied()
         raise
+    return result
 
 
 def _blocking(

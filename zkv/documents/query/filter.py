@@ -19,7 +19,7 @@ from zkv.documents.values.paths import REFERENCE_FIELDS
 
 _FEW: Final = 8  # above this many conditions, each test ticks
 
-_PLAIN: Final = frozenset((str, int, float, bool, bytes, Int64, ObjectId, datetime))
+PLAIN_TYPES: Final = frozenset((str, int, float, bool, bytes, Int64, ObjectId, datetime))
 _UNSUPPORTED = {"$where", "$sampleRate"}
 
 
@@ -70,12 +70,12 @@ class _Scope(NamedTuple):
 
 
 def is_plain(spec: Mapping[str, Any]) -> bool:
-    """Return whether the filter only tests top-level fields for equality with values of the types in _PLAIN.
+    """Return whether the filter only tests top-level fields for equality with values of the types in PLAIN_TYPES.
 
     Those are the common scalars, without null. Such a filter is always valid.
     """
     for path, value in spec.items():
-        if type(value) not in _PLAIN or not path or path[0] == "$" or "." in path:
+        if type(value) not in PLAIN_TYPES or not path or path[0] == "$" or "." in path:
             return False
     return True
 

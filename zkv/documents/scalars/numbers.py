@@ -21,6 +21,7 @@ Number = int | float | Decimal128
 
 INT_MIN, INT_MAX = -(1 << 31), (1 << 31) - 1
 LONG_MIN, LONG_MAX = -(1 << 63), (1 << 63) - 1
+_SMALL = 1 << 30  # the sum of two smaller numbers is an int32
 
 DECIMAL_CONTEXT = create_decimal128_context()
 _DIGITS_OF_DOUBLE = decimal.Context(prec=15)
@@ -106,6 +107,8 @@ def _combine(
 
 def add(one: Number, other: Number) -> Number:
     """Return the sum in the wider type of the two. An int32 that overflows becomes an int64, and an int64 a double."""
+    if type(one) is int and type(other) is int and -_SMALL < one < _SMALL and -_SMALL < other < _SMALL:
+        return one + other
     return _combine(one, other, operator.add, DECIMAL_CONTEXT.add)
 
 

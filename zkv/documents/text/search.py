@@ -14,6 +14,7 @@ from zkv.documents.values.order import is_string
 
 _TYPES: Final = {"$search": str, "$language": str, "$caseSensitive": bool, "$diacriticSensitive": bool}
 _TOKEN: Final = r'([ \t-\r]*)([-"]|[^-" \t-\r]+)'
+_CAN_HAVE_TEXT = frozenset(("$text", "$and", "$or"))
 
 
 class _Parts(NamedTuple):
@@ -90,6 +91,8 @@ def with_search(spec: Mapping[str, Any]) -> Mapping[str, Any]:
 
     Raises DocumentError if the operand is invalid or there are several.
     """
+    if type(spec) is dict and _CAN_HAVE_TEXT.isdisjoint(spec):
+        return spec
     found = list(_operands(spec))
     if len(found) > 1:
         raise DocumentError("Too many text expressions")
@@ -98,6 +101,8 @@ def with_search(spec: Mapping[str, Any]) -> Mapping[str, Any]:
 
 def search_of(spec: Mapping[str, Any]) -> TextSearch | None:
     """Return the TextSearch in a filter that `with_search` has prepared, or None if the filter has no `$text`."""
+    if type(spec) is dict and _CAN_HAVE_TEXT.isdisjoint(spec):
+        return None
     return next((one for one in _operands(spec) if isinstance(one, TextSearch)), None)
 
 

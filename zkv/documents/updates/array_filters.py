@@ -114,7 +114,7 @@ def _steps(
 
 
 def _step(value: Any, part: str) -> Any:
-    if isinstance(value, Mapping):
+    if type(value) is dict or isinstance(value, Mapping):
         return value.get(part, MISSING)
     index = array_index(part)
     if isinstance(value, list) and index is not None and index < len(value):

@@ -32,7 +32,7 @@ def parse_path(text: str) -> Path:
 
 def is_array_filter(part: str) -> bool:
     """Return whether the part is `$[]` or `$[name]`."""
-    return part.startswith("$[") and part.endswith("]")
+    return part[:2] == "$[" and part[-1] == "]"
 
 
 def is_dynamic(path: Iterable[str]) -> bool:
@@ -46,7 +46,7 @@ def array_index(part: str) -> int | None:
 
 
 def _compare(one: str, other: str) -> int:
-    if one.isdigit() and other.isdigit() and len(one) != len(other):
+    if len(one) != len(other) and one.isdigit() and other.isdigit():
         return len(one) - len(other)
     return (one > other) - (one < other)
 

@@ -36,24 +36,16 @@ def _paced(items: Collection[T]) -> Iterable[T]:
 
 
 def _insert(branch: Branch, path: Path, modifier: Modifier, conflict: str) -> None:
-    for depth, part in enumerate(path[:-1]):
-        below = _child(branch, path, depth, conflict).setdefault(part, {})
-        if isinstance(below, Modifier):
+    last = len(path) - 1
+    for depth, part in enumerate(path):
+        if part not in branch:
+            if branch and is_array_filter(next(iter(branch))) != is_array_filter(part):
+                raise _conflict(path, depth, conflict)
+            branch[part] = modifier if depth == last else {}
+        elif depth == last or type(branch[part]) is Modifier:
             raise _conflict(path, depth + 1, conflict)
-        branch = below
-    if path[-1] in _child(branch, path, len(path) - 1, conflict):
-        raise _conflict(path, len(path), conflict)
-    branch[path[-1]] = modifier
-
-
-def _child(branch: Branch, path: Path, depth: int, conflict: str) -> Branch:
-    """Return the branch, after checking that `path[depth]` can join its keys. Raises DocumentError.
-
-    A branch must not mix `$[]` or `$[name]` with ordinary names.
-    """
-    if branch and is_array_filter(next(iter(branch))) != is_array_filter(path[depth]):
-        raise _conflict(path, depth, conflict)
-    return branch
+        if type(below := branch[part]) is dict:
+            branch = below
 
 
 def _conflict(path: Path, depth: int, conflict: str) -> DocumentError:
@@ -62,41 +54,38 @@ def _conflict(path: Path, depth: int, conflict: str) -> DocumentError:
 
 
 def _sorted(branch: Branch) -> Branch:
-    names = sorted(branch, key=order_of_fields) if len(branch) < _FEW else ordered(branch, order_of_fields)
-    nodes = ((name, branch[name]) for name in _paced(names))
-    return {name: node if isinstance(node, Modifier) else _sorted(node) for name, node in nodes}
-
-
-def apply_tree(branch: Branch, value: Any, situation: Situation, path: str = "") -> Any:
-    """Return the value with all modifiers of the branch applied, without changing the original.
-
-    A MISSING value stays MISSING unless a modifier creates a field in it. `path` is where the value is in the document.
-    """
-    if isinstance(value, dict):
-        return _apply_to_object(branch, value, situation, path)
-    if isinstance(value, list):
-        return _apply_to_array(branch, value, situation, path)
-    if value is MISSING:
-        return _apply_to_object(branch, {}, situation, path) or MISSING
-    if isinstance(value, DBRef):
-        return _apply_to_object(branch, value.as_doc(), situation, path)
-    for name, node in each(branch.items()):
-        _check_obstacle(name, node, value, situation, path)
-    return value
+    names = sorted(branch, key=order_of_fields) if len(branch) < _FEW else each(ordered(branch, order_of_fields))
+    return {name: _sorted(node) if type(node := branch[name]) is dict else node for name in names}
 
 
 def _apply(node: Branch | Modifier, value: Any, situation: Situation, path: str) -> Any:
+    """Return the value with all modifiers of the node applied, without changing the original.
+
+    A MISSING value stays MISSING unless a modifier creates a field in it. `path` is where the value is in the document.
+    """
     if isinstance(node, Modifier):
         return node.change(value, situation, path)
     tick()
-    return apply_tree(node, value, situation, path)
+    if isinstance(value, dict):
+        return apply_to_object(node, value, situation, path)
+    if isinstance(value, list):
+        return _apply_to_array(node, value, situation, path)
+    if value is MISSING:
+        return apply_to_object(node, {}, situation, path) or MISSING
+    if isinstance(value, DBRef):
+        return apply_to_object(node, value.as_doc(), situation, path)
+    for name, below in each(node.items()):
+        _check_obstacle(name, below, value, situation, path)
+    return value
 
 
-def _apply_to_object(branch: Branch, document: Mapping[str, Any], situation: Situation, path: str) -> dict[str, Any]:
+def apply_to_object(branch: Branch, document: Mapping[str, Any], situation: Situation, path: str) -> dict[str, Any]:
+    """Return a copy of the object at `path`, with all modifiers of the branch applied."""
     result = dict(document)
     prefix = path + "." if path else ""
     for name, node in _paced(branch.items()):
-        value = _apply(node, result.get(name, MISSING), situation, prefix + name)
+        old, place = result.get(name, MISSING), prefix + name
+        value = node.change(old, situation, place) if type(node) is Modifier else _apply(node, old, situation, place)
         if value is not MISSING:
             result[name] = value
         else:

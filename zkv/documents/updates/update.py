@@ -11,6 +11,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Variables, variables_of
 from zkv.documents.meter import CURRENT, each
+from zkv.documents.query.filter import PLAIN_TYPES
 from zkv.documents.scalars.empty_timestamps import with_timestamps
 from zkv.documents.scalars.nesting_depth import check_depth
 from zkv.documents.scalars.sizes import (
@@ -21,7 +22,7 @@ from zkv.documents.updates.array_filters import ArrayFilters, check_names, compi
 from zkv.documents.updates.modifiers import Modifier, Rewritten, Situation
 from zkv.documents.updates.operators import arrays, fields, numbers
 from zkv.documents.updates.paths import Path, is_array_filter, is_dynamic, parse_path
-from zkv.documents.updates.tree import Branch, apply_tree, build_tree
+from zkv.documents.updates.tree import Branch, apply_to_object, build_tree
 from zkv.documents.values import sort_key
 
 _OPERATORS: Final[dict[str, Callable[[str, Any], Modifier]]] = {
@@ -40,6 +41,7 @@ _OPERATORS: Final[dict[str, Callable[[str, Any], Modifier]]] = {
     "$pull": arrays.compile_pull,
     "$pullAll": arrays.compile_pull_all,
 }
+_FEW = 16  # fields of an operator; more need ticks
 _SMALL_BYTES = 64 * 1024
 _STATIC_CONFLICT = "Updating the path '{path}' would create a conflict at '{place}'"
 _DYNAMIC_CONFLICT = "Update created a conflict at '{path}'"
@@ -93,6 +95,8 @@ def compile_update(
     `constants` are the variables of a pipeline. With `fills_timestamps`, a replacement stores the current time in place
     of `Timestamp(0, 0)`. Raises DocumentError if the update is invalid.
     """
+    if type(spec) is dict and array_filters == () and constants is None and (tree := _top_level_fields(spec)):
+        return _Operators((), tree, {})
     if isinstance(spec, list):
         if array_filters:
             raise DocumentError("arrayFilters may not be specified for pipeline-style updates", Code.FailedToParse)
@@ -154,7 +158,7 @@ class _Replacement(NamedTuple):
 
 
 class _Operators(NamedTuple):
-    modifiers: list[tuple[Path, Modifier]]
+    modifiers: Sequence[tuple[Path, Modifier]]  # they are needed only without a tree
     tree: Branch | None  # None: it depends on the document's arrays
     filters: ArrayFilters
     is_replacement: bool = False
@@ -171,7 +175,7 @@ class _Operators(NamedTuple):
         meter = CURRENT.get()
         used = meter.used
         try:
-            result: dict[str, Any] = apply_tree(self.tree or self._resolved(document, position), document, situation)
+            result = apply_to_object(self.tree or self._resolved(document, position), document, situation, "")
             if (
                 self.tree is None or meter.used - used > _SMALL_BYTES
             ):  # it can be larger than the document and the update
@@ -213,6 +217,19 @@ class _Operators(NamedTuple):
         return build_tree(resolved, _DYNAMIC_CONFLICT)
 
 
+def _top_level_fields(spec: dict[str, Any]) -> Branch | None:
+    """Compile operators with scalars on a few different top-level fields. Returns None for any other update."""
+    tree: Branch = {}
+    for name, arguments in spec.items():
+        if name not in _OPERATORS or type(arguments) is not dict or len(arguments) > _FEW:
+            return None
+        for path, argument in arguments.items():
+            if type(path) is not str or not path.isidentifier() or path in tree or type(argument) not in PLAIN_TYPES:
+                return None
+            tree[path] = _OPERATORS[name](path, argument)
+    return dict(sorted(tree.items()))  # without numbers, this is `order_of_fields`
+
+
 def _compile_operators(spec: Mapping[str, Any], filters: ArrayFilters) -> Update:
     modifiers: list[tuple[Path, Modifier]] = []
     for name, arguments in spec.items():
@@ -241,7 +258,7 @@ def _check_names(document: Mapping[str, Any], result: Mapping[str, Any]) -> None
     Only a pipeline, or the operators of an upsert, can create such names.
     """
     for name in result:
-        if name.startswith("$") and name not in document:
+        if name not in document and name.startswith("$"):
             message = f"The dollar ($) prefixed field '{name}' in '{name}' is not allowed in the context of an update's"
             advice = "Consider using an aggregation pipeline with $replaceWith."
             raise DocumentError(f"{message} replacement document. {advice}", Code.DollarPrefixedFieldName)
@@ -261,7 +278,7 @@ def _checked(document: Mapping[str, Any], result: dict[str, Any]) -> dict[str, A
         return result
     identifier = result["_id"]
     if "_id" in document:
-        if sort_key(identifier) != sort_key(document["_id"]):
+        if identifier is not document["_id"] and sort_key(identifier) != sort_key(document["_id"]):
             message = "After applying the update, the (immutable) field '_id' was found to have been altered to _id:"
             raise DocumentError(f"{message} {shown(identifier)}", Code.ImmutableField)
     elif isinstance(identifier, list | Regex):

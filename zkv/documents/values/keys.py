@@ -23,6 +23,8 @@ _RANKS = [bytes([rank]) for rank in range(256)]
 _FLIPPED = bytes(255 - byte for byte in range(256))
 _DOUBLE = struct.Struct(">d")
 _LONG = struct.Struct(">Q")
+_EXACT_NUMBER = struct.Struct(">Bdx")  # a rank, a double, and no remainder
+_EXACT_INT_MAX = 2**53  # of a double
 _SIGN = 1 << 63
 _NORMAL_MIN = 2.2250738585072014e-308
 _DOUBLE_MAX = 1.7976931348623157e308
@@ -38,6 +40,8 @@ def encode_key(value: object, *, descending: bool = False) -> bytes:
     No encoded value is the beginning of another, so a sequence of them compares value by value. If a value needs more
     than 1,984 bytes, a hash takes the place of the rest: see `is_exact`.
     """
+    if type(value) is int and 0 <= value <= _EXACT_INT_MAX and not descending:  # the usual number, in one step
+        return _EXACT_NUMBER.pack(order.NUMBER, -float(value))  # the minus sets the bit that `_sortable` sets
     rank, part = sort_key(value)
     encoded = _RANKS[rank] + _PARTS[rank](part)
     if len(encoded) > EXACT_BYTES_MAX:

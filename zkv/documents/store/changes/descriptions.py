@@ -90,7 +90,7 @@ def commit_fields(stamp: int, transaction: RetryId | None = None) -> bytes:
     if transaction is not None:
         fields |= {"lsid": transaction.session, "txn": transaction.number}
         fields |= {"user": transaction.owner} if transaction.owner else {}
-    return encode(fields)[4:-1]
+    return encode(fields)[4:-1] if fields else b""
 
 
 def describe_rename(source: Mapping[str, str], target: Mapping[str, str]) -> bytes:
@@ -125,6 +125,8 @@ def dotted(place: Sequence[str | int]) -> str:
 
 def _path(place: Place, ambiguous: dict[str, Place]) -> str:
     """Return the dotted path of a place. If the path cannot be split back into its parts, add it to `ambiguous`."""
+    if len(place) == 1 and type(name := place[0]) is str and "." not in name:
+        return name
     path = dotted(place)
     if path.count(".") >= len(place) or (len(place) > 1 and any(map(_looks_like_position, place[1:]))):
         ambiguous[path] = place

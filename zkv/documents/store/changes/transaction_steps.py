@@ -12,7 +12,7 @@ from bson import Int64
 
 from zkv.documents.meter import each
 from zkv.documents.store.changes.descriptions import descriptions
-from zkv.documents.store.layout.bson_codec import element
+from zkv.documents.store.layout.bson_codec import encode
 from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, DESCRIPTION, SLASH, key_group_of, kind_of
 
 _FIELD: Final = "step"
@@ -51,10 +51,10 @@ def step_fields(commit: int, spans: Sequence[tuple[bytes, bytes]]) -> list[bytes
         by_collection.setdefault(key[:COLLECTION_ID_BYTES], []).append(key)
     own: dict[bytes, list[bytes]] = {}
     for some in by_collection.values():
-        if len(set(map(key_group_of, some))) > 1:
+        if some[1:] and len(set(map(key_group_of, some))) > 1:
             own |= {key: [some[0], following] for key, following in zip(some, [*some[1:], b""], strict=True)}
     return [
-        element(_FIELD, [Int64(commit), last.partition(SLASH)[2], keys[0], following, *own.get(key, ())])
+        encode({_FIELD: [Int64(commit), last.partition(SLASH)[2], keys[0], following, *own.get(key, ())]})[4:-1]
         for (key, last), following in zip(each(spans), [*keys[1:], b""], strict=True)
     ]
 

@@ -138,6 +138,8 @@ def _fields(value: Any) -> Mapping[str, Any]:
 
 def _is_same(one: Any, other: Any) -> bool:
     """Whether the two values have the same BSON type and encoding, so that 1 and 1.0 differ."""
+    if type(one) is type(other) and type(one) in (int, str):
+        return bool(one == other)
     return one is other or encode({"": one}) == encode({"": other})
 
 

@@ -3,13 +3,12 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.nesting_depth import check_depth
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.document_size import require_size
 from zkv.documents.store.layout.exact_bson import with_id, with_id_first
-from zkv.documents.store.layout.stored_documents import LEVEL_BYTES, NewDocument
+from zkv.documents.store.layout.stored_documents import NewDocument, can_be_too_deep
 from zkv.documents.values import encode_key, is_exact
 
 
@@ -19,7 +18,7 @@ def new_document(place: int, given: bytes | Mapping[str, Any], new_id: Callable[
     A document without an `_id` gets one from `new_id`. `place` is its position in the command.
     """
     document = decode(given) if isinstance(given, bytes) else dict(given)
-    if not isinstance(given, bytes) or len(given) > LEVEL_BYTES * limits.DOCUMENT_LEVELS_MAX:
+    if not isinstance(given, bytes) or can_be_too_deep(given):
         check_depth(document)
     if not isinstance(given, bytes):
         content = encode({"_id": document.pop("_id") if "_id" in document else new_id(), **document})

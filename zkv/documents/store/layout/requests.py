@@ -5,7 +5,7 @@ For a value that is stored in pieces, a read returns only its header: see `piece
 
 from collections.abc import Callable, Sequence
 from operator import itemgetter
-from typing import Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, TypeVar
 
 from zkv import limits
 from zkv.core.client.app_start import create_documents_table
@@ -27,7 +27,7 @@ from zkv.core.client.steps import Pause
 from zkv.core.client.steps import Steps as Steps  # for the modules of the store
 from zkv.core.client.transactions.size_limit import operation_bytes, require_transaction_size
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, pieces_bytes
-from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, ConditionError, Failed, PutIf
+from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, ConditionError, Failed
 from zkv.core.shard.key_layout import Row, unpack_plain_rows, unpack_row
 from zkv.core.shard.large_values.rows import has_header, value_of
 from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError, after_writes
@@ -87,16 +87,19 @@ def write(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
     """
     if len(operations) > limits.BATCH_OPERATIONS_MAX:
         raise TooLarge(f"the write needs {len(operations)} rows; the maximum is {limits.BATCH_OPERATIONS_MAX}")
-    size = sum(map(operation_bytes, operations))
+    return _write(operations, sum(map(operation_bytes, operations)))
+
+
+def _write(operations: Sequence[Any], size: int) -> Request[Outcome]:
     if size > limits.BATCH_BYTES_MAX:
         raise TooLarge(f"the write has {size} bytes; the maximum is {limits.BATCH_BYTES_MAX}")
     if size > limits.VALUE_BYTES_MAX and any(map(pieces_bytes, operations)):  # only documents and sessions can be large
         raise TooLarge(f"the write has a row of more than {limits.VALUE_BYTES_MAX} bytes")
     if CheckRange in map(type, operations):
         return commit(operations, size)
-    keys = [operation.key for operation in cast(Sequence[PutIf], operations)]
+    keys = [operation.key for operation in operations]
     key_group = key_group_of(keys[0]) + SLASH
-    if all(key.startswith(key_group) for key in keys):
+    if min(keys).startswith(key_group) and max(keys).startswith(key_group):
         return AtomicRequest(WRITE, TABLE, MAJORITY, tuple(operations), _outcome, size, single=False)
     return CommitRequest(tuple([(TABLE, operation) for operation in operations]), _outcome, size)
 
@@ -109,7 +112,7 @@ def write_in_parts(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
     require_transaction_size(len(operations), 0)
     size = sum(map(operation_bytes, each(operations)))
     if len(operations) <= limits.PART_OPERATIONS_MAX and size <= limits.BATCH_BYTES_MAX:
-        return write(operations)
+        return _write(operations, size)
     require_transaction_size(0, size)
     return commit(operations, size)
 

@@ -8,7 +8,7 @@ from zkv.documents import limits
 from zkv.documents.meter import tick
 from zkv.documents.query import Filter
 from zkv.documents.scalars.nesting_depth import check_depth
-from zkv.documents.store.layout.bson_codec import Document, decode
+from zkv.documents.store.layout.bson_codec import ARRAY_TYPE, OBJECT_TYPE, Document, decode
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.document_size import require_size
 from zkv.documents.store.layout.exact_bson import exact_form
@@ -17,7 +17,7 @@ from zkv.documents.store.layout.piece_headers import is_header
 
 _SHORT_BYTES: Final = 1_024  # decoding more needs a tick
 _SHOWN_CHARACTERS: Final = 200  # of an `_id` in a message
-LEVEL_BYTES: Final = 7  # of BSON, at least: a type, an empty name, a length and an end
+_LEVEL_BYTES: Final = 7  # of BSON, at least: a type, an empty name, a length and an end
 CONTENT_OF: Final = attrgetter("row.value")  # of a `Stored`
 
 
@@ -94,10 +94,17 @@ class Stored:
         return self
 
 
+def can_be_too_deep(content: bytes) -> bool:
+    """Whether BSON needs `check_depth`. Each level takes several bytes, of which one is its type."""
+    if len(content) <= _LEVEL_BYTES * limits.DOCUMENT_LEVELS_MAX:
+        return False
+    return content.count(OBJECT_TYPE) + content.count(ARRAY_TYPE) >= limits.DOCUMENT_LEVELS_MAX
+
+
 def changed_document(content: bytes, encoded_id: bytes) -> NewDocument:
     """Check the size and depth of an updated document, and wrap it as a `NewDocument`. Raises DocumentError."""
     document = decode(content)
-    if len(content) > LEVEL_BYTES * limits.DOCUMENT_LEVELS_MAX:
+    if can_be_too_deep(content):
         check_depth(document)
     require_size(content)
     return NewDocument(0, document, content, encoded_id)

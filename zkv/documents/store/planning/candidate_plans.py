@@ -11,6 +11,7 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import Interval, intervals
 from zkv.documents.query.conditions import conditions_in_all, is_operators
+from zkv.documents.query.filter import PLAIN_TYPES
 from zkv.documents.query.normal_form import conjuncts
 from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.catalogue.index_library_versions import is_readable
@@ -350,16 +351,17 @@ def single_id(spec: Mapping[str, Any]) -> bytes | None:
     The filter can have further conditions, which the caller must still test. The result is also None for an array, a
     regular expression, a value that is too long for a key, and a filter with `$text`.
     """
-    value = spec.get("_id")
-    if len(spec) > 1 and search_of(spec) is not None:
-        return None  # it needs the plan of its text index
-    if isinstance(value, Mapping):
-        if len(value) == 1 and "$eq" in value:
-            value = value["$eq"]
-        elif any(name.startswith("$") for name in value):
-            return None
-    if "_id" not in spec or isinstance(value, list | tuple) or type(value).__name__ in ("Regex", "Pattern"):
+    if "_id" not in spec or (len(spec) > 1 and search_of(spec) is not None):  # `$text` needs the plan of its index
         return None
+    value = spec["_id"]
+    if type(value) not in PLAIN_TYPES:
+        if isinstance(value, Mapping):
+            if len(value) == 1 and "$eq" in value:
+                value = value["$eq"]
+            elif any(name.startswith("$") for name in value):
+                return None
+        if isinstance(value, list | tuple) or type(value).__name__ in ("Regex", "Pattern"):
+            return None
     encoded = encode_key(value)
     return encoded if is_exact(encoded) else None
 

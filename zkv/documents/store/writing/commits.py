@@ -278,9 +278,9 @@ def _commit_all(
     if homes := homes_of(collection, changes):
         buckets, number = sorted({*buckets, *homes}), commit_number(state.environment().random())
     shared = shared_entries(collection, changes)
-    owners = yield from requests.read_many_rows(shared, limits.READ_ROWS)
+    owners = (yield from requests.read_many_rows(shared, limits.READ_ROWS)) if shared else {}
     journal = state.journal
-    is_stamped = state.catalogue.clock.is_wanted and changes and journal is None
+    is_stamped = journal is None and changes and state.catalogue.clock.is_wanted
     fields = commit_fields(state.catalogue.stamp()) if is_stamped else b""
     try:
         operations = [
@@ -367,17 +367,15 @@ def commit(
     `in_parts` lets the write exceed one log entry, which needs locks. Callers allow that only for a single change,
     since several changes can be divided into smaller commits.
     """
-    unknown = [(item.write, item.key) for item in recorded if item.write.lacks_version(item.key)]
-    if unknown and not (yield from read_versions(unknown)):
-        return CommitStatus.OUTDATED
-    without_row = [(item.write, item.key) for item in recorded if not item.write.has_row(item.key)]
-    if without_row and not (yield from store_placeholders(without_row, only_deletes=_only_deletes(operations))):
-        return CommitStatus.OUTDATED
     conditions = [check(collection, bucket) for bucket in buckets]
-    rows = [write.row_with(key, outcomes) for write, key, outcomes in recorded]
-    puts = [row.put(item.key) for item, row in zip(recorded, rows, strict=True)]
-    parts = [put for item, row in zip(recorded, rows, strict=True) for put in item.write.new_parts(item.key, row)]
-    batch = [*conditions, *puts, *operations, *parts]
+    batch, rows, puts = [*conditions, *operations], [], []
+    if recorded:
+        if not (yield from _prepare_sessions(recorded, operations)):
+            return CommitStatus.OUTDATED
+        rows = [write.row_with(key, outcomes) for write, key, outcomes in recorded]
+        puts = [row.put(item.key) for item, row in zip(recorded, rows, strict=True)]
+        parts = [put for item, row in zip(recorded, rows, strict=True) for put in item.write.new_parts(item.key, row)]
+        batch = [*conditions, *puts, *operations, *parts]
     try:
         if not any(map(is_large, batch)):
             outcome = yield from _send(state, collection, batch, recorded, in_parts=in_parts)
@@ -403,6 +401,15 @@ def commit(
     return (yield from _failure(state, collection, batch, outcome.failed, recorded))
 
 
+def _prepare_sessions(recorded: Sequence[Recorded], operations: Sequence[AtomicOperation]) -> Steps[bool]:
+    """Make sure that the session rows exist and have known versions. Returns False if the attempt is outdated."""
+    unknown = [(item.write, item.key) for item in recorded if item.write.lacks_version(item.key)]
+    if unknown and not (yield from read_versions(unknown)):
+        return False
+    without_row = [(item.write, item.key) for item in recorded if not item.write.has_row(item.key)]
+    return not without_row or (yield from store_placeholders(without_row, only_deletes=_only_deletes(operations)))
+
+
 def _send(
     state: StoreState,
     collection: Collection,
@@ -412,7 +419,7 @@ def _send(
     in_parts: bool,
 ) -> Steps[requests.Outcome | None]:
     """Return the steps that send the batch. Their result is None if one of its retryable writes must not go on."""
-    if any(item.write.must_end or not item.write.is_newest for item in recorded):
+    if recorded and any(item.write.must_end or not item.write.is_newest for item in recorded):
         return _nothing()
     if collection.has_roots and not state.is_in_transaction:
         return written_with_roots(state, batch, in_parts=in_parts)
@@ -515,7 +522,7 @@ def _remember(state: StoreState, operations: Sequence[AtomicOperation], results:
     Large documents are left out. So are those of a transaction over several shards, which returns no versions.
     """
     for operation, version in zip(operations, results, strict=False):
-        if not isinstance(operation, PutIf) or not isinstance(version, int) or not version:
+        if type(operation) is not PutIf or not isinstance(version, int) or not version:
             continue
         if kind_of(operation.key) == DOCUMENT and len(operation.value) <= limits.ROW_BYTES:
             state.recent.add(operation.key, Row(version, operation.value))

@@ -78,7 +78,8 @@ def run_statements(
                 state.reads.add_id(namespace)
             answer = (yield from batch.next_answer()) if batch is not None else None
             if answer is None:
-                answer = yield from _run(state, namespace, parse(given), retry, place)
+                modification, is_multi = parse(given)
+                answer = yield from (_modify_many if is_multi else modify)(state, namespace, modification, retry, place)
             answers.append((place, answer))
         except FAILURES as error:
             if not isinstance(error, DocumentError) or isinstance(error, OutdatedNumber):  # it ends the command
@@ -87,7 +88,7 @@ def run_statements(
             errors[place] = error.with_traceback(None)  # its frames can have large values
             if ordered:
                 break
-    if any(isinstance(error, IsView) for error in errors.values()):
+    if errors and any(isinstance(error, IsView) for error in errors.values()):
         yield from require_first_attempt(namespace, retry)
     return answers, errors
 
@@ -100,10 +101,11 @@ def parse_update(
     if "u" not in statement:
         raise DocumentError("BSON field 'update.updates.u' is missing but a required field", _MISSING_FIELD)
     update = _update_of(statement, "q", "u", variables, fills_timestamps=fills_timestamps)
-    if statement.get("multi") and update.is_replacement:
+    is_multi = bool(statement.get("multi"))
+    if is_multi and update.is_replacement:
         raise DocumentError("multi update is not supported for replacement-style update", Code.FailedToParse)
     modification = Modification(query, update, _update_answer, bool(statement.get("upsert")))
-    return Statement(modification, bool(statement.get("multi")))
+    return Statement(modification, is_multi)
 
 
 def parse_delete(statement: Mapping[str, Any], variables: Variables = NO_VARIABLES) -> Statement:
@@ -144,28 +146,26 @@ def _compile_update(
     """Compile an update. A pipeline can use the variables of the command and `constants`."""
     if constants is not None and not isinstance(constants, Mapping):
         raise DocumentError("the field 'c' of the statement must be a document", Code.TypeMismatch)
+    if type(update) is dict and not array_filters and _COMPARING_UPDATES.isdisjoint(update):
+        return compile_update(update, constants=constants, fills_timestamps=fills_timestamps)
     if isinstance(update, list):
         constants = {**variables, **(constants or {})}
     compile = partial(
         compile_update, update, array_filters or (), constants=constants, fills_timestamps=fills_timestamps
     )
-    compares = array_filters or not isinstance(update, Mapping) or not _COMPARING_UPDATES.isdisjoint(update)
-    return ComparingUpdate(for_each_collation(compile)) if compares else compile()
+    return ComparingUpdate(for_each_collation(compile))
 
 
 def _filter(statement: Mapping[str, Any]) -> Mapping[str, Any]:
     found = statement.get("q")
-    if not isinstance(found, Mapping):
+    if type(found) is not dict and not isinstance(found, Mapping):
         raise DocumentError("the field 'q' of the statement must be a document", _MISSING_FIELD)
     return found
 
 
-def _run(
-    state: StoreState, namespace: Namespace, statement: Statement, retry: RetryableWrite | None, place: int
+def _modify_many(
+    state: StoreState, namespace: Namespace, modification: Modification, retry: RetryableWrite | None, place: int
 ) -> Steps[Answer]:
-    modification = statement.modification
-    if not statement.is_multi:
-        return (yield from modify(state, namespace, modification, retry, place))
     if retry is not None:
         option = "limit=0" if modification.update is None else "multi=true"
         raise DocumentError(f"Cannot use (or request) retryable writes with {option}", Code.InvalidOptions)
@@ -251,6 +251,6 @@ def _found_answer(project: Callable[[Document], Document] | None, effect: Effect
 
 def _query(filter: Mapping[str, Any], statement: Mapping[str, Any], variables: Variables) -> Query:
     """Build the `Query` with this filter and the statement's sort, hint and collation. Raises DocumentError."""
-    collation = given_collation(statement.get("collation"))
+    collation = given_collation(statement["collation"]) if "collation" in statement else None
     sort, hint = statement.get("sort") or {}, statement.get("hint")
     return Query(with_search(filter), sort, hint=hint, variables=variables, collation=collation)

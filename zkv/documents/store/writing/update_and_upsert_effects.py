@@ -10,7 +10,7 @@ from zkv.documents.store.changes.descriptions import REPLACE, describe, describe
 from zkv.documents.store.changes.updated_fields import differences
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.store.layout.document_size import require_size
-from zkv.documents.store.layout.exact_bson import decode_exactly, exact_result
+from zkv.documents.store.layout.exact_bson import decode_exactly, exact_form, exact_result
 from zkv.documents.store.layout.id_field import new_document
 from zkv.documents.store.layout.retryable_writes import Answer
 from zkv.documents.store.layout.stored_documents import NewDocument, Stored, changed_document
@@ -115,10 +115,11 @@ def updated(update: Updating, stored: Stored, position: int | None, environment:
 
     `position` is the array element that `$` stands for. If the update changes nothing, `is_changed` is False.
     """
-    document = update.apply(stored.document, environment, position=position)
+    old = stored.document
+    document = update.apply(old, environment, position=position)
     content = encode(document)
-    before, after = stored.exact, document
-    if type(update) is InexactUpdate or before is not stored.document:
+    before, after = exact_form(old, stored.row.value), document
+    if type(update) is InexactUpdate or before is not old:
 
         def again() -> Document:
             exact = update.exact()[0] if isinstance(update, InexactUpdate) else update
@@ -127,9 +128,9 @@ def updated(update: Updating, stored: Stored, position: int | None, environment:
         content = _exactly(content, again)
         before, after = decode_exactly(stored.row.value), decode_exactly(content)
     if content == stored.row.value and type(document) is not Rewritten:
-        return Effect(stored, NewDocument(0, stored.document, content, stored.encoded_id))
+        return Effect(stored, NewDocument(0, old, content, stored.encoded_id))
     new = changed_document(content, stored.encoded_id)
-    found = None if update.is_replacement else differences(before, after, update.targets(stored.document, position))
+    found = None if update.is_replacement else differences(before, after, update.targets(old, position))
     description = describe(REPLACE, before["_id"]) if found is None else describe_update(before["_id"], found)
     return Effect(stored, new, True, description)
 
@@ -162,7 +163,8 @@ def effect_of(
     if stored is not None:
         if update is None:
             return Effect(stored, None, True)
-        return updated(update, stored, matches.position(stored.seen_by(matches)), environment)
+        position = matches.position(stored.seen_by(matches)) if matches.places else None
+        return updated(update, stored, position, environment)
     if update is None or not modification.is_upsert:
         return Effect()
     new = new_document(0, _upserted(update, modification.query.filter, environment), lambda: new_id)

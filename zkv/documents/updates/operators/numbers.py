@@ -20,34 +20,30 @@ _BITWISE: Final[dict[str, Callable[[int, int], int]]] = {
 
 def compile_inc(path: str, argument: Any) -> Modifier:
     """Compile `$inc`, which adds the argument to a number. A missing field counts as 0."""
-    _check_argument(path, argument, "increment")
-    return _calculation("$inc", argument, numbers.add)
+    return _calculation("$inc", "increment", path, argument, numbers.add)
 
 
 def compile_mul(path: str, argument: Any) -> Modifier:
     """Compile `$mul`, which multiplies a number by the argument. A missing field becomes 0, of the argument's type."""
-    _check_argument(path, argument, "multiply")
-    return _calculation("$mul", argument, numbers.multiply)
+    return _calculation("$mul", "multiply", path, argument, numbers.multiply)
 
 
-def _check_argument(path: str, argument: Any, verb: str) -> None:
-    if not numbers.is_number(argument):
+def _calculation(
+    name: str, verb: str, path: str, argument: Any, calculate: Callable[[Number, Number], Number]
+) -> Modifier:
+    if type(argument) is not int and not numbers.is_number(argument):
         message = f"Cannot {verb} with non-numeric argument: {{{path}: {shown(argument)}}}"
         raise DocumentError(message, Code.TypeMismatch)
-
-
-def _calculation(name: str, argument: Number, calculate: Callable[[Number, Number], Number]) -> Modifier:
-    is_whole = numbers.width(argument) <= Width.LONG
 
     def change(value: Any, situation: Situation, path: str) -> Any:
         if value is MISSING:
             return calculate(0, argument)
-        if not numbers.is_number(value):
+        if type(value) is not int and not numbers.is_number(value):
             message = f"Cannot apply {name} to a value of non-numeric type. {situation.name} has the field"
             place = f"'{path.rpartition('.')[2]}' of non-numeric type {type_name(value)}"
             raise DocumentError(f"{message} {place}", Code.TypeMismatch)
         result = calculate(value, argument)
-        if is_whole and type(result) is float and numbers.width(value) <= Width.LONG:
+        if type(result) is float and max(numbers.width(value), numbers.width(argument)) <= Width.LONG:
             message = f"Failed to apply {name} operations to current value ({shown(value)}) for document"
             raise DocumentError(f"{message} {situation.name}")
         return result

@@ -26,13 +26,12 @@ from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.hot_rows import of_kind
 from zkv.documents.methods import CollectionMethods, CursorReader, Projection, QueryBuilder, SortSpec, Spec
-from zkv.documents.store.layout.bson_codec import decode
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import TOGETHER_BYTES
 from zkv.errors import AccessDeniedError, ZkvError
 
 if TYPE_CHECKING:
-    from zkv.client.models.aio import AsyncCollectionOpener
+    from zkv.client.models.aio import AsyncCollectionOpener, AsyncTypedCollection
 
 F = TypeVar("F", bound=Callable[..., Any])
 P = ParamSpec("P")
@@ -148,7 +147,7 @@ def _by_id_first(general: F) -> F:
     """Let `find_one` try `_id_read`. Its general steps continue also for a document that needs time slices."""
 
     @wraps(general)
-    async def find_one(self: "AsyncCollection", *args: Any, **kwargs: Any) -> Any:
+    async def find_one(self: "AsyncCollection | AsyncTypedCollection[Any]", *args: Any, **kwargs: Any) -> Any:
         if kwargs or len(args) != 1 or (read := self._id_read(args[0])) is None:
             return await general(self, *args, **kwargs)
         outcome: Any
@@ -159,7 +158,7 @@ def _by_id_first(general: F) -> F:
         else:
             batch = read.checked_batch(outcome)
             if batch is not None and (not batch or len(batch[0]) <= TOGETHER_BYTES):
-                return decode(batch[0]) if batch else None
+                return self._found(batch[0]) if batch else None
         return await _run(self._scope, read.continued(self._methods.find_one(*args), outcome))
 
     return cast(F, find_one)

@@ -44,7 +44,7 @@ from zkv.net import machine
 
 if TYPE_CHECKING:
     from zkv.client.async_transaction import AsyncTransaction
-    from zkv.client.models.blocking import CollectionOpener
+    from zkv.client.models.blocking import CollectionOpener, TypedCollection
 
 A = TypeVar("A", bound=Callable[..., Any])  # the `ask` of a client
 F = TypeVar("F", bound=Callable[..., Any])
@@ -93,6 +93,15 @@ class Scope(NamedTuple, Generic[A]):
             return txn._run(ask, joined.within(txn._buffer, steps), txn._timeout_s)
 
         return Scope(self.ask, self.client_store, self.types, txn._buffer, run_joined)
+
+    def id_read(self, namespace: Namespace, filter: object) -> IdRead | None:
+        """The one read that usually answers `find_one(filter)`, without a cursor or a meter, or None."""
+        if type(filter) is not dict or self.buffer is not None or self.types.has_options:
+            return None
+        try:
+            return self.client_store().id_read(namespace, filter)
+        except LIMITS_OF_PYTHON as exceeded:
+            raise refusal_for(exceeded) from None
 
     def require_no_transaction(self) -> None:
         """Raise DocumentError if this is the scope of a transaction."""
@@ -179,14 +188,10 @@ class CollectionAttributes(Generic[A]):
         return CollectionMethods(self._scope.store(), self._namespace, self._scope.types)
 
     def _id_read(self, filter: object) -> IdRead | None:
-        """The one read that usually answers `find_one(filter)`, without a cursor or a meter, or None."""
-        scope = self._scope
-        if type(filter) is not dict or scope.buffer is not None or scope.types.has_options:
-            return None
-        try:
-            return scope.client_store().id_read(self._namespace, filter)
-        except LIMITS_OF_PYTHON as exceeded:
-            raise refusal_for(exceeded) from None
+        return self._scope.id_read(self._namespace, filter)
+
+    def _found(self, content: bytes) -> Document:
+        return decode(content)
 
 
 class Database:
@@ -280,7 +285,7 @@ def _by_id_first(general: F) -> F:
     """Let `find_one` try `_id_read`. Its general steps continue after anything but a whole answer."""
 
     @wraps(general)
-    def find_one(self: "Collection", *args: Any, **kwargs: Any) -> Any:
+    def find_one(self: "Collection | TypedCollection[Any]", *args: Any, **kwargs: Any) -> Any:
         if kwargs or len(args) != 1 or (read := self._id_read(args[0])) is None:
             return general(self, *args, **kwargs)
         guards.check_may_wait()
@@ -291,7 +296,7 @@ def _by_id_first(general: F) -> F:
             outcome = error
         else:
             if (batch := read.checked_batch(outcome)) is not None:
-                return decode(batch[0]) if batch else None
+                return self._found(batch[0]) if batch else None
         return _run(self._scope, read.continued(self._methods.find_one(*args), outcome))
 
     return cast(F, find_one)

@@ -3,12 +3,12 @@
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
-from zkv.client.async_documents import AsyncCollection, AsyncDocumentCursor, _run, _within
+from zkv.client.async_documents import AsyncCollection, AsyncDocumentCursor, _by_id_first, _run, _within
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.documents import Scope, like, strict
 from zkv.client.models.blocking import FoundModels, TypedCollection
 from zkv.client.models.indexes import Indexes
-from zkv.client.models.methods import Declaration, ModelMethods, require_no_options
+from zkv.client.models.methods import Declaration, ModelMethods, TypedAttributes, require_no_options
 from zkv.client.models.values import Times
 from zkv.client.runners import AsyncAsk
 from zkv.client.shared_methods import twin_of
@@ -26,7 +26,7 @@ def _awaited(
     source: Callable[Concatenate[ModelMethods[M], P], Steps[T]],
 ) -> Callable[Concatenate["AsyncTypedCollection[M]", P], Coroutine[Any, Any, T]]:
     async def method(self: "AsyncTypedCollection[M]", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return await _run(self._scope, source(ModelMethods(self._scope, self._declared), *args, **kwargs))
+        return await _run(self._scope, source(self._methods, *args, **kwargs))
 
     return like(source, method)
 
@@ -43,16 +43,12 @@ def _write(
 
 
 @twin_of(TypedCollection)
-class AsyncTypedCollection(Generic[M]):
+class AsyncTypedCollection(TypedAttributes[AsyncAsk, M]):
     """A TypedCollection for asyncio."""
-
-    def __init__(self, scope: Scope[AsyncAsk], declared: Declaration[M]) -> None:
-        self._scope = scope
-        self._declared = declared
 
     insert_one = _write(ModelMethods.insert_one)
     insert_many = _write(ModelMethods.insert_many)
-    find_one = _awaited(ModelMethods.find_one)
+    find_one = _by_id_first(_awaited(ModelMethods.find_one))
     update_one = _write(ModelMethods.update_one)
     update_many = _write(ModelMethods.update_many)
     replace_one = _write(ModelMethods.replace_one)
@@ -64,11 +60,6 @@ class AsyncTypedCollection(Generic[M]):
     distinct = _awaited(ModelMethods.distinct)
     ensure_indexes = _write(ModelMethods.ensure_indexes)
     drop = _write(ModelMethods.drop)
-
-    @property
-    def name(self) -> str:
-        """The name of the collection, without the name of its database."""
-        return self._declared.namespace.collection
 
     @property
     def raw(self) -> AsyncCollection:

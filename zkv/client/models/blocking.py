@@ -3,9 +3,9 @@
 from collections.abc import Callable, Iterator
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
-from zkv.client.documents import Collection, DocumentCursor, Scope, _run, _within, like, strict
+from zkv.client.documents import Collection, DocumentCursor, Scope, _by_id_first, _run, _within, like, strict
 from zkv.client.models.indexes import Indexes
-from zkv.client.models.methods import Declaration, ModelMethods, require_no_options
+from zkv.client.models.methods import Declaration, ModelMethods, TypedAttributes, require_no_options
 from zkv.client.models.values import Times
 from zkv.client.runners import Ask
 from zkv.client.transaction import Transaction
@@ -22,24 +22,20 @@ def _blocking(
     source: Callable[Concatenate[ModelMethods[M], P], Steps[T]],
 ) -> Callable[Concatenate["TypedCollection[M]", P], T]:
     def method(self: "TypedCollection[M]", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return _run(self._scope, source(ModelMethods(self._scope, self._declared), *args, **kwargs))
+        return _run(self._scope, source(self._methods, *args, **kwargs))
 
     return like(source, method)
 
 
-class TypedCollection(Generic[M]):
+class TypedCollection(TypedAttributes[Ask, M]):
     """A collection that takes and returns models. See docs/guides/models.md.
 
     Filters, updates and sort orders have the names and values of the model. What does not fit it raises CodecError.
     """
 
-    def __init__(self, scope: Scope[Ask], declared: Declaration[M]) -> None:
-        self._scope = scope
-        self._declared = declared
-
     insert_one = _blocking(ModelMethods.insert_one)
     insert_many = _blocking(ModelMethods.insert_many)
-    find_one = _blocking(ModelMethods.find_one)
+    find_one = _by_id_first(_blocking(ModelMethods.find_one))
     update_one = _blocking(ModelMethods.update_one)
     update_many = _blocking(ModelMethods.update_many)
     replace_one = _blocking(ModelMethods.replace_one)
@@ -51,11 +47,6 @@ class TypedCollection(Generic[M]):
     distinct = _blocking(ModelMethods.distinct)
     ensure_indexes = _blocking(ModelMethods.ensure_indexes)
     drop = _blocking(ModelMethods.drop)
-
-    @property
-    def name(self) -> str:
-        """The name of the collection, without the name of its database."""
-        return self._declared.namespace.collection
 
     @property
     def raw(self) -> Collection:

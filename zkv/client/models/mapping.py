@@ -6,13 +6,14 @@ from functools import cached_property
 from typing import Any, Final, Generic, TypeVar, get_args
 from uuid import UUID, uuid4
 
-from bson import ObjectId
+from bson import Binary, ObjectId
 
 from zkv.client.models.building import build
 from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_root_model
 from zkv.client.models.values import StoredSet, Times, Values
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError
 from zkv.documents.meter import NotBrief
+from zkv.documents.scalars.numbers import LONG_MAX, LONG_MIN
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.values.order import sort_key
 from zkv.errors import CodecError, Effect, InvalidRequest, ZkvError
@@ -52,6 +53,28 @@ class ModelMapping(Generic[M]):
         """Whether the model's ids can be generated, but not by the store."""
         return self.id is not None and self.id.shape.only in (UUID, str)
 
+    def id_filter(self, filter: object) -> Document | None:
+        """Translate a filter that is only an id of the declared class. Returns None if it needs a `Translation`."""
+        if type(filter) is not dict or len(filter) != 1 or self._id_name not in filter:
+            return None
+        assert self.id is not None
+        value = filter[self._id_name]
+        kind = type(value)
+        if kind is not self.id.shape.only:
+            return None
+        if kind is UUID:
+            return {"_id": Binary.from_uuid(value)}
+        is_stored = (
+            kind is ObjectId or (kind is int and LONG_MIN <= value <= LONG_MAX) or (kind is str and value.isascii())
+        )
+        return {"_id": value} if is_stored else None
+
+    @cached_property
+    def _id_name(self) -> object:
+        """The name that means the id in a filter, or else a value that is no name."""
+        with self.refusing("the filter is invalid"):
+            return _MISSING if self.id is None or "." in self.id.stored else self.id.name
+
     @contextmanager
     def refusing(self, what: str, advice: str = "correct it", effect: Effect = "none") -> Iterator[None]:
         """Raise CodecError for any failure of a conversion, which can run the validators of the model."""
@@ -80,9 +103,12 @@ class ModelMapping(Generic[M]):
 
     def read(self, document: Document, effect: Effect = "none") -> M:
         """Build and validate the model of a document. Raises CodecError with this `effect`."""
-        what = f"the document {document.get('_id')!r} is no valid {self.model.__name__}"
-        with self.refusing(what, "give new fields a default, or correct it through the collection's `raw`", effect):
+        try:
             return self._load(document)
+        except Exception:
+            what = f"the document {document.get('_id')!r} is no valid {self.model.__name__}"
+            with self.refusing(what, "give new fields a default, or correct it through the collection's `raw`", effect):
+                raise
 
     def read_part(self, stored: Any, shape: Shape, effect: Effect = "none") -> Any:
         """Return the value of a single field. Raises CodecError with this `effect`."""
@@ -149,9 +175,9 @@ class ModelMapping(Generic[M]):
         return {"_id": document.pop(self.id.stored), **document}
 
     def _load(self, document: Document) -> M:
-        fields = {name: value for name, value in document.items() if name != "_id"}
-        if self.id is not None and "_id" in document:
-            fields[self.id.stored] = document["_id"]
+        fields = dict(document)
+        if (identity := fields.pop("_id", _MISSING)) is not _MISSING and self.id is not None:
+            fields[self.id.stored] = identity
         model: M = build(self.model, Values(self.times).load_fields(fields, self.model))
         return model
 

@@ -25,13 +25,15 @@ from zkv.documents.methods import (
     UpdateResult,
 )
 from zkv.documents.python_types import PythonTypes
-from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.reading.cursors import Cursor
+from zkv.documents.store.reading.id_cursor import IdRead
 from zkv.documents.store.reading.unchecked_requests import outside_transaction
 from zkv.errors import AccessDeniedError, InvalidRequest, ZkvError
 from zkv.net.clock import now_ms
 
+A = TypeVar("A", bound=Callable[..., Any])  # the `ask` of a client
 M = TypeVar("M")
 T = TypeVar("T")
 _BUILD_PAUSE_MS: Final = 10_000
@@ -57,6 +59,30 @@ def require_no_options(indexes: Indexes, times: Times) -> None:
     """Raise InvalidRequest if a collection without a model got the options of a typed one."""
     if indexes or times != "exact":
         raise InvalidRequest("indexes and times need a model", advice="give one, or use create_index and codec_options")
+
+
+class TypedAttributes(Generic[A, M]):
+    """The base of TypedCollection and AsyncTypedCollection, with the attributes that need no request."""
+
+    def __init__(self, scope: Scope[A], declared: Declaration[M]) -> None:
+        self._scope = scope
+        self._declared = declared
+
+    @property
+    def name(self) -> str:
+        """The name of the collection, without the name of its database."""
+        return self._declared.namespace.collection
+
+    @property
+    def _methods(self) -> "ModelMethods[M]":
+        return ModelMethods(self._scope, self._declared)
+
+    def _id_read(self, filter: object) -> IdRead | None:
+        stored = self._declared.mapping.id_filter(filter) if self._scope.buffer is None else None
+        return None if stored is None else self._scope.id_read(self._declared.namespace, stored)
+
+    def _found(self, content: bytes) -> M:
+        return self._declared.mapping.read(decode(content))
 
 
 class ModelMethods(Generic[M]):
@@ -251,13 +277,19 @@ class ModelMethods(Generic[M]):
             raise error.with_effect("none") from error.__cause__  # the write has not begun
 
     def _with_id(self, result: UpdateResult) -> UpdateResult:
+        if result.upserted_id is None:
+            return result
         return result._replace(upserted_id=self._mapping.read_id(result.upserted_id, "unknown"))
 
     def _filter(self, filter: Spec) -> Document:
+        if by_id := self._mapping.id_filter(filter):
+            return by_id
         with self._translating("filter") as translation:
             return translation.filter(filter)
 
     def _order(self, sort: SortSpec | None) -> dict[str, int]:
+        if sort is None:
+            return {}
         with self._translating("order") as translation:
             return translation.order(sort)
 

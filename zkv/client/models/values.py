@@ -26,6 +26,7 @@ from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.values.order import sort_key
 
 Times: TypeAlias = Literal["exact", "utc", "naive"]
+_AS_STORED: Final = frozenset((str, int, float, bool, bytes, ObjectId, type(None)))
 _FROM_TEXT: Final[dict[type, Any]] = {
     UUID: UUID,
     ObjectId: ObjectId,
@@ -58,6 +59,8 @@ class Values:
         value = parsed(value, shape, place)
         if value is None or type(value) in (str, bool, float, bytes):
             return value
+        if type(value) in (int, ObjectId):
+            return _store_scalar(value, place)
         if isinstance(value, Enum):
             return self.store(value.value, ANY, place)
         if isinstance(value, datetime):
@@ -80,6 +83,8 @@ class Values:
             for choice in shape.choices:
                 if sort_key(self.store(choice, ANY, "an enum")) == sort_key(stored):
                     return choice
+        if type(stored) in _AS_STORED and shape.only is not timedelta:
+            return stored
         if isinstance(stored, dict):
             return self._load_object(stored, shape)
         if isinstance(stored, list):
@@ -102,7 +107,7 @@ class Values:
         for field in fields_in(kind):
             if field.stored in others:
                 loaded[field.argument] = self.load(others.pop(field.stored), field.shape)
-        return {name: self.load(one, ANY) for name, one in others.items()} | loaded
+        return {name: self.load(one, ANY) for name, one in others.items()} | loaded if others else loaded
 
     def require_equal(self, given: Any, read: Any, place: str) -> None:
         """Raise Refused unless a value that was stored is read as it was given, apart from the adjusted times."""

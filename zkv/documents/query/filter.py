@@ -2,24 +2,26 @@
 
 from collections.abc import Callable, Mapping
 from datetime import datetime
+from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
-from bson import Int64, ObjectId
+from bson import Binary, Int64, ObjectId
 
 from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError, no_javascript
 from zkv.documents.expressions import compile_expression, is_true
 from zkv.documents.meter import each, ticking
+from zkv.documents.query.comparisons import equal_to
 from zkv.documents.query.conditions import Negated, Part, conditions
 from zkv.documents.query.json_schema import compile_schema
-from zkv.documents.query.path_search import Locate, locate, search
+from zkv.documents.query.path_search import Condition, Locate, locate, search
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.text.search import TextSearch, not_allowed
 from zkv.documents.values.paths import REFERENCE_FIELDS
 
 _FEW: Final = 8  # above this many conditions, each test ticks
 
-PLAIN_TYPES: Final = frozenset((str, int, float, bool, bytes, Int64, ObjectId, datetime))
+PLAIN_TYPES: Final = frozenset((str, int, float, bool, bytes, Binary, Int64, ObjectId, datetime))
 _UNSUPPORTED = {"$where", "$sampleRate"}
 
 
@@ -82,6 +84,8 @@ def is_plain(spec: Mapping[str, Any]) -> bool:
 
 def compile_filter(spec: Mapping[str, Any], variables: Mapping[str, Any] = NO_VARIABLES) -> Filter:
     """Compile a filter. `variables` are those that $expr can use. Raises `DocumentError` if the filter is not valid."""
+    if len(spec) <= _FEW and is_plain(spec):
+        return _all_of([_on_path(name, Condition(equal_to(value))) for name, value in spec.items()])
     try:
         compiled = _filter(spec, _Scope(variables))
         return compiled._replace(tests_types=True) if _tests_types(spec) else compiled
@@ -162,6 +166,8 @@ def _on_path(path: str, part: Part) -> Filter:
         return Filter(lambda document: not inner(document), _no_position)
 
     def position(document: Mapping[str, Any]) -> int | None:
+        if "." not in path and not isinstance(document.get(path), list):
+            return None
         return locate(path, part)(document)  # compiled here, since it is rarely needed
 
     return Filter(search(path, part), position, (_Place(_ORDER.index(part.operator), path, position),))
@@ -188,7 +194,7 @@ def _all_of(filters: list[Filter]) -> Filter:
     if len(filters) == 1:
         return filters[0]
     tests = _tests(filters)
-    places = tuple(sorted((place for item in filters for place in item.places), key=lambda place: place[:2]))
+    places = tuple(sorted([place for item in filters for place in item.places], key=itemgetter(0, 1)))
 
     def matches(document: Mapping[str, Any]) -> bool:
         for test in tests:  # noqa: SIM110  # a generator would take longer than the tests

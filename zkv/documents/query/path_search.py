@@ -36,7 +36,7 @@ class _Step(NamedTuple):
 
 def search(path: str, condition: Condition) -> Predicate:
     """Return a function that tells whether a value at the path of a document satisfies the condition."""
-    return _steps(split(path), condition)[0].in_document
+    return _steps(split(path), condition)[0].in_document if "." in path else _last_field(path, condition)
 
 
 def values_at(document: Mapping[str, Any], path: str) -> list[Any]:

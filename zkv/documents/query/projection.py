@@ -1,18 +1,22 @@
 """Projections: which parts of the found documents a query returns."""
 
 from collections.abc import Callable, Mapping
+from functools import lru_cache
 from typing import Any
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import compile_expression
 from zkv.documents.meter import each
-from zkv.documents.query.filter import Filter, compile_filter
+from zkv.documents.query.filter import EVERYTHING, Filter, compile_filter
 from zkv.documents.query.projection_spec import Slice, parse
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.scalars.sizes import (
     check_result,
 )
 from zkv.documents.values.paths import as_document
+
+_PLAIN_PATHS_MAX = 32
+_PLAIN_LENGTH_MAX = 512  # of all paths together
 
 Document = dict[str, Any]
 Project = Callable[[Mapping[str, Any]], Document]
@@ -39,6 +43,24 @@ def compile_projection(spec: Mapping[str, Any], filter: Filter, variables: Mappi
         return result
 
     return project
+
+
+def plain_projection(spec: Mapping[str, Any]) -> Project | None:
+    """Compile a short projection that only keeps or removes top-level fields. Returns None for any other.
+
+    It depends on no filter, variable or collation and has no state, so all queries share it. Raises DocumentError.
+    """
+    if type(spec) is not dict or len(spec) > _PLAIN_PATHS_MAX or not {*map(type, spec.values())} <= {int, bool}:
+        return None
+    paths = "".join(spec)
+    return (
+        None if "$" in paths or "." in paths or len(paths) > _PLAIN_LENGTH_MAX else _compile_plain(tuple(spec.items()))
+    )
+
+
+@lru_cache(maxsize=256)
+def _compile_plain(fields: tuple[tuple[str, int], ...]) -> Project:
+    return compile_projection(dict(fields), EVERYTHING)
 
 
 def _selection(fields: Mapping[str, Any], variables: Mapping[str, Any]) -> Project:

@@ -25,7 +25,7 @@ def lookup(document: Mapping[str, object], path: str) -> list[object]:
 
 def as_document(value: object) -> Mapping[str, object] | None:
     """Return the value if it is a mapping, the fields of a `DBRef` as a document, and None for any other value."""
-    if isinstance(value, Mapping):
+    if type(value) is dict or isinstance(value, Mapping):
         return value
     return value.as_doc() if isinstance(value, DBRef) else None
 

@@ -34,7 +34,7 @@ def count(state: StoreState, namespace: Namespace, query: Query, matches: Matche
         most = query.skip + query.limit if query.limit else None
         nothing: int | None = 0
         read = partial(_count_entries, state, matches, most)
-        found = yield from read_checked(state.catalogue, namespace, read, nothing)
+        found = None if matches.is_by_ids() else (yield from read_checked(state.catalogue, namespace, read, nothing))
         if found is None:
             return (yield from matches.at_one_moment(partial(_count_matches, matches)))
     left = max(0, found - query.skip)

@@ -105,6 +105,14 @@ def key_ranges_for(
     return keys, (tuple(map(len, points)), of_last, has_whole_ends, _has_all(index, spec, ranges))
 
 
+def point_range(fields: Sequence[tuple[str, bool]], values: Mapping[str, Any]) -> tuple[KeyRange, ...] | None:
+    """Return the one range of the entries that begin with these values, or None if they are long or there are none."""
+    low = b""
+    for path, is_descending in fields:
+        low += encode_key(values[path], descending=is_descending)
+    return (KeyRange(low, low + _AFTER),) if low and len(low + _AFTER) < KEPT_BYTES else None
+
+
 def _bounds(index: Index, ranges: Ranges) -> tuple[list[Sequence[Interval]], Sequence[Interval] | None]:
     """Return the single values of the index's leading fields, and the intervals of the next field if it has some."""
     points: list[Sequence[Interval]] = []

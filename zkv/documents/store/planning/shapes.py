@@ -6,17 +6,18 @@ fields with ordinary scalars has one. All candidates are kept, so `plan_comparis
 
 from collections.abc import Hashable, Sequence
 from datetime import datetime
+from itertools import takewhile
 from math import isfinite
 from typing import Any, Final, NamedTuple
 
-from bson import Int64, ObjectId
+from bson import Binary, Int64, ObjectId
 
-from zkv.documents.query import intervals
+from zkv.documents.query import intervals, is_plain
 from zkv.documents.query.normal_form import conjuncts
 from zkv.documents.store.catalogue.plan_cache import RecentPlans
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.planning.candidate_plans import make_plans
-from zkv.documents.store.planning.index_ranges import COMPARISONS, WHOLE_LENGTH_MAX, key_ranges_for
+from zkv.documents.store.planning.index_ranges import COMPARISONS, WHOLE_LENGTH_MAX, key_ranges_for, point_range
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.special_indexes import Spec
 from zkv.documents.store.sources.sources import Scan
@@ -27,11 +28,15 @@ _ORDINARY: Final = frozenset((int, Int64, bool, ObjectId, datetime, type(None)))
 
 
 class _Template(NamedTuple):
-    """A plan without its scan of `by`. It serves all values whose ranges have this `form`: see `key_ranges_for`."""
+    """A plan without its scan of `by`. It serves all values whose ranges have this `form`: see `key_ranges_for`.
+
+    If the filter has only equalities, as for a unique key, the values of the fields `equal` alone give the one range.
+    """
 
     plan: Plan
     by: Index
     form: object
+    equal: Sequence[tuple[str, bool]]
 
 
 def plans_by_shape(
@@ -73,7 +78,7 @@ def _condition_kind(condition: Any) -> Hashable | None:
 def _value_kind(value: Any) -> type | None:
     """The type of a value, or None if the planner treats it differently from others of that type."""
     kind = type(value)
-    if kind is str or kind is bytes:
+    if kind is str or kind is bytes or kind is Binary:
         return kind if len(value) < WHOLE_LENGTH_MAX else None
     return kind if kind in _ORDINARY or (kind is float and isfinite(value)) else None
 
@@ -101,17 +106,22 @@ def _templates(plans: Sequence[Plan], spec: Spec) -> list[_Template]:
         keys, form = key_ranges_for(scan.by, spec, ranges)
         if keys != scan.ranges:
             return []
-        templates.append(_Template(plan._replace(scans=()), scan.by, form))
+        equal = list(takewhile(lambda field: field[0] in spec, scan.by.fields)) if is_plain(spec) else []
+        is_point = point_range(equal, spec) == keys
+        templates.append(_Template(plan._replace(scans=()), scan.by, form, equal if is_point else ()))
     return templates
 
 
 def _filled(templates: Sequence[_Template], spec: Spec) -> list[Plan]:
     """The plans for the values of this filter. There are none if these values give ranges of another form."""
-    ranges = intervals(spec, has_arrays=False)
+    ranges = None
     plans = []
-    for plan, index, known in templates:
-        keys, form = key_ranges_for(index, spec, ranges)
-        if form != known:
-            return []
+    for plan, index, known, equal in templates:
+        keys = point_range(equal, spec)
+        if keys is None:
+            ranges = ranges or intervals(spec, has_arrays=False)
+            keys, form = key_ranges_for(index, spec, ranges)
+            if form != known:
+                return []
         plans.append(plan._replace(scans=(Scan(index, keys),)))
     return plans

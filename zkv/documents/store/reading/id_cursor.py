@@ -9,12 +9,14 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.store.catalogue.catalogue import is_current
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import requests
+from zkv.documents.store.layout.bson_codec import encode
 from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.exact_bson import exact_document
 from zkv.documents.store.layout.keys import INDEXES
 from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
-from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, FindCursor
+from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, FindCursor, Projection
 from zkv.documents.store.reading.intercepted_requests import with_answers
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection, read_checked
@@ -30,7 +32,10 @@ class IdCursor:
     `_id`s can be equal in the default collation.
     """
 
-    def __init__(self, state: StoreState, namespace: Namespace, encoded_id: bytes, query: Query) -> None:
+    def __init__(
+        self, state: StoreState, namespace: Namespace, encoded_id: bytes, query: Query, project: Projection | None
+    ) -> None:
+        self._project = project
         self._query = query
         self.is_exhausted = False
         self._state = state
@@ -48,7 +53,8 @@ class IdCursor:
         if self._rest is not None:
             found = yield from self._rest.next_batch(count, byte_limit)
         else:
-            read, nothing = partial(self._read, count, byte_limit), list[bytes]()
+            nothing: list[bytes] = []
+            read = partial(self._read, count, byte_limit)
             found = yield from read_checked(self._state.catalogue, self._namespace, read, nothing)
         self.is_exhausted = self._rest is None or self._rest.is_exhausted
         return found
@@ -62,11 +68,17 @@ class IdCursor:
         if opened.collection.folds_id(self._encoded_id):
             is_unique = not any(index.is_approximate for index in opened.collection.indexes)
             query = self._query._replace(limit=1) if is_unique else self._query
-            cursor = FindCursor(Matches(self._state, self._namespace, query), None)
+            cursor = FindCursor(Matches(self._state, self._namespace, query), self._project)
             self._rest = None if is_unique else cursor
             return (yield from cursor.next_batch(count, byte_limit))
-        if opened.collection.placement:
-            return (yield from self._read_placed(opened))
+        found = yield from (self._read_placed(opened) if opened.collection.placement else self._read_row(opened))
+        if self._project is None or not found:
+            return found
+        if self._state.reads is not None:
+            self._state.reads.documents += 1
+        return [encode(self._project(exact_document(found[0])))]
+
+    def _read_row(self, opened: OpenCollection) -> Steps[list[bytes]]:
         read = IdRead(self._state, opened.collection, self._encoded_id)
         rows = yield read.request
         yield from opened.confirm(read.bucket, rows[read.index_key])

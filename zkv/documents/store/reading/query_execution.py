@@ -14,10 +14,10 @@ from zkv.documents.collation import Collation, effective
 from zkv.documents.collation.scopes import filter_in, for_each_collation, is_ambient, run_in
 from zkv.documents.errors import DocumentError
 from zkv.documents.geo.near import with_near
-from zkv.documents.meter import each
-from zkv.documents.query import Filter, compile_filter, compile_sort, is_plain
+from zkv.documents.meter import each, tick
+from zkv.documents.query import EVERYTHING, Filter, compile_filter, compile_sort, is_plain
 from zkv.documents.query.normal_form import REWRITTEN, normal_form
-from zkv.documents.query.projection import Project, compile_projection
+from zkv.documents.query.projection import Project, compile_projection, plain_projection
 from zkv.documents.query.used_paths import filter_paths, sort_paths
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.store.catalogue.index_library_versions import require_readable
@@ -30,6 +30,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.candidate_plans import is_id_hint, make_plans, single_id
 from zkv.documents.store.planning.distinct_plans import distinct_plan
+from zkv.documents.store.planning.id_lists import beside_id_list, id_list_plan
 from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.plan_comparison import Contest, Goal
@@ -124,6 +125,8 @@ class Matches:
     buckets: Sequence[int] = ()  # those of `placed` that can have matches
     _normal_form: Mapping[str, Any] | None = None  # of the filter, if it can differ
     _planned_for: Collection | None = None  # see `plan_ahead`
+    _beside_ids: Filter | None = None  # the other conditions of a filter that lists `_id`s
+    _id_plan: Plan | None = None  # it reads only these `_id`s
     _contest: Contest | None = None
     _progress: Progress | None = None  # only with a contest
     _entries: Sequence[IndexSource] = ()  # those of `_source`, while the skip can use them
@@ -136,7 +139,9 @@ class Matches:
         self._given_collation = query.collation or state.collation
         if self._given_collation is not None:
             query = query._replace(collation=effective(self._given_collation, None))
-        if not is_plain(query.filter):
+        if (others := beside_id_list(query.filter)) is not None:
+            self._beside_ids = query._replace(filter=others).compile_filter() if others else EVERYTHING
+        elif not is_plain(query.filter):
             query = query._replace(filter=with_search(query.filter))
             self._filter = None if is_valid else query.compile_filter()
             self._search = search_of(query.filter)
@@ -171,6 +176,8 @@ class Matches:
 
     def compile_projection(self, spec: Mapping[str, Any]) -> Project:
         """Compile a projection to a function that applies it in this query's collation. Raises DocumentError."""
+        if (plain := plain_projection(spec)) is not None:
+            return plain
         current = for_each_collation(partial(self._projection, spec))
 
         def project(document: Mapping[str, Any]) -> dict[str, Any]:
@@ -211,6 +218,8 @@ class Matches:
             self.placed, self.buckets = collection, target_buckets(collection, spec, collation)
         if query.hint or collation is not None:
             plans = make_plans(collection, spec, query.sort, query.hint, collation, has_limit=query.limit > 0)
+        elif self._beside_ids is not None and not query.sort and (by_ids := id_list_plan(collection, spec)):
+            plans, self._id_plan = [by_ids], by_ids
         else:
             plans = plans_by_shape(self._state.plans, collection, spec, query.sort, has_limit=query.limit > 0)
         if query.distinct and not query.hint:
@@ -228,12 +237,19 @@ class Matches:
         if self._list_plans(collection):
             yield from self._open_contest(collection)
 
+    def is_by_ids(self) -> bool:
+        """Whether the plan for the cached collection reads documents by `_id`, so that no index can count them."""
+        collection = self._state.catalogue.known(self._namespace)
+        if collection is None or self._query.hint or (self._beside_ids is None and not is_plain(self._query.filter)):
+            return False
+        return "_id" in self._query.filter and all(plan.ids for plan in self.plan_ahead(collection))
+
     def covered_plan(self, collection: Collection) -> Steps[Plan | None]:
         """Choose a plan that can count the matches from index entries alone, without reading documents.
 
         Returns None if there is no such plan, or if another plan costs less.
         """
-        plans = self.plans_for(collection)
+        plans = self.plan_ahead(collection)
         covered = [plan for plan in plans if plan.is_covered]
         if not covered:
             return None
@@ -242,7 +258,6 @@ class Matches:
             contest = Contest(self._state, collection, plans, self._goal())
             if not (yield from self._probing(contest.is_cheapest_count(plan))):
                 return None
-        self.plans = plans
         self._adopt(collection, plan)
         return plan
 
@@ -531,7 +546,7 @@ class Matches:
         if contest is not None:
             wanted = min(wanted, contest.page_rows)
         steps = self._source.next_page(wanted)
-        if self._state.is_in_transaction and self.plan.needs_filter:
+        if self._state.is_in_transaction and self.plan.needs_filter and not (self.plan.scans or self.plan.ids):
             steps = searching(steps, self._query.filter, self.filter)
         found = yield from steps
         self.is_finished = self._source.is_finished
@@ -540,11 +555,19 @@ class Matches:
         read, self._opened.passed = len(found) + self._opened.passed, 0
         self._count_read(read)
         if self.plan.needs_filter:
-            found = matching(found, self.filter, filter_paths(self._query.filter) if len(found) > 1 else None)
+            found = self._matching(found)
         if contest is not None and self._progress is not None:
             contest.add_page(read, self._opened.keys_examined - entries, len(found))
             found = self._progress.new(found)
         return with_scores(found, self._search) if self._search is not None and self._search.adds_score else found
+
+    def _matching(self, found: Sequence[Stored]) -> Sequence[Stored]:
+        filter = self._beside_ids if self._beside_ids is not None and self.plan is self._id_plan else self.filter
+        if len(found) == 1:
+            tick()
+            only = found[0]
+            return [only] if filter.matches(only.seen_by(filter)) else []
+        return matching(found, filter, filter_paths(self._query.filter) if found else None)
 
     def _matching_ids(self, found: Sequence[Stored]) -> Sequence[Stored]:
         """Count and filter the documents of a page that were read. A `BareId` matches by its index entry."""

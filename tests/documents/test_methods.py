@@ -69,3 +69,14 @@ def test_limit_below_zero_counts_as_one_above(shop: Shop) -> None:
 def test_read_only_mapping_gets_an_id(shop: Shop) -> None:
     result = shop.memory.run(methods(shop).insert_one(MappingProxyType({"name": "Ada"})))
     assert shop.find()[2:] == [{"_id": result.inserted_id, "name": "Ada"}]
+
+
+def test_find_and_modify_returns_the_fields_of_its_projection(shop: Shop) -> None:
+    users, change = methods(shop), {"$inc": {"a": 1, "b": 2}}
+    assert shop.run(users.find_one_and_update({"_id": 1}, change, ["a"], return_document=True)) == {"_id": 1, "a": 1}
+    assert shop.run(users.find_one_and_update({"a": 1}, change, projection={"a": 0, "_id": 0})) == {"b": 2}
+    for invalid in ({"a": 1, "b": 0}, "a", {"a": {"$divide": ["$a", 0]}}):
+        with pytest.raises(DocumentError):
+            shop.run(users.find_one_and_update({"_id": 1}, change, invalid))
+    assert shop.run(users.find_one_and_delete({"_id": 1}, {"b": 1})) == {"_id": 1, "b": 4}
+    assert shop.run(users.find_one_and_delete({"_id": 1}, {"b": 1})) is None

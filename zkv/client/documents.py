@@ -89,7 +89,7 @@ class Scope(NamedTuple, Generic[A]):
         joined = join(txn._buffer, self.client_store())
         ask: Any = txn._ask
 
-        def run_joined(steps: Steps[Any]) -> Any:
+        def run_joined(steps: "Steps[Any]") -> Any:  # without quotes, each call would build the type
             return txn._run(ask, joined.within(txn._buffer, steps), txn._timeout_s)
 
         return Scope(self.ask, self.client_store, self.types, txn._buffer, run_joined)

@@ -307,3 +307,17 @@ def test_alias_that_a_filter_cannot_reach_is_refused(db: zkv.Database, alias: st
 
     with pytest.raises(zkv.CodecError, match=text):
         db.collection("counts", Counts).find_one({"a": 0})
+
+
+@pytest.mark.parametrize("id", [1, "a", "é", ID, OWNER, DAY])
+def test_find_one_by_id_takes_one_request_and_validates_its_model(id: Any) -> None:
+    shop, model = Shop(), pydantic.create_model("Counter", id=(type(id), ...), n=(int, 0))
+    counters = database(shop).collection("counters", model)
+    counters.insert_one(model(id=id))
+    assert counters.find_one({"id": id}) == model(id=id)
+    assert shop.requests_of(lambda: counters.find_one({"id": id})) == 1
+    counters.raw.update_one({}, {"$set": {"n": "many"}})
+    with pytest.raises(zkv.CodecError, match="is no valid Counter"):
+        counters.find_one({"id": id})
+    database(shop).counters.drop()
+    assert counters.find_one({"id": id}) is None

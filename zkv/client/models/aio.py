@@ -48,7 +48,8 @@ class AsyncTypedCollection(TypedAttributes[AsyncAsk, M]):
 
     insert_one = _write(ModelMethods.insert_one)
     insert_many = _write(ModelMethods.insert_many)
-    find_one = _by_id_first(_awaited(ModelMethods.find_one))
+    find_one = _awaited(ModelMethods.find_one)
+    find_one = _by_id_first(find_one)
     update_one = _write(ModelMethods.update_one)
     update_many = _write(ModelMethods.update_many)
     replace_one = _write(ModelMethods.replace_one)

@@ -35,7 +35,8 @@ class TypedCollection(TypedAttributes[Ask, M]):
 
     insert_one = _blocking(ModelMethods.insert_one)
     insert_many = _blocking(ModelMethods.insert_many)
-    find_one = _by_id_first(_blocking(ModelMethods.find_one))
+    find_one = _blocking(ModelMethods.find_one)
+    find_one = _by_id_first(find_one)
     update_one = _blocking(ModelMethods.update_one)
     update_many = _blocking(ModelMethods.update_many)
     replace_one = _blocking(ModelMethods.replace_one)

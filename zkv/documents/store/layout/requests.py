@@ -122,6 +122,11 @@ def commit(operations: Sequence[AtomicOperation], size: int) -> CommitRequest[Ou
     return CommitRequest(tuple([(TABLE, operation) for operation in each(operations)]), _outcome, size)
 
 
+def buffered(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
+    """Build a write for the buffer of a transaction. It is never sent, so it has no size and can have any keys."""
+    return AtomicRequest(WRITE, TABLE, MAJORITY, tuple(operations), _outcome, 0, single=False)
+
+
 def written(operations: Sequence[AtomicOperation], *, in_parts: bool = False) -> Steps[Outcome]:
     """Send `write` or `write_in_parts`, and repeat it as a transaction if the bucket turns out to be cut."""
     try:

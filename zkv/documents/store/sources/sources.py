@@ -5,7 +5,7 @@ Each page is confirmed by its bucket's index row, which is read with the page or
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from itertools import compress, filterfalse, starmap, takewhile
+from itertools import compress, filterfalse, takewhile
 from operator import getitem, itemgetter
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -24,7 +24,7 @@ from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.piece_headers import has_header, is_header
 from zkv.documents.store.layout.placement import locator_key
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.stored_documents import CONTENT_OF, Stored, document_key
+from zkv.documents.store.layout.stored_documents import CONTENT_OF, Stored
 from zkv.documents.store.sources.bare_ids import BareId, has_exact_type
 from zkv.documents.store.sources.bson_prefilters import RawTest
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
@@ -444,17 +444,15 @@ def read_stored(opened: OpenCollection, wanted: Sequence[tuple[int, bytes]]) -> 
 
     Absent documents are left out. A large document has only its header: see `large_documents`.
     """
-    collection = opened.collection
-    buckets = sorted(set(map(itemgetter(0), wanted)))
-    keys = dict(zip(wanted, starmap(partial(document_key, collection), wanted), strict=True))
-    index_keys = index_row_keys([collection.roots[one] for one in buckets])
-    rows = yield requests.read_rows([*index_keys, *keys.values()])
+    prefixes, roots = opened.collection.prefixes, opened.collection.roots
+    keys = {prefixes[one[0]] + DOCUMENT + one[1]: one for one in wanted}
+    buckets = sorted(dict(wanted))
+    index_keys = [roots[bucket] + INDEXES for bucket in buckets]
+    rows = yield requests.read_rows([*index_keys, *keys])
     for bucket, key in zip(buckets, index_keys, strict=True):
         yield from opened.confirm(bucket, rows[key])
-    found = list(map(rows.__getitem__, keys.values()))
-    present = list(compress(keys, found))
-    stored = list(map(Stored, map(itemgetter(0), present), map(itemgetter(1), present), filter(None, found)))
-    if len(stored) < len(found):
+    stored = [Stored(bucket, encoded, row) for key, (bucket, encoded) in keys.items() if (row := rows[key])]
+    if len(stored) < len(keys):
         yield from opened.confirm_absence(buckets)
     return stored
 

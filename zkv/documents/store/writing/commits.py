@@ -14,7 +14,6 @@ from enum import Enum, auto
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
-from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.commands import ConditionError, Delete, Failed, PutIf
 from zkv.core.shard.key_layout import Row
@@ -59,6 +58,7 @@ from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.errors import NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
 
 T = TypeVar("T")
+_FEW: Final = 16  # operations; a transaction buffers so many without checking the limits of one log entry
 _LOCKED_READ: Final = 20  # rows
 
 
@@ -377,10 +377,10 @@ def commit(
         parts = [put for item, row in zip(recorded, rows, strict=True) for put in item.write.new_parts(item.key, row)]
         batch = [*conditions, *puts, *operations, *parts]
     try:
-        if not any(map(is_large, batch)):
+        if state.is_in_transaction and (len(batch) <= _FEW or any(map(is_large, batch))):
+            outcome = yield requests.buffered(batch)  # the transaction's own commit uploads large documents
+        elif not any(map(is_large, batch)):
             outcome = yield from _send(state, collection, batch, recorded, in_parts=in_parts)
-        elif state.is_in_transaction:  # its own commit uploads the documents
-            outcome = yield requests.commit(batch, sum(map(operation_bytes, batch)))
         else:
             send = partial(_send, state, collection, recorded=recorded, in_parts=in_parts)
             uploads = Uploads()

@@ -52,11 +52,13 @@ class DocumentsById:
 
     def read(self, job: Job) -> Steps[None]:
         """Read the document for jobs that all name the same `_id` as this one."""
-        bucket = self._likely_bucket(job)
-        self._state.recent.take_bucket(self._collection.id, job.target)
+        bucket = None
+        if self._collection.placement:
+            bucket = self._likely_bucket(job)
+            self._state.recent.take_bucket(self._collection.id, job.target)
         guesses = None if bucket is None else {job.target: bucket}
-        stored = yield from read_documents(OpenCollection(self._collection), [job.target], guesses)
-        self._stored = {document.encoded_id: document for document in stored}
+        found = yield from read_documents(OpenCollection(self._collection), [job.target], guesses)
+        self._stored = {job.target: found[0]} if found else {}
 
     def run(self, job: Job) -> Result | None:
         """Compute a job, or return None if it needs a later commit. Raises DocumentError or NewMultikey."""
@@ -65,7 +67,7 @@ class DocumentsById:
             return None
         stored = self._stored.get(job.target) if last is None else stored_after(last)
         matches = filter_beside_id(query)
-        found = stored if stored is not None and matches.matches(stored.seen_by(matches)) else None
+        found = stored if stored is not None and (matches is EVERYTHING or is_match(stored, matches)) else None
         effect = job.effect_on(self._state, found, matches)
         if found is None and stored is not None and effect.after is not None:
             raise duplicate(collection, document_key(collection, stored.bucket, job.target), effect.after.document)

@@ -1,13 +1,19 @@
 """Changes or deletes one document that matches a query, or inserts one if none does."""
 
+from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer, RetryableWrite
+from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
+from zkv.documents.store.writing.commits import Interfered, Refused, commit_changes
+from zkv.documents.store.writing.job_documents import DocumentsById
 from zkv.documents.store.writing.job_queues import run_job
 from zkv.documents.store.writing.jobs import Job
 from zkv.documents.store.writing.query_shapes import shape_of
+from zkv.documents.store.writing.row_operations import NewMultikey
 from zkv.documents.store.writing.update_and_upsert_effects import Modification
+from zkv.errors import NoSuchTable
 
 
 def modify(
@@ -27,10 +33,40 @@ def modify(
         if state.reads is not None:
             state.reads.add_id(namespace)
         job = Job(encoded, modification, retry, statement, validates=state.validates)
+        if state.is_in_transaction and (answer := (yield from _try_alone(state, namespace, job))) is not None:
+            return answer
         if (answer := (yield from run_job(state, namespace, job))) is not None:
             return answer
     shape = shape_of(state, modification.query)
     job = Job(shape.name, modification, retry, statement, validates=state.validates, shape=shape)
     answer = yield from run_job(state, namespace, job)
     assert answer is not None
+    return answer
+
+
+def _try_alone(state: StoreState, namespace: Namespace, job: Job) -> Steps[Answer | None]:
+    """Try a job by `_id` once, without a queue. Returns None if nothing was written and `run_job` must decide.
+
+    That usually suffices in a transaction, where no other caller shares the commit or interferes with it.
+    """
+    assert job.retry is None, "a transaction stores only the outcome of its commit"
+    collection = yield from state.catalogue.find_to_write(namespace)
+    if collection is None or collection.collation is not None:
+        return None
+    documents = DocumentsById(state, collection)
+    try:
+        if not (is_cached := documents.take_cached([job])):
+            yield from documents.read(job)
+        try:
+            answer, change = documents.run(job) or (None, None)
+        except DocumentError:
+            return None
+        if change is None:
+            return None if is_cached else answer  # only a write checks a cached document
+        yield from commit_changes(state, collection, [change])
+    except (ChangedCollection, NoSuchTable):
+        state.catalogue.forget(namespace)
+        return None
+    except (Interfered, Refused, NewMultikey):
+        return None
     return answer

@@ -1,0 +1,72 @@
+"""Operations by `_id` and by a unique key skip general steps. They must give the results of these steps."""
+
+from datetime import datetime
+from itertools import product
+from typing import Any
+
+import bson
+import pytest
+from bson import SON, Binary, Decimal128, Int64, ObjectId
+
+from tests.documents.store.shop import USERS, Shop, shop_with
+from zkv.documents.errors import DocumentError
+from zkv.documents.limits import DOCUMENT_LEVELS_MAX
+from zkv.documents.updates import compile_update
+from zkv.documents.values import encode_key
+
+VALUES = [0, 1, -1, 2**30, 2**31 - 1, 2**31, 2**53, 2**53 + 1, Int64(2), 2.5, True, "a", "é" * 495, b"a"]
+VALUES += [Binary(bytes(16), 4), ObjectId(bytes(12)), datetime(2026, 5, 1)]
+SCAN = {"$natural": 1}
+
+
+@pytest.mark.parametrize("number", [0, 1, 255, 2**31, 2**53 - 1, 2**53, 2**53 + 1, -1])
+def test_an_int_has_the_key_of_an_equal_decimal(number: int) -> None:
+    assert encode_key(number) == encode_key(Decimal128(str(number)))
+
+
+def test_updates_of_top_level_fields_equal_parsed_ones() -> None:
+    def result(update: Any, old: object) -> object:
+        try:
+            return bson.encode(compile_update(update).apply({"_id": 1, "b": old}, environment))
+        except DocumentError as error:
+            return error.code, error.what
+
+    environment = Shop().environment()
+    for operator, name, old, value in product(("$inc", "$set"), ("_id", "a", "b", "c"), VALUES[::2], VALUES):
+        update = {"$mul": {"c": 2, "B": 2}, operator: {name: value}}
+        assert result(update, old) == result(SON(update), old)
+
+
+def test_an_update_of_the_deepest_document_cannot_add_a_level() -> None:
+    shop, deep = Shop(), {}
+    for _ in range(DOCUMENT_LEVELS_MAX - 2):
+        deep = {"a": deep}
+    assert shop.insert({"_id": 1, "a": deep}) == {"n": 1}
+    answer = shop.run(shop.client.update(USERS, [{"q": {"_id": 1}, "u": {"$rename": {"a": "b.a"}}}]))
+    assert "levels" in answer["writeErrors"][0]["errmsg"]
+
+
+def test_queries_by_keys_find_what_a_scan_finds() -> None:
+    documents = [{"_id": one, "a": one, "b": one, "n": place % 2} for place, one in enumerate(VALUES)]
+    shop = shop_with(documents, {"a": 1, "b": -1}, unique=True)
+    for value in [*VALUES, 1.0, 7]:
+        listed = {"$in": [value, "a", 1, value]}
+        filters = [{"_id": value}, {"_id": listed}, {"_id": listed, "n": 0}, {"a": value}, {"b": value, "a": value}]
+        for filter, projection in product(filters, ({}, {"a": 1, "_id": 0})):
+            assert shop.find(filter, projection=projection) == shop.find(filter, projection=projection, hint=SCAN)
+
+
+def test_a_list_of_ids_follows_the_default_collation() -> None:
+    shop = Shop()
+    shop.run(shop.client.create_collection(USERS, {"collation": {"locale": "en", "strength": 2}}))
+    shop.insert({"_id": "Ada", "n": 1})
+    assert shop.find({"_id": {"$in": ["ada"]}}) == [{"_id": "Ada", "n": 1}]
+    assert shop.find({"_id": "ada"}, projection={"_id": 0}) == [{"n": 1}]
+
+
+@pytest.mark.parametrize("filter", [{"_id": 1}, {"_id": {"$in": [1, 2, 3]}, "n": {"$lt": 2}}])
+def test_a_count_by_ids_takes_one_request(filter: dict[str, Any]) -> None:
+    shop = shop_with([{"_id": 1, "n": 1}, {"_id": 2, "n": 2}], {"n": 1})
+    before = shop.memory.requests
+    assert shop.run(shop.client.count(USERS, filter)) == 1
+    assert shop.memory.requests == before + 1

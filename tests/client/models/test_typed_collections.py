@@ -311,7 +311,7 @@ def test_alias_that_a_filter_cannot_reach_is_refused(db: zkv.Database, alias: st
 
 @pytest.mark.parametrize("id", [1, "a", "é", ID, OWNER, DAY])
 def test_find_one_by_id_takes_one_request_and_validates_its_model(id: Any) -> None:
-    shop, model = Shop(), pydantic.create_model("Counter", id=(type(id), ...), n=(int, 0))
+    shop, model = Shop(), msgspec.defstruct("Counter", [("id", type(id)), ("n", int, 0)])
     counters = database(shop).collection("counters", model)
     counters.insert_one(model(id=id))
     assert counters.find_one({"id": id}) == model(id=id)

@@ -83,10 +83,13 @@ class ModelMapping(Generic[M]):
         except ZkvError:
             raise
         except Exception as error:
-            advice = error.advice if isinstance(error, Refused) else advice
-            cause = "it is too large, or contains itself" if isinstance(error, LIMITS_OF_PYTHON) else error
-            refusal = CodecError(f"{self._collection}: {what}: {cause}", table=self._collection, advice=advice)
-            raise refusal.with_effect(effect) from error
+            raise self._refusal(error, what, advice, effect) from error
+
+    def _refusal(self, error: Exception, what: str, advice: str, effect: Effect) -> ZkvError:
+        advice = error.advice if isinstance(error, Refused) else advice
+        cause = "it is too large, or contains itself" if isinstance(error, LIMITS_OF_PYTHON) else error
+        refusal = CodecError(f"{self._collection}: {what}: {cause}", table=self._collection, advice=advice)
+        return refusal.with_effect(effect)
 
     def document(self, model: M) -> Document:
         """Return the document of a model, without `_id` if its id is None. Raises CodecError."""
@@ -105,10 +108,12 @@ class ModelMapping(Generic[M]):
         """Build and validate the model of a document. Raises CodecError with this `effect`."""
         try:
             return self._load(document)
-        except Exception:
+        except ZkvError:
+            raise
+        except Exception as error:
             what = f"the document {document.get('_id')!r} is no valid {self.model.__name__}"
-            with self.refusing(what, "give new fields a default, or correct it through the collection's `raw`", effect):
-                raise
+            advice = "give new fields a default, or correct it through the collection's `raw`"
+            raise self._refusal(error, what, advice, effect) from error
 
     def read_part(self, stored: Any, shape: Shape, effect: Effect = "none") -> Any:
         """Return the value of a single field. Raises CodecError with this `effect`."""

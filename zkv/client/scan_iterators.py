@@ -19,7 +19,8 @@ class ScanIterator(ScanPages[Prefetch[ScanPage]]):
         return self
 
     def __next__(self) -> tuple[bytes, bytes]:
-        key, _, value = self._next_row()
+        self._last = row = next(self._rows, None) or self._next_row()  # most rows need no call
+        key, _, value = row
         return key, value
 
     def with_versions(self) -> Iterator[VersionedRow]:
@@ -56,7 +57,8 @@ class AsyncScanIterator(ScanPages[Awaitable[ScanPage]]):
         return self
 
     async def __anext__(self) -> tuple[bytes, bytes]:
-        key, _, value = await self._next_row()
+        self._last = row = next(self._rows, None) or await self._next_row()
+        key, _, value = row
         return key, value
 
     def with_versions(self) -> AsyncIterator[VersionedRow]:

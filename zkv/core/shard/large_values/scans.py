@@ -15,10 +15,10 @@ def scan_past_pieces(
     The caller skips that piece, and can count it as work.
     """
     while not end or start < end:
-        for key, stored in scan(engine, spaces.ranges(start, end), reverse=reverse):
-            yield key, stored
-            if len(key) > USER_ENGINE_KEY_BYTES_MAX:
-                first, after = pieces_around(key[SPACE_BYTES:])
+        for row in scan(engine, spaces.ranges(start, end), reverse=reverse):
+            yield row
+            if len(row[0]) > USER_ENGINE_KEY_BYTES_MAX:
+                first, after = pieces_around(row[0][SPACE_BYTES:])
                 start, end = (start, first) if reverse else (after, end)
                 break
         else:

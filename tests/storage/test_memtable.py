@@ -261,3 +261,20 @@ def test_open_scan_keeps_its_rows_while_memtables_change(*, reverse: bool) -> No
     rows.apply({b"a": None, b"b": b"4", b"c": None, b"d": b"4", b"f": b"4"})
     rows.flush()
     assert list(scan) == sorted({b"a": b"1", b"c": b"3", b"d": b"2", b"e": b"3"}.items(), reverse=reverse)
+
+
+def test_scan_after_a_small_write_compares_few_keys() -> None:
+    compared: list[bytes] = []
+
+    class Key(bytes):
+        def __lt__(self, other: bytes) -> bool:
+            compared.append(other)
+            return super().__lt__(other)
+
+    table = Memtable(MemoryEngine(), InlineExecutor())
+    table.apply({Key(b"%04d" % number): b"old" for number in range(0, 4_000, 2)})
+    assert len([*table.scan(b"0100", b"0104")]) == 2
+    compared.clear()
+    table.apply({Key(b"0101"): b"new", Key(b"0102"): None, Key(b"0103"): b"new"})
+    assert [*table.scan(b"0100", b"0104")] == [(b"0100", b"old"), (b"0101", b"new"), (b"0103", b"new")]
+    assert len(compared) < 100

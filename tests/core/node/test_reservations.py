@@ -14,6 +14,7 @@ from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN, MAJORITY, Put, 
 from zkv.core.shard.grants.reservations import RESERVED, EndReservation, RenewReservation, Reserve, Reserved
 from zkv.core.shard.key_layout import unpack_row
 from zkv.core.shard.request_groups import Group, GroupReply
+from zkv.core.shard.stamped_reads import StampedReserve
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.ids import ClientId, TableId
 
@@ -110,6 +111,32 @@ def test_readers_share_a_key_and_an_older_writer_takes_it(leader: Leader) -> Non
     assert leader.figure("reservations") == 2
     leader.send(reserve(1))
     assert (leader.holders(), leader.figure("reservations")) == ([2, 3, 1], 1)
+
+
+def of_documents(holder: int, keys: tuple[bytes, ...] = KEY, *, is_only_shard: bool = True) -> StampedReserve:
+    return StampedReserve(*structs.astuple(reserve(holder, keys=keys)), (), is_only_shard)
+
+
+def test_older_holder_of_one_shard_lets_a_younger_one_commit(leader: Leader) -> None:
+    leader.send(of_documents(2))
+    leader.send(of_documents(1))
+    assert leader.holders() == [2]
+    leader.send(end(2, 2), commit(2))
+    assert (type(leader.reply(2)), leader.holders()) == (Written, [2, 1])
+
+
+def test_older_holder_waits_only_briefly_for_a_younger_one(leader: Leader) -> None:
+    leader.send(of_documents(2))
+    leader.send(of_documents(1))
+    assert 0 < leader.wait_ms(1_001) < limits.RESERVATION_MS // 2
+
+
+def test_older_holder_does_not_wait_where_a_circle_can_form(leader: Leader) -> None:
+    leader.send(of_documents(2, (b"a",)), of_documents(3, (b"b",)))
+    leader.send(of_documents(2, (b"b",)))
+    leader.send(of_documents(3, (b"a",)))
+    leader.send(of_documents(1, (b"a",), is_only_shard=False))
+    assert leader.holders() == [2, 3, 2, 1]
 
 
 def test_write_waits_for_the_holder_and_goes_before_the_next(leader: Leader) -> None:

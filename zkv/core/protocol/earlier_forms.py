@@ -11,7 +11,7 @@ from zkv.core.shard.large_values.read_groups import ReadHeaders, ScanHeaders
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.stamped_reads import StampedRead, StampedReserve, StampedScan
 
-# Each earlier form lacks only the last field.
+# Each earlier form lacks only the last fields.
 _UNSTAMPED: Final[dict[type[Message], type[Message]]] = {
     StampedRead: ReadHeaders,
     StampedScan: ScanHeaders,
@@ -23,4 +23,5 @@ def in_form_for(protocol: int, group: Group) -> Group:
     """Return the request group in a form that a node of this protocol can decode. 0: it has stated no protocol."""
     if protocol >= READ_STAMPS.since or type(group) not in _UNSTAMPED:
         return group
-    return cast(Group, _UNSTAMPED[type(group)](*astuple(group)[:-1]))
+    earlier = _UNSTAMPED[type(group)]
+    return cast(Group, earlier(*astuple(group)[: len(earlier.__struct_fields__)]))

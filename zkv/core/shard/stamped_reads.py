@@ -36,9 +36,13 @@ class StampedScan(ScanHeaders, tag=61, frozen=True, gc=False):
 
 
 class StampedReserve(Reserve, tag=62, frozen=True, gc=False):
-    """As Reserve. The reply is StampedReserved, and can also have the rows of the `unreserved` keys."""
+    """As Reserve. The reply is StampedReserved, and can also have the rows of the `unreserved` keys.
+
+    `is_only_shard`: the holder reserves nothing in other shards, so it can let a younger holder finish first.
+    """
 
     unreserved: Keys
+    is_only_shard: bool = False
 
 
 class StampedValues(Values, tag=60, frozen=True, gc=False):

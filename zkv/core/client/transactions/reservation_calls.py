@@ -65,7 +65,9 @@ class ReservationCalls:
         if shard_map is None:
             holding.is_held = False
         else:
-            for wanted in _by_shard(request, shard_map):
+            by_shard = _by_shard(request, shard_map)
+            holding.shards.update({wanted.info.shard: wanted.info for wanted in by_shard})  # for `is_only_shard`
+            for wanted in by_shard:
                 self._send(call, wanted, budget_ms, now_ms)
         if call.unanswered:
             self.next_ms = min(self.next_ms, call.end_ms)

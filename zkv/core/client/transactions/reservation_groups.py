@@ -85,7 +85,7 @@ class Wanted:
             if self.request.replies is None:
                 group = Reserve(*head, tuple(read), tuple(written), ranges)
             else:
-                group = StampedReserve(*head, tuple(read), tuple(written), ranges, unreserved)
+                group = StampedReserve(*head, tuple(read), tuple(written), ranges, unreserved, len(holding.shards) == 1)
             groups.append((in_form_for(protocol, group), size))
             ranges = unreserved = ()
         return groups

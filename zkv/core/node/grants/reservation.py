@@ -8,6 +8,7 @@ from zkv.core.node.grants.claims import Claims, claims_of, memory_of
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.raft.election import FOREVER_MS
 from zkv.core.shard.grants.reservations import Reserve
+from zkv.core.shard.stamped_reads import StampedReserve
 from zkv.core.shares import Overflow
 
 
@@ -26,7 +27,10 @@ class ReservationCounts:
 
 
 class ReserveRequest:
-    """A request without a reply. Once it has its keys, since `given_ms`, it waits for the log entries up to `index`."""
+    """A request without a reply. Once it has its keys, since `given_ms`, it waits for the log entries up to `index`.
+
+    Before `displaces_ms`, it lets a younger holder finish, unless that may be waiting for it.
+    """
 
     def __init__(self, group: Reserve, route: ReplyRoute, now_ms: int, distance_ms: int) -> None:
         self.group = group
@@ -36,6 +40,8 @@ class ReserveRequest:
         self.age = (group.began_ms, group.holder)  # the lower, the older
         self.lasts_ms = stretched_ms(limits.RESERVATION_MS, distance_ms)
         self.deadline_ms = now_ms + min(group.budget_ms, stretched_ms(limits.RESERVATION_WAIT_MS, distance_ms))
+        may_wait = type(group) is StampedReserve and group.is_only_shard
+        self.displaces_ms = now_ms + min(self.lasts_ms // 4, group.budget_ms // 2) if may_wait else 0
         self.given_ms = 0
         self.index = 0
 

@@ -1,7 +1,8 @@
 """The reservations of one shard: which holder gets its keys next, and which writes must wait for them (rule 74).
 
-All shards order holders by their age. A holder waits only for older ones, and takes the keys of younger ones. So no
-circle of waits can form.
+All shards order holders by their age. A holder waits for older ones, and takes the keys of younger ones. So no circle
+of waits lasts. The younger transaction must then run again, so it first gets a short time to finish if no circle is in
+sight.
 
 A reservation ends with its holder's commit, or when its time is over. A write that has waited for a reservation goes
 before the next holder. The keys then rest: they are not reserved again for as long as the write has waited. So writes
@@ -149,12 +150,13 @@ class ShardReservations:
         self._end_rests(now_ms)
         waiting, self.waiting = self.waiting, []
         waiting.sort(key=lambda asked: asked.age)
+        blocked = {request.group.holder for request in waiting}
         for request in waiting:
             claims = request.claims
             is_resting = bool(self._rests) and any(rest.holds_off(claims) for rest in self._rests)
             is_new = request.group.holder not in self.held  # otherwise those ahead may be waiting for its holder
             is_behind = is_resting or (is_new and (ahead.excludes(claims) or any(map(claims.is_changed_by, writes))))
-            if is_behind or not self._take(request):
+            if is_behind or not self._take(request, blocked):
                 self.waiting.append(request)
             if not is_resting:
                 ahead.add(claims)
@@ -274,14 +276,18 @@ class ShardReservations:
             return False
         return len(request.claims.ranges) <= max(overflow_left(sum(own), sum(ranges), most), 0)
 
-    def _take(self, request: ReserveRequest) -> bool:
+    def _take(self, request: ReserveRequest, blocked: set[int]) -> bool:
         """Try to add the keys to the reservation of the request's holder. Return whether they were added.
 
-        If all conflicting reservations are younger, they end. Otherwise the keys are not added.
+        If all conflicting reservations are younger, they end. Otherwise the keys are not added. `blocked` has the
+        holders that wait for keys.
         """
         now_ms, own = self._host.now_ms, self.held.get(request.group.holder)
         others = [held for held in self.held.values() if held is not own and held.claims.excludes(request.claims)]
-        if not self._displace(others, request.age):
+        lets_finish = bool(others) and now_ms < request.displaces_ms
+        if lets_finish and own is not None:
+            lets_finish = blocked.isdisjoint([other.holder for other in others])
+        if lets_finish or not self._displace(others, request.age):
             for other in others if request.claims.written else ():
                 other.excludes_since_ms = min(other.excludes_since_ms, now_ms)
             return False

@@ -256,13 +256,9 @@ def test_client_caches_only_the_committed_state_of_a_collection(app: Application
     [
         lambda orders: orders.update_many({}, {"$inc": {"code": 10}}),
         lambda orders: orders.insert_many([{"code": 5}, {"code": 1}]),
-        lambda orders: orders.insert_many([{"code": 5}, {"code": 1}, {"code": 6}], ordered=False),
     ],
 )
-def test_caught_error_after_some_writes_refuses_the_commit(
-    app: Application, operation: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("zkv.documents.methods._INSERT_MAX", 2)  # so the unordered insert never tries its last document
+def test_caught_error_after_some_writes_refuses_the_commit(app: Application, operation: Callable[..., Any]) -> None:
     app.shop.orders.insert_many([{"_id": code, "code": code} for code in (1, 2, 12)])
 
     def change(txn: zkv.Transaction) -> None:
@@ -275,8 +271,22 @@ def test_caught_error_after_some_writes_refuses_the_commit(
     assert (raised.value.effect, app.shop.orders.distinct("code"), app.counts()) == ("none", [1, 2, 12], (3, 0, 0))
 
 
+@pytest.mark.parametrize(("ordered", "codes"), [(True, [1, 2, 3]), (False, [1, 2, 3, 4, 5])])
+def test_insert_of_several_commands_acts_and_counts_as_one(
+    app: Application, ordered: bool, codes: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zkv.documents.methods._INSERT_MAX", 2)
+    with pytest.raises(zkv.DocumentError) as raised:
+        app.shop.orders.insert_many([{"code": code} for code in (1, 2, 3, 1, 2, 4, 5)], ordered=ordered)
+    assert app.shop.orders.distinct("code") == codes
+    assert (raised.value.details["index"], raised.value.details["n"], raised.value.effect) == (3, len(codes), "unknown")
+
+
 @pytest.mark.parametrize("field", ["_id", "code"])
-def test_unordered_insert_that_skips_duplicates_is_committed(app: Application, field: str) -> None:
+def test_unordered_insert_that_skips_duplicates_is_committed(
+    app: Application, field: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zkv.documents.methods._INSERT_MAX", 3)
     app.shop.orders.insert_one({field: 2})
 
     def take(txn: zkv.Transaction) -> None:

@@ -115,6 +115,32 @@ def test_copy_neither_keeps_the_location_nor_deletes_from_it(place):
     assert place.restore() == "refused"
 
 
+def test_two_clusters_hand_the_location_back_and_forth(place):
+    place.job(OLD, REAL)
+    for cluster in (NEW, OLD, NEW, OLD, NEW):
+        place.restored_into(cluster)
+        place.job(cluster, RESTORED, keep=7)
+        assert (place.notes, place.restore()) == ([], "noted")
+
+
+def test_job_tells_of_backups_that_pile_up_if_its_cluster_is_recreated_each_day(place):
+    place.job(OLD, REAL)
+    for cluster in "123":
+        place.restored_into(cluster)
+        place.job(cluster, RESTORED)
+    assert "3 backups of other clusters" in "".join(place.notes)
+    assert place.restore() == "noted"
+
+
+def test_refusal_does_not_recommend_the_oldest_of_several_clusters(place):
+    place.unlabelled(REAL)
+    place.unlabelled(RESTORED)
+    name = place.job(NEW, {})
+    with open_archive(place.location.address(), ()) as archive, pytest.raises(InvalidRequest) as raised:
+        duties.check_choice(place.location, archive, name, None, place.notes.append)
+    assert "--cluster ID" in raised.value.advice
+
+
 def test_option_adopts_for_good_and_deletes_nothing(place):
     place.job(OLD, REAL)
     duties.adopt(place.location, NEW, place.now_s + 1)
@@ -148,6 +174,15 @@ def test_own_unlabelled_backups_expire(place, rows):
 def test_unlabelled_backup_outlasts_another_cluster_with_rows(place, rows):
     assert [place.unlabelled(REAL), place.job(NEW, rows)] == place.names()
     assert place.restore() != "silent"
+
+
+@pytest.mark.parametrize("products", [10, 2_000])
+def test_unlabelled_backup_outlasts_a_cluster_that_has_loaded_the_same_first_data(place, products):
+    catalogue = {f"product{number}": number for number in range(products)}
+    orders = {f"order{number}": number for number in range(products // 5)}
+    assert [place.unlabelled(catalogue | orders), place.job(NEW, catalogue)] == place.names()
+    assert place.restore() != "silent"
+    assert [place.job(OLD, catalogue | orders)] == place.names()[1:]
 
 
 def test_unlabelled_backup_outlasts_a_cluster_with_another_key(tmp_path):

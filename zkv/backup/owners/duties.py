@@ -18,6 +18,7 @@ from zkv.backup.points.timeline import shown_time
 from zkv.errors import InvalidRequest
 
 Note = Callable[[str], None]  # gets a line for the user
+_CLUSTERS_AFTER_ONE_LOSS: Final = 2
 _HOW_TO_ADOPT: Final = "restore from it, run the job once with --adopt, or use another location"
 
 
@@ -57,6 +58,9 @@ def after_backup(location: Location, label: Label, note: Note) -> None:
         if label.cluster in found.last and found.owner() != label.cluster:
             what = f"{location.address()} belongs to {_described(found, found.owner())}"
             note(f"zkv: {what}, and not to this cluster, {label.cluster}; its backups stay: {_HOW_TO_ADOPT}")
+        elif len(found.last) > _CLUSTERS_AFTER_ONE_LOSS:
+            what = f"{location.address()} has {len(found.of_others(label.cluster))} backups of other clusters"
+            note(f"zkv: {what}, which this job never deletes; delete their files when you no longer need them")
         _record_findings(location, found, label.cluster)
     except OSError as error:
         note(f"zkv: the owner of {location.address()} is not checked: {error}")
@@ -106,7 +110,8 @@ def check_choice(location: Location, archive: Archive, name: str, time_ms: int |
     if found.owner(time_ms) != cluster:
         sample = sample_of(*archive.read())
         if any(_hides(found, cluster, sample, one) for one in others):
-            raise InvalidRequest(what, advice=f"choose one, as by --cluster {found.owner(time_ms)}")
+            choice = others[0] if len(others) == 1 else "ID; `zkv backups list` shows the times and sizes"
+            raise InvalidRequest(what, advice=f"choose one, as by --cluster {choice}")
     note(f"zkv: {what}; --cluster chooses another one")
 
 
@@ -124,13 +129,19 @@ def after_restore(location: Location, cluster: str, note: Note) -> None:
     """Claim a location for the cluster into which a backup of all its tables is restored. A failure is only noted."""
     try:
         found = Inventory(location)
-        saved_ms = found.last[cluster].until_ms if cluster in found.last else 0
-        has_lost_claim = any(one.cluster == cluster and 0 < one.after_ms < saved_ms for one in found.claims)
-        if found.owner() != cluster and not has_lost_claim:
+        if found.owner() != cluster and not _is_copy(found, cluster):
             write_mark(location, Claim(found.until_ms, is_firm=False, cluster=cluster))
     except OSError as error:
         what = f"{location.address()} is not adopted: {error.strerror or error}"
         note(f"zkv: {what}; if this cluster is to save there, run its job once with --adopt")
+
+
+def _is_copy(found: Inventory, cluster: str) -> bool:
+    """Return whether a cluster has used a claim, and the owner has gone on without a restore from the location."""
+    owner, saved_ms = found.owner(), found.last[cluster].until_ms if cluster in found.last else 0
+    has_used_claim = any(one.cluster == cluster and 0 < one.after_ms < saved_ms for one in found.claims)
+    is_restored = any(one.cluster == owner and not one.is_firm and one.after_ms >= saved_ms for one in found.claims)
+    return has_used_claim and not is_restored
 
 
 def _described(found: Inventory, cluster: str) -> str:

@@ -18,6 +18,7 @@ from zkv.errors import InvalidRequest
 
 _UNKNOWN: Final = "unknown-"
 _UNREADABLE: Final = f"{_UNKNOWN}unreadable"
+_SAME_SIZE: Final = 0.99  # two backups of the same rows differ a little in size
 
 
 def is_known(cluster: str) -> bool:
@@ -107,6 +108,8 @@ class Inventory:
                 continue
             if not its.rows and (is_known(other) or older.log):
                 continue  # each backup continues an empty one, so only a worthless one may be joined that way
+            if cluster and _has_shrunk(older, its, backup, sample):
+                continue  # a rebuilt cluster that has loaded the same initial data has the same rows and versions
             if continues(its, sample) and 2 * backup.size >= older.size:
                 continued.append(other)
         if continued:
@@ -116,3 +119,9 @@ class Inventory:
             self.clusters.update({name: cluster for name, one in self.clusters.items() if one == other})
         self.clusters[backup.name] = cluster or f"{_UNKNOWN}{self.backups.index(backup) + 1}"
         latest[self.clusters[backup.name]] = backup, sample
+
+
+def _has_shrunk(older: Backup, older_sample: Sample, newer: Backup, newer_sample: Sample) -> bool:
+    if older_sample.is_whole and newer_sample.is_whole:
+        return len(newer_sample.rows) < len(older_sample.rows)
+    return newer.size < _SAME_SIZE * older.size

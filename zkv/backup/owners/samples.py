@@ -22,6 +22,7 @@ class Sample(NamedTuple):
     newest: int
     tables: frozenset[str]
     rows: dict[tuple[str, bytes], tuple[int, int]]
+    is_whole: bool = True  # the backup has no further rows
 
 
 def sample_of(header: Header, contents: Iterable[Content]) -> Sample:
@@ -34,7 +35,7 @@ def sample_of(header: Header, contents: Iterable[Content]) -> Sample:
                 sample.rows.setdefault((table.name, row.key), (row.version, zlib.crc32(row.value)))
                 size += len(row.value)
         if len(sample.rows) >= _ROWS or size >= _BYTES:
-            break
+            return sample._replace(is_whole=False)
     return sample
 
 

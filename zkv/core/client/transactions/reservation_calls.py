@@ -66,8 +66,8 @@ class ReservationCalls:
             holding.is_held = False
         else:
             by_shard = _by_shard(request, shard_map)
-            holding.shards.update({wanted.info.shard: wanted.info for wanted in by_shard})  # for `is_only_shard`
             for wanted in by_shard:
+                wanted.is_whole_call = len(by_shard) == 1
                 self._send(call, wanted, budget_ms, now_ms)
         if call.unanswered:
             self.next_ms = min(self.next_ms, call.end_ms)

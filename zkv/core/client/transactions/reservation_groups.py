@@ -66,6 +66,7 @@ class Wanted:
         self.request = request
         self.table = table
         self.info = info
+        self.is_whole_call = True
         self.read: list[bytes] = []
         self.written: list[bytes] = []
         self.unreserved: list[bytes] = []
@@ -75,6 +76,7 @@ class Wanted:
         """Return the request groups with their sizes, and note that the shard may have the reservation from now on."""
         holding, info = self.request.holding, self.info
         holding.shards[info.shard] = info
+        is_only_shard = self.is_whole_call and len(holding.shards) == 1
         groups: list[tuple[Group, int]] = []
         ranges, unreserved = _few(self.ranges), tuple(self.unreserved[:GROUP_KEYS_MAX])
         for first in range(0, max(len(self.read), len(self.written), 1), GROUP_KEYS_MAX):
@@ -85,7 +87,7 @@ class Wanted:
             if self.request.replies is None:
                 group = Reserve(*head, tuple(read), tuple(written), ranges)
             else:
-                group = StampedReserve(*head, tuple(read), tuple(written), ranges, unreserved, len(holding.shards) == 1)
+                group = StampedReserve(*head, tuple(read), tuple(written), ranges, unreserved, is_only_shard)
             groups.append((in_form_for(protocol, group), size))
             ranges = unreserved = ()
         return groups

@@ -17,7 +17,7 @@ from zkv.client.runners import Ask
 from zkv.client.shared_methods import defined_by
 from zkv.client.transaction import Transaction, require_no_generator, transact
 from zkv.core.client.durations import Duration
-from zkv.core.client.steps import Steps
+from zkv.core.client.steps import Steps, mark_awaited
 from zkv.core.client.transactions.hot_rows import of_kind
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.documents.environment import Environment
@@ -289,6 +289,7 @@ def _by_id_first(general: F) -> F:
         if kwargs or len(args) != 1 or (read := self._id_read(args[0])) is None:
             return general(self, *args, **kwargs)
         guards.check_may_wait()
+        mark_awaited((read.request,))
         outcome: Any
         try:
             outcome = self._scope.ask(read.request).result()

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.apps import AppLoad, app_limits
+from zkv.lab.sim.crossed.document_transactions import DOCUMENT_TRANSACTIONS, DocumentTransactionLoad, transaction_limits
 from zkv.lab.sim.crossed.gateways.load import GatewayLoad, gateway_limits
 from zkv.lab.sim.crossed.gateways.shard_keys import SHARD_KEYS
 from zkv.lab.sim.crossed.native import last_copy
@@ -33,18 +34,18 @@ KINDS: Final = (
     LoadKind((matrix.APPS,), 1, 0.05, app_limits, AppLoad),
     LoadKind(matrix.GATEWAY_USES, 1, 0.15, gateway_limits, GatewayLoad),
 )
-_LAST_COPY: Final = LoadKind(last_copy.USES, 4, 1, native_limits, last_copy.LastCopyLoad)  # only if a plan asks
-_SHARD_KEYS: Final = LoadKind((SHARD_KEYS,), 1, 1, gateway_limits, GatewayLoad)  # likewise
+_ON_REQUEST: Final = {  # a run has one of these only if its plan includes that name
+    last_copy.LAST_COPY: LoadKind(last_copy.USES, 4, 1, native_limits, last_copy.LastCopyLoad),
+    SHARD_KEYS: LoadKind((SHARD_KEYS,), 1, 1, gateway_limits, GatewayLoad),
+    DOCUMENT_TRANSACTIONS: LoadKind((DOCUMENT_TRANSACTIONS,), 1, 1, transaction_limits, DocumentTransactionLoad),
+}
 
 
 def draw_load(rng: Random, plan: Plan) -> tuple[LoadKind, list[str]]:
     """Draw a kind of load and its uses. If the plan includes uses, they select the kind and replace the drawn ones."""
     kinds = [kind for kind in KINDS if set(kind.uses) & set(plan.include)]
     kinds = kinds or [kind for kind in KINDS if set(kind.uses) - set(plan.without)] or list(KINDS)
-    if last_copy.LAST_COPY in plan.include:
-        kinds = [_LAST_COPY]
-    if SHARD_KEYS in plan.include:
-        kinds = [_SHARD_KEYS]
+    kinds = [kind for name, kind in _ON_REQUEST.items() if name in plan.include] or kinds
     (kind,) = rng.choices(kinds, [kind.share for kind in kinds])
     drawn = [use for use in kind.uses if use in plan.include] or rng.sample(
         kind.uses, 1 if plan.lone else kind.uses_at_once

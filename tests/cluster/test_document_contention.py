@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import zkv
+from tests.documents.store.two_moments import PAIRS, check_attempts
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
@@ -64,3 +65,12 @@ def test_rows_and_documents_wait_in_one_line(zkv_cluster: Cluster) -> None:
 
     asyncio.run(main())
     assert len(attempts) <= 6 * 16
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cache", [0, 1_000_000])
+def test_no_attempt_of_an_app_sees_two_moments(zkv_cluster: Cluster, cache: int) -> None:
+    with zkv.connect(zkv_cluster.address, timeout_s=60, cache=cache) as client:
+        app = client.app(f"moments{cache}")
+        for number, names in enumerate(PAIRS):
+            check_attempts(app.transact, app.collection(f"users{number}"), names)

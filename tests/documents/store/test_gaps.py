@@ -120,9 +120,12 @@ def test_gaps_in_several_replies_are_checked_at_one_moment(gives_stamps: bool, m
     assert Paused(shop, results_of(shop.client.begin_transaction(), operations)).finish().code == Code.WriteConflict
 
 
-def test_absent_collection_that_comes_and_goes_is_a_conflict() -> None:
+@pytest.mark.parametrize("gives_stamps", [True, False])
+@pytest.mark.parametrize("requests", [1, 2, 3])
+def test_absent_collection_that_comes_and_goes_is_a_conflict(requests: int, gives_stamps: bool) -> None:
     """The document is in one of two collections at each moment. The second one exists only while it has it."""
     shop, orders = Shop(), Namespace("shop", "orders")
+    shop.memory.gives_stamps = gives_stamps
     shop.insert({"_id": 1})
 
     def move(*operations: Read) -> None:
@@ -132,14 +135,17 @@ def test_absent_collection_that_comes_and_goes_is_a_conflict() -> None:
     assert shop.run(transaction.within(transaction.store.count(orders))) == 0
     move(lambda store: store.delete(USERS, [{"q": {}, "limit": 1}]), lambda store: store.insert(orders, [{"_id": 1}]))
     reader = Paused(shop, results_of(transaction, [number_of({"_id": 1})]))
-    reader.advance()
+    reader.advance(requests)
     move(lambda store: store.drop_collection(orders), lambda store: store.insert(USERS, [{"_id": 1}]))
     assert reader.finish().code == Code.WriteConflict
 
 
-def test_absent_view_that_comes_and_goes_is_a_conflict() -> None:
+@pytest.mark.parametrize("gives_stamps", [True, False])
+@pytest.mark.parametrize("requests", [1, 2, 3])
+def test_absent_view_that_comes_and_goes_is_a_conflict(requests: int, gives_stamps: bool) -> None:
     """At each moment, the collection has a document or the view exists."""
     shop, orders, recent = Shop(), Namespace("shop", "orders"), Namespace("shop", "recent")
+    shop.memory.gives_stamps = gives_stamps
     shop.insert({"_id": 1})
     shop.run(shop.client.insert(orders, [{"_id": 1}]))
     transaction = shop.client.begin_transaction()
@@ -147,7 +153,7 @@ def test_absent_view_that_comes_and_goes_is_a_conflict() -> None:
     shop.run(shop.client.create_collection(recent, {"viewOn": "orders"}))
     shop.run(shop.client.delete(USERS, [{"q": {}, "limit": 1}]))
     reader = Paused(shop, results_of(transaction, [number_of({"_id": 1})]))
-    reader.advance()
+    reader.advance(requests)
     shop.insert({"_id": 1})
     shop.run(shop.client.drop_collection(recent))
     assert reader.finish().code == Code.WriteConflict

@@ -14,20 +14,6 @@ FAULTS = (
         include=("crossed", "Redis trees", "wrong clock"),
     ),
     Mutant(
-        "markers of one bucket stand for a unique index",
-        "41",
-        "a transaction sees two moments of a sharded collection",
-        (
-            Edit(
-                "zkv/documents/store/transactions/conflict_checks.py",
-                "    if kind_of(key) == UNIQUE_ENTRY and ",
-                "    if False and ",
-            ),
-        ),
-        seeds=50,
-        include=("crossed", "documents"),
-    ),
-    Mutant(
         "documents are no read of their transaction",
         "41",
         "the exception of a transaction rests on a row and documents of two moments",

@@ -3,7 +3,7 @@
 import threading
 from dataclasses import dataclass, field
 from datetime import date, datetime
-from typing import Annotated, Any, Generic, Self, TypeVar
+from typing import Annotated, Any, Generic, Self, TypedDict, TypeVar
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
@@ -38,7 +38,7 @@ class Booking:
 class Post:
     tags: list[str] = Field(max_length=2)
     reply: "Reply | None" = None
-    title: str = Field(default="", min_length=1)
+    title: str = Field(default="", min_length=2)
 
     def __post_init__(self) -> None:
         MADE.append(self)
@@ -92,6 +92,30 @@ class Patch(BaseModel, frozen=True):
     id: UUID = Field(default_factory=uuid4)
 
 
+@pydantic.dataclasses.dataclass(config={"revalidate_instances": "always"})
+class Words:
+    words: Annotated[Any, BeforeValidator(str.split)]
+
+
+@pydantic.dataclasses.dataclass
+class Converted:
+    """No stored field would be valid as input."""
+
+    cents: Annotated[int, Field(le=100), pydantic.AfterValidator(lambda euros: euros * 100)]
+    code: Annotated[str, pydantic.StringConstraints(to_upper=True, pattern="^[a-z]+$")]
+    words: Words
+    note: str = Field(default_factory=str, min_length=1)
+
+
+@dataclass
+class Unsaved:
+    id: pydantic.PositiveInt = 0
+
+
+class Line(TypedDict):
+    count: pydantic.PositiveInt
+
+
 def returned(kind: Any, value: object) -> Any:
     codec = ValueCodec[object]("t", kind)
     return codec.decode("k", codec.encode("k", value))
@@ -101,6 +125,12 @@ def returned(kind: Any, value: object) -> Any:
     ("kind", "value"),
     [
         (Booking, Booking("2026-01-02")),
+        (
+            Converted,
+            pydantic.TypeAdapter(Converted).validate_python({"cents": 5, "code": "a", "words": {"words": "a"}}),
+        ),
+        (Unsaved, Unsaved()),
+        (Line, {"count": 1}),
         (Reply, Reply(["a"])),
         (Upload, Upload(REPEATED.replace(day=1))),
         (Counted, Counted("a", 5)),
@@ -120,7 +150,7 @@ def test_pydantic_dataclass_is_checked_but_not_made_again() -> None:
     MADE.clear()
     assert codec.decode("k", b'{"tags":["a"],"reply":{"tags":["b"]},"title":""}').tags == ["a"]
     assert len(MADE) == 1
-    for invalid in (b"{}", b'{"tags":[]}', b'{"tags":["spam"]}', b'{"tags":["a","b","c"]}'):
+    for invalid in (b"{}", b'{"tags":[]}', b'{"tags":["spam"]}', b'{"tags":["a"],"title":"a"}'):
         with pytest.raises(CodecError):
             codec.decode("k", invalid)
 

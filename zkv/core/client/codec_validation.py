@@ -9,6 +9,7 @@ from contextlib import suppress
 from copy import copy
 from functools import partial
 from importlib import import_module
+from inspect import signature
 from typing import Annotated, Any, Final, NewType, TypeAlias, get_args, get_origin, get_type_hints
 
 import msgspec
@@ -17,7 +18,7 @@ from zkv.core.client.object_state import attributes_of, is_record
 
 Check: TypeAlias = Callable[[Any], object]
 ALIAS_TARGETS: Final = ("__value__", "__supertype__")  # of a `type` statement, and of a NewType
-_TAKING_RAW_INPUT: Final = ("BeforeValidator", "WrapValidator", "PlainValidator", "Json")
+_TAKING_RAW_INPUT: Final = ("BeforeValidator", "WrapValidator", "PlainValidator", "Json", "SkipValidation")
 
 
 def validator_of(kind: Any) -> Check | None:
@@ -106,11 +107,12 @@ def _checks(kind: Any) -> Iterator[Check]:
         return
     for name, hint in field_types(kind).items():
         if check := _constraints(hint):
-            yield partial(_check_field, name, check)
+            yield partial(_check_field, name, check, getattr(signature(kind).parameters.get(name), "default", None))
 
 
-def _check_field(name: str, check: Check, value: object) -> None:
-    check(getattr(value, name))
+def _check_field(name: str, check: Check, default: object, value: object) -> None:
+    if getattr(value, name) != default:
+        check(getattr(value, name))
 
 
 def _dataclass_check(kind: Any) -> Check:
@@ -118,16 +120,19 @@ def _dataclass_check(kind: Any) -> Check:
     import_module("pydantic.dataclasses").rebuild_dataclass(kind, raise_errors=False)  # resolves later classes
     pydantic = import_module("pydantic")
     after, decorators = pydantic.AfterValidator, kind.__pydantic_decorators__
-    hints, config = {}, getattr(kind, "__pydantic_config__", {})
+    functions, limits, config = {}, {}, getattr(kind, "__pydantic_config__", {})
     fields = {name: field for name, field in kind.__pydantic_fields__.items() if field.init is not False}
     for name, field in fields.items():
         own = [one for one in decorators.field_validators.values() if {name, "*"} & {*one.info.fields}]
         notes = [*field.metadata, *(after(one.func) for one in own if one.info.mode == "after")]
-        is_replaced = any(one.info.mode in ("plain", "wrap") for one in own)  # these can bypass the other checks
-        hints[name] = Any if is_replaced else _for_stored(Annotated[field.annotation, None, *notes])
-        if not field.is_required():
-            hints[name] = Annotated[hints[name], pydantic.WrapValidator(partial(_unless_default, field))]
-    of_fields = open_adapter(import_module("typing_extensions").TypedDict("Fields", hints), **config)
+        if any(one.info.mode in ("plain", "wrap") for one in own) or _converts(Annotated[field.annotation, 0, *notes]):
+            functions[name] = limits[name] = Any
+            continue
+        skip = pydantic.WrapValidator(partial(_unless_default, field))
+        functions[name] = Annotated[field.annotation, *(one for one in notes if type(one) is after), skip]
+        limits[name] = Annotated[field.annotation, *(one for one in notes if type(one) is not after), skip]
+    typed_dict = partial(import_module("typing_extensions").TypedDict, "Fields", total=False)
+    of_fields, of_limits = open_adapter(typed_dict(functions), **config), open_adapter(typed_dict(limits), **config)
     last = [after(one.func) for one in decorators.model_validators.values() if one.info.mode == "after"]
     of_whole = open_adapter(Annotated[Any, None, *last])
 
@@ -143,13 +148,16 @@ def _dataclass_check(kind: Any) -> Check:
         for name, part in of_fields.validate_python(stored, strict=False, by_alias=False, by_name=True).items():
             object.__setattr__(twin, name, part)
         of_whole.validate_python(twin)
+        # If a validator changes a field, the constraints describe its input, which is not stored.
+        unchanged = {name: part for name, part in stored.items() if part == getattr(twin, name)}
+        of_limits.validate_python(unchanged, strict=False, by_alias=False, by_name=True)
 
     return check
 
 
 def _unless_default(field: Any, value: object, check: Check) -> object:
-    """pydantic validates no default. A factory other than that of an empty container must not run again."""
-    default = field.default_factory() if field.default_factory in (list, dict, set) else field.default
+    """pydantic validates no default. A factory other than a built-in class must not run again."""
+    default = field.default_factory() if field.default_factory in (list, dict, set, tuple, str, int) else field.default
     return copy(value) if value == default else check(value)
 
 
@@ -157,22 +165,21 @@ def _notes(hint: Any) -> list[object]:
     return [note for part in reachable(hint, _arguments) if get_origin(part) is Annotated for note in get_args(part)]
 
 
-def _for_stored(hint: Any) -> Any:
-    """Return Any in place of an annotation that converts raw input."""
-    return Any if any(type(note).__name__ in _TAKING_RAW_INPUT for note in _notes(hint)) else hint
+def _converts(hint: Any) -> bool:
+    """Whether the checks of an annotation are meant for raw input, or would make an instance again."""
+    configs = [getattr(part, "__pydantic_config__", {}) for part in reachable(hint, _arguments)]
+    return any(config.get("revalidate_instances") == "always" for config in configs) or any(
+        type(note).__name__ in _TAKING_RAW_INPUT or getattr(note, "to_upper", None) or getattr(note, "to_lower", None)
+        for note in _notes(hint)
+    )
 
 
 def _constraints(hint: Any) -> Check | None:
     """Return the check of an annotation such as `list[PositiveInt]`. The classes in it have their own checks."""
-    notes = _notes(_for_stored(hint))
+    notes = [] if _converts(hint) else _notes(hint)
     if not any(type(note).__module__.partition(".")[0] in ("pydantic", "annotated_types") for note in notes):
         return None
-    try:
-        pydantic = import_module("pydantic")
-    except ImportError:  # annotated_types alone checks nothing
-        return None
-    try:
-        adapter = open_adapter(hint)
-    except pydantic.PydanticUserError as error:
-        raise TypeError(error.message) from error
-    return partial(adapter.validate_python, by_name=True)
+    # annotated_types alone checks nothing, and pydantic does not know each type, such as `typing.TypedDict` in 3.11.
+    with suppress(ImportError), suppress(import_module("pydantic").PydanticUserError):
+        return partial(open_adapter(hint).validate_python, by_name=True)
+    return None

@@ -4,14 +4,14 @@ A job stores all fields, because a default such as a new id must not be made aga
 """
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from importlib import import_module
 from typing import Any, TypeAlias
 
 from zkv.core.client.codec_shortcuts import SCALARS
 from zkv.core.client.codec_types import needs_pydantic
-from zkv.core.client.object_state import fields_of, layout_of
+from zkv.core.client.object_state import fields_of
 
 Unset: TypeAlias = dict[str, list[str]]  # by the path of a model, such as "/'lines'/0"
 
@@ -20,34 +20,37 @@ def unset_fields(value: object) -> Unset:
     """Return the fields that no caller has set."""
     unset = {}
     for path, model in _models(value, "", ()):
-        given = model.model_fields_set
-        if names := [name for name in layout_of(type(model)).fields if name not in given]:
-            unset[path] = names
+        if names := model.__dict__.keys() - model.__pydantic_fields_set__:
+            unset[path] = sorted(names)
     return unset
 
 
 def mark_unset(value: object, unset: Unset) -> None:
     """Mark these fields as unset in a value that was just decoded."""
     for path, model in _models(value, "", ()):
-        model.model_fields_set.difference_update(unset.get(path, ()))
+        model.__pydantic_fields_set__.difference_update(unset.get(path, ()))
 
 
-def _models(value: Any, path: str, owners: tuple[int, ...]) -> Iterator[tuple[str, Any]]:
-    kind: Any = type(value)
-    if hasattr(kind, "model_fields_set"):
-        yield path, value
-        if not _nests_models(kind) and not value.__pydantic_extra__:
-            return
+def _models(value: Any, path: str, owners: tuple[int, ...]) -> list[tuple[str, Any]]:
+    found = [(path, value)] if hasattr(type(value), "model_fields_set") else []
     for step, part in _parts(value):
-        if type(part) not in SCALARS and id(part) not in owners:  # an excluded field can refer to its owner
-            name = step if type(step) in (str, int) else _as_json(step)
-            yield from _models(part, f"{path}/{name!r}", (*owners, id(value)))
+        kind: Any = type(part)
+        if kind in SCALARS or id(part) in owners:  # an excluded field can refer to its owner
+            continue
+        place = f"{path}/{step if type(step) in (str, int) else _as_json(step)!r}"
+        if _is_flat_model(kind) and not part.__pydantic_extra__:
+            found.append((place, part))
+        else:
+            found += _models(part, place, (*owners, id(value)))
+    return found
 
 
 @lru_cache(1024)
-def _nests_models(model: Any) -> bool:
-    is_generic = bool(model.__pydantic_generic_metadata__["parameters"])
-    return is_generic or any(needs_pydantic(field.annotation) for field in model.model_fields.values())
+def _is_flat_model(kind: Any) -> bool:
+    """Whether this is a model whose fields can hold no other model."""
+    if not hasattr(kind, "model_fields_set") or kind.__pydantic_generic_metadata__["parameters"]:
+        return False
+    return not any(needs_pydantic(field.annotation) for field in kind.model_fields.values())
 
 
 def _parts(value: Any) -> Iterable[tuple[object, object]]:

@@ -55,7 +55,7 @@ def lines() -> Any:
 
 
 def key(*args: object, **kwargs: object) -> bytes:
-    return CallKeys(page, "page").key(args, kwargs)
+    return CallKeys(page, "page").of_call(args, kwargs)[0]
 
 
 def test_forms_of_one_call_have_one_key() -> None:
@@ -92,7 +92,8 @@ def test_key_stays_the_same_in_later_releases() -> None:
 
 @pytest.mark.release
 def test_key_is_the_same_in_a_program_and_in_an_imported_module(tmp_path: Path) -> None:
-    code = "from zkv.client.memo_keys import CallKeys\ndef f(a): ...\nprint(CallKeys(f, None).key(({*'abcdef'},), {}))"
+    code = "from zkv.client.memo_keys import CallKeys\ndef f(a): ...\n"
+    code += "print(CallKeys(f, None).of_call(({*'abcdef'},), {})[0])"
     (tmp_path / "app.py").write_text(code)
     keys = {
         subprocess.check_output([sys.executable, *words], cwd=tmp_path, env=os.environ | {"PYTHONHASHSEED": str(seed)})

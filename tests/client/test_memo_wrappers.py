@@ -135,7 +135,7 @@ def holders(state: int) -> list[object]:
 
 def test_hidden_state_of_an_argument_counts() -> None:
     keys = CallKeys(search, None)
-    first, again, second = ([keys.key((value,), {}) for value in holders(state)] for state in (0, 0, 1))
+    first, again, second = ([keys.of_call((value,), {})[0] for value in holders(state)] for state in (0, 0, 1))
     assert first == again
     assert len({*first, *second}) == 2 * len(first)
 
@@ -165,7 +165,7 @@ def test_drawn_calls_share_a_key_and_form_only_if_they_share_the_result(seed: in
                 result = identity(function(*args, **kwargs))
             except TypeError:
                 continue
-            key = keys.key(args, kwargs), keys.form(args, kwargs)
+            key = keys.of_call(args, kwargs)[0], keys.form(args, kwargs)
             shared += key in results
             assert results.setdefault(key, result) == result, (function, args, kwargs)
     assert min(shared, len(results)) > 100
@@ -182,7 +182,7 @@ def test_keys_of_ordinary_calls_stay_the_same_in_later_releases() -> None:
     ]
     values += [PurePosixPath("a"), Decimal("1.0"), UUID(int=1), ObjectId(bytes(12)), b"a", {1: frozenset({2})}]
     functions = [CallKeys(search, None), CallKeys(decorated, None), CallKeys(partial(search, size=3), "named")]
-    keys = b"".join(one.key((), {"text": value}) for one in functions for value in values)
+    keys = b"".join(one.of_call((), {"text": value})[0] for one in functions for value in values)
     assert sha256(keys).hexdigest()[:16] == "225a3f699510638c"
 
 
@@ -197,7 +197,7 @@ def test_decorators_above_and_below_memoize_keep_the_key() -> None:
     plain = module_with("@memoize\ndef page(a, b=1): ...")["page"]
     for stack in ("@logged\n@memoize\n@logged\n@cache", "@cache\n@memoize\n@memoize\n@logged"):
         page = module_with(f"{stack}\ndef page(a, b=1): ...")["page"].__wrapped__
-        assert page._keys.key((), {"a": 5}) == plain._keys.key((5, 1), {})
+        assert page._keys.of_call((), {"a": 5})[0] == plain._keys.of_call((5, 1), {})[0]
 
 
 @pytest.mark.parametrize(
@@ -206,7 +206,6 @@ def test_decorators_above_and_below_memoize_keep_the_key() -> None:
         "for n in (7, 19):\n @memoize\n @(lambda f: wrappers(f, n)['tagging'])\n def page(): ...",
         "@memoize\ndef page(): return 1\n@memoize\ndef page(): return 2",
         "@memoize\n@logged\n@memoize\ndef page(): ...",
-        "def page(): ...\nmemoize(logged(page))\nmemoize(logged(page))",
     ],
 )
 def test_callable_that_its_name_does_not_identify_is_refused(source: str) -> None:
@@ -232,8 +231,8 @@ def spellings(values: dict[str, object], defaults: dict[str, object]) -> list[An
 def test_all_spellings_of_a_decorated_call_have_one_row() -> None:
     keys = CallKeys(wrappers(search, 0)["counting"], "search")
     calls = spellings({"text": "a", "page": 1, "size": 2}, {"page": 1, "size": 2})
-    assert {keys.key(*one) for one in calls} == {CallKeys(search, "search").key(("a",), {})}
-    assert not {keys.key(("a", 3), {}), keys.key(("b",), {})} & {*keys.to_invalidate(("a",), {})}
+    assert {keys.of_call(*one)[0] for one in calls} == {CallKeys(search, "search").of_call(("a",), {})[0]}
+    assert not {keys.of_call(("a", 3), {})[0], keys.of_call(("b",), {})[0]} & {*keys.to_invalidate(("a",), {})}
 
 
 @pytest.mark.parametrize(
@@ -244,9 +243,9 @@ def test_invalidations_and_groups_reach_each_spelling_whatever_a_wrapper_supplie
     keys = CallKeys(module_with(f"@logged\ndef page({parameters}): ...")["page"], "page")
     for b, c in product((1, 5), (2, 6)):
         calls = spellings({"a": "x", "b": b, "c": c}, {"b": 1, "c": 2})
-        rows = {keys.key(*one) for one in calls}
+        rows = [{*keys.of_call(*one)} for one in calls]
         for call in calls:
-            assert rows <= {*keys.to_invalidate(*call)}
+            assert all(one.intersection(keys.to_invalidate(*call)) for one in rows)
             assert "x" in keys.values_of("a", *call)
             assert b in keys.values_of("b", *call)
 
@@ -254,12 +253,12 @@ def test_invalidations_and_groups_reach_each_spelling_whatever_a_wrapper_supplie
 def test_shifted_argument_is_not_taken_for_an_ignored_one() -> None:
     keys = CallKeys(wrappers(search, 0)["supplying"], "search", ignore=["page"])
     assert keys.form((None, 5), {}) != keys.form((None, 6), {})
-    assert keys.key((object(), 5), {}) == keys.unstored
+    assert keys.of_call((object(), 5), {})[0] == keys.unstored
 
 
 def test_ignored_argument_is_no_part_of_the_key() -> None:
     keys = CallKeys(decorated, None, ignore=["text"])
-    assert keys.key((object(), 2), {}) == keys.key((), {"page": 2}) != keys.key((object(),), {})
+    assert keys.of_call((object(), 2), {})[0] == keys.of_call((), {"page": 2})[0] != keys.of_call((object(),), {})[0]
     for ignore in ("text", ["other"]):
         with pytest.raises(zkv.InvalidRequest, match="ignore"):
             CallKeys(search, None, ignore=ignore)
@@ -282,7 +281,7 @@ def test_keys_do_not_depend_on_the_source_file(tmp_path: Path) -> None:
         if on_disk:
             file.write_text(on_disk)
         exec(compile("\n" * index + DECORATOR, file, "exec"), names)
-        keys.append({CallKeys(names["scaled"](search, up), None).key(("a",), {}) for up in (True, False)})
+        keys.append({CallKeys(names["scaled"](search, up), None).of_call(("a",), {})[0] for up in (True, False)})
     assert keys[0] == keys[1] == keys[2]
     assert len(keys[0]) == 2
 
@@ -292,6 +291,17 @@ def test_invalidation_covers_the_key_of_the_previous_release() -> None:
     assert b"named:" + blake2b(b"0=builtins.int('0x1')", digest_size=20).hexdigest().encode() in keys.to_invalidate(
         (1,), {}
     )
+
+
+@pytest.mark.parametrize(
+    ("passed", "parameters"), [("0, *args", "db, a, b=1, c=2"), ("*args, db=0", "a, b=1, c=2, db=None")]
+)
+def test_call_has_the_key_of_the_signature_that_its_callers_see(passed: str, parameters: str) -> None:
+    """Release 0.6.0 stores and invalidates only that key."""
+    wrapper = f"@(lambda inner: wraps(inner)(lambda *args, **kwargs: inner({passed}, **kwargs)))"
+    keys = CallKeys(module_with(f"{wrapper}\ndef page({parameters}): ...")["page"], "page")
+    for call in spellings({"a": "x", "b": 5, "c": 2}, {"b": 1, "c": 2}):
+        assert CallKeys(lambda a, b=1, c=2: None, "page").of_call(*call)[0] in keys.of_call(*call)
 
 
 def test_id_is_in_the_group_of_its_text() -> None:

@@ -59,7 +59,7 @@ def test_invalidating_100_000_results_is_one_write(cluster: CountedCluster) -> N
     async def fill() -> None:
         await site.page("other", 0)
         await site.page("acme", 0)
-        keys = [site.page._keys.key(("acme", number), {}) for number in range(100_000)]
+        keys = [site.page._keys.of_call(("acme", number), {})[0] for number in range(100_000)]
         row = await site.client.get(keys[0], table=apps.TABLE)
         await site.client.mput(dict.fromkeys(keys[1:], row), table=apps.TABLE, timeout_s=600)  # misses take too long
         site.state = 1

@@ -2,13 +2,10 @@
 
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import Final
 
 from zkv.client.memo_keys import CallKeys
 from zkv.core.client.memo_groups import Keys
 from zkv.errors import InvalidRequest
-
-_REMEMBERED_GROUPS: Final = 256
 
 
 class GroupKeys:
@@ -19,22 +16,21 @@ class GroupKeys:
             raise InvalidRequest(f"group must be the name of one parameter, or True, not {group!r}")
         if isinstance(group, str):
             calls.require_parameter(group, "group")
-        self._has_groups = bool(group)
         self._parameter = group if isinstance(group, str) else ""
         self._calls = calls
-        self._all = calls.with_suffix("#")
-        self._remembered = lru_cache(_REMEMBERED_GROUPS)(self.of_group)
+        self.of_function: Keys = (calls.with_suffix("#"),) if group else ()
+        self._remembered = lru_cache(256)(self.of_group)
 
     def of_call(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> Keys:
-        """Return the key of a call, followed by those of its generations."""
-        keys: Keys = self._calls.key(args, kwargs), self._all
+        """Return the keys of the generations of a call's function and group."""
+        keys = self.of_function
         if not self._parameter:
-            return keys if self._has_groups else keys[:1]
+            return keys
         for value in self._calls.values_of(self._parameter, args, kwargs):
             # Equal values of other types can have different keys.
             if (group := self._remembered(value) if type(value) in (str, int) else self.of_group(value)) not in keys:
                 keys += (group,)
-        if not keys[2:]:
+        if not keys[1:]:
             raise InvalidRequest(f"this call of {self._calls.name} has no group", advice=f"pass {self._parameter}")
         return keys
 
@@ -47,7 +43,7 @@ class GroupKeys:
 
     def of_all(self) -> bytes:
         """Return the key of the function's generation. Raises InvalidRequest if it has none."""
-        if not self._has_groups:
+        if not self.of_function:
             what = f"the results of {self._calls.name} can be invalidated only one by one"
             raise InvalidRequest(what, advice='give memoize `group=True` or `group="PARAMETER"`')
-        return self._all
+        return self.of_function[0]

@@ -19,17 +19,27 @@ from zkv.core.client.codec_hooks import is_object_id
 from zkv.core.client.object_state import BOOKKEEPING, attributes_of, fields_of, layout_of
 
 # `str` gives the whole value of these classes. A subclass can have more state, so it does not count.
-_WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, str, date, timedelta, Decimal, UUID})
+_WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, date, timedelta, Decimal, UUID})
 
 
 def written(value: Any) -> str:
     """Write a value with its class and all its state. Raises TypeError if that is impossible."""
     kind: Any = type(value)
+    if kind is int or kind is str:  # `str` of an int limits the number of digits
+        return f"builtins.int('{value:#x}')" if kind is int else f"builtins.str({value!a})"
     if isinstance(value, PurePath) and kind.__module__.partition(".")[0] == "pathlib":
         # The module of these classes depends on the version of Python.
         return f"{'windows_' if isinstance(value, PureWindowsPath) else ''}path({str(value)!a})"
     text = _scalar_text(value)
     return f"{class_text(kind)}({','.join(_parts(value)) if text is None else ascii(text)})"
+
+
+def text_of(value: object) -> str:
+    """Return what `written` does, or "" for a value without a stable text."""
+    try:
+        return written(value)
+    except (TypeError, RecursionError):
+        return ""
 
 
 def full_name(defined: Any) -> str:
@@ -86,8 +96,6 @@ def _scalar_text(value: Any) -> str | None:
     kind = type(value)
     if kind in _WRITTEN_BY_STR or is_object_id(kind):
         return str(value)
-    if kind is int:
-        return hex(value)  # `str` limits the number of digits
     if kind is bytes:
         return bytes.hex(value)
     if kind in (datetime, time):

@@ -1,17 +1,17 @@
 """The keys of memoized calls: the function's name and a digest of its arguments, equal in every process."""
 
 import inspect
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Mapping
 from decimal import Decimal
 from enum import Enum
+from functools import lru_cache
 from hashlib import blake2b
-from inspect import BoundArguments, Parameter
+from inspect import Parameter
 from itertools import chain, count
 from typing import Any, TypeAlias
 from uuid import UUID
 
-from zkv.client.memo_arguments import written
+from zkv.client.memo_arguments import text_of, written
 from zkv.client.memo_names import function_name
 from zkv.client.memo_signatures import VARIADIC, declared_by, positional_names
 from zkv.core.client.codec_hooks import is_object_id
@@ -20,13 +20,14 @@ from zkv.core.formats import apps
 from zkv.errors import InvalidRequest
 
 _Named: TypeAlias = Mapping[str, object]
+_Reading: TypeAlias = dict[str, Any]  # by parameter: its index or indexes in (*args, *keyword values, *defaults)
 
 
 class CallKeys:
     """Makes the keys of one function. Raises InvalidRequest if the function cannot be memoized with these options.
 
-    All forms of a call (by position, by keyword, with defaults) have one key. A wrapper may tell them apart, so the
-    row records the `form` of its call.
+    A call has a key for each of its readings. Its result depends on all these rows, and an invalidation deletes them.
+    All forms of a call (by position, by keyword, with defaults) have the true reading in common, and so one key.
     """
 
     def __init__(
@@ -43,58 +44,49 @@ class CallKeys:
         self._positional = positional_names(declared.signature)
         self._takes_keywords = any(one.kind is Parameter.VAR_KEYWORD for one in self._parameters.values())
         self._defaults = {name: one.default for name, one in self._parameters.items() if one.default is not one.empty}
-        self.name = function_name(function) if name is None else name
-        self._app = app
-        self.unstored = self._key([("?", None)])  # no row has this key; making it refuses a name that is too long
+        self.name, self.state = function_name(function) if name is None else (name, "")
+        self.app = app
+        self.unstored = self.with_suffix(":" + "?" * 40)  # no row has this key; making it refuses a long name
+        self._before, _, self._after = self.unstored.rpartition(b"?" * 40)
+        self._readings = lru_cache(256)(self._find_readings)
         if isinstance(ignore, str | bytes) or not isinstance(ignore, Iterable):
             raise InvalidRequest(f"ignore must be a list of parameter names, not {ignore!r}")
         self._ignored = {self._parameter(one, "ignore").name for one in ignore}
 
-    def key(self, args: tuple[object, ...], kwargs: _Named) -> bytes:
-        """Return the key of a call, which may omit ignored arguments.
+    def of_call(self, args: tuple[object, ...], kwargs: _Named) -> tuple[bytes, ...]:
+        """Return the keys of a call, beginning with that of its result. The call may omit ignored arguments.
 
-        Raises TypeError as the call would, and InvalidRequest for an unstable argument. If a later reading ignores
-        that argument, the call may be right but cannot be identified, and its key is `unstored`.
+        Raises TypeError as the call would, and InvalidRequest for an unstable argument. If only some readings ignore
+        that argument, the call may be right but cannot be identified, and `unstored` is among its keys.
         """
-        for reading in (readings := self._readings(args, kwargs)):
-            try:
-                return self._key(self._keyed(reading))
-            except InvalidRequest:
-                if not any(all(_text(value) for _, value in self._keyed(other)) for other in readings):
-                    raise
-                return self.unstored
-        return self._form_key(args, kwargs)
+        values, keys = (*args, *kwargs.values(), *self._defaults.values()), []
+        for reading in (readings := self._readings(len(args), *kwargs)):
+            keys.append(self._key({name: text_of(_taken(values, place)) for name, place in reading.items()}))
+        if keys.count(self.unstored) == len(keys):
+            for name, place in readings[0].items():
+                self._written(name, _taken(values, place))
+        return tuple(dict.fromkeys(keys))
 
     def form(self, args: tuple[object, ...], kwargs: _Named) -> str:
         """Return what a wrapper can see of a call beyond its key. That is "" if all arguments are positional."""
         if self._is_exact or not (kwargs or self._ignored or len(args) != len(self._positional)):
             return ""
         # A wrapper that shifts the arguments can put one that counts at the position of an ignored parameter.
-        return f"{[*map(_text, args)] if self._ignored else len(args)} {sorted(kwargs.keys() - self._ignored)}"
+        return f"{[*map(text_of, args)] if self._ignored else len(args)} {sorted(kwargs.keys() - self._ignored)}"
 
     def to_invalidate(self, args: tuple[object, ...], kwargs: _Named) -> list[bytes]:
-        """Return the keys that an invalidation of this call must delete."""
-        keys = [self.key(args, kwargs)]
-        if self._is_exact:
-            return keys
-        for reading in self._readings(args, kwargs):
-            with suppress(InvalidRequest):  # no row has the key of a reading with an unstable argument
-                keys.append(self._key(self._keyed(reading)))
-            keys += self._keys_by_position(reading, kwargs)
-        with suppress(InvalidRequest):
-            keys.append(self._form_key(args, kwargs))
-        return list(dict.fromkeys(keys))
-
-    def _keys_by_position(self, reading: BoundArguments, kwargs: _Named) -> Iterator[bytes]:
-        """Yield the keys of a call with each number of positional arguments, on which its first reading depends."""
-        names, args = positional_names(reading.signature), reading.args
-        named = {name: value for name, value in reading.arguments.items() if name in names} | dict(kwargs)
-        for length in range(len(args) if len(args) > len(names) else 0, len(args) + 1):
-            rest = {n: v for n, v in named.items() if n not in names[:length] and not self._is_default(n, v)}
-            with suppress(InvalidRequest):
-                yield self.key(args[:length], rest)
-                if reading.signature is self._signatures[0]:
-                    yield self._form_key(args[:length], rest)
+        """Return the keys of a call, and those of its usual forms, under which release 0.6.0 can have a result."""
+        keys = [*self.of_call(args, kwargs)]
+        if not (self._is_exact or self._ignored):
+            given, named = [*map(text_of, args)], {name: text_of(value) for name, value in kwargs.items()}
+            keys.append(self._key(self._as_spelled(given, named)))
+            defaults = {name: text_of(value) for name, value in self._defaults.items()}
+            rest, leading = defaults | dict(zip(self._positional, given, strict=False)) | named, dict[str, str]()
+            for name in (*self._positional, ""):  # each number of positional arguments, and no default by keyword
+                keywords = {ascii(one): rest[one] for one in sorted(rest) if rest[one] != defaults.get(one)}
+                keys.append(self._key(leading | keywords))
+                leading[name] = rest.pop(name, "")
+        return [key for key in dict.fromkeys(keys) if key != self.unstored]
 
     def require_parameter(self, parameter: str, option: str) -> None:
         """Raise InvalidRequest, which names `option`, unless this parameter has one value and is part of the key."""
@@ -103,10 +95,9 @@ class CallKeys:
             raise InvalidRequest(what, advice="name another parameter")
 
     def values_of(self, parameter: str, args: tuple[object, ...], kwargs: _Named) -> list[Any]:
-        """Return the values that a parameter has in the readings of a call that `key` has accepted."""
-        if self._is_exact and parameter in self._positional[: len(args)]:
-            return [args[self._positional.index(parameter)]]
-        return [*filter(_text, [one.arguments.get(parameter, ...) for one in self._readings(args, kwargs)])]
+        """Return the values that a parameter has in the readings of a call that `of_call` has accepted."""
+        values, readings = (*args, *kwargs.values(), *self._defaults.values()), self._readings(len(args), *kwargs)
+        return [*filter(text_of, [values[reading[parameter]] for reading in readings if parameter in reading])]
 
     def digest(self, parameter: str, value: object) -> str:
         """Return the digest of a group's value. An id has the group of its text, which a URL or a job may carry."""
@@ -118,7 +109,7 @@ class CallKeys:
             value = str(Decimal(value))  # `str` of an int limits the number of digits
         elif isinstance(value, UUID) or is_object_id(type(value)):
             value = str(value)
-        return self._digest([(parameter, value)])
+        return blake2b(f"{parameter}={self._written(parameter, value)}".encode(), digest_size=20).hexdigest()
 
     def _parameter(self, name: object, option: str) -> Parameter:
         if not isinstance(name, str) or name not in self._parameters:
@@ -126,65 +117,56 @@ class CallKeys:
             raise InvalidRequest(what, advice=f"its parameters are ({', '.join(self._parameters)})")
         return self._parameters[name]
 
-    def _readings(self, args: tuple[object, ...], kwargs: _Named) -> Iterator[BoundArguments]:
-        """Bind a call to each signature that fits. Those that need further arguments from a wrapper come last."""
-        incomplete, known, further = [], kwargs, {}
-        if kwargs and not (self._is_exact or self._takes_keywords):  # a wrapper can have keywords of its own
-            known = {name: value for name, value in kwargs.items() if name in self._parameters}
-            further = {ascii(name): kwargs[name] for name in sorted(kwargs.keys() - known.keys())}
+    def _find_readings(self, length: int, *keywords: str) -> list[_Reading]:
+        """Bind a form to each signature that fits. `length` is the number of its positional arguments."""
+        named = dict(zip(keywords, count(length)))
+        defaults = dict(zip(self._defaults, count(length + len(named))))
+        # A wrapper can have keywords of its own, and can replace a default without a key, such as `Depends(connect)`.
+        known = {n: at for n, at in named.items() if self._is_exact or self._takes_keywords or n in self._parameters}
+        further = self._as_spelled((), {name: at for name, at in named.items() if name not in known})
+        replaced = [at for name, at in defaults.items() if not (self._is_exact or text_of(self._defaults[name]))]
+        readings: list[_Reading] = []
         for signature in self._signatures:
             try:
-                reading = signature.bind_partial(*args, **known)
+                bound = signature.bind_partial(*range(length), **known)
             except TypeError:
                 if self._is_exact:
                     raise
                 continue
-            reading.apply_defaults()
-            missing = signature.parameters.keys() - reading.arguments.keys()
-            reading.arguments.update(further)
-            if not missing:
-                yield reading
-            elif self._is_exact and missing - self._ignored:
-                raise TypeError(f"missing a required argument: {min(missing - self._ignored)!r}")
-            else:
-                incomplete.append(reading)
-        yield from incomplete
+            bound.arguments = defaults | bound.arguments
+            bound.apply_defaults()  # also orders the arguments
+            if self._is_exact and (missing := self._parameters.keys() - bound.arguments.keys() - self._ignored):
+                raise TypeError(f"missing a required argument: {min(missing)!r}")
+            kept = {n: at for n, at in bound.arguments.items() if n not in self._ignored and at not in replaced}
+            readings.append(kept | further)
+        # Of a call that does not fit the declared signature, release 0.6.0 may invalidate only the forms.
+        if not readings or not (self._ignored or readings[0].keys() == self._parameters.keys()):
+            readings.append(self._as_spelled(range(length), named))
+        return [reading for index, reading in enumerate(readings) if reading not in readings[:index]]
 
-    def _keyed(self, reading: BoundArguments) -> list[tuple[str, object]]:
-        kept = [item for item in reading.arguments.items() if item[0] not in self._ignored]
-        # A wrapper can replace a default that has no key, such as `Depends(connect)`.
-        return kept if self._is_exact else [(n, v) for n, v in kept if v is not self._defaults.get(n, ...) or _text(v)]
+    def _as_spelled(self, args: Iterable[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+        by_position = dict(zip(chain(self._positional, map(str, count())), args, strict=False))
+        return by_position | {ascii(name): kwargs[name] for name in sorted(kwargs)}
 
-    def _is_default(self, name: str, value: object) -> bool:
-        return name in self._defaults and _text(value) == _text(self._defaults[name])
-
-    def _form_key(self, args: tuple[object, ...], kwargs: _Named) -> bytes:
-        """The key of a call that fits no signature. Clients of release 0.6.0 give it to many decorated calls."""
-        by_position = zip(chain(self._positional, map(str, count())), args, strict=False)
-        return self._key([*by_position, *((ascii(name), kwargs[name]) for name in sorted(kwargs))])
-
-    def _key(self, arguments: list[tuple[str, object]]) -> bytes:
-        return self.with_suffix(f":{self._digest(arguments)}")
+    def _key(self, texts: dict[str, str]) -> bytes:
+        digest = blake2b(",".join(map("=".join, texts.items())).encode(), digest_size=20).hexdigest()
+        return self._before + digest.encode() + self._after if all(texts.values()) else self.unstored
 
     def with_suffix(self, suffix: str) -> bytes:
         """Return a key of this function. The suffix begins with ":" for a call, and with "#" for a generation."""
         key = key_bytes(f"{self.name}{suffix}")
-        return key_bytes(apps.result_key(self._app, key)) if self._app else key
+        return key_bytes(apps.result_key(self.app, key)) if self.app else key
 
-    def _digest(self, arguments: list[tuple[str, object]]) -> str:
-        parts = []
-        for name, value in arguments:
-            try:
-                parts.append(f"{name}={written(value)}")
-            except (TypeError, RecursionError) as error:
-                what = f"the argument {name} of {self.name} has no stable key: {error}"
-                advice = "pass a value that identifies it, such as its id, or `ignore` it if no result depends on it"
-                raise InvalidRequest(what, advice=advice) from None
-        return blake2b(",".join(parts).encode(), digest_size=20).hexdigest()
+    def _written(self, name: str, value: object) -> str:
+        try:
+            return written(value)
+        except (TypeError, RecursionError) as error:
+            what = f"the argument {name} of {self.name} has no stable key: {error}"
+            advice = "pass a value that identifies it, such as its id, or `ignore` it if no result depends on it"
+            raise InvalidRequest(what, advice=advice) from None
 
 
-def _text(value: object) -> str:
-    try:
-        return written(value)
-    except (TypeError, RecursionError):
-        return ""
+def _taken(values: tuple[object, ...], place: Any) -> object:
+    if type(place) is int:
+        return values[place]
+    return tuple(values[at] for at in place) if type(place) is tuple else {n: values[at] for n, at in place.items()}

@@ -1,28 +1,30 @@
 """Names a memoized function, so that no callable with other results has the same name.
 
 The name of a `def` belongs to what its module defines under that name, decorators included. Any other wrapper of that
-function gets a digest of its own name and of the values that it captures. If these have no stable text, a process
-may memoize only one such wrapper.
+function gets a digest of its own name and of the values that it captures. If these have no stable text, such wrappers
+share their keys and invalidations, and labels keep their results apart.
 """
 
 import inspect
 import logging
+from contextlib import suppress
 from functools import WRAPPER_ASSIGNMENTS, partial
 from hashlib import blake2b
 from types import CodeType, FunctionType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
-from zkv.client.memo_arguments import class_text, found_by_name, full_name, module_name, written
-from zkv.client.memo_signatures import is_retrying, without_caches
+from zkv.client.memo_arguments import class_text, found_by_name, full_name, module_name, text_of, written
+from zkv.client.memo_signatures import without_caches
 from zkv.core.client.codec_validation import reachable
 from zkv.errors import InvalidRequest
 
 _OWNERS: Final[dict[str, tuple[Any, object]]] = {}  # by name: the callable, and the `__spec__` that its module had
+_WRAPPERS: Final[dict[str, int]] = {}  # by name and visible state: how many this process has memoized
 _LINES: Final[dict[tuple[str, str], int]] = {}  # by file and place: the line of the first wrapper that had the place
 
 
-def function_name(function: Any) -> str:
-    """Return the name for the keys of a callable. Raises InvalidRequest if nothing identifies it."""
+def function_name(function: Any) -> tuple[str, str]:
+    """Return the name for a callable's keys, and a text for its labels. Raises InvalidRequest if it has no name."""
     function = without_caches(function)
     inner = inspect.unwrap(function, stop=inspect.ismethod)
     if not inspect.isfunction(inner) or inner.__name__ == "<lambda>" or inner.__closure__:
@@ -30,20 +32,27 @@ def function_name(function: Any) -> str:
     name = full_name(inner)
     if _owns_name(function, inner):
         _reserve(name, function, inner)
-        return name
+        return name, ""
     try:
-        return f"{name}.{blake2b(_captured(function, (inner,)).encode(), digest_size=16).hexdigest()}"
+        return f"{name}.{blake2b(_captured(function, (inner,)).encode(), digest_size=16).hexdigest()}", ""
     except (TypeError, ValueError, RecursionError) as error:
-        reason = str(error)
-    wrappers: list[Any] = []
-    inspect.unwrap(function, stop=wrappers.append)
-    kinds = [one.__code__.co_qualname if type(one) is FunctionType else type(one).__qualname__ for one in wrappers]
-    name += "." + blake2b(ascii(kinds).encode(), digest_size=16).hexdigest()
-    if not all(map(is_retrying, wrappers)):  # tests call a program's `create_app` many times
-        _reserve(name, function, inner)
-    warning = "the keys of %s leave out the state of its decorators (%s); give memoize a `name` if results depend on it"
-    logging.getLogger("zkv.memoize").warning(warning, full_name(inner), reason)
-    return name
+        warning = "the keys of %s leave out the state of its decorators (%s); give a `name` if results depend on it"
+        logging.getLogger("zkv.memoize").warning(warning, name, str(error))
+    state = name + _visible_state(function, depth=5)
+    _WRAPPERS[state] = number = _WRAPPERS.get(state, 0) + 1
+    return name, f"{state} {number}"
+
+
+def _visible_state(value: Any, depth: int) -> str:
+    """Write what a wrapper holds now. A value without a stable text or attributes, such as a lock, gives its class."""
+    if (text := text_of(value)) or not depth or isinstance(value, type | ModuleType | logging.Logger):
+        return text or getattr(value, "__name__", type(value).__name__)
+    parts = value if isinstance(value, list | tuple | dict) else getattr(value, "__dict__", ())
+    if type(value) is FunctionType:
+        with suppress(ValueError):  # a captured variable has no value yet
+            parts = *_function_state(value), value.__code__.co_consts
+    parts = [*parts.values()] if isinstance(parts, dict) else parts
+    return f"{type(value).__name__}({','.join(_visible_state(part, depth - 1) for part in parts)})"
 
 
 def _owns_name(function: Any, inner: FunctionType) -> bool:

@@ -1,6 +1,6 @@
 """Finds the signatures by which the arguments of a memoized call get their names.
 
-A wrapper with `*args` or `**kwargs` declares the signature of its function. But it may supply leading arguments, such
+A wrapper with `*args` or `**kwargs` declares the signature of its function. But it may supply arguments, such
 as a connection, or take some for itself. So a call through it can have several readings.
 """
 
@@ -22,17 +22,14 @@ def without_caches(function: Any) -> Any:
     return function
 
 
-def is_retrying(wrapper: object) -> bool:
-    """Whether this wrapper is from a library that only repeats calls."""
-    return getattr(wrapper, "__globals__", {}).get("__name__", "").partition(".")[0] in _RETRYING
-
-
 class Declared(NamedTuple):
     """The parameters of the outermost function that names them all."""
 
     signature: Signature
     is_exact: bool = True  # no wrapper around that function can tell `f(1)` from `f(item=1)`
-    own: int = 0  # how many positional parameters those wrappers name
+    own: int = 0  # how many further positional parameters those wrappers name
+    passed: tuple[int, ...] = (0,)  # for each wrapper, how many leading parameters of the function it names too
+    keywords: frozenset[object] = frozenset()  # the constants of the wrappers, which include each literal keyword
 
     def readings(self) -> list[Signature]:
         """Return the signatures that callers may see, beginning with the declared one."""
@@ -41,8 +38,9 @@ class Declared(NamedTuple):
         inner = list(self.signature.parameters.values())
         required = sum(one.kind < Parameter.VAR_POSITIONAL and one.default is one.empty for one in inner)
         own = [Parameter(f"_wrapper_{index}", Parameter.POSITIONAL_ONLY) for index in range(self.own)]
-        shorter = [Signature(inner[supplied:]) for supplied in range(required + 1)]
-        return shorter + [Signature(own[index:] + inner) for index in range(self.own)]
+        found = [inner] + [inner[:at] + inner[end + 1 :] for at in self.passed for end in range(at, required)]
+        found += [[one for one in reading if one.name not in self.keywords] for reading in found]
+        return [*map(Signature, found + [own[index:] + inner for index in range(self.own)])]
 
 
 def declared_by(function: Any) -> Declared:
@@ -64,10 +62,14 @@ def declared_by(function: Any) -> Declared:
     if not any(one.kind in VARIADIC for one in own.parameters.values()):
         return Declared(own)
     inner = declared_by(vars(function)["__wrapped__"])
-    if is_retrying(function):
+    if function.__globals__.get("__name__", "").partition(".")[0] in _RETRYING:
         return inner
     signature = vars(function).get("__signature__") or inner.signature
-    return Declared(signature, is_exact=False, own=inner.own + len(positional_names(own)))
+    names = positional_names(own)
+    same = len(names) if names == positional_names(signature)[: len(names)] else 0
+    constants = [one if type(one) is tuple else (one,) for one in function.__code__.co_consts]
+    passed = (same,) if inner.is_exact else (same, *inner.passed)
+    return Declared(signature, False, inner.own + len(names) - same, passed, inner.keywords.union(*constants))
 
 
 def positional_names(signature: Signature) -> list[str]:
@@ -82,6 +84,7 @@ def _supplied(declared: Declared, count: int, keywords: dict[str, Any]) -> Decla
 
     vars(stand_in)["__signature__"] = declared.signature
     try:
-        return declared._replace(signature=inspect.signature(partial(stand_in, *[None] * count, **keywords)))
+        signature = inspect.signature(partial(stand_in, *[None] * count, **keywords))
     except ValueError:
         return declared._replace(is_exact=False)
+    return declared._replace(signature=signature, passed=tuple(max(0, at - count) for at in declared.passed))

@@ -8,10 +8,11 @@ An invalidation deletes a generation. So one that expires or is evicted can only
 no invalidation. Tokens are values and not versions, because a restore changes versions.
 
 A generation has a TTL, which callers extend so that it outlasts their results. An outdated result stays until it
-expires, is evicted, or is replaced by a claim.
+expires, is evicted, or is replaced by a claim. Each further key of a call is a generation too. Another form of the call
+can have its result under that key, and then the two replace each other.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import blake2b
@@ -21,7 +22,7 @@ from zkv import limits
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.memo_entry import CLAIM, UNLABELLED, Hit, Labels, MemoEntry, MemoPolicy, hit_in
-from zkv.core.client.request import READ, WITH_TTL, KeyRequest, ReplyInfo
+from zkv.core.client.request import READ, WITH_TTL, KeyRequest
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.tables import TableCodec
 from zkv.core.shard.commands import OPERATION_BYTES
@@ -39,7 +40,7 @@ _TOKEN_BYTES: Final = len(_TOKEN) + 2 * _DIGEST_BYTES
 def read_rows(table: str, keys: Keys) -> KeyRequest[StoredRows]:
     """Return the request that reads a call's row and its generations. They need not be of one moment."""
     size = (len(keys[0]) + OPERATION_BYTES) * len(keys)
-    return KeyRequest(READ, table, WITH_TTL, keys, _as_stored, size, single=False)
+    return KeyRequest(READ, table, WITH_TTL, keys, lambda rows, _reply: list(rows), size, single=False)
 
 
 def current_hit(codec: TableCodec[T], keys: Keys, rows: StoredRows, labels: Labels = UNLABELLED) -> Hit[T] | None:
@@ -55,12 +56,13 @@ def current_hit(codec: TableCodec[T], keys: Keys, rows: StoredRows, labels: Labe
 
 @dataclass(slots=True)
 class _Generation:
-    """A generation as a caller knows it. With the version 0, there is no row, and the caller proposes the token."""
+    """A generation as a caller knows it. With the version 0, no token is stored, and the caller proposes one."""
 
     key: bytes
     token: bytes
     version: int = 0
     expires_ms: int = 0
+    replaces: int | None = None  # the version of a result or claim under its key
 
 
 class GroupedEntry(MemoEntry[T]):
@@ -92,10 +94,10 @@ class GroupedEntry(MemoEntry[T]):
         return None if stored is None else unpack_row_with_ttl(stored)[0]
 
     def _generation(self, key: bytes, stored: bytes | None, owner: bytes) -> _Generation:
-        if stored is None:
+        row, left_ms = (None, 0) if stored is None else unpack_row_with_ttl(stored)
+        if row is None or len(row.value) != _TOKEN_BYTES or not row.value.startswith(_TOKEN):
             unique = blake2b(b"%d %b %b" % (self._reads, owner, key), digest_size=_DIGEST_BYTES)
-            return _Generation(key, _TOKEN + unique.hexdigest().encode())
-        row, left_ms = unpack_row_with_ttl(stored)
+            return _Generation(key, _TOKEN + unique.hexdigest().encode(), replaces=row.version if row else None)
         return _Generation(key, row.value, row.version, self._clock() + (left_ms or 0))
 
     def _claim(self, owner: bytes, row: Row | None) -> Steps[None]:
@@ -119,7 +121,8 @@ class GroupedEntry(MemoEntry[T]):
     def _create(self, one: _Generation) -> Steps[None]:
         one.expires_ms = self._clock() + self._life_ms
         with suppress(ConditionFailed):
-            put = ops.put(one.key, one.token, table=self._table, if_absent=True, ttl_s=self._life_ms / 1_000)
+            old, ttl_s = one.replaces, self._life_ms / 1_000
+            put = ops.put(one.key, one.token, table=self._table, if_version=old, if_absent=not old, ttl_s=ttl_s)
             one.version = yield from result_of(put)
 
     def _extend(self, one: _Generation) -> Steps[None]:
@@ -127,7 +130,3 @@ class GroupedEntry(MemoEntry[T]):
         with suppress(ZkvError):  # at worst, the results end early
             yield ops.expire(one.key, self._life_ms / 1_000, table=self._table, if_version=one.version)
             one.expires_ms = began_ms + self._life_ms
-
-
-def _as_stored(rows: Sequence[bytes | None], reply: ReplyInfo) -> object:
-    return list(rows)

@@ -1,0 +1,84 @@
+"""No wrapper makes a memoized function return a stale result, or that of another call."""
+
+from collections.abc import Iterator
+from functools import wraps
+from itertools import count
+from typing import Any
+
+import pytest
+import tenacity
+
+import zkv
+from tests.client.test_memo_wrappers import logged
+from zkv.testing import Cluster
+
+pytestmark = [pytest.mark.cluster, pytest.mark.release]
+RUNS = count()
+
+
+@pytest.fixture(scope="module")
+def app() -> Iterator[Any]:
+    with Cluster(nodes=1) as cluster, zkv.connect(cluster.address, timeout_s=30) as client:
+        yield client.app("pages")
+
+
+def with_db(function: Any) -> Any:
+    return wraps(function)(lambda *args, **kwargs: function("db", *args, **kwargs))
+
+
+def test_invalidation_needs_no_equal_ignored_argument(app: Any) -> None:
+    page = app.memoize(ttl_s=600, name="traced", ignore=["trace"])(
+        with_db(lambda db, trace, item=0, size=0: next(RUNS))
+    )
+    first = page("a", 7)
+    assert page("a", 7) == first != page("a", 8)
+    first = page("a", 7)
+    page.invalidate("b", 7)
+    assert page("a", 7) != first
+
+
+def test_unstable_argument_is_not_taken_for_the_ignored_one(app: Any) -> None:
+    page = app.memoize(ttl_s=600, name="user", ignore=["db"])(with_db(lambda db, user, size=0: user()))
+    assert [page(lambda: "ada", 5), page(lambda: "bob", 5)] == ["ada", "bob"]
+
+
+def test_wrapper_can_supply_an_argument_after_those_that_it_names(app: Any) -> None:
+    def view(request: object, db: str, item: int, size: int = 0) -> int:
+        return next(RUNS)
+
+    wrapper = wraps(view)(lambda request, *args, **kwargs: view(request, "db", *args, **kwargs))
+    page = app.memoize(ttl_s=600, name="view", ignore=["request"])(wrapper)
+    first = page(object(), 7)
+    assert page(object(), 7) == first
+    page.invalidate(None, item=7)
+    assert page(object(), 7) != first
+
+
+def test_retrying_wrappers_share_no_result(app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    def rate() -> int:
+        raise ConnectionError
+
+    def falling_back(value: int) -> Any:
+        retry = tenacity.retry(stop=tenacity.stop_after_attempt(1), retry_error_callback=lambda _: value)
+        return app.memoize(ttl_s=600)(retry(rate))
+
+    assert [falling_back(1)(), falling_back(2)()] == [1, 2]
+    for value in (3, 4):
+        monkeypatch.setattr("zkv.client.memo_names._WRAPPERS", {})  # as in a new process
+        assert falling_back(value)() == value
+
+
+def test_app_with_a_stateful_wrapper_is_created_twice(app: Any) -> None:
+    def create_app() -> Any:
+        @app.memoize(ttl_s=600)
+        @logged
+        def page() -> int:
+            return next(RUNS)
+
+        return page
+
+    one, other = create_app(), create_app()
+    first = other()
+    assert other() == first
+    one.invalidate()
+    assert other() != first

@@ -44,6 +44,6 @@ class GroupKeys:
     def of_all(self) -> bytes:
         """Return the key of the function's generation. Raises InvalidRequest if it has none."""
         if not self.of_function:
-            what = f"the results of {self._calls.name} can be invalidated only one by one"
+            what = f"a transaction can invalidate the results of {self._calls.name} only one by one"
             raise InvalidRequest(what, advice='give memoize `group=True` or `group="PARAMETER"`')
         return self.of_function[0]

@@ -1,6 +1,7 @@
 """The keys of memoized calls: the function's name and a digest of its arguments, equal in every process."""
 
 import inspect
+import re
 from collections.abc import Callable, Iterable, Mapping
 from decimal import Decimal
 from enum import Enum
@@ -28,6 +29,7 @@ class CallKeys:
 
     A call has a key for each of its readings. Its result depends on all these rows, and an invalidation deletes them.
     All forms of a call (by position, by keyword, with defaults) have the true reading in common, and so one key.
+    A reading has a second key without its defaults, which stays the same if the function gains an optional parameter.
     """
 
     def __init__(
@@ -44,10 +46,11 @@ class CallKeys:
         self._positional = positional_names(declared.signature)
         self._takes_keywords = any(one.kind is Parameter.VAR_KEYWORD for one in self._parameters.values())
         self._defaults = {name: one.default for name, one in self._parameters.items() if one.default is not one.empty}
+        self._default_texts = {name: text_of(value) for name, value in self._defaults.items()}
         self.name, self.state = function_name(function) if name is None else (name, "")
         self.app = app
         self.unstored = self.with_suffix(":" + "?" * 40)  # no row has this key; making it refuses a long name
-        self._before, _, self._after = self.unstored.rpartition(b"?" * 40)
+        self.prefix, _, self._after = self.unstored.rpartition(b"?" * 40)
         self._readings = lru_cache(256)(self._find_readings)
         if isinstance(ignore, str | bytes) or not isinstance(ignore, Iterable):
             raise InvalidRequest(f"ignore must be a list of parameter names, not {ignore!r}")
@@ -59,9 +62,12 @@ class CallKeys:
         Raises TypeError as the call would, and InvalidRequest for an unstable argument. If only some readings ignore
         that argument, the call may be right but cannot be identified, and `unstored` is among its keys.
         """
-        values, keys = (*args, *kwargs.values(), *self._defaults.values()), []
+        values, defaults, keys = (*args, *kwargs.values(), *self._defaults.values()), self._default_texts, []
         for reading in (readings := self._readings(len(args), *kwargs)):
-            keys.append(self._key({name: text_of(_taken(values, place)) for name, place in reading.items()}))
+            texts = {name: text_of(_taken(values, place)) for name, place in reading.items()}
+            keys.append(key := self._key(texts))
+            if defaults and key != self.unstored:
+                keys.append(self._key({name: text for name, text in texts.items() if text != defaults.get(name)}))
         if keys.count(self.unstored) == len(keys):
             for name, place in readings[0].items():
                 self._written(name, _taken(values, place))
@@ -80,13 +86,17 @@ class CallKeys:
         if not (self._is_exact or self._ignored):
             given, named = [*map(text_of, args)], {name: text_of(value) for name, value in kwargs.items()}
             keys.append(self._key(self._as_spelled(given, named)))
-            defaults = {name: text_of(value) for name, value in self._defaults.items()}
+            defaults = self._default_texts
             rest, leading = defaults | dict(zip(self._positional, given, strict=False)) | named, dict[str, str]()
             for name in (*self._positional, ""):  # each number of positional arguments, and no default by keyword
                 keywords = {ascii(one): rest[one] for one in sorted(rest) if rest[one] != defaults.get(one)}
                 keys.append(self._key(leading | keywords))
                 leading[name] = rest.pop(name, "")
         return [key for key in dict.fromkeys(keys) if key != self.unstored]
+
+    def is_of_call(self, key: bytes) -> bool:
+        """Whether a key with `prefix` is of this function. The keys of other names or data can begin alike."""
+        return re.fullmatch(b"[0-9a-f]{40}" + self._after, key.removeprefix(self.prefix)) is not None
 
     def require_parameter(self, parameter: str, option: str) -> None:
         """Raise InvalidRequest, which names `option`, unless this parameter has one value and is part of the key."""
@@ -124,7 +134,7 @@ class CallKeys:
         # A wrapper can have keywords of its own, and can replace a default without a key, such as `Depends(connect)`.
         known = {n: at for n, at in named.items() if self._is_exact or self._takes_keywords or n in self._parameters}
         further = self._as_spelled((), {name: at for name, at in named.items() if name not in known})
-        replaced = [at for name, at in defaults.items() if not (self._is_exact or text_of(self._defaults[name]))]
+        replaced = [at for name, at in defaults.items() if not (self._is_exact or self._default_texts[name])]
         readings: list[_Reading] = []
         for signature in self._signatures:
             try:
@@ -150,7 +160,7 @@ class CallKeys:
 
     def _key(self, texts: dict[str, str]) -> bytes:
         digest = blake2b(",".join(map("=".join, texts.items())).encode(), digest_size=20).hexdigest()
-        return self._before + digest.encode() + self._after if all(texts.values()) else self.unstored
+        return self.prefix + digest.encode() + self._after if all(texts.values()) else self.unstored
 
     def with_suffix(self, suffix: str) -> bytes:
         """Return a key of this function. The suffix begins with ":" for a call, and with "#" for a generation."""

@@ -225,7 +225,7 @@ class Table(Generic[T]):
         - `lease_s`: how long a killed caller delays the others. A running caller renews it.
         - `wait_s`: a caller that has waited so long raises Timeout. None: no limit.
         - `ignore`: the parameters on which the result does not depend, such as a request. They are not in the key.
-        - `group`: a parameter for `invalidate_group`. It also allows `invalidate_all`; True allows only that.
+        - `group`: a parameter for `invalidate_group`. It also makes `invalidate_all` one write; True does only that.
         """
         policy = MemoPolicy(ttl_s, lease_s, wait_s)
         return lambda function: Memoized(self._client, self._codec, policy, name, function, ignore=ignore, group=group)

@@ -11,6 +11,7 @@ from itertools import count
 from typing import Final, NamedTuple
 
 from zkv.core.client import operations as op
+from zkv.core.client.memo_deletion import drop_results
 from zkv.core.client.memo_entry import MemoEntry, MemoPolicy, hit_in
 from zkv.core.client.memo_groups import GroupedEntry, Keys, current_hit, read_rows
 from zkv.core.client.steps import Pause, Steps, result_of
@@ -25,6 +26,7 @@ from zkv.lab.sim.environment.world import InvariantViolation
 
 MEMO_PREFIXES: Final = (b"h/memo", b"t/memo")
 _PLAIN: Final[tuple[Keys, ...]] = ((b"h/memo:1",),)
+_RELEASES: Final[tuple[Keys, ...]] = (*_PLAIN, (b"t/memo:2", b"h/memo:1"))  # the second has a new optional parameter
 _GROUPED: Final[tuple[Keys, ...]] = (
     (b"h/memo:1", b"h/memo#", b"h/memo#a"),
     (b"t/memo:2", b"h/memo#", b"h/memo#a"),
@@ -45,7 +47,7 @@ class MemoizedCalls:
     def __init__(self, scene: Scene) -> None:
         rng = scene.world.rng("memoized calls")
         self._table, self._source_table = rng.sample(TABLES, 2)
-        self._calls = rng.choice([_PLAIN, _GROUPED[:1], _GROUPED])
+        self._calls = rng.choice([_PLAIN, _RELEASES, _GROUPED[:1], _GROUPED])
         self._rows = [(self._table, key) for key in sorted({key for keys in self._calls for key in keys})]
         self._rows += [(self._source_table, _source(keys)) for keys in self._calls]
         self._codec: TableCodec[tuple[int, int]] = TableCodec(self._table, tuple[int, int])
@@ -68,7 +70,9 @@ class MemoizedCalls:
         covered = [keys for keys in self._calls if key in keys]
         self._counter = counter = self._counter + 1
         with worker.using(self._rows):
-            if worker.rng.random() < 0.5:
+            if (way := worker.rng.random()) < 0.15:
+                yield from drop_results(self._table, key, key.__eq__)
+            elif way < 0.5:
                 yield op.delete(key, table=self._table)
             else:
                 writes: list[tuple[str, AtomicOperation]] = [(self._table, Delete(key))]

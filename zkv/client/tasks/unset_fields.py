@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from importlib import import_module
+from itertools import filterfalse
 from typing import Any, TypeAlias
 
 from zkv.core.client.codec_shortcuts import SCALARS
@@ -20,8 +21,8 @@ def unset_fields(value: object) -> Unset:
     """Return the fields that no caller has set."""
     unset = {}
     for path, model in _models(value, "", ()):
-        if names := model.__dict__.keys() - model.__pydantic_fields_set__:
-            unset[path] = sorted(names)
+        if names := [*filterfalse(model.__pydantic_fields_set__.__contains__, model.__dict__)]:
+            unset[path] = names
     return unset
 
 
@@ -32,16 +33,16 @@ def mark_unset(value: object, unset: Unset) -> None:
 
 
 def _models(value: Any, path: str, owners: tuple[int, ...]) -> list[tuple[str, Any]]:
-    found = [(path, value)] if hasattr(type(value), "model_fields_set") else []
-    for step, part in _parts(value):
-        kind: Any = type(part)
-        if kind in SCALARS or id(part) in owners:  # an excluded field can refer to its owner
-            continue
-        place = f"{path}/{step if type(step) in (str, int) else _as_json(step)!r}"
-        if _is_flat_model(kind) and not part.__pydantic_extra__:
-            found.append((place, part))
-        else:
-            found += _models(part, place, (*owners, id(value)))
+    kind: Any = type(value)
+    if _is_flat_model(kind):
+        return [(path, value)]
+    if kind is list and all(map(_is_flat_model, set[Any](map(type, value)))):  # for speed
+        return [(f"{path}/{index}", model) for index, model in enumerate(value)]
+    found = [(path, value)] if kind is not dict and hasattr(kind, "model_fields_set") else []
+    for step, part in value.items() if kind is dict else _parts(value):
+        if type(part) not in SCALARS and id(part) not in owners:  # an excluded field can refer to its owner
+            name = step if type(step) in (str, int) else _as_json(step)
+            found += _models(part, f"{path}/{name!r}", (*owners, id(value)))
     return found
 
 
@@ -50,7 +51,8 @@ def _is_flat_model(kind: Any) -> bool:
     """Whether this is a model whose fields can hold no other model."""
     if not hasattr(kind, "model_fields_set") or kind.__pydantic_generic_metadata__["parameters"]:
         return False
-    return not any(needs_pydantic(field.annotation) for field in kind.model_fields.values())
+    has_extras = kind.model_config.get("extra") == "allow"
+    return not has_extras and not any(needs_pydantic(field.annotation) for field in kind.model_fields.values())
 
 
 def _parts(value: Any) -> Iterable[tuple[object, object]]:

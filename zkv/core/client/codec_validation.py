@@ -32,10 +32,8 @@ def validator_of(kind: Any) -> Check | None:
         return None
 
     def objects_in(value: Any) -> Iterable[object]:
-        if isinstance(value, dict):
-            return value.values()
-        if isinstance(value, list | tuple | set | frozenset):
-            return value
+        if isinstance(value, dict | list | tuple | set | frozenset):
+            return value.values() if isinstance(value, dict) else value
         return attributes_of(value).values() if type(value) in checks else ()
 
     def validate(value: object) -> None:
@@ -120,7 +118,7 @@ def _dataclass_check(kind: Any) -> Check:
     import_module("pydantic.dataclasses").rebuild_dataclass(kind, raise_errors=False)  # resolves later classes
     pydantic = import_module("pydantic")
     after, decorators = pydantic.AfterValidator, kind.__pydantic_decorators__
-    functions, limits, config = {}, {}, getattr(kind, "__pydantic_config__", {})
+    functions, limits, config = dict[str, Any](), dict[str, Any](), getattr(kind, "__pydantic_config__", {})
     fields = {name: field for name, field in kind.__pydantic_fields__.items() if field.init is not False}
     for name, field in fields.items():
         own = [one for one in decorators.field_validators.values() if {name, "*"} & {*one.info.fields}]
@@ -128,13 +126,14 @@ def _dataclass_check(kind: Any) -> Check:
         if any(one.info.mode in ("plain", "wrap") for one in own) or _converts(Annotated[field.annotation, 0, *notes]):
             functions[name] = limits[name] = Any
             continue
-        skip = pydantic.WrapValidator(partial(_unless_default, field))
+        skip = None if field.is_required() else pydantic.WrapValidator(partial(_unless_default, field))
         functions[name] = Annotated[field.annotation, *(one for one in notes if type(one) is after), skip]
         limits[name] = Annotated[field.annotation, *(one for one in notes if type(one) is not after), skip]
     typed_dict = partial(import_module("typing_extensions").TypedDict, "Fields", total=False)
     of_fields, of_limits = open_adapter(typed_dict(functions), **config), open_adapter(typed_dict(limits), **config)
     last = [after(one.func) for one in decorators.model_validators.values() if one.info.mode == "after"]
     of_whole = open_adapter(Annotated[Any, None, *last])
+    has_validators = last or any(type(note) is after for hint in functions.values() for note in get_args(hint))
 
     def check(value: Any) -> None:
         stored: dict[str, Any] = {}
@@ -144,13 +143,14 @@ def _dataclass_check(kind: Any) -> Check:
                     raise ValueError(f"Object missing required field `{name}`")
                 object.__setattr__(value, name, field.get_default(call_default_factory=True, validated_data=stored))
             stored[name] = getattr(value, name)
-        twin = copy(value)  # a validator may change what it gets
-        for name, part in of_fields.validate_python(stored, strict=False, by_alias=False, by_name=True).items():
-            object.__setattr__(twin, name, part)
-        of_whole.validate_python(twin)
-        # If a validator changes a field, the constraints describe its input, which is not stored.
-        unchanged = {name: part for name, part in stored.items() if part == getattr(twin, name)}
-        of_limits.validate_python(unchanged, strict=False, by_alias=False, by_name=True)
+        if has_validators:
+            twin = copy(value)  # a validator may change what it gets
+            for name, part in of_fields.validate_python(stored, strict=False, by_alias=False, by_name=True).items():
+                object.__setattr__(twin, name, part)
+            of_whole.validate_python(twin)
+            # If a validator changes a field, the constraints describe its input, which is not stored.
+            stored = {name: part for name, part in stored.items() if part == getattr(twin, name)}
+        of_limits.validate_python(stored, strict=False, by_alias=False, by_name=True)
 
     return check
 

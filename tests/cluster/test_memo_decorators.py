@@ -5,11 +5,11 @@ from functools import wraps
 from itertools import count
 from typing import Any
 
+import pydantic
 import pytest
 import tenacity
 
 import zkv
-from tests.client.test_memo_wrappers import logged
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
@@ -71,7 +71,7 @@ def test_retrying_wrappers_share_no_result(app: Any, monkeypatch: pytest.MonkeyP
 def test_app_with_a_stateful_wrapper_is_created_twice(app: Any) -> None:
     def create_app() -> Any:
         @app.memoize(ttl_s=600)
-        @logged
+        @pydantic.validate_call
         def page() -> int:
             return next(RUNS)
 

@@ -46,7 +46,6 @@ class CallKeys:
         self._positional = positional_names(declared.signature)
         self._takes_keywords = any(one.kind is Parameter.VAR_KEYWORD for one in self._parameters.values())
         self._defaults = {name: one.default for name, one in self._parameters.items() if one.default is not one.empty}
-        self._default_texts = {name: text_of(value) for name, value in self._defaults.items()}
         self.name, self.state = function_name(function) if name is None else (name, "")
         self.app = app
         self.unstored = self.with_suffix(":" + "?" * 40)  # no row has this key; making it refuses a long name
@@ -55,6 +54,7 @@ class CallKeys:
         if isinstance(ignore, str | bytes) or not isinstance(ignore, Iterable):
             raise InvalidRequest(f"ignore must be a list of parameter names, not {ignore!r}")
         self._ignored = {self._parameter(one, "ignore").name for one in ignore}
+        self._default_texts = {name: text_of(self._defaults[name]) for name in self._defaults.keys() - self._ignored}
 
     def of_call(self, args: tuple[object, ...], kwargs: _Named) -> tuple[bytes, ...]:
         """Return the keys of a call, beginning with that of its result. The call may omit ignored arguments.
@@ -134,7 +134,7 @@ class CallKeys:
         # A wrapper can have keywords of its own, and can replace a default without a key, such as `Depends(connect)`.
         known = {n: at for n, at in named.items() if self._is_exact or self._takes_keywords or n in self._parameters}
         further = self._as_spelled((), {name: at for name, at in named.items() if name not in known})
-        replaced = [at for name, at in defaults.items() if not (self._is_exact or self._default_texts[name])]
+        replaced = [at for name, at in defaults.items() if not (self._is_exact or self._default_texts.get(name))]
         readings: list[_Reading] = []
         for signature in self._signatures:
             try:

@@ -46,12 +46,12 @@ def function_name(function: Any) -> tuple[str, str]:
 def _visible_state(value: Any, depth: int) -> str:
     """Write what a wrapper holds now. A value without a stable text or attributes, such as a lock, gives its class."""
     if (text := text_of(value)) or not depth or isinstance(value, type | ModuleType | logging.Logger):
-        return text or getattr(value, "__name__", type(value).__name__)
+        return text or (value if isinstance(value, type | ModuleType) else type(value)).__name__
     parts = value if isinstance(value, list | tuple | dict) else getattr(value, "__dict__", ())
     if type(value) is FunctionType:
         with suppress(ValueError):  # a captured variable has no value yet
             parts = *_function_state(value), value.__code__.co_consts
-    parts = [*parts.values()] if isinstance(parts, dict) else parts
+    parts = [*parts, *parts.values()] if isinstance(parts, dict) else parts
     return f"{type(value).__name__}({','.join(_visible_state(part, depth - 1) for part in parts)})"
 
 

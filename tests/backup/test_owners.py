@@ -1,4 +1,4 @@
-"""Backups of several clusters in one location (rule 90). The jobs are played without clusters."""
+"""Backups of several clusters in one location (rule 87). The jobs are played without clusters."""
 
 import errno
 from itertools import count

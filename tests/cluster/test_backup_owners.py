@@ -1,4 +1,4 @@
-"""A cluster is lost and built again, and its backup jobs start before the restore (rule 90)."""
+"""A cluster is lost and built again, and its backup jobs start before the restore (rule 87)."""
 
 import json
 import time

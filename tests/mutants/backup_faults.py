@@ -34,7 +34,7 @@ FAULTS = (
     ),
     Mutant(
         "retention counts all clusters together",
-        "90",
+        "87",
         "a rebuilt cluster deletes the real backups",
         (Edit("zkv/backup/retention.py", "(backup.series, found.clusters[backup.name])", '(backup.series, "")'),),
         seeds=0,
@@ -43,7 +43,7 @@ FAULTS = (
     ),
     Mutant(
         "restored copy keeps the location",
-        "90",
+        "87",
         "a restore takes the backup of a staging cluster",
         (Edit("zkv/backup/owners/claims.py", "last_ms[owner] <= claim.after_ms", "True"),),
         seeds=0,

@@ -55,6 +55,9 @@ def test_repetition_reserves_with_the_age_of_the_first_attempt(
     secured.ok("admin", end)
     assert not holders(secured)
     secured.ok("admin", PAY | within(4, startTransaction=True))
+    assert [holder.age_ms for holder in holders(secured)] == [0], "a new transaction reserves its hot read"
+    now[0] += 60
+    secured.ok("admin", PAY | within(5, startTransaction=True))
     assert not holders(secured)
 
 

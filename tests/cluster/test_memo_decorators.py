@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from functools import wraps
 from itertools import count
 from typing import Any
+from unittest.mock import Mock
 
 import pydantic
 import pytest
@@ -82,3 +83,12 @@ def test_app_with_a_stateful_wrapper_is_created_twice(app: Any) -> None:
     assert other() == first
     one.invalidate()
     assert other() != first
+
+
+def test_invalidation_of_several_keys_survives_a_conflict(app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    page = app.memoize(ttl_s=600, name="locked")(with_db(lambda db, item: next(RUNS)))
+    first, commit = page(7), Mock(side_effect=zkv.Conflict("a transaction has locked the row"))
+    monkeypatch.setattr("zkv.client.memoized.commit_request", commit)
+    page.invalidate(7)
+    assert commit.called
+    assert page(7) != first

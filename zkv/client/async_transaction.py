@@ -110,7 +110,8 @@ async def transact(
                 return await _reserving(transaction, function, last, reservation, attempts, hot=hot)
             async with transaction:
                 return await awaitable(function(transaction))
-        last, attempts.owes_attempt = buffer, buffer.has_assumed
+        attempts.owes_attempt = buffer.has_assumed or (last is None and reservation is not None)
+        last = buffer
     raise attempts.conflict
 
 
@@ -123,16 +124,21 @@ async def _reserving(
     *,
     hot: HotRows | None,
 ) -> T:
+    has_conflict = False
     try:
         async with transaction:
             if last is not None:
                 steps = reserved_attempt.begin(transaction._buffer, last, reservation, attempts)
                 await run_async(transaction._ask, steps, transaction._timeout_s)
             return await awaitable(function(transaction))
+    except Exception as error:
+        has_conflict = transaction._buffer.is_conflict(error)
+        raise
     finally:
         await transaction._run(transaction._ask, reserved_attempt.end(transaction._buffer, reservation))
-        if hot is not None and last is not None:
-            hot.note(kind_of_function(function), transaction._buffer.contested(last), machine.monotonic_s())
+        if hot is not None:
+            kind, now_s = kind_of_function(function), machine.monotonic_s()
+            reserved_attempt.learn(hot, kind, transaction._buffer, last, now_s, has_conflict=has_conflict)
 
 
 def awaitable(result: Awaitable[T]) -> Awaitable[T]:

@@ -122,7 +122,8 @@ def transact(ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration
                 return _reserving(transaction, function, last, reservation, attempts, hot=hot)
             with transaction:
                 return finished(function(transaction))
-        last, attempts.owes_attempt = buffer, buffer.has_assumed
+        attempts.owes_attempt = buffer.has_assumed or (last is None and reservation is not None)
+        last = buffer
     raise attempts.conflict
 
 
@@ -135,16 +136,21 @@ def _reserving(
     *,
     hot: HotRows | None,
 ) -> T:
+    has_conflict = False
     try:
         with transaction:
             if last is not None:
                 steps = reserved_attempt.begin(transaction._buffer, last, reservation, attempts)
                 run(transaction._ask, steps, transaction._timeout_s)
             return finished(function(transaction))
+    except Exception as error:
+        has_conflict = transaction._buffer.is_conflict(error)
+        raise
     finally:
         transaction._run(transaction._ask, reserved_attempt.end(transaction._buffer, reservation))
-        if hot is not None and last is not None:
-            hot.note(kind_of_function(function), transaction._buffer.contested(last), machine.monotonic_s())
+        if hot is not None:
+            kind, now_s = kind_of_function(function), machine.monotonic_s()
+            reserved_attempt.learn(hot, kind, transaction._buffer, last, now_s, has_conflict=has_conflict)
 
 
 def attempts_of(function: Callable[..., Any], timeout_s: Duration) -> Attempts:

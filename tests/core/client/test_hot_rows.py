@@ -56,3 +56,16 @@ def test_own_rows_of_tasks_are_reserved_only_if_they_were_read(kind: bytes) -> N
     assert not is_reserved(apps.TABLE, TASKS + kind, is_read=False)
     assert is_reserved(apps.TABLE, TASKS + kind, is_read=True)
     assert is_reserved("of_a_user", TASKS + kind, is_read=False)
+
+
+@pytest.mark.parametrize(("useful", "held_s", "pause_s"), [(0, 0.01, 0.6), (4, 0.01, 0), (10_000, 1, 45), (0, 9, 60)])
+def test_time_in_vain_beyond_the_credit_pauses_the_hot_reads(useful: int, held_s: float, pause_s: float) -> None:
+    hot = HotRows()
+    hot.note("pay", {FIRST: True}, 0)
+    hot.count("pay", 0.25, 0, was_useful=False)  # the first credit
+    for _ in range(useful):
+        hot.count("pay", 0.01, 0, was_useful=True)
+    hot.count("pay", held_s, 0, was_useful=False)
+    hot.note("pay", {FIRST: True}, pause_s * 0.99)
+    assert bool(hot.of("pay", pause_s * 0.99)) == (pause_s == 0)
+    assert hot.of("pay", pause_s * 1.01)

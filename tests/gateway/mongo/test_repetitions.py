@@ -68,3 +68,19 @@ def test_other_transactions_are_no_repetitions(secured: Secured, now: list[float
     now[0] += limits.REPETITION_S + 1
     secured.ok("admin", PAY | within(2, startTransaction=True))
     assert not holders(secured)
+
+
+def test_transactions_that_only_read_a_hot_document_stop_reserving_it(secured: Secured, now: list[float]) -> None:
+    look: Document = {"find": "people", "filter": {"_id": 1}}
+    secured.insert("shop.people", {"_id": 1})
+    reserves = []
+    for number in range(1, 6):
+        secured.ok("admin", look | within(number, startTransaction=True))
+        reserves.append(bool(holders(secured)))
+        if number <= 3:
+            secured.ok("admin", PAY | within(number))
+        if number == 1:
+            secured.ok("admin", PAY, gateway=1)
+        now[0] += 0.5
+        secured.run("admin", COMMIT | within(number))
+    assert reserves == [False, True, True, True, False]

@@ -52,6 +52,8 @@ class Repetitions:
         failure, now_s = self._failures.pop(session, None), self._clock()
         hot = self.hot_rows.of(kind, now_s)
         if failure is None or now_s - failure.ended_s > limits.REPETITION_S:
-            first = Repetition(History(), lambda: Reservation(self._clock() - now_s), hot, is_first=True)
-            return first if hot else None, now_s
+            if not hot:
+                return None, now_s
+            reservation = Reservation(0.0, clock=self._clock)
+            return Repetition(History(), lambda: reservation, hot, is_first=True), now_s
         return Repetition(failure.history, lambda: Reservation(self._clock() - failure.began_s), hot), failure.began_s

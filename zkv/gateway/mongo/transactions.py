@@ -182,8 +182,12 @@ class Transactions:
             self._repetitions.add(transaction.retry.owned_session, failure)
         if documents.repeated is not None:
             self._start(documents.repeated.release())
-            if documents.has_writes:
-                self._repetitions.hot_rows.note(transaction.kind, documents.contested(), self._clock())
+            hot_rows = self._repetitions.hot_rows
+            if (reservation := documents.repeated.hot_reservation) is not None:
+                was_useful = not documents.conflict and documents.writes_all(reservation.exclusive_rows())
+                hot_rows.count(transaction.kind, reservation.held_s, self._clock(), was_useful=was_useful)
+            elif documents.has_writes:
+                hot_rows.note(transaction.kind, documents.contested(), self._clock())
 
     def _close_cursors(self, transaction: OpenTransaction) -> None:
         """Close the cursors of a transaction, which would otherwise keep its caches in memory."""

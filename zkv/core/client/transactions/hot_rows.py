@@ -3,9 +3,13 @@
 A first attempt would probably fail there again, and waste its requests. So it reserves the row when it reads it. A hot
 read is known by its place, such as "the first document that this function reads in `accounts`". So one conflict is
 enough to learn about all accounts, and the rows that the function reads elsewhere stay free.
+
+That guess can be wrong: most calls may only read the row, or the function may wait for its own write outside the
+transaction. So a kind of transaction stops using its hot reads for a while if they hold rows in vain.
 """
 
 from collections.abc import Callable, Container, Hashable, Iterable, Mapping
+from dataclasses import dataclass, field
 from functools import partial, update_wrapper
 from typing import Final, TypeVar
 
@@ -13,6 +17,10 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 _HOT_S: Final = 10.0  # after a conflict; then a first attempt shows whether the read is still hot
+_CREDIT_SHARE: Final = 1 / 3  # of the time of useful reservations; so a quarter of all reserved time may be in vain
+_CREDIT_S_MAX: Final = 0.25  # less than one write waits for a reservation
+_PAUSE_FACTOR: Final = 60  # times the reserved time that was in vain, beyond the credit
+_PAUSE_S_MAX: Final = 60.0
 _WRAPPERS_MAX: Final = 16
 _KINDS_MAX: Final = 64
 _PLACES_MAX: Final = 64  # of one table or collection
@@ -21,23 +29,47 @@ ReadPlace = tuple[str | bytes, int]  # a table or the id of a collection, and th
 HotReads = Mapping[ReadPlace, bool]  # True: the transaction also writes the row
 
 
+@dataclass(slots=True)
+class _Kind:
+    reads: Mapping[ReadPlace, tuple[bool, float]] = field(default_factory=dict)  # for a write? until when?
+    credit_s: float = _CREDIT_S_MAX  # for how long its first attempts may still hold rows in vain
+    paused_until_s: float = 0.0
+
+
 class HotRows:
-    """The hot reads of each kind of transaction. `by_kind` is replaced and never changed, because threads share it."""
+    """The hot reads of each kind of transaction. Its dicts are replaced and never changed, as threads share them."""
 
     def __init__(self) -> None:
-        self.by_kind: dict[Hashable, dict[ReadPlace, tuple[bool, float]]] = {}
+        self.by_kind: dict[Hashable, _Kind] = {}
 
     def note(self, kind: Hashable, contested: HotReads, now_s: float) -> None:
         """Mark these reads as hot for the transactions of this kind."""
         if contested:
-            hot = {place: one for place, one in self.by_kind.get(kind, {}).items() if now_s < one[1]}
-            hot |= {place: (to_write, now_s + _HOT_S) for place, to_write in contested.items()}
-            self.by_kind = dict([*list(self.by_kind.items())[-_KINDS_MAX:], (kind, hot)])
+            known = self.by_kind.get(kind) or _Kind()
+            hot = {place: one for place, one in known.reads.items() if now_s < one[1]}
+            known.reads = hot | {place: (to_write, now_s + _HOT_S) for place, to_write in contested.items()}
+            self.by_kind = dict([*list(self.by_kind.items())[-_KINDS_MAX:], (kind, known)])
+
+    def count(self, kind: Hashable, held_s: float, now_s: float, *, was_useful: bool) -> None:
+        """Count a first attempt that has held its hot reads for `held_s`.
+
+        That was useful if the attempt had no conflict, and has written all rows that it had reserved for a write.
+        """
+        known = self.by_kind.get(kind)
+        if known is None:
+            return
+        credit_s = known.credit_s + (held_s * _CREDIT_SHARE if was_useful else -held_s)
+        known.credit_s = min(max(credit_s, 0.0), _CREDIT_S_MAX)
+        if credit_s < 0:
+            until_s = max(known.paused_until_s, now_s) - credit_s * _PAUSE_FACTOR
+            known.paused_until_s = min(until_s, now_s + _PAUSE_S_MAX)
 
     def of(self, kind: Hashable, now_s: float) -> HotReads:
         """Return the reads that a transaction of this kind should reserve."""
-        known = self.by_kind.get(kind, {})
-        return {place: to_write for place, (to_write, until_s) in known.items() if now_s < until_s}
+        known = self.by_kind.get(kind)
+        if known is None or now_s < known.paused_until_s:
+            return {}
+        return {place: to_write for place, (to_write, until_s) in known.reads.items() if now_s < until_s}
 
 
 class ReadPlaces:

@@ -68,7 +68,7 @@ class Reservation(Holding):
 
     Set it on the CommitRequest, and always end the attempt with `release`. `age_s` is the time since the first attempt
     began. `wait_s` limits how long one step waits for other transactions. Give a `clock` if the attempt can use `rows`
-    long after it has reserved them.
+    long after it has reserved them, or needs `held_s`.
     """
 
     def __init__(self, age_s: float, wait_s: float = _WAIT_S_MAX, clock: Callable[[], float] = lambda: 0.0) -> None:
@@ -77,6 +77,7 @@ class Reservation(Holding):
         self._clock = clock
         self._rows: Rows = {}
         self._rows_until_s = 0.0
+        self._given_s: float | None = None
         self._wait_ms = int(max(min(wait_s, _WAIT_S_MAX), 0) * 1_000)
         self._keys: dict[RowKey, bool] = {}  # whether it is reserved for a write
         self._ranges: list[KeyRange] = []
@@ -91,6 +92,15 @@ class Reservation(Holding):
         if not self._rows or now_s > self._rows_until_s:
             self._rows, self._rows_until_s = {}, now_s + _ROWS_S
         return self._rows
+
+    @property
+    def held_s(self) -> float:
+        """The time since the first keys were given, or 0 if none were."""
+        return 0.0 if self._given_s is None else self._clock() - self._given_s
+
+    def exclusive_rows(self) -> list[RowKey]:
+        """Return the rows that are reserved for a write."""
+        return [row for row, to_write in self._keys.items() if to_write]
 
     def take(self, items: Sequence[tuple[str, AtomicOperation]]) -> Steps[None]:
         """Reserve in one round what these operations of a commit check and write.
@@ -169,6 +179,8 @@ class Reservation(Holding):
         except ZkvError:
             self.is_held = False
             return {}
+        if self._given_s is None and self.is_held:
+            self._given_s = self._clock()
         return rows
 
     def _has_range(self, table: str, start: bytes, end: bytes) -> bool:

@@ -4,8 +4,10 @@ If the last attempt has written nothing, the new one first reads the same rows, 
 reservation. Its function then gets these consistent rows. So a long read-only transaction delays no write.
 """
 
+from collections.abc import Hashable
+
 from zkv.core.client.steps import Steps
-from zkv.core.client.transactions.hot_rows import HotReads
+from zkv.core.client.transactions.hot_rows import HotReads, HotRows
 from zkv.core.client.transactions.reads import ReservedReads
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.retry_rules import Attempts
@@ -30,6 +32,24 @@ def begin_first(buffer: TransactionBuffer, hot: HotReads, attempts: Attempts) ->
         return None
     buffer.reserved = ReservedReads(attempts.new_reservation(), hot)
     return buffer.reserved.reservation
+
+
+def learn(
+    hot: HotRows,
+    kind: Hashable,
+    buffer: TransactionBuffer,
+    last: TransactionBuffer | None,
+    now_s: float,
+    *,
+    has_conflict: bool,
+) -> None:
+    """Learn from an attempt that has ended: a repetition shows the hot reads, and a first attempt whether they help."""
+    if last is not None:
+        hot.note(kind, buffer.contested(last), now_s)
+    elif buffer.reserved is not None:
+        reservation = buffer.reserved.reservation
+        was_useful = not has_conflict and buffer.writes_all(reservation.exclusive_rows())
+        hot.count(kind, reservation.held_s, now_s, was_useful=was_useful)
 
 
 def end(buffer: TransactionBuffer, reservation: Reservation) -> Steps[None]:

@@ -21,7 +21,8 @@ class Attempts:
 
     The caller loops over `pauses`, and runs each attempt inside `with attempts.repeating(...)`. If the loop ends, it
     raises `conflict`, the error of the last attempt. If it sets `owes_attempt`, the next attempt follows however late
-    it is, because a wrong assumption must not look like the interference of another write.
+    it is, because a wrong assumption must not look like the interference of another write. Nor must a first
+    attempt use up the time by its hot reads.
     """
 
     def __init__(self, timeout_s: float, clock: Callable[[], float], random: Callable[[], float]) -> None:

@@ -18,7 +18,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 import pytest
 from bson import ObjectId
-from pydantic import BaseModel
+from pydantic import BaseModel, validate_call
 
 import zkv
 from zkv.client.memo_keys import CallKeys
@@ -316,3 +316,11 @@ def test_memoize_without_its_options_is_refused(arguments: tuple[Any, ...]) -> N
     for owner in zkv.App("a"), zkv.AsyncApp("a"), zkv.LazyClient().table("t"), zkv.AsyncLazyClient().table("t"):
         with pytest.raises(zkv.InvalidRequest, match=r"memoize\(ttl_s=60\)"):
             owner.memoize(*arguments)
+
+
+def test_invalidation_reaches_each_form_that_the_last_release_has_stored() -> None:
+    keys = CallKeys(validate_call(lambda a, b=1, c=2: None), "page")
+    for args, kwargs in spellings({"a": 7, "b": 1, "c": 2}, {"b": 1, "c": 2}):
+        named = [*zip("abc", args, strict=False), *((repr(name), kwargs[name]) for name in sorted(kwargs))]
+        text = ",".join(f"{name}=builtins.int('{value:#x}')" for name, value in named)
+        assert b"page:" + blake2b(text.encode(), digest_size=20).hexdigest().encode() in keys.to_invalidate((7,), {})

@@ -2,14 +2,14 @@
 
 import inspect
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
 from hashlib import blake2b
 from inspect import Parameter
-from itertools import chain, count
-from typing import Any, TypeAlias
+from itertools import chain, combinations, count, product
+from typing import Any, Final, TypeAlias
 from uuid import UUID
 
 from zkv.client.memo_arguments import text_of, written
@@ -22,6 +22,7 @@ from zkv.errors import InvalidRequest
 
 _Named: TypeAlias = Mapping[str, object]
 _Reading: TypeAlias = dict[str, Any]  # by parameter: its index or indexes in (*args, *keyword values, *defaults)
+_DEFAULTS_MAX: Final = 8  # with more, a call has too many forms, and release 0.6.0 refuses to invalidate it
 
 
 class CallKeys:
@@ -81,17 +82,11 @@ class CallKeys:
         return f"{[*map(text_of, args)] if self._ignored else len(args)} {sorted(kwargs.keys() - self._ignored)}"
 
     def to_invalidate(self, args: tuple[object, ...], kwargs: _Named) -> list[bytes]:
-        """Return the keys of a call, and those of its usual forms, under which release 0.6.0 can have a result."""
+        """Return the keys of a call, and those of its forms, under which release 0.6.0 can have a result."""
         keys = [*self.of_call(args, kwargs)]
         if not (self._is_exact or self._ignored):
             given, named = [*map(text_of, args)], {name: text_of(value) for name, value in kwargs.items()}
-            keys.append(self._key(self._as_spelled(given, named)))
-            defaults = self._default_texts
-            rest, leading = defaults | dict(zip(self._positional, given, strict=False)) | named, dict[str, str]()
-            for name in (*self._positional, ""):  # each number of positional arguments, and no default by keyword
-                keywords = {ascii(one): rest[one] for one in sorted(rest) if rest[one] != defaults.get(one)}
-                keys.append(self._key(leading | keywords))
-                leading[name] = rest.pop(name, "")
+            keys += map(self._key, self._forms(given, named))
         return [key for key in dict.fromkeys(keys) if key != self.unstored]
 
     def is_of_call(self, key: bytes) -> bool:
@@ -153,6 +148,18 @@ class CallKeys:
         if not readings or not (self._ignored or readings[0].keys() == self._parameters.keys()):
             readings.append(self._as_spelled(range(length), named))
         return [reading for index, reading in enumerate(readings) if reading not in readings[:index]]
+
+    def _forms(self, given: list[str], named: dict[str, str]) -> Iterator[dict[str, str]]:
+        """Yield the call with each number of positional arguments, and with more and more defaults by keyword."""
+        yield self._as_spelled(given, named)
+        texts = self._default_texts | dict(zip(self._positional, given, strict=False)) | named
+        positional = [texts.get(name, "") for name in self._positional] + given[len(self._positional) :]
+        optional = {name for name, text in self._default_texts.items() if texts[name] == text}
+        most = len(optional) if len(optional) <= _DEFAULTS_MAX else 1
+        for size, length in product(range(most + 1), range(len(positional) + 1)):
+            rest = texts.keys() - self._positional[:length]
+            for passed in combinations(sorted(filter(texts.get, rest & optional)), size):
+                yield self._as_spelled(positional[:length], {name: texts[name] for name in (*rest - optional, *passed)})
 
     def _as_spelled(self, args: Iterable[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         by_position = dict(zip(chain(self._positional, map(str, count())), args, strict=False))

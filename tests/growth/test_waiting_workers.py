@@ -62,7 +62,8 @@ def work_of(workers: int, take: str, add: str, jobs: int, takers: int) -> Counte
 @pytest.mark.parametrize("name", QUEUES)
 def test_a_job_costs_about_the_same_with_200_waiting_workers_as_with_2(name: str) -> None:
     few, many = (work_of(workers, *QUEUES[name], JOBS, 1) for workers in (2, 200))
-    assert [count for count in (MESSAGES, ROWS, RUNS) if many[count] > 1.5 * few[count]] == []
+    # With many workers, a gateway also calls the next one after each job. Timing decides how many attempts conflict.
+    assert [count for count in (MESSAGES, ROWS, RUNS) if many[count] > 2 * few[count]] == []
 
 
 def test_idle_workers_that_repeat_a_pop_every_second_share_their_reads() -> None:

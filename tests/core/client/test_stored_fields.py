@@ -13,6 +13,7 @@ import pytest
 from flask.sessions import SecureCookieSession
 from pydantic import BaseModel, BeforeValidator, Field, PrivateAttr
 
+from tests.released.usage.models import Phone
 from zkv.client.models.shapes import Shape
 from zkv.client.models.values import WrittenValues
 from zkv.client.tasks.signature import Call, TaskSignature
@@ -153,6 +154,11 @@ def test_pydantic_dataclass_is_checked_but_not_made_again() -> None:
     for invalid in (b"{}", b'{"tags":[]}', b'{"tags":["spam"]}', b'{"tags":["a"],"title":"a"}'):
         with pytest.raises(CodecError):
             codec.decode("k", invalid)
+
+
+def test_validator_that_rejects_its_own_output_causes_only_a_warning() -> None:
+    with pytest.warns(UserWarning, match="a validator rejects"):
+        assert returned(Phone, Phone("600")).number == "+34600"
 
 
 @pytest.mark.parametrize("time", [REPEATED, REPEATED.replace(fold=1), SKIPPED, SKIPPED.replace(fold=1)])

@@ -113,6 +113,17 @@ class Post:
         return text.split(",")
 
 
+@pydantic.dataclasses.dataclass
+class Phone:
+    number: str
+
+    @pydantic.field_validator("number")
+    @classmethod
+    def add_country(cls, digits: str) -> str:
+        assert digits.isdigit()
+        return f"+34{digits}"
+
+
 class Order(pydantic.BaseModel):
     product: str
     _trace: uuid.UUID = pydantic.PrivateAttr(default_factory=uuid.uuid4)

@@ -91,6 +91,7 @@ CASES = {
     "attrs with a validator": stored(m.Product, m.Product(" tea ", [1])),
     "attrs that converts": stored(m.Holiday, m.Holiday("2026-12-25")),
     "pydantic dataclass that converts": stored(m.Post, m.Post("a,b"), fails_in="0.6.0"),
+    "pydantic dataclass that rejects its own output": stored(m.Phone, m.Phone("600"), fails_in="0.6.0"),
     "pydantic with a private attribute": stored(m.Order, m.Order(product="tea"), m.Order.model_dump, fails_in="0.6.0"),
     "pydantic with an alias and extras": stored(
         m.Profile, m.Profile(fullName="Ada", site="https://example.org", age=3)

@@ -4,6 +4,7 @@ pydantic is no dependency. It is imported only for a type that the program has m
 """
 
 import inspect
+import warnings
 from collections.abc import Callable, Iterable
 from functools import partial
 from importlib import import_module
@@ -23,6 +24,7 @@ from zkv.core.client.codec_hooks import (
 )
 from zkv.core.client.codec_validation import (
     ALIAS_TARGETS,
+    RejectedByValidator,
     declared_parts,
     open_adapter,
     reachable,
@@ -70,7 +72,12 @@ def _msgspec_functions(kind: Any) -> Functions:
     def decode(data: bytes) -> Any:
         value = with_object_ids(parse(data)) if has_marked_ids(data) else parse(data)
         if validate is not None:
-            validate(value)
+            try:
+                validate(value)
+            except RejectedByValidator:
+                if encode(value) != data:  # this codec has not written it
+                    raise
+                warnings.warn(f"a validator rejects stored fields of {kind}; they may be its own output", stacklevel=1)
         return value
 
     return encode, decode if is_open or validate else parse

@@ -116,6 +116,31 @@ def test_name_is_unique_in_both_forms_of_the_app() -> None:
         app.aio.task(timed)
 
 
+def test_cell_defines_its_task_again() -> None:
+    app = zkv.App("shop")
+    notebook = {"app": app, "timed": timed}
+    for result in (1, 1, 2):
+        exec(f"@app.task(queue='q{result}')\n@timed\ndef f(): return {result}", notebook)
+        (task,) = app._tasks.by_name.values()
+        assert (task.function(), task.options.queue) == (result, f"q{result}")
+    with pytest.raises(zkv.InvalidRequest, match="already"):
+        exec("@app.task\ndef f(): ...", {"app": app})  # in another namespace
+
+
+@pytest.mark.parametrize(
+    ("file", "source"),
+    [
+        ("shop.py", "@app.task\ndef f(): return 1\n@app.task\ndef f(): return 2"),
+        ("cell", "@app.task\ndef f(): ...\n@app.task(name='f')\ndef g(): ..."),
+        ("cell", "for n in (1, 2):\n  @app.task\n  def f(n=n): return n"),
+        ("cell", "app.task(name='f')(lambda: 1)\napp.task(name='f')(lambda: 2)"),
+    ],
+)
+def test_two_functions_of_one_name_are_refused(file: str, source: str) -> None:
+    with pytest.raises(zkv.InvalidRequest, match="already"):
+        exec(compile(source, file, "exec"), {"app": zkv.App("shop"), "__file__": "shop.py"})
+
+
 @pytest.mark.parametrize("options", [{"at": datetime(2030, 1, 2)}, {"at": datetime.now(UTC), "delay_s": 1}])
 def test_unclear_time_is_refused(options: dict[str, Any]) -> None:
     with pytest.raises(zkv.InvalidRequest, match="at"):

@@ -61,9 +61,10 @@ class AppTasks:
         self.hooks: list[Callable[[RunningJob], Any]] = []
 
     def add(self, function: Callable[..., Any], arguments: TaskArguments) -> "TaskDefinition":
-        """Register a task. Raises InvalidRequest."""
+        """Register a task, or replace one that a notebook's cell defines again. Raises InvalidRequest."""
         task = TaskDefinition(self, function, arguments)
-        if task.name in self.by_name:
+        known = self.by_name.get(task.name)
+        if known is not None and not _is_defined_again(known.function, function):
             raise InvalidRequest(f"app {self.name} has a task {task.name} already", advice="give one of them a `name`")
         self.by_name[task.name] = task
         return task
@@ -160,6 +161,18 @@ def require_no_generator(name: str, function: Callable[..., Any]) -> None:
 def wraps_coroutine(function: Callable[..., Any]) -> bool:
     """Whether this is an `async def`, or a decorated one."""
     return inspect.iscoroutinefunction(inspect.unwrap(function, stop=inspect.iscoroutinefunction))
+
+
+def _is_defined_again(earlier: Callable[..., Any], later: Callable[..., Any]) -> bool:
+    """Whether a notebook or a prompt has compiled a new `def` that takes the name of an earlier one."""
+    old, new = (inspect.unwrap(one, stop=inspect.ismethod) for one in (earlier, later))
+    if not inspect.isfunction(old) or not inspect.isfunction(new):
+        return False
+    if old.__globals__ is not new.__globals__ or old.__qualname__ != new.__qualname__:
+        return False
+    if "<" in new.__qualname__ or old.__code__ is new.__code__:  # lambdas, factories and loops make many of one name
+        return False
+    return new.__code__.co_filename != new.__globals__.get("__file__")
 
 
 def _error_classes(given: Any) -> tuple[type[BaseException], ...]:

@@ -1,19 +1,20 @@
 """The methods of a typed collection, as generators that both clients run. They convert for `CollectionMethods`."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Any, Final, Generic, TypeVar
 
 from bson.binary import STANDARD
 from bson.codec_options import CodecOptions, DatetimeConversion
 
 from zkv.client.documents import Scope
-from zkv.client.models.indexes import DeclaredIndexes, FailedBuild, Indexes
+from zkv.client.models.index_upkeep import IndexUpkeep
+from zkv.client.models.indexes import DeclaredIndexes, Indexes
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.queries import Translation, equalities
 from zkv.client.models.values import Times
 from zkv.core.client.steps import Steps
-from zkv.documents.errors import Code, DocumentError, WriteConflict
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.methods import (
     CollectionMethods,
@@ -29,15 +30,11 @@ from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.reading.id_cursor import IdRead
-from zkv.documents.store.reading.unchecked_requests import outside_transaction
-from zkv.errors import AccessDeniedError, InvalidRequest, ZkvError
-from zkv.net.clock import now_ms
+from zkv.errors import InvalidRequest
 
 A = TypeVar("A", bound=Callable[..., Any])  # the `ask` of a client
 M = TypeVar("M")
 T = TypeVar("T")
-_BUILD_PAUSE_MS: Final = 10_000
-_LACKS_INDEX: Final = "a declared index was dropped during the write"
 # The store gets the arguments as if a driver had sent them.
 _AS_SENT: Final = PythonTypes(CodecOptions(datetime_conversion=DatetimeConversion.DATETIME_AUTO))
 
@@ -86,15 +83,12 @@ class TypedAttributes(Generic[A, M]):
 
 
 class ModelMethods(Generic[M]):
-    """The methods of one typed collection. The clients take the signatures and docstrings from here.
-
-    Invariant: a document is written only to a state of the collection that has the declared indexes.
-    """
+    """The methods of one typed collection. The clients take the signatures and docstrings from here."""
 
     def __init__(self, scope: Scope[Any], declared: Declaration[M]) -> None:
-        self._store, self._client_store = scope.store(), scope.client_store()
-        self._is_in_transaction = scope.buffer is not None
-        self._namespace, self._mapping, self._indexes = declared.namespace, declared.mapping, declared.indexes
+        self._store = scope.store()
+        self._namespace, self._mapping = declared.namespace, declared.mapping
+        self._upkeep = IndexUpkeep(scope, self._store, declared.namespace, declared.indexes)
 
     def insert_one(self, document: M) -> Steps[InsertOneResult]:
         """Insert a model, and return its id. An id that is None is generated, and set unless the model is frozen."""
@@ -200,26 +194,11 @@ class ModelMethods(Generic[M]):
 
     def ensure_indexes(self) -> Steps[None]:
         """Create the declared indexes now instead of at the first write. This is never part of a transaction."""
-        if not self._indexes.specs:
-            return
-        creation = CollectionMethods(self._client_store, self._namespace).create_indexes(self._indexes.specs)
-        self._indexes.failure = None
-        try:
-            yield from outside_transaction(creation) if self._is_in_transaction else creation
-        except WriteConflict:
-            raise
-        except DocumentError as error:  # the caller would take a duplicate key for that of its own document
-            what = f"the declared indexes of {self._namespace} cannot be created: {error.what}"
-            what += "; delete the duplicates or drop the differing index, and call ensure_indexes"
-            self._indexes.failure = FailedBuild(what, self._client_store, now_ms() + _BUILD_PAUSE_MS)
-            raise DocumentError(what, Code.CannotCreateIndex) from error
-        finally:
-            if self._is_in_transaction:
-                self._store.forget(self._namespace)
+        return self._upkeep.ensure()
 
     def drop(self) -> Steps[None]:
         """Drop the collection with its documents. The next write creates the declared indexes again."""
-        self._indexes.failure = None
+        self._upkeep.before_drop()
         return CollectionMethods(self._store, self._namespace).drop()
 
     def _replace(self, query: Document, stored: Document, *, upsert: bool) -> Steps[UpdateResult]:
@@ -234,47 +213,20 @@ class ModelMethods(Generic[M]):
         return self._with_id(result)
 
     def _plain(self) -> Steps[CollectionMethods]:
-        """Return the methods for a read or delete, which works without the declared indexes.
-
-        A transaction creates them anyway if it can. Their creation at a later write would conflict with this read.
-        """
-        if self._is_in_transaction:
-            with suppress(AccessDeniedError, DocumentError):
-                yield from self._create_missing_indexes()
+        """Return the methods for a read or delete."""
+        yield from self._upkeep.before_read()
         return CollectionMethods(self._store, self._namespace, _AS_SENT)
 
     def _write(self, write: Callable[[CollectionMethods], Steps[T]], *, is_checked: bool = False) -> Steps[T]:
         """Run a write of documents. `is_checked`: they are already known to be valid models."""
 
         def check(collection: Collection, before: Document | None, after: Document) -> None:
-            if not self._indexes.are_in(collection):
-                raise DocumentError(_LACKS_INDEX, Code.IndexNotFound)
+            self._upkeep.check(collection, before, after)
             if not is_checked:
                 self._mapping.check_update(before, after)
 
         plain = CollectionMethods(self._store.checking(check), self._namespace, _AS_SENT)
-        yield from self._create_missing_indexes()
-        try:
-            return (yield from write(plain))
-        except DocumentError as error:
-            if _LACKS_INDEX not in error.what or error.effect != "none":
-                raise
-        self._client_store.forget(self._namespace)
-        if self._is_in_transaction:
-            raise WriteConflict(f"WriteConflict: {_LACKS_INDEX}")
-        yield from self._create_missing_indexes()
-        return (yield from write(plain))
-
-    def _create_missing_indexes(self) -> Steps[None]:
-        cached, failure = self._client_store.cached(self._namespace), self._indexes.failure
-        if self._indexes.are_in(cached):
-            return
-        if failure is not None and failure.store is self._client_store and now_ms() < failure.until_ms:
-            raise DocumentError(failure.what, Code.CannotCreateIndex)
-        try:
-            yield from self.ensure_indexes()
-        except ZkvError as error:
-            raise error.with_effect("none") from error.__cause__  # the write has not begun
+        return self._upkeep.write(lambda: write(plain))
 
     def _with_id(self, result: UpdateResult) -> UpdateResult:
         if result.upserted_id is None:

@@ -16,6 +16,7 @@ from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.environment import Environment
+from zkv.documents.scalars.types import shown
 from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue, check, index_rows, name_rows
@@ -33,7 +34,7 @@ from zkv.documents.store.layout.placement import put_locator
 from zkv.documents.store.layout.stored_documents import document_key
 from zkv.documents.store.writing.row_operations import stored_entries
 from zkv.documents.store.writing.unique_keys import owner_of, put_entry
-from zkv.documents.values.keys import key_in_words
+from zkv.documents.values.keys import decoded_key
 from zkv.errors import NotPossible
 from zkv.lost_parts.capped import repair_order
 from zkv.lost_parts.definitions import LOST_AND_FOUND, span_of
@@ -50,7 +51,14 @@ class _Dropped(Exception):
 
 def document_name(collection: object, key: bytes) -> str:
     """Name the document with this row key, for a report."""
-    return f"the document {{ _id: {key_in_words(_encoded_id(key))} }} of {collection}"
+    return f"the document {{ _id: {_id_in_words(_encoded_id(key))} }} of {collection}"
+
+
+def _id_in_words(encoded: bytes) -> str:
+    value = decoded_key(encoded)
+    if value is None:
+        return f"<encoded as {encoded.hex()}>"
+    return repr(value) if isinstance(value, str) else shown(value)  # a terminal must get no control characters
 
 
 def _encoded_id(key: bytes) -> bytes:

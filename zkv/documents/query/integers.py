@@ -9,6 +9,7 @@ from bson import Decimal128
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import Hold, each, tick
 from zkv.documents.query.path_search import Predicate
+from zkv.documents.scalars.types import shown
 from zkv.documents.values.order import decimal_of
 from zkv.limits import VALUE_BYTES_MAX
 
@@ -108,7 +109,7 @@ def _mask(path: str, name: str, operand: Any) -> int:
         return int.from_bytes(mask, "little")
     if isinstance(operand, int | float | Decimal128):
         return _not_negative(name, operand, Code.FailedToParse)
-    raise DocumentError(f"{path} takes an Array, a number, or a BinData but received: {name}: {operand!r}")
+    raise DocumentError(f"{path} takes an Array, a number, or a BinData but received: {name}: {shown(operand)}")
 
 
 def _not_negative(name: str, operand: Any, code: int) -> int:

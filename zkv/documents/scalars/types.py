@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from bson import Binary, Code, DatetimeMS, DBRef, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex, Timestamp
+from bson.binary import UUID_SUBTYPE
 
 from zkv.documents.values import MISSING
 from zkv.documents.values.order import Verbatim
@@ -81,18 +82,23 @@ def type_name(value: object) -> str:
     return next((_NAMES[parent] for parent in kind.__mro__ if parent in _NAMES), "undefined")
 
 
-def shown(value: Any) -> str:
-    """Return the value as MongoDB writes it in messages, cut to some 200 characters."""
+def shown(value: Any, length_max: int = _SHOWN_LENGTH_MAX) -> str:
+    """Write a stored or a Python value for a message, cut after `length_max` characters.
+
+    The form is MongoDB's, such as `UUID("0ad9...")` and `4.50`, except that dates are in ISO 8601.
+    """
     text = ""
     for piece in _pieces(value):
-        text += piece[: _SHOWN_LENGTH_MAX + 1]
-        if len(text) > _SHOWN_LENGTH_MAX:
-            return text[:_SHOWN_LENGTH_MAX] + "..."
+        text += piece[: length_max + 1]
+        if len(text) > length_max:
+            return text[:length_max] + "..."
     return text
 
 
 def _pieces(value: Any) -> Iterator[str]:
     """Yield the text piece by piece: all of it can be too much to write."""
+    if isinstance(value, DBRef):
+        value = value.as_doc()
     if isinstance(value, Mapping):
         yield "{"
         for place, (name, item) in enumerate(value.items()):
@@ -117,4 +123,17 @@ def _shown(value: Any) -> str:
         return "null"
     if type(value) is str:
         return f'"{value}"'
+    if isinstance(value, Binary) and value.subtype == UUID_SUBTYPE and len(value) == 16:
+        value = value.as_uuid()
+    if isinstance(value, datetime.datetime):
+        return _shown_time(value)
+    if isinstance(value, uuid.UUID):
+        return f'UUID("{value}")'
     return f"ObjectId('{value}')" if isinstance(value, ObjectId) else str(value)
+
+
+def _shown_time(value: datetime.datetime) -> str:
+    """A time without a zone is in UTC, as all stored times are."""
+    zoned = value if value.tzinfo else value.replace(tzinfo=datetime.UTC)
+    has_milliseconds = value.microsecond and not value.microsecond % 1_000
+    return zoned.isoformat(timespec="milliseconds" if has_milliseconds else "auto").replace("+00:00", "Z")

@@ -4,9 +4,13 @@ import hashlib
 import math
 import struct
 from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from fractions import Fraction
 from typing import Any, Final
+
+from bson import Binary, ObjectId
 
 from zkv.documents.meter import each
 from zkv.documents.values import order
@@ -66,16 +70,25 @@ def encoded_size(key: bytes, *, descending: bool = False) -> int:
         return len(key)
 
 
-def key_in_words(encoded: bytes) -> str:
-    """Show an encoded string, ObjectId or double in a message. Any other value appears as its encoded bytes."""
+def decoded_key(encoded: bytes) -> object:
+    """Decode a string, ObjectId, binary value, date or number of up to 15 digits. Other values can give None."""
     rank, content = encoded[0], encoded[1:]
     if rank == order.STRING:
-        return repr(content[:-2].replace(b"\0\xff", b"\0").decode(errors="backslashreplace"))
+        return content[:-2].replace(b"\0\xff", b"\0").decode(errors="backslashreplace")
     if rank == order.OBJECT_ID:
-        return f"ObjectId('{content.hex()}')"
-    if rank == order.NUMBER and not content[8]:
-        return repr(_double_at(content, 0)).removesuffix(".0")
-    return f"<encoded as {encoded.hex()}>"
+        return ObjectId(content)
+    if rank == order.BINARY:
+        return Binary(content[5:], content[4])
+    if rank == order.DATE:
+        with suppress(OverflowError):
+            return datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=_LONG.unpack(content)[0] - _SIGN)
+    if rank == order.NUMBER:
+        below = _double_at(content, 0)
+        for double in (below, math.nextafter(below, math.inf)):
+            number = Decimal(repr(double).removesuffix(".0"))
+            if not content[8] or _number(number) == content:
+                return number
+    return None
 
 
 def _after_value(key: bytes, at: int) -> int:

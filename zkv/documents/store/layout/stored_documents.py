@@ -8,6 +8,7 @@ from zkv.documents import limits
 from zkv.documents.meter import tick
 from zkv.documents.query import Filter
 from zkv.documents.scalars.nesting_depth import check_depth
+from zkv.documents.scalars.types import shown
 from zkv.documents.store.layout.bson_codec import ARRAY_TYPE, OBJECT_TYPE, Document, decode
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.document_size import require_size
@@ -16,7 +17,6 @@ from zkv.documents.store.layout.keys import DOCUMENT
 from zkv.documents.store.layout.piece_headers import is_header
 
 _SHORT_BYTES: Final = 1_024  # decoding more needs a tick
-_SHOWN_CHARACTERS: Final = 200  # of an `_id` in a message
 _LEVEL_BYTES: Final = 7  # of BSON, at least: a type, an empty name, a length and an end
 CONTENT_OF: Final = attrgetter("row.value")  # of a `Stored`
 
@@ -110,16 +110,11 @@ def changed_document(content: bytes, encoded_id: bytes) -> NewDocument:
     return NewDocument(0, document, content, encoded_id)
 
 
-def shown(value: object) -> str:
-    """Format a value for an error message: a string in double quotes, None as `null`, and others by `str`."""
-    return f'"{value}"' if isinstance(value, str) else "null" if value is None else str(value)
-
-
 def document_name(namespace: Namespace, value: bytes) -> str:
     """Name a document for an error message, with its `_id` if `value`, the content of its row, shows that."""
     if not value or is_header(value):
         return f"a document of {namespace}"
-    return f"the document {{ _id: {shown(decode(value)['_id'])[:_SHOWN_CHARACTERS]} }} of {namespace}"
+    return f"the document {{ _id: {shown(decode(value)['_id'])} }} of {namespace}"
 
 
 def document_key(collection: Collection, bucket: int, encoded: bytes) -> bytes:

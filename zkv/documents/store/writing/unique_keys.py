@@ -5,8 +5,11 @@ entry is put on condition that its key is absent, as `row_operations` puts a new
 `duplicate` builds the error.
 """
 
+import sys
+
 from zkv.core.shard.commands import Put, PutIf
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.scalars.types import shown
 from zkv.documents.store.indexes.entries import key_value
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
@@ -18,7 +21,6 @@ from zkv.documents.store.layout.keys import (
     index_prefix,
     kind_of,
 )
-from zkv.documents.store.layout.stored_documents import shown
 
 
 def entry_key(collection: Collection, bucket: int, index: Index, values: bytes, encoded: bytes) -> bytes:
@@ -56,6 +58,6 @@ def duplicate(collection: Collection, key: bytes, document: Document) -> Documen
 
 
 def _duplicate_key(collection: Collection, name: str, pattern: Document, value: Document) -> DocumentError:
-    fields = ", ".join(f"{path}: {shown(part)}" for path, part in value.items())
+    fields = ", ".join(f"{path}: {shown(part, sys.maxsize)}" for path, part in value.items())  # libraries parse them
     what = f"E11000 duplicate key error collection: {collection.namespace} index: {name} dup key: {{ {fields} }}"
     return DocumentError(what, Code.DuplicateKey, details={"keyPattern": pattern, "keyValue": value})

@@ -155,7 +155,7 @@ class Changed(Conflict):
         self.key = key
 
 
-LIMITS_OF_PYTHON: Final = (RecursionError, MemoryError, OverflowError, DecimalException)
+LIMITS_OF_PYTHON: Final = (RecursionError, MemoryError, OverflowError, DecimalException, UnicodeEncodeError)
 FAILURES: Final = (ZkvError, *LIMITS_OF_PYTHON)  # each step of a computation can end with one
 
 
@@ -163,6 +163,8 @@ def refusal_for(error: BaseException) -> DocumentError:
     """Return MongoDB's error for a request that has exceeded one of the `LIMITS_OF_PYTHON`."""
     if isinstance(error, RecursionError):
         return DocumentError("the request or a value that it computes is too deeply nested", Code.Overflow)
+    if isinstance(error, UnicodeEncodeError):  # a Python string can have a lone surrogate
+        return DocumentError(f"a string cannot be encoded as BSON: {error}", Code.InvalidBSON)
     if isinstance(error, ArithmeticError):
         return DocumentError("a number or a date is out of range", Code.Overflow)
     return DocumentError("the process has too little memory for the request", Code.ExceededMemoryLimit)

@@ -14,6 +14,7 @@ from zkv.client.models.values import StoredSet, Times, Values
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError
 from zkv.documents.meter import NotBrief
 from zkv.documents.scalars.numbers import LONG_MAX, LONG_MIN
+from zkv.documents.scalars.types import shown
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.values.order import sort_key
 from zkv.errors import CodecError, Effect, InvalidRequest, ZkvError
@@ -87,7 +88,8 @@ class ModelMapping(Generic[M]):
 
     def _refusal(self, error: Exception, what: str, advice: str, effect: Effect) -> ZkvError:
         advice = error.advice if isinstance(error, Refused) else advice
-        cause = "it is too large, or contains itself" if isinstance(error, LIMITS_OF_PYTHON) else error
+        is_large = isinstance(error, LIMITS_OF_PYTHON) and not isinstance(error, UnicodeError)
+        cause = "it is too large, or contains itself" if is_large else error
         refusal = CodecError(f"{self._collection}: {what}: {cause}", table=self._collection, advice=advice)
         return refusal.with_effect(effect)
 
@@ -111,7 +113,7 @@ class ModelMapping(Generic[M]):
         except ZkvError:
             raise
         except Exception as error:
-            what = f"the document {document.get('_id')!r} is no valid {self.model.__name__}"
+            what = f"the document {shown(document.get('_id'))} is no valid {self.model.__name__}"
             advice = "give new fields a default, or correct it through the collection's `raw`"
             raise self._refusal(error, what, advice, effect) from error
 

@@ -1,0 +1,16 @@
+"""Databases of the Python clients on the tests' memory."""
+
+from functools import partial
+from types import SimpleNamespace
+from typing import Any
+
+import zkv
+from tests.documents.store.shop import Shop
+from zkv.client.documents import Scope
+
+
+def blocking_database(shop: Shop) -> zkv.Database:
+    def ask(request: Any, timeout_s: object = None) -> Any:
+        return SimpleNamespace(result=partial(shop.memory.ask, request), error=lambda: None)
+
+    return zkv.Database(Scope(ask, lambda: shop.client), "shop")

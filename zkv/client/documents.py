@@ -4,7 +4,7 @@ The methods are defined in `zkv.documents.methods`.
 """
 
 import inspect
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import wraps
 from queue import Empty, SimpleQueue
@@ -66,7 +66,7 @@ class Scope(NamedTuple, Generic[A]):
     """The context in which document operations run: a client, or one attempt of a transaction.
 
     `ask` submits requests, and `client_store` returns the client's document store. In a transaction, `buffer` is that
-    of the attempt, and `run_joined` runs an operation in it.
+    of the attempt, and `run_joined` runs an operation in it. Only the collections of apps have `add_migration`.
     """
 
     ask: A
@@ -74,6 +74,7 @@ class Scope(NamedTuple, Generic[A]):
     types: PythonTypes = DEFAULT_TYPES
     buffer: TransactionBuffer | None = None
     run_joined: Callable[[Steps[Any]], Any] | None = None
+    add_migration: Callable[[Spec, Callable[..., Any]], None] | None = None
 
     def store(self) -> DocumentStore:
         """Return the store for an operation that begins now. Raises InvalidRequest if the transaction has ended."""
@@ -171,7 +172,30 @@ def like(source: Callable[..., Any], method: F) -> F:
     return strict(defined_by(source, method, get_args(inspect.signature(source).return_annotation)[-1]))
 
 
-class CollectionAttributes(Generic[A]):
+class TakesMigrations(Generic[A]):
+    """The base of all collections, typed or not."""
+
+    _scope: Scope[A]
+
+    def migration(self, filter: Spec) -> Callable[[F], F]:
+        """Return a decorator for a function that `App.migrate` calls with each document that matches `filter`.
+
+        The function changes the dict so that it no longer matches. Both have the stored names, and Python values.
+        """
+        add = self._scope.add_migration
+        if add is None:
+            raise InvalidRequest("a migration belongs to an app", advice="use the handle that `app.collection` returns")
+        if not isinstance(filter, Mapping):
+            raise InvalidRequest("a migration needs a filter", advice='write `migration({"name": {"$exists": False}})`')
+
+        def decorate(function: F) -> F:
+            add(filter, function)
+            return function
+
+        return decorate
+
+
+class CollectionAttributes(TakesMigrations[A]):
     """The base of Collection and AsyncCollection, with the attributes that need no request."""
 
     def __init__(self, scope: Scope[A], namespace: Namespace) -> None:

@@ -7,7 +7,7 @@ from typing import Any, Final, Generic, TypeVar
 from bson.binary import STANDARD
 from bson.codec_options import CodecOptions, DatetimeConversion
 
-from zkv.client.documents import Scope
+from zkv.client.documents import Scope, TakesMigrations
 from zkv.client.models.index_upkeep import IndexUpkeep
 from zkv.client.models.indexes import DeclaredIndexes, Indexes
 from zkv.client.models.mapping import ModelMapping
@@ -58,7 +58,7 @@ def require_no_options(indexes: Indexes, times: Times) -> None:
         raise InvalidRequest("indexes and times need a model", advice="give one, or use create_index and codec_options")
 
 
-class TypedAttributes(Generic[A, M]):
+class TypedAttributes(TakesMigrations[A], Generic[A, M]):
     """The base of TypedCollection and AsyncTypedCollection, with the attributes that need no request."""
 
     def __init__(self, scope: Scope[A], declared: Declaration[M]) -> None:

@@ -204,9 +204,7 @@ class AsyncCollection(CollectionAttributes[AsyncAsk]):
 
     @strict
     def aggregate(self, pipeline: Sequence[Spec]) -> "AsyncDocumentCursor":
-        return AsyncDocumentCursor(
-            self._scope, CursorReader(lambda: self._methods.aggregate(pipeline), self._scope.types)
-        )
+        return AsyncDocumentCursor(self._scope, self._pipeline_reader(pipeline))
 
 
 @twin_of(DocumentCursor)
@@ -222,6 +220,9 @@ class AsyncDocumentCursor:
         async for first in self:
             found += [first, *self._reader.take_all()]
         return found
+
+    async def explain(self) -> Document:
+        return await _run(self._scope, self._reader.explain())
 
     async def close(self) -> None:
         self._reader.close()

@@ -6,7 +6,7 @@ The methods are defined in `zkv.documents.methods`.
 import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import wraps
+from functools import partial, wraps
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, NamedTuple, ParamSpec, TypeVar, cast, get_args
 
@@ -15,6 +15,7 @@ from bson import ObjectId
 from zkv.client import guards, runners
 from zkv.client.runners import Ask
 from zkv.client.shared_methods import defined_by
+from zkv.client.slow_query_log import log_slow_query
 from zkv.client.transaction import Transaction, require_no_generator, transact
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps, mark_awaited
@@ -33,6 +34,7 @@ from zkv.documents.methods import (
     argument_check,
 )
 from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
+from zkv.documents.slow_queries import SlowQuery
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.joined_documents import join
 from zkv.documents.store.layout.bson_codec import Document as Document
@@ -52,14 +54,19 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-def environment() -> Environment:
+def environment(report_slow: Callable[[SlowQuery], None] | None = None) -> Environment:
     """Return the time, and the sources of ids, random numbers and temporary files, for an operation that begins now."""
-    return Environment(int(machine.wall_s() * 1_000), ObjectId, machine.random, machine.temporary_file)
+    return Environment(int(machine.wall_s() * 1_000), ObjectId, machine.random, machine.temporary_file, report_slow)
 
 
 def new_store() -> DocumentStore:
     """Create the DocumentStore through which one client runs its operations on documents in this process."""
     return DocumentStore(environment, runs_together=True)
+
+
+def application_store() -> DocumentStore:
+    """Create the store of `Client.documents`, which also logs slow queries."""
+    return DocumentStore(partial(environment, log_slow_query), runs_together=True)
 
 
 class Scope(NamedTuple, Generic[A]):
@@ -213,6 +220,9 @@ class CollectionAttributes(TakesMigrations[A]):
 
     def _id_read(self, filter: object) -> IdRead | None:
         return self._scope.id_read(self._namespace, filter)
+
+    def _pipeline_reader(self, pipeline: Sequence[Spec]) -> CursorReader:
+        return CursorReader(lambda **options: self._methods.aggregate(pipeline, **options), self._scope.types)
 
     def _found(self, content: bytes) -> Document:
         return decode(content)
@@ -379,7 +389,7 @@ class Collection(CollectionAttributes[Ask]):
 
         With asyncio, the pipeline begins when the cursor is awaited or iterated.
         """
-        cursor = DocumentCursor(self._scope, CursorReader(lambda: self._methods.aggregate(pipeline), self._scope.types))
+        cursor = DocumentCursor(self._scope, self._pipeline_reader(pipeline))
         _run(self._scope, cursor._reader.open())
         return cursor
 
@@ -397,6 +407,13 @@ class DocumentCursor:
         for first in self:
             found += [first, *self._reader.take_all()]
         return found
+
+    def explain(self) -> Document:
+        """Run the query separately, and return MongoDB's `explain`: the plan, and how many documents it has read.
+
+        The cursor keeps its place, and a pipeline stores nothing.
+        """
+        return _run(self._scope, self._reader.explain())
 
     def close(self) -> None:
         """End the iteration, and drop the results that were not returned yet. No stored document is changed."""

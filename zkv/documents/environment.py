@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from bson import ObjectId
 
+from zkv.documents.slow_queries import SlowQuery
 from zkv.documents.spilling.temporary_files import Disk
 
 
@@ -16,3 +17,4 @@ class Environment(NamedTuple):
     new_object_id: Callable[[], ObjectId]
     random: Callable[[], float]  # at least 0, less than 1
     disk: Disk = BytesIO
+    report_slow: Callable[[SlowQuery], None] | None = None

@@ -95,6 +95,9 @@ class AsyncFoundModels(QueryBuilder, Generic[M]):
     async def to_list(self) -> list[M]:
         return [model async for model in self]
 
+    async def explain(self) -> dict[str, Any]:
+        return await self._documents.explain()
+
     async def close(self) -> None:
         await self._documents.close()
 

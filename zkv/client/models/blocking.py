@@ -84,6 +84,10 @@ class FoundModels(QueryBuilder, Generic[M]):
         """Return all models that were not returned yet."""
         return list(self)
 
+    def explain(self) -> dict[str, Any]:
+        """Explain the query as `DocumentCursor.explain` does. The result has the stored names and values."""
+        return self._documents.explain()
+
     def close(self) -> None:
         """End the iteration, and drop the results that were not returned yet."""
         self._documents.close()

@@ -20,6 +20,7 @@ from zkv.documents.query.normal_form import REWRITTEN, normal_form
 from zkv.documents.query.projection import Project, compile_projection, plain_projection
 from zkv.documents.query.used_paths import filter_paths, sort_paths
 from zkv.documents.query.variables import NO_VARIABLES
+from zkv.documents.slow_queries import READ_MIN, READ_PER_RESULT_MIN, SlowQuery
 from zkv.documents.store.catalogue.index_library_versions import require_readable
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
@@ -369,7 +370,15 @@ class Matches:
             self._left -= len(page)
             self.is_finished = self.is_finished or not self._left
         self._found += len(page)
+        if self._examined >= READ_MIN and self.is_finished and self._examined >= READ_PER_RESULT_MIN * self._found:
+            self._report_slow(self._opened.collection)
         return page
+
+    def _report_slow(self, collection: Collection) -> None:
+        if (report := self._state.environment().report_slow) is not None:
+            query, keys = self._query, [{"_id": 1}, *(index.key_pattern for index in collection.indexes)]
+            name = str(self._namespace)
+            report(SlowQuery(name, query.filter, query.sort, query.skip, self._examined, self._found, keys))
 
     def _from_beginning(self, consume: Callable[[], Steps[T]], *, may_mix: bool) -> Steps[T]:
         def attempt(opened: OpenCollection) -> "Steps[list[T]]":

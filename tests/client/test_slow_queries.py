@@ -1,0 +1,137 @@
+"""Cursors explain their queries, and a query that reads far more than it returns logs the index that would help."""
+
+import ast
+import asyncio
+import inspect
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+
+import zkv
+from tests.client.memory_databases import async_database, blocking_database
+from tests.documents.store.shop import Shop
+from zkv.client import slow_query_log
+from zkv.documents.store.reading import query_execution
+
+COUNT = 200
+Log = pytest.LogCaptureFixture
+
+
+@dataclass
+class User:
+    id: int
+    team: int
+
+
+@pytest.fixture
+def shop(monkeypatch: pytest.MonkeyPatch) -> Shop:
+    monkeypatch.setattr(slow_query_log, "_logged", {})
+    monkeypatch.setattr(query_execution, "READ_MIN", COUNT)
+    shop = Shop()
+    shop.insert(*({"_id": n, "team": n % 50, "age": n, "name": f"n{n}", "pets": [{"legs": n}]} for n in range(COUNT)))
+    return shop
+
+
+@pytest.fixture
+def users(shop: Shop) -> zkv.Collection:
+    return blocking_database(shop).users
+
+
+def counts(explanation: dict[str, Any]) -> tuple[int, int]:
+    return explanation["executionStats"]["totalDocsExamined"], explanation["executionStats"]["nReturned"]
+
+
+def line_above() -> str:
+    return f"{__file__}:{inspect.currentframe().f_back.f_lineno - 1}"
+
+
+def test_explain_leaves_the_cursor_as_it_is(shop: Shop, users: zkv.Collection) -> None:
+    cursor = blocking_database(shop).collection("users", User).find({"team": 7}).sort("id", -1)
+    assert counts(cursor.explain()) == (COUNT, 4)
+    assert next(cursor.skip(1).limit(2)) == User(107, 7)
+    assert counts(cursor.explain())[1] == 2
+    assert cursor.to_list() == [User(57, 7)]
+    users.create_index("team")
+    assert counts(users.find({"team": 7}, ["name"]).explain()) == (4, 4)
+    assert counts(users.find({"team": 7}, hint="_id_").explain()) == (COUNT, 4)
+    assert counts(users.aggregate([{"$match": {"team": 7}}]).explain()) == (4, 4)
+    assert counts(blocking_database(shop).absent.find().explain()) == (0, 0)
+
+
+def test_asyncio_explains_and_warns(shop: Shop, caplog: Log) -> None:
+    async def use(db: zkv.AsyncDatabase) -> None:
+        await db.collection("users", User).find({"team": 7}).to_list()
+        assert caplog.messages[0].startswith(f"{line_above()}: ")
+        await asyncio.gather(db.users.count_documents({"age": 7}))
+        assert caplog.messages[1].startswith("a task of asyncio: ")
+        for collection in (db.users, db.collection("users", User)):
+            assert counts(await collection.find({"team": 7}).explain()) == (COUNT, 4)
+        assert "stages" in await db.users.aggregate([{"$out": "copy"}]).explain()
+        assert await db.list_collection_names() == ["users"]
+
+    asyncio.run(use(async_database(shop)))
+
+
+def test_shape_is_logged_once_with_its_line_and_without_values(users: zkv.Collection, caplog: Log) -> None:
+    for teams in ([7], [8, 9]):
+        users.find({"team": {"$in": teams}}).to_list()
+        start = f"{line_above()}: shop.users read 200 documents to return 4"
+        assert caplog.messages == [start + " for {team: {$in: ?}}; an index on [('team', 1)] would help"]
+
+
+@pytest.mark.parametrize(
+    ("filter", "sort"),
+    [
+        ({}, {"age": -1}),
+        ({"age": {"$gt": 5}, "team": 7}, {"name": -1}),
+        ({"$and": [{"$or": [{"team": 7}, {"team": {"$exists": False}}]}]}, None),
+        ({"$or": [{"age": 7}, {"name": "n8"}]}, None),
+        ({"name": re.compile(r"^n199")}, None),
+        ({"pets": {"$elemMatch": {"legs": 4}}}, None),
+    ],
+)
+def test_advised_index_helps(users: zkv.Collection, caplog: Log, filter: Any, sort: Any) -> None:
+    users.find(filter, sort=sort, limit=5).to_list()
+    (message,) = caplog.messages
+    for key in re.findall(r" on (\[.*?\])", message):
+        users.create_index(ast.literal_eval(key))
+    read, returned = counts(users.find(filter, sort=sort, limit=5).explain())
+    assert read <= 2 * returned
+
+
+@pytest.mark.parametrize(
+    ("call", "advice"),
+    [
+        (lambda users: users.find_one({"age": -1}), "[('age', 1)]"),
+        (lambda users: users.update_one({"age": 199}, {"$set": {"a": 1}}), "[('age', 1)]"),
+        (lambda users: users.delete_many({"age": 5}), "[('age', 1)]"),
+        (lambda users: users.aggregate([{"$match": {"age": 5}}, {"$unwind": "$pets"}]).to_list(), "[('age', 1)]"),
+        (lambda users: users.find_one({"name": {"$regex": "x"}}), "add a condition"),
+        (lambda users: users.find_one({"$expr": {"$and": {"$gt": ["$team", "$age"]}}}), "add a condition"),
+        (lambda users: users.find(sort="_id", skip=195).to_list(), "instead of using `skip`"),
+    ],
+)
+def test_other_calls_warn(users: zkv.Collection, caplog: Log, call: Callable[[Any], object], advice: str) -> None:
+    call(users)
+    (message,) = caplog.messages
+    assert message.startswith(__file__)
+    assert advice in message
+
+
+def test_queries_that_need_what_they_read_are_not_logged(users: zkv.Collection, caplog: Log) -> None:
+    users.find(sort="name").to_list()
+    users.count_documents({"age": {"$gt": 150}})
+    users.distinct("team")
+    users.aggregate([{"$group": {"_id": None, "sum": {"$sum": "$age"}}}]).to_list()
+    users.find_one({"_id": {"$lt": 100}, "age": -1})
+    assert caplog.messages == []
+
+
+def test_number_of_shapes_is_bounded(users: zkv.Collection, caplog: Log, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slow_query_log, "_SHAPES_MAX", 3)
+    for number in range(5):
+        users.find_one({f"field{number}": 1})
+    assert len(caplog.messages) == len(slow_query_log._logged) == 3

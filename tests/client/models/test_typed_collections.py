@@ -249,11 +249,11 @@ def test_collection_is_still_the_name_of_a_collection(db: zkv.Database) -> None:
     assert db["collection"].find_one() == db.collection("collection").find_one() == {"_id": 1}
 
 
-def test_declared_index_holds_after_another_client_drops_it() -> None:
+def test_declared_index_holds_after_another_client_drops_the_collection() -> None:
     shop = Shop()
     users, other = database(shop).collection("users", User, indexes=UNIQUE), database(shop).users
-    for drop in (other.drop, other.drop, partial(other.drop_index, "eMail_1")):
-        drop()
+    for _ in range(2):
+        other.drop()
         with pytest.raises(zkv.DocumentError, match="E11000"):
             users.insert_many(User(email="a") for _ in range(2))
         assert other.count_documents({}) == 1
@@ -262,10 +262,10 @@ def test_declared_index_holds_after_another_client_drops_it() -> None:
 def test_duplicates_stop_writes_until_they_are_deleted(db: zkv.Database) -> None:
     db.collection("users", User).insert_many([User(email="a"), User(email="a")])
     users = db.collection("users", User, indexes=UNIQUE)
-    for builds in (True, False):
+    for _ in range(2):
         with pytest.raises(zkv.DocumentError, match="declared indexes") as caught:
             users.insert_one(User(email="b"))
-        assert (caught.value.code_name, caught.value.__cause__ is not None) == ("CannotCreateIndex", builds)
+        assert caught.value.code_name == "CannotCreateIndex"
     users.delete_one({"email": "a"})
     users.ensure_indexes()
     users.insert_one(User(email="b"))

@@ -1,30 +1,35 @@
-"""Creates the declared indexes of a typed collection when its methods need them."""
+"""Creates the declared indexes of a typed collection when its methods need them, and guards writes without them."""
 
+import logging
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 from zkv.client.documents import Scope
-from zkv.client.models.indexes import DeclaredIndexes, FailedBuild
+from zkv.client.models.index_repairs import Repair
+from zkv.client.models.indexes import DeclaredIndexes
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import Code, DocumentError, WriteConflict
-from zkv.documents.methods import (
-    CollectionMethods,
-)
 from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.index_builds.declarations import Declarations, Declared, Status
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.reading.unchecked_requests import outside_transaction
-from zkv.errors import AccessDeniedError, ZkvError
-from zkv.net.clock import now_ms
+from zkv.errors import AccessDeniedError, CodecError, OutOfDiskSpace, QuotaExceeded, ZkvError
 
 T = TypeVar("T")
-_BUILD_PAUSE_MS: Final = 10_000
+log = logging.getLogger("zkv.models")
 _LACKS_INDEX: Final = "a declared index was dropped during the write"
+_CANNOT_BUILD: Final = (AccessDeniedError, CodecError, DocumentError, OutOfDiskSpace, QuotaExceeded)
 
 
 class IndexUpkeep:
-    """Invariant: a document is written only to a state of the collection that has the declared indexes."""
+    """The work on indexes for one call of a typed collection.
+
+    Invariant: a document is written only to a state of the collection in which no declared index blocks. The one
+    exception is a `Repair`.
+    """
+
+    _repair: Repair | None = None
 
     def __init__(self, scope: Scope[Any], store: DocumentStore, namespace: Namespace, indexes: DeclaredIndexes) -> None:
         self._store, self._client_store = store, scope.client_store()
@@ -32,60 +37,129 @@ class IndexUpkeep:
         self._namespace, self._indexes = namespace, indexes
 
     def ensure(self) -> Steps[None]:
-        """Create the declared indexes, outside any transaction."""
-        if not self._indexes.specs:
+        """Create the declared indexes, except those that a migration has removed. Raises DocumentError."""
+        if self._indexes.is_empty:
             return
-        creation = CollectionMethods(self._client_store, self._namespace).create_indexes(self._indexes.specs)
-        self._indexes.failure = None
-        try:
-            yield from outside_transaction(creation) if self._is_in_transaction else creation
-        except WriteConflict:
-            raise
-        except DocumentError as error:  # the caller would take a duplicate key for that of its own document
-            what = f"the declared indexes of {self._namespace} cannot be created: {error.what}"
-            what += "; delete the duplicates or drop the differing index, and call ensure_indexes"
-            self._indexes.failure = FailedBuild(what, self._client_store, now_ms() + _BUILD_PAUSE_MS)
-            raise DocumentError(what, Code.CannotCreateIndex) from error
-        finally:
-            if self._is_in_transaction:
-                self._store.forget(self._namespace)
+        collection = yield from self._build(is_explicit=True)
+        failures = self._declarations.known(collection).failures
+        for one in self._declarations.compare(collection):
+            if one.status is Status.DIFFERENT or (one.status is not Status.PRESENT and one.fingerprint in failures):
+                raise DocumentError(self._refusal(collection, one), Code.CannotCreateIndex)
 
     def before_drop(self) -> None:
-        """Forget a failed build, because its cause goes with the collection."""
-        self._indexes.failure = None
+        """Forget the states of the collection."""
+        self._indexes.readable = self._indexes.prepared = self._indexes.writable = False
 
     def before_read(self) -> Steps[None]:
-        """Create the indexes for a transaction. Their creation at a later write would conflict with this read."""
-        if self._is_in_transaction:
-            with suppress(AccessDeniedError, DocumentError):
-                yield from self._create_missing_indexes()
+        """Create the new indexes if that is possible. A read or delete also works without them."""
+        if self._indexes.is_empty or self._client_store.cached(self._namespace) is self._indexes.readable:
+            return
+        try:
+            yield from self._prepare_read()
+        except _CANNOT_BUILD as error:
+            log.info("cannot create the declared indexes of %s: %s", self._namespace, error)
 
     def check(self, collection: Collection, before: Document | None, after: Document) -> None:
         """Raise DocumentError if this state of the collection must not take the document."""
-        if not self._indexes.are_in(collection):
+        if self._indexes.is_empty or collection is self._indexes.writable:
+            return
+        blocking = [one.definition for one in self._declarations.compare(collection) if one.blocks]
+        if not blocking:
+            self._indexes.writable = collection
+        elif self._repair is not None:
+            self._repair.check(blocking, before, after)
+        else:
             raise DocumentError(_LACKS_INDEX, Code.IndexNotFound)
 
     def write(self, write: Callable[[], Steps[T]]) -> Steps[T]:
         """Run a write that calls `check` for each document."""
-        yield from self._create_missing_indexes()
+        is_prepared = self._indexes.is_empty or self._client_store.cached(self._namespace) is self._indexes.prepared
         try:
-            return (yield from write())
+            return (yield from write() if is_prepared else self._prepare_and_write(write))
         except DocumentError as error:
             if _LACKS_INDEX not in error.what or error.effect != "none":
                 raise
         self._client_store.forget(self._namespace)
         if self._is_in_transaction:
             raise WriteConflict(f"WriteConflict: {_LACKS_INDEX}")
-        yield from self._create_missing_indexes()
-        return (yield from write())
+        return (yield from self._prepare_and_write(write))
 
-    def _create_missing_indexes(self) -> Steps[None]:
-        cached, failure = self._client_store.cached(self._namespace), self._indexes.failure
-        if self._indexes.are_in(cached):
+    @property
+    def _declarations(self) -> Declarations:
+        return self._client_store.declared_indexes(self._namespace, self._indexes.specs)
+
+    def _prepare_read(self) -> Steps[None]:
+        """Try each new index once for a client, so that a build that fails does not slow down all reads.
+
+        An absent collection is created only for a search, which fails without its index, and for a transaction, whose
+        later write would otherwise conflict with this read.
+        """
+        declarations = self._declarations
+        creates = self._is_in_transaction or self._indexes.has_search
+        if not creates and self._indexes.was_absent and self._client_store.cached(self._namespace) is None:
+            return  # the read itself looks for the collection
+        collection = yield from self._outside(declarations.find())
+        self._indexes.was_absent = collection is None
+        if collection is None:
+            if creates:
+                yield from self._build()
             return
-        if failure is not None and failure.store is self._client_store and now_ms() < failure.until_ms:
-            raise DocumentError(failure.what, Code.CannotCreateIndex)
+        tried = declarations.known(collection).tried_for_reads
+        missing = {one.fingerprint for one in declarations.compare(collection) if one.status is Status.MISSING}
+        if missing - tried:
+            try:
+                yield from self._build()
+            except _CANNOT_BUILD:
+                tried |= missing
+                raise
+            tried |= missing
+        else:
+            self._warn(collection)
+            self._indexes.readable = collection
+
+    def _prepare_and_write(self, write: Callable[[], Steps[T]]) -> Steps[T]:
+        collection = self._client_store.cached(self._namespace)
         try:
-            yield from self.ensure()
+            if collection is None or self._has_work(collection):
+                collection = yield from self._build()
         except ZkvError as error:
             raise error.with_effect("none") from error.__cause__  # the write has not begun
+        self._warn(collection)
+        blocking = [one for one in self._declarations.compare(collection) if one.blocks]
+        if blocking:
+            self._repair = Repair(self._store, self._namespace, self._refusal(collection, blocking[0]))
+            return (yield from self._repair.run(write))
+        self._indexes.prepared = self._indexes.writable = collection
+        return (yield from write())
+
+    def _has_work(self, collection: Collection) -> bool:
+        return any(one.blocks or one.status is Status.UNRECORDED for one in self._declarations.compare(collection))
+
+    def _build(self, *, is_explicit: bool = False) -> Steps[Collection]:
+        try:
+            collection = yield from self._outside(self._declarations.build(is_explicit=is_explicit))
+        finally:
+            if self._is_in_transaction:
+                self._store.forget(self._namespace)
+        self._warn(collection)
+        return collection
+
+    def _outside(self, steps: Steps[T]) -> Steps[T]:
+        return outside_transaction(steps) if self._is_in_transaction else steps
+
+    def _warn(self, collection: Collection) -> None:
+        for one in self._declarations.new_differences(collection):
+            log.warning(
+                "the %s %s of %s is absent or differs from its declaration; if this code is current, run `zkv migrate`",
+                "unique index" if one.definition.is_unique else "index",
+                one.definition.name,
+                self._namespace,
+            )
+
+    def _refusal(self, collection: Collection, declared: Declared) -> str:
+        failure = self._declarations.known(collection).failures.get(declared.fingerprint)
+        if failure is None or declared.status is Status.DIFFERENT:
+            reason = f"a different index is in the place of {declared.definition.name}; run `zkv migrate` to replace it"
+        else:
+            reason = f"{failure.what}, and call ensure_indexes"
+        return f"the declared indexes of {self._namespace} cannot be created: {reason}"

@@ -2,13 +2,15 @@
 
 from collections.abc import Mapping, Sequence
 from functools import cached_property
-from typing import Any, NamedTuple, TypeAlias
+from types import NoneType, UnionType
+from typing import Annotated, Any, Final, Literal, TypeAlias, Union, get_args, get_origin
+
+import msgspec
 
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.queries import Translation
-from zkv.documents.errors import DocumentError
-from zkv.documents.methods import SortSpec, index_spec
-from zkv.documents.store.indexes.specs import new_indexes
+from zkv.documents.methods import SortSpec, index_spec, sort_fields
+from zkv.documents.store.indexes.declared import NOT_NULL
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import Collection
 from zkv.errors import InvalidRequest
@@ -25,24 +27,23 @@ class Index:
 Indexes: TypeAlias = Sequence[Index | str]
 
 
-class FailedBuild(NamedTuple):
-    """Why a client could not create the indexes. A build reads all documents, so its writes start none for a while."""
-
-    what: str
-    store: object
-    until_ms: int
-
-
 class DeclaredIndexes:
-    """Knows whether a collection has its declared indexes."""
+    """The indexes of a model as the store takes them, and the states of the collection that `IndexUpkeep` has checked.
+
+    `readable` is the last state that needed no work before a read, and `prepared` before a write. `writable` is the
+    last one in which no index blocked. They begin as False, because None stands for a collection that is not cached.
+    """
 
     def __init__(self, mapping: ModelMapping[Any], indexes: Indexes) -> None:
         if not isinstance(indexes, list | tuple) or not all(isinstance(one, Index | str) for one in indexes):
             raise InvalidRequest('indexes is a list such as ["name", zkv.Index("email", unique=True)]')
         self._mapping = mapping
         self._indexes = [Index(one) if isinstance(one, str) else one for one in indexes]
-        self._complete: Collection | None = None  # the last state of the collection that had them all
-        self.failure: FailedBuild | None = None
+        self.is_empty = not indexes
+        self.was_absent = False  # the collection, at the last read that has looked for it
+        self.readable: Collection | Literal[False] = False
+        self.prepared: Collection | Literal[False] = False
+        self.writable: Collection | Literal[False] = False
 
     @cached_property
     def specs(self) -> list[Document]:
@@ -50,17 +51,10 @@ class DeclaredIndexes:
         with self._mapping.refusing("a declared index is invalid"):
             return [self._spec(one) for one in self._indexes]
 
-    def are_in(self, collection: Collection | None) -> bool:
-        """Whether all indexes are ready in this state of the collection."""
-        if not self._indexes:
-            return True
-        try:
-            if collection is None or (collection is not self._complete and new_indexes(collection, self.specs)):
-                return False
-        except DocumentError:  # their creation reports the reason
-            return False
-        self._complete = collection
-        return True
+    @cached_property
+    def has_search(self) -> bool:
+        """Whether there is an index of texts or locations."""
+        return any(kind in ("text", "2d", "2dsphere") for spec in self.specs for kind in spec["key"].values())
 
     def _spec(self, index: Index) -> Document:
         translation, options = Translation(self._mapping), dict(index.options)
@@ -69,4 +63,35 @@ class DeclaredIndexes:
         for name in ("weights", "wildcardProjection"):
             if isinstance(options.get(name), Mapping):
                 options[name] = translation.order(options[name])
-        return decode(encode(index_spec(translation.order(index.keys), options)))
+        key = translation.order(index.keys)
+        if options.get("unique") and (len(key) == 1 or options.get("sparse")):
+            paths = [translation.path(path)[0] for path in sort_fields(index.keys) if _is_optional(translation, path)]
+            _leave_out_none(options, [path for path in paths if path != "_id" and key[path] in (1, -1)])
+        return decode(encode(index_spec(key, options)))
+
+
+def _leave_out_none(options: Document, paths: Sequence[str]) -> None:
+    """Make a unique index partial, so that it allows many Nones. A filter that can name these paths stays as it is."""
+    given = options.get("partialFilterExpression", {})
+    if paths and not any(name in paths or name.startswith("$") for name in given):
+        options.pop("sparse", None)
+        options["partialFilterExpression"] = {**given, **dict.fromkeys(paths, NOT_NULL)}
+
+
+def _is_optional(translation: Translation, path: str) -> bool:
+    """Whether the field, or a model on the way to it, can be None."""
+    parent = path.rpartition(".")[0]
+    if parent and _is_optional(translation, parent):
+        return True
+    return any(map(_allows_none, translation.path(path)[1].annotations))
+
+
+def _allows_none(annotation: Any) -> bool:
+    kind, arguments = get_origin(annotation) or annotation, get_args(annotation)
+    if kind in (Union, UnionType, Literal):
+        return any(map(_allows_none, arguments))
+    if kind in (Annotated, Final):
+        return any(map(_allows_none, arguments[:1]))
+    if hasattr(kind, "__value__"):  # an alias
+        return _allows_none(kind.__value__)
+    return kind in (None, NoneType, msgspec.UnsetType)

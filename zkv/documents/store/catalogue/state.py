@@ -10,6 +10,7 @@ from zkv.documents.errors import WriteConflict
 from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.index_usage import Reads
+from zkv.documents.store.catalogue.known_declarations import KnownDeclarations
 from zkv.documents.store.catalogue.plan_cache import RecentPlans
 from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentConflicts, RecentDocuments, RecentEntries
 from zkv.documents.store.catalogue.recent_duplicates import RecentDuplicates
@@ -18,6 +19,7 @@ from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
 from zkv.documents.store.catalogue.validators import WriteCheck
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.retryable_writes import Sessions
 
@@ -50,6 +52,7 @@ class StoreState(NamedTuple):
     snapshot_permits: SnapshotPermits
     duplicates: RecentDuplicates
     garbage: deque[bytes]  # the latest prefixes that this client has dropped
+    declarations: dict[Namespace, KnownDeclarations]
     validates: bool | WriteCheck = True
     collation: Collation | None = None
     is_in_transaction: bool = False

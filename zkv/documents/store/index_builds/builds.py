@@ -28,6 +28,7 @@ from zkv.documents.store.catalogue.index_library_versions import (
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.backfill import Backfill, CannotBuild, progress_key
 from zkv.documents.store.index_builds.build_leases import BuildLease, OtherBuilder
+from zkv.documents.store.indexes.declared import can_become
 from zkv.documents.store.indexes.specs import is_related, new_indexes
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
@@ -60,22 +61,35 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
         reply: Document = {"numIndexesBefore": before, "numIndexesAfter": after}
         if not added:
             return reply | {"note": "all indexes already exist"}
-        other = next((index for index in collection.indexes if not index.is_ready and is_related(index, added)), None)
-        if other is not None:  # the outcome of that build decides what this command has to do
-            error = yield from _Build(state, collection, other.build).join(added)
-            # A build from before this command can fail on a document that the caller has corrected since.
-            if error is not None and collection.id == first.id and other.build >= first.next_index:
-                raise error
-            continue
-        if collection.is_sharded and len(added) > limits.SHARDED_INDEXES_MAX:  # their rollback is one transaction
-            what = f"one command creates at most {limits.SHARDED_INDEXES_MAX} indexes of a sharded collection"
-            raise DocumentError(what, Code.CannotCreateIndex)
-        if collection.is_sharded and not collection.has_roots and any(map(collection.is_global, added)):
-            yield from state.catalogue.add_roots(collection)  # each write will span buckets
-            continue
-        if (yield from begin_build(state, collection, added)):
+        if (yield from try_build(state, collection, added, first)):
             break
     return reply | ({"createdCollectionAutomatically": True} if is_new else {})
+
+
+def try_build(state: StoreState, collection: Collection, added: Sequence[Index], first: Collection) -> Steps[bool]:
+    """Build the indexes, or do what must come before and return False. The caller then reads the collection again.
+
+    `first` is the state that the caller's command has read first. Raises DocumentError if the build fails.
+    """
+    other = next((index for index in collection.indexes if not index.is_ready and is_related(index, added)), None)
+    if other is not None:  # the outcome of that build decides what this command has to do
+        error = yield from _Build(state, collection, other.build).join(added)
+        # A build from before this command can fail on a document that the caller has corrected since.
+        if error is not None and collection.id == first.id and other.build >= first.next_index:
+            raise error
+        return False
+    if collection.is_sharded and len(added) > limits.SHARDED_INDEXES_MAX:  # their rollback is one transaction
+        what = f"one command creates at most {limits.SHARDED_INDEXES_MAX} indexes of a sharded collection"
+        raise DocumentError(what, Code.CannotCreateIndex)
+    if collection.is_sharded and not collection.has_roots and any(map(collection.is_global, added)):
+        yield from state.catalogue.add_roots(collection)  # each write will span buckets
+        return False
+    return (yield from begin_build(state, collection, added))
+
+
+def await_build(state: StoreState, collection: Collection, unready: Index) -> Steps[None]:
+    """Wait until the index is ready or dropped, and continue its build if no other client does."""
+    yield from _Build(state, collection, unready.build).join(())
 
 
 def begin_build(state: StoreState, collection: Collection, added: Sequence[Index]) -> Steps[bool]:
@@ -121,7 +135,7 @@ def drop_indexes(state: StoreState, namespace: Namespace, wanted: object) -> Ste
         if collection is None:
             raise DocumentError(f"ns not found {namespace}", Code.NamespaceNotFound)
         dropped = _chosen(collection, wanted)
-        if not dropped or (yield from _remove(state, collection, dropped)):
+        if not dropped or (yield from remove(state, collection, dropped)):
             return len(collection.ready_indexes) + 1
     return 0
 
@@ -151,7 +165,8 @@ class _Build:
             yield from _Build(self._state, collection, left[0].build).complete()
             collection = yield from self._state.catalogue.follow(collection)
         ready = [index for index in collection.indexes if index.is_ready] if collection is not None else []
-        if {index[:3] for index in wanted} <= {index[:3] for index in ready}:  # the number, the name and the fields
+        # The names are not compared, because another migration can have renamed a ready index already.
+        if all(any(one.number == index.number and can_become(one, index) for one in ready) for index in wanted):
             return
         what = f"Index build aborted: {wanted[0].name} or the collection {self._collection.namespace} was dropped"
         raise (yield from self._reported()) or DocumentError(what, Code.IndexBuildAborted)
@@ -204,7 +219,7 @@ class _Build:
         except CannotBuild as failure:
             marked = _with_failed_renewal(backfill.collection, index, failure.error)
             yield from self._report(failure.error)
-            return failure.error if (yield from _remove(self._state, marked, unready)) else None
+            return failure.error if (yield from remove(self._state, marked, unready)) else None
         names = {index.name for index in unready}
         renewed = [index for index in self._collection.indexes if index.is_ready and index.name in names]
         indexes = _with_ready(self._collection.indexes, unready)
@@ -285,16 +300,18 @@ def _chosen(collection: Collection, wanted: object) -> list[Index]:
     return [index for index in collection.indexes if index.number in chosen or index.build in builds]
 
 
-def _remove(state: StoreState, collection: Collection, dropped: Sequence[Index]) -> Steps[bool]:
+def remove(
+    state: StoreState, collection: Collection, dropped: Sequence[Index], records: Sequence[Put] = ()
+) -> Steps[bool]:
     """Drop the indexes, mark their entries as garbage in the same commit, and delete some of these at once.
 
-    Returns False if the collection has changed meanwhile.
+    That commit also writes `records`. Returns False if the collection has changed meanwhile.
     """
     kept = [index for index in collection.indexes if index not in dropped]
     prefixes = [prefix + index.prefix for index in dropped for prefix in collection.prefixes]
     builds = list(dict.fromkeys(index.build for index in dropped if not index.is_ready))
     also = [*[Put(CATALOGUE_GARBAGE + prefix, b"") for prefix in prefixes], *_progress_deletes(collection, builds)]
-    if not (yield from state.catalogue.change_indexes(collection, kept, also=also)):
+    if not (yield from state.catalogue.change_indexes(collection, kept, also=[*also, *records])):
         return False
     yield from delete_some(state, prefixes)
     return True

@@ -43,10 +43,22 @@ def new_indexes(collection: Collection, specs: Sequence[Mapping[str, Any]]) -> l
         if not _exists(index, [*kept, *added]):
             added.append(index)
             _check_size(index, len(kept) + len(added))
-    if added and added[-1].number > limits.COLLECTION_INDEXES_MAX:
+    if added:
+        _check_number(collection, added[-1].number)
+    return added
+
+
+def numbered(collection: Collection, index: Index) -> Index:
+    """Return the index as the collection's next build. Raises DocumentError if the collection has too many."""
+    _check_size(index, len(collection.ready_indexes) + 1)
+    _check_number(collection, collection.next_index)
+    return index._replace(number=collection.next_index, build=collection.next_index)
+
+
+def _check_number(collection: Collection, number: int) -> None:
+    if number > limits.COLLECTION_INDEXES_MAX:
         what = f"{collection.namespace} has had {limits.COLLECTION_INDEXES_MAX} indexes, with dropped and failed ones"
         raise DocumentError(f"{what}; copy its documents to a new collection", Code.CannotCreateIndex)
-    return added
 
 
 def _adds_normalization(index: Index, other: Index) -> bool:
@@ -54,7 +66,7 @@ def _adds_normalization(index: Index, other: Index) -> bool:
     if index.name != other.name or not needs_table(index) or not index.options["collation"]["normalization"]:
         return False
     collation = {**index.options["collation"], "normalization": False}
-    return _meaning(index._replace(options={**index.options, "collation": collation})) == _meaning(other)
+    return meaning(index._replace(options={**index.options, "collation": collation})) == meaning(other)
 
 
 def _check_id_collation(collection: Collection, index: Index) -> None:
@@ -187,7 +199,7 @@ def _identity(index: Index) -> tuple[object, ...]:
     return key, filter, index.is_unique, index.is_sparse, collation, locale
 
 
-def _meaning(index: Index) -> tuple[object, ...]:
+def meaning(index: Index) -> tuple[object, ...]:
     """The properties that must be equal for a specification to repeat an existing index of the same name."""
     flags = ("unique", "sparse", "hidden")
     others = {name: value for name, value in index.options.items() if name not in flags and value is not None}
@@ -217,7 +229,7 @@ def _exists(index: Index, others: Sequence[Index]) -> bool:
     """
     for other in sorted(others, key=lambda other: other.name != index.name):
         if index.name == other.name:
-            if _meaning(index) == _meaning(other):
+            if meaning(index) == meaning(other):
                 return True
             what = f"An existing index has the same name as the requested index: {index.name}"
             is_equivalent = _identity(index) == _identity(other)

@@ -12,6 +12,7 @@ from zkv.documents.query import Interval, intervals
 from zkv.documents.query.index_ranges import EXCLUDED_MAX, NEGATIONS, is_wide, negated, requires_field
 from zkv.documents.query.intervals import ALL_VALUES, has_value
 from zkv.documents.query.normal_form import conjuncts, normal_form
+from zkv.documents.store.indexes.declared import NOT_NULL
 from zkv.documents.store.indexes.entries import HASH_BYTES, KEPT_BYTES
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Index
@@ -280,7 +281,7 @@ def _implies(given: tuple[str, Any], path: str, condition: Any) -> bool:
     found = intervals(dict([given])).get(path)
     if found is None:
         return False
-    if condition == {"$exists": True}:
+    if condition in ({"$exists": True}, NOT_NULL):
         return _excludes_missing(found)
     if not _is_comparison(condition):
         return False

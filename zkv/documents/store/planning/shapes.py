@@ -15,6 +15,7 @@ from bson import Binary, Int64, ObjectId
 from zkv.documents.query import intervals, is_plain
 from zkv.documents.query.normal_form import conjuncts
 from zkv.documents.store.catalogue.plan_cache import RecentPlans
+from zkv.documents.store.indexes.declared import NOT_NULL
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.planning.candidate_plans import make_plans
 from zkv.documents.store.planning.index_ranges import COMPARISONS, WHOLE_LENGTH_MAX, key_ranges_for, point_range
@@ -94,7 +95,9 @@ def _is_one_scan(plan: Plan) -> bool:
 def _values_choose_indexes(collection: Collection, spec: Spec) -> bool:
     """Whether a partial index may serve some values of this shape and not others."""
     partials = [index.partial_filter for index in collection.indexes if index.partial_filter]
-    return any(path in spec or path.startswith("$") for one in partials for path, _ in conjuncts(one))
+    # The types in a shape decide whether it implies NOT_NULL.
+    paths = [path for one in partials for path, condition in conjuncts(one) if condition != NOT_NULL]
+    return any(path in spec or path.startswith("$") for path in paths)
 
 
 def _templates(plans: Sequence[Plan], spec: Spec) -> list[_Template]:

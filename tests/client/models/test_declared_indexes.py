@@ -1,0 +1,159 @@
+"""The declared indexes of an older and a newer release on one collection."""
+
+from dataclasses import dataclass
+from functools import partial
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+import zkv
+from tests.documents.store.shop import USERS, Shop
+from tests.documents.store.stepping import at_each_step, expire_leases
+from zkv import Index
+from zkv.client.documents import Scope
+
+UNIQUE = Index("email", unique=True)
+
+
+@dataclass
+class User:
+    email: str
+    phone: str | None = None
+
+
+@pytest.fixture
+def shop() -> Shop:
+    return Shop()
+
+
+def process(shop: Shop, *indexes: Index | str) -> Any:
+    def ask(request: Any, timeout_s: object = None) -> Any:
+        return SimpleNamespace(result=partial(shop.memory.ask, request), error=lambda: None)
+
+    store = shop.new_client()
+    return zkv.Database(Scope(ask, lambda: store), "shop").collection("users", User, indexes=indexes)
+
+
+def migrate(shop: Shop, users: Any) -> None:
+    migration = shop.client.index_migration(USERS, users._declared.indexes.specs)
+    shop.run(migration.apply())
+    shop.run(migration.prune())
+
+
+def test_only_ensure_indexes_undoes_a_drop_by_hand(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
+    users = process(shop, UNIQUE)
+    users.insert_one(User("a"))
+    users.raw.drop_index("email_1")
+    for writer in (users, users, process(shop, UNIQUE)):
+        writer.insert_one(User("a"))
+    assert caplog.text.count("unique index email_1 of shop.users is absent") == 2
+    with pytest.raises(zkv.DocumentError, match="duplicates"):
+        users.ensure_indexes()
+    users.delete_many({})
+    users.ensure_indexes()
+    assert "email_1" in users.raw.index_information()
+
+
+def test_a_paused_process_does_not_undo_a_migration() -> None:
+    specs = [{"key": {"email": 1}}]
+    for shop, paused in at_each_step(Shop, lambda shop: shop.new_client().declared_indexes(USERS, specs).build()):
+        expire_leases(shop)
+        migrate(shop, process(shop, "email"))
+        migrate(shop, process(shop))
+        paused.finish()
+        assert list(process(shop).raw.index_information()) == ["_id_"]
+
+
+@pytest.mark.parametrize("index", ["email", "phone"])
+def test_an_older_process_leaves_the_result_of_a_migration(shop: Shop, index: str) -> None:
+    old, new = process(shop, UNIQUE), process(shop, index)
+    old.raw.create_index("email", unique=True)
+    migrate(shop, new)
+    old.ensure_indexes()
+    old.insert_many([User("a"), User("a")])
+    assert list(new.raw.index_information()) == ["_id_", f"{index}_1"]
+
+
+def test_only_a_new_unique_rule_waits_for_the_migration(shop: Shop) -> None:
+    old, new = process(shop, "email"), process(shop, UNIQUE)
+    old.insert_one(User("a"))
+    process(shop, Index("email", expireAfterSeconds=5)).insert_one(User("b"))
+    for call in (new.ensure_indexes, partial(new.insert_one, User("a"))):
+        with pytest.raises(zkv.DocumentError, match="zkv migrate"):
+            call()
+    migrate(shop, new)
+    new.insert_one(User("c"))
+    old.insert_one(User("d"))
+    with pytest.raises(zkv.DocumentError, match="E11000"):
+        old.insert_one(User("c"))
+
+
+def test_an_update_repairs_duplicates_and_adds_none(shop: Shop) -> None:
+    process(shop).insert_many([User("a"), User("a"), User("b")])
+    users = process(shop, UNIQUE, Index([("email", "text")]))
+    assert users.count_documents({"$text": {"$search": "b"}}) == 1
+    shop.wait(60)
+    assert shop.requests_of(lambda: users.count_documents({})) == 1
+    assert users.update_many({}, {"$set": {"phone": "1"}}).modified_count == 3
+    assert shop.requests_of(lambda: users.update_one({}, {"$set": {"phone": "2"}})) < 7  # no further build
+    with pytest.raises(zkv.DocumentError, match="duplicates"):
+        users.update_one({"email": "a"}, {"$set": {"email": "b"}})
+    users.update_one({"email": "a"}, {"$set": {"email": "c"}})
+    shop.wait(60)
+    users.insert_one(User("d"))
+    assert users.distinct("email") == ["a", "b", "c", "d"]
+
+
+def test_an_index_serves_before_the_first_write(shop: Shop) -> None:
+    assert process(shop, "email").find_one() is None
+    assert not shop.memory.keys
+    assert process(shop, Index([("email", "text")])).find_one({"$text": {"$search": "b"}}) is None
+    assert process(shop, "email").find({}, hint="email_1").to_list() == []
+
+
+def test_unchanged_indexes_cost_no_request(shop: Shop) -> None:
+    process(shop, "email").insert_one(User("a"))
+
+    def costs(users: Any) -> list[int]:
+        read, write = partial(users.count_documents, {}), partial(users.insert_one, User("a"))
+        first = shop.requests_of(read)
+        write()
+        return [first, shop.requests_of(read), shop.requests_of(write)]
+
+    assert costs(process(shop, "email")) == costs(process(shop))
+
+
+@pytest.mark.parametrize("options", [{}, {"sparse": True}, {"collation": {"locale": "en", "strength": 2}}])
+def test_an_optional_unique_field_allows_many_nones(shop: Shop, options: dict[str, Any]) -> None:
+    users = process(shop, Index("phone", unique=True, **options))
+    users.insert_many([User("a"), User("b"), User("c", "1")])
+    with pytest.raises(zkv.DocumentError, match="E11000"):
+        users.update_one({"email": "a"}, {"$set": {"phone": "1"}})
+    for condition, count in (("1", 1), (None, 2), ({"$in": ["1", "2"]}, 1), ({"$in": ["1", None]}, 3)):
+        assert users.count_documents({"phone": condition}) == count
+    assert users.count_documents({"phone": {"$ne": "1"}}) == len(users.find().sort("phone").to_list()) - 1 == 2
+    store = shop.client.with_collation(options.get("collation", {"locale": "simple"}))
+    assert "phone_1" in str(shop.run(store.explain(USERS, {"find": "users", "filter": {"phone": "1"}})))
+
+
+def test_none_is_a_value_among_several_fields_unless_the_index_is_sparse(shop: Shop) -> None:
+    strict, sparse = (
+        process(shop, Index([("email", 1), ("phone", 1)], unique=True, sparse=on)) for on in (False, True)
+    )
+    with pytest.raises(zkv.DocumentError, match="E11000"):
+        strict.insert_many([User("a"), User("a")])
+    migrate(shop, sparse)
+    sparse.insert_one(User("a"))
+    assert sparse.count_documents({"email": "a"}) == 2
+
+
+@pytest.mark.parametrize("sparse", [False, True])
+def test_an_index_that_includes_none_serves_until_the_migration(shop: Shop, sparse: bool) -> None:
+    users = process(shop, Index("phone", unique=True, sparse=sparse))
+    users.raw.create_index("phone", unique=True, sparse=sparse)
+    users.ensure_indexes()
+    users.insert_many([User("a"), User("b", "1")])
+    migrate(shop, users)
+    users.insert_one(User("c"))
+    assert users.count_documents({"phone": None}) == 2

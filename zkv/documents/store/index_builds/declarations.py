@@ -1,0 +1,172 @@
+"""Builds an index that a program declares, unless the collection has had it before.
+
+Two releases of an application can declare different indexes. So a collection has a record of each declared index that
+was once ready. If an index has a record and is absent, it was dropped or replaced on purpose.
+
+Each record is a row in the first bucket, which backups, renames and drops treat like the collection's other rows. It is
+not in the index row, because clients of release 0.6.0 rewrite that without the fields that they do not know.
+"""
+
+from collections.abc import Mapping, Sequence
+from enum import Enum, auto
+from typing import Any, Final, NamedTuple
+
+from zkv.core.shard.commands import Put
+from zkv.documents.errors import Code, DocumentError, WriteConflict
+from zkv.documents.store.catalogue.catalogue import check, read_rows
+from zkv.documents.store.catalogue.known_declarations import FailedBuild, KnownDeclarations
+from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.index_builds.builds import try_build
+from zkv.documents.store.indexes.declared import fingerprint, is_enforced, is_same, is_same_declaration
+from zkv.documents.store.indexes.specs import is_related, new_indexes, numbered
+from zkv.documents.store.layout import requests
+from zkv.documents.store.layout.collection import Collection, Index, Namespace
+from zkv.documents.store.layout.keys import DECLARED
+from zkv.documents.store.layout.requests import Steps
+
+Specs = Sequence[Mapping[str, Any]]
+RETIRED: Final = b"retired"  # the value of a record after a migration has dropped or replaced its index
+_BUILD_PAUSE_MS: Final = 10_000
+
+
+class Status(Enum):
+    """How a declared index relates to a state of its collection."""
+
+    PRESENT = auto()
+    UNRECORDED = auto()  # it is ready, but this client knows of no record
+    REMOVED = auto()  # it has a record, and is absent
+    DIFFERENT = auto()  # it is new, and only a migration replaces the index that is in its place
+    MISSING = auto()  # it is new, and can be built
+
+
+class Declared(NamedTuple):
+    """A declared index with its status. If it `blocks`, a write must not go on as if the index existed."""
+
+    definition: Index
+    fingerprint: bytes
+    status: Status
+    blocks: bool
+
+
+def definitions(collection: Collection, specs: Specs) -> list[Index]:
+    """Return the indexes that the specifications mean in this collection, existing or not. Raises DocumentError."""
+    named = collection.ready_indexes
+    return new_indexes(collection._replace(indexes=tuple(one for one in collection.indexes if one not in named)), specs)
+
+
+def record_key(collection: Collection, index: Index) -> bytes:
+    """The key of the record that this index was declared."""
+    return collection.prefixes[0] + DECLARED + fingerprint(index)
+
+
+class Declarations:
+    """The indexes that one model declares for a collection. The state is that of a client, not of a transaction."""
+
+    def __init__(self, state: StoreState, namespace: Namespace, specs: Specs) -> None:
+        self._state = state
+        self._namespace = namespace
+        self._specs = specs
+
+    def find(self) -> Steps[Collection | None]:
+        """Return the cached or else the current collection."""
+        return self._state.catalogue.find(self._namespace)
+
+    def known(self, collection: Collection) -> KnownDeclarations:
+        """Return what this client knows. It starts anew after a drop, a rename or a restore."""
+        known = self._state.declarations.get(self._namespace)
+        if known is None or not (collection.continues(known.collection) or known.collection.continues(collection)):
+            known = self._state.declarations[self._namespace] = KnownDeclarations(collection)
+        return known
+
+    def compare(self, collection: Collection) -> list[Declared]:
+        """Return the status of each index, by the records that this client knows. This needs no request."""
+        recorded = self.known(collection).recorded
+        return [_compared(index, collection, recorded) for index in definitions(collection, self._specs)]
+
+    def new_differences(self, collection: Collection) -> list[Declared]:
+        """Return the indexes that are not exactly as declared. A client gets each of them once."""
+        reported = self.known(collection).reported
+        found = [
+            one
+            for one in self.compare(collection)
+            if one.fingerprint not in reported
+            and not any(is_same(one.definition, index) for index in collection.ready_indexes)
+        ]
+        reported.update(one.fingerprint for one in found)
+        return found
+
+    def build(self, *, is_explicit: bool = False) -> Steps[Collection]:
+        """Create the collection and its new indexes, record them, and return the resulting state.
+
+        Each index is a build of its own, whose failure is noted in `known`. An explicit call does not pause after an
+        earlier failure, and also builds the indexes that were dropped by hand.
+        """
+        failed: set[bytes] = set()
+        first: Collection | None = None
+        for _ in attempts():
+            collection = yield from self._state.catalogue.current(self._namespace)
+            if collection is None:
+                yield from self._state.catalogue.create(self._namespace)
+                continue
+            first = first or collection
+            # The records are read after the state that a build requires. So no build undoes a later drop.
+            retired = yield from self._read_records(collection)
+            if not (yield from self._record(collection)):
+                continue
+            skipped = failed | (retired if is_explicit else self._paused_or_recorded(collection))
+            wanted = [
+                one for one in self.compare(collection) if not is_related(one.definition, collection.ready_indexes)
+            ]
+            chosen = next((one for one in wanted if one.fingerprint not in skipped), None)
+            if chosen is None:
+                return collection
+            if not (yield from self._try_build(collection, chosen, first)):
+                failed.add(chosen.fingerprint)
+        raise AssertionError("`attempts` ends with an error")
+
+    def _paused_or_recorded(self, collection: Collection) -> set[bytes]:
+        known, now_ms = self.known(collection), self._state.environment().now_ms
+        return known.recorded | {key for key, failure in known.failures.items() if now_ms < failure.until_ms}
+
+    def _try_build(self, collection: Collection, declared: Declared, first: Collection) -> Steps[bool]:
+        """Take one step towards the index. Returns False if it cannot be built."""
+        failures = self.known(collection).failures
+        failures.pop(declared.fingerprint, None)
+        try:
+            yield from try_build(self._state, collection, [numbered(collection, declared.definition)], first)
+        except WriteConflict:
+            raise
+        except DocumentError as error:
+            advice = "; change or delete the duplicates" if error.code == Code.DuplicateKey else ""
+            until_ms = self._state.environment().now_ms + _BUILD_PAUSE_MS
+            failures[declared.fingerprint] = FailedBuild(error.what + advice, until_ms)
+            return False
+        return True
+
+    def _read_records(self, collection: Collection) -> Steps[set[bytes]]:
+        """Learn which of the indexes have records, and return the retired ones."""
+        keys = {record_key(collection, one): fingerprint(one) for one in definitions(collection, self._specs)}
+        rows = (yield from read_rows(list(keys))) if keys else {}
+        values = {keys[key]: row.value for key, row in rows.items() if row is not None}
+        self.known(collection).recorded.update(values)
+        return {key for key, value in values.items() if value == RETIRED}
+
+    def _record(self, collection: Collection) -> Steps[bool]:
+        """Write the missing records of the ready indexes. Returns False if the collection has changed."""
+        new = [one for one in self.compare(collection) if one.status is Status.UNRECORDED]
+        puts = [Put(record_key(collection, one.definition), b"") for one in new]
+        if puts and (yield from requests.written([check(collection, 0), *puts])).failed is not None:
+            return False
+        self.known(collection).recorded.update(one.fingerprint for one in new)
+        return True
+
+
+def _compared(index: Index, collection: Collection, recorded: set[bytes]) -> Declared:
+    key = fingerprint(index)
+    if any(is_same_declaration(index, other) for other in collection.ready_indexes):
+        return Declared(index, key, Status.PRESENT if key in recorded else Status.UNRECORDED, blocks=False)
+    if key in recorded:
+        return Declared(index, key, Status.REMOVED, blocks=False)
+    if is_related(index, collection.ready_indexes):
+        return Declared(index, key, Status.DIFFERENT, blocks=not is_enforced(index, collection))
+    return Declared(index, key, Status.MISSING, blocks=True)

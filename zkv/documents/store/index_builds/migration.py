@@ -1,0 +1,164 @@
+"""Makes the indexes of a collection match those that its models declare, while other clients write.
+
+A replacement is first built beside the old index, as an ordinary index with a temporary name. When all are ready, one
+commit gives them their names and drops the old ones. So a unique rule ends only when its successor is in force.
+
+Each step follows from the present indexes, and requires the version of the index row. So a migration can be killed and
+repeated, or run twice at once.
+"""
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from zkv.core.shard.commands import Put
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.catalogue.catalogue import check
+from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.index_builds.builds import await_build, remove, try_build
+from zkv.documents.store.index_builds.declarations import RETIRED, Specs, definitions, record_key
+from zkv.documents.store.index_builds.duplicates import DuplicateFinder
+from zkv.documents.store.indexes.declared import can_become, is_same, is_same_declaration
+from zkv.documents.store.indexes.specs import is_related, numbered
+from zkv.documents.store.layout import requests
+from zkv.documents.store.layout.collection import Collection, Index, Namespace
+from zkv.documents.store.layout.requests import Steps
+
+_REPLACEMENT: Final = ".replacement-"  # between the final name and the number, in a temporary name
+
+
+class IndexDifferences(NamedTuple):
+    """The names of the indexes that a migration would build, would replace, and would drop if it prunes."""
+
+    missing: list[str]
+    changed: list[str]
+    undeclared: list[str]
+
+
+class IndexMigration:
+    """The steps for one collection. `specs` has the indexes of all its models. The steps raise DocumentError."""
+
+    def __init__(self, state: StoreState, namespace: Namespace, specs: Specs) -> None:
+        self._state = state
+        self._namespace = namespace
+        self._specs = specs
+
+    def differences(self) -> Steps[IndexDifferences]:
+        """Compare the declared indexes with the existing ones. This writes nothing."""
+        collection, wanted = yield from self._read()
+        found = IndexDifferences([], [], [index.name for index in _undeclared(collection, wanted)])
+        for index in wanted:
+            rivals = [one for one in collection.ready_indexes if _competes(one, [index])]
+            if not rivals:
+                found.missing.append(index.name)
+            elif not all(is_same(index, one) for one in rivals):
+                found.changed.append(index.name)
+        return found
+
+    def duplicate_finders(self) -> Steps[list[DuplicateFinder]]:
+        """Return a finder for each unique index that must be built. The caller gives it the documents."""
+        collection, wanted = yield from self._read()
+        new = [index for index in wanted if index.is_unique and _source(collection, index) is None]
+        return [DuplicateFinder(index, self._state.required_disk) for index in new]
+
+    def apply(self) -> Steps[None]:
+        """Build the missing indexes, and replace the changed ones. If a build fails, all old indexes stay."""
+        first: Collection | None = None
+        for _ in attempts():
+            collection, wanted = yield from self._read()
+            if not wanted:
+                return
+            first = first or collection
+            running = [one for one in collection.indexes if not one.is_ready and _competes(one, wanted)]
+            unbuilt = [index for index in wanted if _source(collection, index) is None]
+            if not collection.id:
+                yield from self._state.catalogue.create(self._namespace)
+            elif running:
+                yield from await_build(self._state, collection, running[0])
+            elif unbuilt:
+                yield from try_build(self._state, collection, [_beside_others(collection, unbuilt[0])], first)
+            elif (yield from self._switch(collection, wanted)):
+                return
+
+    def prune(self) -> Steps[list[str]]:
+        """Drop the undeclared indexes, and return their names. All declared ones are built before that."""
+        dropped = []
+        for _ in attempts():
+            collection, wanted = yield from self._read()
+            undeclared = _undeclared(collection, wanted)[:1]  # one at a time keeps each commit small
+            if not undeclared:
+                break
+            if any(_source(collection, index) is None for index in wanted):
+                yield from self.apply()
+            elif (yield from remove(self._state, collection, undeclared, _records(collection, undeclared, []))):
+                dropped.append(undeclared[0].name)
+        return dropped
+
+    def _read(self) -> Steps[tuple[Collection, list[Index]]]:
+        """Return the current collection, which has no id if it is absent, and the indexes that it should have."""
+        found = yield from self._state.catalogue.current(self._namespace)
+        collection = found or Collection(self._namespace, b"", b"", {}, ())
+        return collection, _wanted(collection, self._specs)
+
+    def _switch(self, collection: Collection, wanted: Sequence[Index]) -> Steps[bool]:
+        """Put the built indexes in their places by one commit. Returns False if the collection has changed."""
+        final: dict[int, Index] = {}
+        for index in wanted:
+            source = _source(collection, index)
+            assert source is not None
+            final[source.number] = source._replace(name=index.name, options=index.options)
+        outdated = [one for one in collection.ready_indexes if _competes(one, wanted)]
+        outdated = [one for one in outdated if not any(is_same(one, index) for index in wanted)]
+        records = _records(collection, outdated, wanted)
+        if not outdated:
+            return (yield from requests.written([check(collection, 0), *records])).failed is None
+        dropped = [one for one in outdated if one.number not in final]
+        renamed = collection._replace(indexes=tuple(final.get(one.number, one) for one in collection.indexes))
+        return (yield from remove(self._state, renamed, dropped, records))
+
+
+def _wanted(collection: Collection, specs: Specs) -> list[Index]:
+    """Return one index for all declarations that compete. Raises DocumentError if none of them serves the others."""
+    declared = [index for spec in specs for index in definitions(collection, [spec])]
+    wanted: dict[str, Index] = {}
+    for index in declared:
+        rivals = [one for one in declared if is_related(one, [index])]
+        chosen = next((one for one in rivals if all(_serves(one, other) for other in rivals)), None)
+        if chosen is None:
+            what = f"the models of {collection.namespace} declare the index {index.name} in different ways"
+            raise DocumentError(f"{what}; give it the same name and options in all", Code.IndexOptionsConflict)
+        wanted[chosen.name] = chosen
+    return list(wanted.values())
+
+
+def _serves(index: Index, other: Index) -> bool:
+    """Whether the index is the other one, except that it may add a unique rule or allow many nulls."""
+    if index.is_unique:
+        other = other._replace(options={**other.options, "unique": True})
+    return is_same_declaration(index, other) and set(index.partial_filter or ()) >= set(other.partial_filter or ())
+
+
+def _competes(existing: Index, wanted: Sequence[Index]) -> bool:
+    """Whether an index is one of the wanted ones, is in the place of one, or was built as a replacement for it."""
+    return is_related(existing, wanted) or any(existing.name.startswith(one.name + _REPLACEMENT) for one in wanted)
+
+
+def _source(collection: Collection, wanted: Index) -> Index | None:
+    """Return the ready index that has the entries of the wanted one, or None if these must be built."""
+    return next((one for one in collection.ready_indexes if can_become(one, wanted)), None)
+
+
+def _beside_others(collection: Collection, wanted: Index) -> Index:
+    new = numbered(collection, wanted)
+    return new._replace(name=f"{new.name}{_REPLACEMENT}{new.number}") if is_related(new, collection.indexes) else new
+
+
+def _undeclared(collection: Collection, wanted: Sequence[Index]) -> list[Index]:
+    """The indexes that no model declares, except the one that `shardCollection` has created."""
+    others = [one for one in collection.ready_indexes if not _competes(one, wanted)]
+    return [one for one in others if one.key_pattern != collection.declared_key]
+
+
+def _records(collection: Collection, retired: Sequence[Index], declared: Sequence[Index]) -> list[Put]:
+    values = {record_key(collection, index): RETIRED for index in retired if _REPLACEMENT not in index.name}
+    values |= {record_key(collection, index): b"" for index in declared}
+    return [Put(key, value) for key, value in values.items()]

@@ -44,8 +44,8 @@ def answers_of(fake: FakeCluster, *dead: str) -> Answers:
     return found
 
 
-def state_with(fake: FakeCluster, answers: Answers, gateways: Sequence[Gateway] = ()) -> ClusterState:
-    return replace(state_of(answers, fake.map), gateways=list(gateways))
+def state_with(fake: FakeCluster, answers: Answers, gateways: Sequence[Gateway] = (), **fields: Any) -> ClusterState:
+    return replace(state_of(answers, fake.map), gateways=list(gateways), **fields)
 
 
 def failures(state: ClusterState) -> list[str]:
@@ -53,9 +53,9 @@ def failures(state: ClusterState) -> list[str]:
     return [problem.what for problem in find_problems(state) if problem.kind.fails]
 
 
-def samples(fake: FakeCluster, answers: Answers, gateways: Sequence[Gateway] = ()) -> dict[str, float]:
+def samples(fake: FakeCluster, answers: Answers, gateways: Sequence[Gateway] = (), **fields: Any) -> dict[str, float]:
     metrics = Metrics()
-    add_cluster(metrics, answers, state_with(fake, answers, gateways))
+    add_cluster(metrics, answers, state_with(fake, answers, gateways, **fields))
     return parsed(metrics.text())
 
 

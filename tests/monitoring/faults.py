@@ -31,6 +31,7 @@ class Reports:
     def __init__(self, *dead: str) -> None:
         fake = _cluster(frozenset(dead) & {*NODES})
         self.map = fake.map
+        self.fields: dict[str, Any] = {}  # further ones of the ClusterState
         self.answers = answers_of(fake, *dead)
         self.gateways = [gateway(name, 60 * (name in dead), certificate_expiry_s=90 * DAY_S) for name in ("g1", "g2")]
         for name, status in self.answers.items():
@@ -38,10 +39,10 @@ class Reports:
                 status.update(quotas=quota(80), backups={"full": 1}, clock=clock(name, 0), damaged_shards=[])
 
     def state(self) -> ClusterState:
-        return state_with(self, self.answers, self.gateways)
+        return state_with(self, self.answers, self.gateways, **self.fields)
 
     def samples(self) -> dict[str, float]:
-        return samples(self, self.answers, self.gateways)
+        return samples(self, self.answers, self.gateways, **self.fields)
 
 
 Change = Callable[[Reports], object]
@@ -159,5 +160,6 @@ FAULTS = [
     Fault(Kind.BACKUP_OVERDUE, says(LEADER, backups={"continuous": -901}), "ZkvContinuousBackupStalls"),
     Fault(Kind.BACKUP_OVERDUE, says(LEADER, backups={"partial": 0}, uptime_s=27 * 3_600), "ZkvNoBackup", 27 * 60),
     Fault(Kind.DROP_WAITS, says(LEADER, waiting_drops={"old": "shard 9 has no leader"})),
+    Fault(Kind.TTL_UNSERVED, lambda reports: reports.fields.update(unserved_ttl=["shop.carts"])),
     Fault(Kind.MIXED_RELEASES, _mix_releases, "ZkvMixedVersions", 361),
 ]

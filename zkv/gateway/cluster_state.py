@@ -2,15 +2,19 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
+from weakref import WeakKeyDictionary
 
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
+from zkv.client.unserved_ttl import UnservedTtl
 from zkv.core.client.admin import Statistics
 from zkv.gateway.status_reports import REPORTERS
 from zkv.monitoring.cluster_state import GATEWAYS_S, ClusterState, state_of, with_gateways
 from zkv.monitoring.gateways import Gateway
 from zkv.monitoring.lagging_copies import RecentCommits
 from zkv.net import machine
+
+_UNSERVED_TTL: WeakKeyDictionary[AsyncClient, UnservedTtl] = WeakKeyDictionary()
 
 
 async def read_cluster_state(
@@ -22,6 +26,8 @@ async def read_cluster_state(
     """
     state = commits.with_goals(state_of(statuses, await client.shard_map()), machine.monotonic_s())
     state = await run_async(client.ask, with_gateways(state), GATEWAYS_S)
+    unserved = _UNSERVED_TTL.setdefault(client, UnservedTtl())
+    state = await run_async(client.ask, unserved.added_to(state, machine.monotonic_s()), GATEWAYS_S)
     reporter = REPORTERS.get(client)
     if reporter is None:
         return state

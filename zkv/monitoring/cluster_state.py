@@ -46,6 +46,7 @@ class ClusterState:
     gateways: list[Gateway] | None = None  # None: not read
     clocks: list[Reading] = field(default_factory=list)  # of the nodes and coordinators
     goals: Mapping[ShardId, int] = field(default_factory=dict)  # see `lagging_copies`
+    unserved_ttl: list[str] = field(default_factory=list)  # names of collections: see `ttl_problems`
 
     @cached_property
     def live(self) -> LiveNodes:

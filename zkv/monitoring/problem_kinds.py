@@ -48,6 +48,7 @@ class Kind(Enum):
     SCRUB_OVERDUE = "scrub_overdue", _WARNING, "see the reason in its log, and check its disk"
     BACKUP_OVERDUE = "backup_overdue", _WARNING, "schedule `zkv backup`, or see its log"
     DROP_WAITS = "drop_waits", _WARNING, "start its nodes; after a loss for good, see `zkv recover drop`"
+    TTL_UNSERVED = "ttl_unserved", _WARNING, "start a MongoDB gateway, which deletes the expired documents"
     MIXED_RELEASES = "mixed_releases", _WARNING, "upgrade the older ones, which `zkv status` shows"
 
     def __init__(self, label: str, fails: bool, remedy: str) -> None:

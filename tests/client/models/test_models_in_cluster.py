@@ -12,6 +12,8 @@ from bson import CodecOptions
 
 import zkv
 from tests.client.models.orders import DOCUMENT, ORDERS, VALUES
+from zkv.cli.cluster.status import load_whole_state
+from zkv.monitoring.problems import warnings
 from zkv.testing.cluster import Cluster
 
 pytestmark = pytest.mark.cluster
@@ -100,3 +102,16 @@ def test_concurrent_tasks_keep_the_index_and_the_rules_of_the_model(app: zkv.App
             assert await same.find_one() == User(user.id, "a", 0)
 
     asyncio.run(main())
+
+
+def test_a_transaction_repairs_duplicates(app: zkv.App) -> None:
+    users = app.collection("repaired", User, indexes=UNIQUE)
+    users.raw.insert_many([{"_id": 1, "email": "a"}, {"_id": 2, "email": "a"}])
+    app.transact(lambda txn: users.within(txn).update_one({"id": 2}, {"$set": {"email": "b"}}))
+    users.ensure_indexes()
+    assert users.distinct("email") == ["a", "b"]
+
+
+def test_a_ttl_index_without_a_gateway_is_a_problem(app: zkv.App) -> None:
+    app.collection("expiring", User, indexes=[zkv.Index("email", expireAfterSeconds=5)]).ensure_indexes()
+    assert "TTL indexes of collection shop.expiring;" in str(warnings(load_whole_state(app.client)))

@@ -10,6 +10,7 @@ from zkv.cli import options as o
 from zkv.cli.cluster.gateways import show_gateways
 from zkv.cli.render import human_bytes, print_json, show_rows, show_table
 from zkv.client.runners import run
+from zkv.client.unserved_ttl import UnservedTtl
 from zkv.core.coordinator.nodes.reachability import describe_unreachable
 from zkv.core.shardmap.messages import TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
@@ -293,4 +294,5 @@ def load_whole_state(client: zkv.Client) -> ClusterState:
     The result's `gateways` is None if their table cannot be read or accepts no writes.
     """
     state = read_until_caught_up(lambda: load_cluster_state(client), time.monotonic, time.sleep)
-    return run(client.ask, with_gateways(state), GATEWAYS_S)
+    state = run(client.ask, with_gateways(state), GATEWAYS_S)
+    return run(client.ask, UnservedTtl().added_to(state, time.monotonic()), GATEWAYS_S)

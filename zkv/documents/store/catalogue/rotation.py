@@ -28,6 +28,7 @@ class Rotation:
         try:
             page = yield requests.scan_page(CATALOGUE_NAMES, end, limit=self._size, position=self._position)
         except NoSuchTable:
+            self._position = None
             return []
         self._position = page.position
         found = [

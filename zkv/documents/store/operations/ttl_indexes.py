@@ -11,8 +11,13 @@ from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.collation import SIMPLE
 from zkv.documents.collation.icu_limits import on_indexed_texts
 from zkv.documents.collation.scopes import steps_through
+from zkv.documents.errors import DocumentError
+from zkv.documents.store.catalogue.catalogue import read_rows
+from zkv.documents.store.catalogue.rotation import Rotation
 from zkv.documents.store.catalogue.state import StoreState
-from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Collection, Index, Namespace, index_row_keys, with_indexes
+from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 from zkv.documents.store.layout.requests import Steps, first_page
 from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.writing.update_delete_many import modify_all
@@ -28,6 +33,21 @@ class _IndexChanged(Exception):
 def has_ttl(collection: Collection) -> bool:
     """Whether the collection has a ready ordinary index with `expireAfterSeconds`, so that documents can expire."""
     return any(map(_has_ttl, collection.ready_indexes))
+
+
+def collections_with_ttl() -> Steps[list[Namespace]]:
+    """List the collections that have a TTL index. One with a malformed index row is left out."""
+    rotation, found = Rotation(limits.READ_ROWS), []
+    while True:
+        names = yield from rotation.next_names()
+        keys = index_row_keys([listed.roots[0] for listed in names])
+        rows = (yield from read_rows(keys)) if keys else {}
+        for listed, key in zip(names, keys, strict=True):
+            with suppress(DocumentError, *OF_MALFORMED_ROWS):
+                if (row := rows[key]) is not None and has_ttl(with_indexes(listed, row.value, ())):
+                    found.append(listed.namespace)
+        if rotation.is_at_start:
+            return found
 
 
 def expire(state: StoreState, collection: Collection) -> Steps[int]:

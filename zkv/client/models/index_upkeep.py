@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Callable
+from functools import cached_property
 from typing import Any, Final, TypeVar
 
 from zkv.client.documents import Scope
@@ -9,8 +10,9 @@ from zkv.client.models.index_repairs import Repair
 from zkv.client.models.indexes import DeclaredIndexes
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import Code, DocumentError, WriteConflict
+from zkv.documents.store.catalogue.known_declarations import Declared, Status
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.index_builds.declarations import Declarations, Declared, Status
+from zkv.documents.store.index_builds.declarations import Declarations
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.reading.unchecked_requests import outside_transaction
@@ -46,10 +48,6 @@ class IndexUpkeep:
             if one.status is Status.DIFFERENT or (one.status is not Status.PRESENT and one.fingerprint in failures):
                 raise DocumentError(self._refusal(collection, one), Code.CannotCreateIndex)
 
-    def before_drop(self) -> None:
-        """Forget the states of the collection."""
-        self._indexes.readable = self._indexes.prepared = self._indexes.writable = False
-
     def before_read(self) -> Steps[None]:
         """Create the new indexes if that is possible. A read or delete also works without them."""
         if self._indexes.is_empty or self._client_store.cached(self._namespace) is self._indexes.readable:
@@ -84,7 +82,7 @@ class IndexUpkeep:
             raise WriteConflict(f"WriteConflict: {_LACKS_INDEX}")
         return (yield from self._prepare_and_write(write))
 
-    @property
+    @cached_property
     def _declarations(self) -> Declarations:
         return self._client_store.declared_indexes(self._namespace, self._indexes.specs)
 

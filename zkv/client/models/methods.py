@@ -193,12 +193,11 @@ class ModelMethods(Generic[M]):
         return [self._mapping.read_part(one, shape.items if shape.items.options else shape) for one in each(values)]
 
     def ensure_indexes(self) -> Steps[None]:
-        """Create the declared indexes now instead of at the first write. This is never part of a transaction."""
+        """Create the declared indexes now instead of at the first use. This is never part of a transaction."""
         return self._upkeep.ensure()
 
     def drop(self) -> Steps[None]:
         """Drop the collection with its documents. The next write creates the declared indexes again."""
-        self._upkeep.before_drop()
         return CollectionMethods(self._store, self._namespace).drop()
 
     def _replace(self, query: Document, stored: Document, *, upsert: bool) -> Steps[UpdateResult]:

@@ -8,18 +8,18 @@ not in the index row, because clients of release 0.6.0 rewrite that without the 
 """
 
 from collections.abc import Mapping, Sequence
-from enum import Enum, auto
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from zkv.core.shard.commands import Put
 from zkv.documents.errors import Code, DocumentError, WriteConflict
 from zkv.documents.store.catalogue.catalogue import check, read_rows
-from zkv.documents.store.catalogue.known_declarations import FailedBuild, KnownDeclarations
+from zkv.documents.store.catalogue.known_declarations import Declared, FailedBuild, KnownDeclarations, Status
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import try_build
 from zkv.documents.store.indexes.declared import fingerprint, is_enforced, is_same, is_same_declaration
 from zkv.documents.store.indexes.specs import is_related, new_indexes, numbered
 from zkv.documents.store.layout import requests
+from zkv.documents.store.layout.bson_codec import encode
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
 from zkv.documents.store.layout.keys import DECLARED
 from zkv.documents.store.layout.requests import Steps
@@ -27,25 +27,6 @@ from zkv.documents.store.layout.requests import Steps
 Specs = Sequence[Mapping[str, Any]]
 RETIRED: Final = b"retired"  # the value of a record after a migration has dropped or replaced its index
 _BUILD_PAUSE_MS: Final = 10_000
-
-
-class Status(Enum):
-    """How a declared index relates to a state of its collection."""
-
-    PRESENT = auto()
-    UNRECORDED = auto()  # it is ready, but this client knows of no record
-    REMOVED = auto()  # it has a record, and is absent
-    DIFFERENT = auto()  # it is new, and only a migration replaces the index that is in its place
-    MISSING = auto()  # it is new, and can be built
-
-
-class Declared(NamedTuple):
-    """A declared index with its status. If it `blocks`, a write must not go on as if the index existed."""
-
-    definition: Index
-    fingerprint: bytes
-    status: Status
-    blocks: bool
 
 
 def definitions(collection: Collection, specs: Specs) -> list[Index]:
@@ -66,6 +47,7 @@ class Declarations:
         self._state = state
         self._namespace = namespace
         self._specs = specs
+        self._key = encode({"specs": specs})
 
     def find(self) -> Steps[Collection | None]:
         """Return the cached or else the current collection."""
@@ -80,18 +62,18 @@ class Declarations:
 
     def compare(self, collection: Collection) -> list[Declared]:
         """Return the status of each index, by the records that this client knows. This needs no request."""
-        recorded = self.known(collection).recorded
-        return [_compared(index, collection, recorded) for index in definitions(collection, self._specs)]
+        known = self.known(collection)
+        state, records, found = known.compared.get(self._key, (None, 0, []))
+        if state is not collection or records != len(known.recorded):
+            records = len(known.recorded)
+            found = [_compared(index, collection, known.recorded) for index in definitions(collection, self._specs)]
+            known.compared[self._key] = collection, records, found
+        return found
 
     def new_differences(self, collection: Collection) -> list[Declared]:
         """Return the indexes that are not exactly as declared. A client gets each of them once."""
         reported = self.known(collection).reported
-        found = [
-            one
-            for one in self.compare(collection)
-            if one.fingerprint not in reported
-            and not any(is_same(one.definition, index) for index in collection.ready_indexes)
-        ]
+        found = [one for one in self.compare(collection) if not one.is_exact and one.fingerprint not in reported]
         reported.update(one.fingerprint for one in found)
         return found
 
@@ -164,7 +146,9 @@ class Declarations:
 def _compared(index: Index, collection: Collection, recorded: set[bytes]) -> Declared:
     key = fingerprint(index)
     if any(is_same_declaration(index, other) for other in collection.ready_indexes):
-        return Declared(index, key, Status.PRESENT if key in recorded else Status.UNRECORDED, blocks=False)
+        status = Status.PRESENT if key in recorded else Status.UNRECORDED
+        is_exact = any(is_same(index, other) for other in collection.ready_indexes)
+        return Declared(index, key, status, blocks=False, is_exact=is_exact)
     if key in recorded:
         return Declared(index, key, Status.REMOVED, blocks=False)
     if is_related(index, collection.ready_indexes):

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 
+from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.collation import SIMPLE
 from zkv.documents.collation.icu_limits import on_indexed_texts
@@ -42,12 +43,15 @@ def collections_with_ttl() -> Steps[list[Namespace]]:
         names = yield from rotation.next_names()
         keys = index_row_keys([listed.roots[0] for listed in names])
         rows = (yield from read_rows(keys)) if keys else {}
-        for listed, key in zip(names, keys, strict=True):
-            with suppress(DocumentError, *OF_MALFORMED_ROWS):
-                if (row := rows[key]) is not None and has_ttl(with_indexes(listed, row.value, ())):
-                    found.append(listed.namespace)
+        found += [one.namespace for one, key in zip(names, keys, strict=True) if _row_has_ttl(one, rows[key])]
         if rotation.is_at_start:
             return found
+
+
+def _row_has_ttl(listed: Collection, row: Row | None) -> bool:
+    with suppress(DocumentError, *OF_MALFORMED_ROWS):
+        return row is not None and has_ttl(with_indexes(listed, row.value, ()))
+    return False
 
 
 def expire(state: StoreState, collection: Collection) -> Steps[int]:

@@ -60,7 +60,13 @@ class _Number(NamedTuple):
         )
 
 
-def _number(text: str, mark: Mark) -> _Number | None:
+def quoted_cell(text: str, line: int) -> str:
+    """Name a cell for a message."""
+    return f"{text[:_SHOWN_CHARACTERS_MAX]!r} in line {line}"
+
+
+def parse_number(text: str, mark: Mark) -> _Number | None:
+    """Parse a cell with this decimal mark, or return None if it is no plain number."""
     found = _GRAMMARS[mark].fullmatch(text) if len(text) <= _CHARACTERS_MAX else None
     if found is None:
         return None
@@ -123,13 +129,13 @@ class Column:
             return
         if text.lower() in _USUAL_NULLS:
             self._usual_null = text
-        cell = f"{text[:_SHOWN_CHARACTERS_MAX]!r} in line {line}"
+        cell = quoted_cell(text, line)
         self._has_numbers = self._has_numbers or _LIKE_A_NUMBER.fullmatch(text[:_CHARACTERS_MAX]) is not None
         self._has_commas |= "," in text
         if not self._with_mark and ("," in text or "." in text):
             self._with_mark = cell
         for mark in possible:
-            self._readings[mark].add(_number(text, mark), cell)
+            self._readings[mark].add(parse_number(text, mark), cell)
 
     @property
     def has_decimal_commas(self) -> bool:
@@ -177,7 +183,7 @@ class Column:
             return None
         if self._mark is None:
             return text
-        number = _number(text.strip(), self._mark) if text.strip() else None
+        number = parse_number(text.strip(), self._mark) if text.strip() else None
         if number is None:
             return None
         return float(number.text) if self._readings[self._mark].has_decimals else int(number.text)

@@ -15,12 +15,14 @@ from zkv.files.csv_file import csv_layout, read_csv
 from zkv.files.encoding import utf8_source
 from zkv.files.formats import Format, Reading, read_lines
 from zkv.files.formula_guards import BYTE_ORDER_MARK, escaped, guarded
+from zkv.files.given_types import GivenType, TypedColumn
 from zkv.files.json_wrappers import wrapper_advice
 from zkv.files.nested_fields import field_paths, nested
 from zkv.files.row import ALL_FIELDS, Line
 
 _MEMORY_BYTES_MAX: Final = 1024 * 1024  # of the rows that wait for a second pass; further ones go to a temporary file
 Document = dict[str, Any]
+_Columns = list[Column | TypedColumn]
 
 
 class DocumentLine(NamedTuple):
@@ -35,12 +37,13 @@ class Typing(NamedTuple):
     """The options that decide the types of csv columns.
 
     `mark` is the decimal mark, or None to infer it for each column. The columns in `texts` stay text. In the other
-    columns, a cell with a text of `nulls` becomes null.
+    columns, a cell with a text of `nulls` becomes null. The columns in `types` have given types.
     """
 
     mark: Mark | None = None
     texts: tuple[str, ...] = ()
     nulls: tuple[str, ...] = ()
+    types: tuple[GivenType, ...] = ()
 
 
 @contextmanager
@@ -134,28 +137,32 @@ def _spooled(spool: IO[bytes]) -> Iterator[Any]:
     return map(json.loads, spool)
 
 
-def _columns_of(lines: Iterable[Line], typing: Typing, spool: IO[bytes]) -> tuple[list[str], list[Column]]:
-    """Read all lines into `spool` for a second pass. Return all names, and Columns that have seen their cells.
-
-    The columns in `typing.texts` get no Column. Raises InvalidRequest if the file lacks one of them.
-    """
+def _columns_of(lines: Iterable[Line], typing: Typing, spool: IO[bytes]) -> tuple[list[str], _Columns]:
+    """Read all lines into `spool` for a second pass. Return all names, and Columns that have seen their cells."""
     names: list[str] = []
-    columns: list[Column] = []
+    columns: _Columns = []
     for line in lines:
         cells = {} if line.fault else json.loads(line.value)
         if cells and not names:
             names = list(cells)
-            if unknown := [name for name in typing.texts if name not in cells]:
-                what = f"the first row has no column {unknown[0]!r}: {', '.join(cells)}"
-                raise InvalidRequest(what, advice="use --text with one of them")
-            columns = [Column(name, typing.mark, typing.nulls) for name in cells if name not in typing.texts]
+            columns = _new_columns(names, typing)
         for column in columns if cells else ():
             column.add(line.number, cells[column.name])
         spool.write(json.dumps([line.number, cells, line.fault]).encode() + b"\n")
     return names, columns
 
 
-def _of_cells(line: DocumentLine, columns: list[Column]) -> DocumentLine:
+def _new_columns(names: list[str], typing: Typing) -> _Columns:
+    """Return the columns that are not in `typing.texts`. Raises InvalidRequest if an option names an unknown one."""
+    typed = {given.column: TypedColumn(given, typing.mark, typing.nulls) for given in typing.types}
+    for name in (*typing.texts, *typed):
+        if name not in names:
+            advice = f"use {'--type' if name in typed else '--text'} with one of them"
+            raise InvalidRequest(f"the first row has no column {name!r}: {', '.join(names)}", advice=advice)
+    return [typed.get(name) or Column(name, typing.mark, typing.nulls) for name in names if name not in typing.texts]
+
+
+def _of_cells(line: DocumentLine, columns: _Columns) -> DocumentLine:
     for column in () if line.fault else columns:
         line.document[column.name] = column.convert(line.document[column.name])
     return line

@@ -19,6 +19,7 @@ from zkv.errors import InvalidRequest
 from zkv.files.column_types import Mark
 from zkv.files.documents import Typing, read_documents
 from zkv.files.formats import CSV_FORMATS, Format, Reading, format_of, read_lines, write_row, write_tsv
+from zkv.files.given_types import given_types
 from zkv.files.loader import Loader
 from zkv.files.polled_input import polled
 from zkv.moving.move import Options
@@ -76,6 +77,14 @@ DecimalOption = Annotated[
 ]
 TextOption = Annotated[
     list[str] | None, typer.Option(metavar="COLUMN", help="With --documents: keep this column of a csv file as text.")
+]
+TypeOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--type",
+        metavar="COLUMN=TYPE",
+        help="With --documents: the type of a csv column: int, float, decimal, bool, date or uuid.",
+    ),
 ]
 NullOption = Annotated[
     list[str] | None, typer.Option(metavar="TEXT", help="With --documents: a cell with this text, such as NA, is null.")
@@ -138,6 +147,7 @@ def import_rows(
     null: NullOption = None,
     records: RecordsOption = None,
     fields: FieldsOption = None,
+    types: TypeOption = None,
 ) -> None:
     """Write the rows of a file to a table or a collection, or copy the data of another database.
 
@@ -158,9 +168,9 @@ def import_rows(
     if names is not None and key is None and documents is None:
         raise InvalidRequest("--fields needs --documents or --key", advice="add one of them")
     reading = Reading(encoding=encoding, delimiter=delimiter, header=header, key=key, records=records, fields=names)
-    typing = Typing(decimal, tuple(text or ()), tuple(null or ()))
+    typing = Typing(decimal, tuple(text or ()), tuple(null or ()), given_types(types or (), text or ()))
     if typing != Typing() and (documents is None or row_format(path, form, documents) in (None, Format.jsonl)):
-        what = "--null, --decimal and --text apply to csv files with --documents"
+        what = "--type, --null, --decimal and --text apply to csv files with --documents"
         raise InvalidRequest(what, advice="leave them out")
     moving = Options(follow, verify, replace, skip_unsupported, dry_run)
     if server is not None:

@@ -1,15 +1,19 @@
 """`zkv.start_local` runs a durable node for a script or notebook."""
 
+import asyncio
 import multiprocessing
 import os
 import signal
+import socket
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 import zkv
+from zkv.client import default_address, socket_loop
 
 KILLED = """
 import os, sys, zkv
@@ -63,3 +67,60 @@ def test_forked_child_does_not_keep_the_node_from_closing(tmp_path: Path) -> Non
     assert child.is_alive()
     child.kill()
     child.join()
+
+
+def move_default(monkeypatch: pytest.MonkeyPatch, address: str) -> None:
+    """Use this address in place of that of `zkv up`."""
+    monkeypatch.delenv("ZKV_ADDRESS", raising=False)
+    for module in (default_address, socket_loop):
+        monkeypatch.setattr(module, "LOCAL_ADDRESS", address)
+
+
+@pytest.fixture
+def without_default_cluster(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        move_default(monkeypatch, f"127.0.0.1:{unused.getsockname()[1]}")
+        yield
+
+
+@pytest.mark.cluster
+@pytest.mark.usefixtures("without_default_cluster")
+def test_app_follows_the_latest_open_node(tmp_path: Path) -> None:
+    app = zkv.App("desk", timeout_s=30)
+    notes = app.collection("notes")
+    with pytest.raises(zkv.Unavailable):
+        app.client.get("key", timeout_s=0.05)
+    with asyncio.Runner() as loop:
+
+        def ids() -> list[int]:
+            found = notes.distinct("_id")
+            assert loop.run(app.aio.collection("notes").distinct("_id")) == found
+            return found
+
+        with zkv.start_local(tmp_path / "a") as first:
+            notes.insert_one({"_id": 1})
+            assert ids() == first.documents("desk").notes.distinct("_id") == [1]
+            with zkv.start_local(tmp_path / "b"):
+                notes.insert_one({"_id": 2})
+                assert ids() == [2]
+            assert ids() == [1]
+        with zkv.start_local(tmp_path / "b"):
+            assert ids() == [2]
+
+
+@pytest.mark.cluster
+@pytest.mark.usefixtures("without_default_cluster")
+def test_app_that_has_a_cluster_keeps_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def count(*address: str) -> int:
+        app = zkv.App("desk", *address, timeout_s=30)
+        with app.client:
+            return app.collection("notes").count_documents({})
+
+    with zkv.start_local(tmp_path / "a") as own, zkv.start_local(tmp_path / "b"):
+        own.app("desk").collection("notes").insert_one({})
+        assert count(own.address) == 1
+        monkeypatch.setenv("ZKV_ADDRESS", own.address)
+        assert count() == 1
+        move_default(monkeypatch, own.address)
+        assert count() == 1

@@ -6,7 +6,7 @@ from functools import partial
 from typing import TypeVar
 from weakref import WeakSet
 
-from zkv.client import allowed_addresses, guards
+from zkv.client import allowed_addresses, default_address, guards
 from zkv.client.aio import AsyncClient
 from zkv.client.arguments import Given, KeyFile, deadline_after
 from zkv.client.async_io import AsyncIo
@@ -150,6 +150,15 @@ def disconnect_all() -> None:
     """Make all lazy clients connect again at their next request."""
     for client in list(_clients):
         client._disconnect()
+
+
+def follow_started(address: str | None) -> None:
+    """Record the node of `start_local`, and disconnect the lazy clients whose default address changes by that."""
+    defaults = default_address.set_started(address)
+    for client in list(_clients):
+        used = {seed for io in client._connections for seed in io._sockets.router.endpoints.seed_addresses}
+        if used and used <= defaults and used != set(client._addresses()):
+            client._disconnect()
 
 
 def require_allowed(client: Client | AsyncClient) -> None:

@@ -5,10 +5,11 @@ from threading import RLock
 
 from zkv.client import guards
 from zkv.client.client import Client
+from zkv.client.lazy import follow_started
 from zkv.errors import StartError
 from zkv.testing.single_node import SingleNode
 
-_open_clients: dict[Path, "LocalClient"] = {}
+_open_clients: dict[Path, "LocalClient"] = {}  # in the order of their latest `start_local`
 _starting = guards.PerProcess(RLock)
 
 
@@ -29,6 +30,7 @@ class LocalClient(Client):
         super().close()
         if _open_clients.get(self._cluster.data) is self:
             del _open_clients[self._cluster.data]
+            _follow_latest()
         self._cluster.stop()
 
     def _restart_ended(self) -> None:
@@ -46,14 +48,24 @@ def start_local(data: str | Path) -> LocalClient:
     The processes listen on 127.0.0.1, and end with `close` or with this program. Until then, a further call with the
     same directory returns the same client, and restarts a process that has ended. Raises StartError if another program
     uses the directory, or if it belongs to a cluster of several nodes.
+
+    Apps and other clients without an address use the node of the latest call, unless ZKV_ADDRESS is set or the cluster
+    of `zkv up` is running.
     """
     directory = Path(data).expanduser().resolve()
     with _starting():
         if directory in _open_clients:
             _open_clients[directory]._restart_ended()
+            _open_clients[directory] = _open_clients.pop(directory)
         elif (directory / "node2").exists():
             advice = "start them with `zkv up --data`, or choose another directory"
             raise StartError(f"{directory} has the data of several nodes", advice=advice)
         else:
             _open_clients[directory] = LocalClient(SingleNode(directory))
+        _follow_latest()
         return _open_clients[directory]
+
+
+def _follow_latest() -> None:
+    clients = list(_open_clients.values())
+    follow_started(clients[-1].address if clients else None)

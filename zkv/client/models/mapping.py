@@ -10,6 +10,7 @@ from bson import Binary, ObjectId
 
 from zkv.client.models.building import build
 from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_root_model
+from zkv.client.models.undeclared import declared_fields
 from zkv.client.models.values import StoredSet, Times, Values
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError
 from zkv.documents.meter import NotBrief
@@ -20,6 +21,7 @@ from zkv.documents.values.order import sort_key
 from zkv.errors import CodecError, Effect, InvalidRequest, ZkvError
 
 M = TypeVar("M")
+T = TypeVar("T")
 _NEW_IDS: Final[dict[type, Callable[[], Any]]] = {
     ObjectId: ObjectId,
     object: ObjectId,
@@ -40,6 +42,7 @@ class ModelMapping(Generic[M]):
         self.model = model
         self.times: Times = times
         self.shape = Shape(model)
+        self.paths: dict[str, tuple[str, Shape]] = {}  # the cache of `Translation.path`
         self._collection = collection
 
     @cached_property
@@ -48,6 +51,16 @@ class ModelMapping(Generic[M]):
         fields = fields_in(self.model)
         found = [one for one in fields if one.stored == "_id"] or [one for one in fields if one.name == "id"]
         return found[0] if found else None
+
+    @cached_property
+    def fields(self) -> list[Field]:
+        """The fields of the model with their names in a document, where the id is `_id`."""
+        fields, id = fields_in(self.model), self.id and self.id.name
+        return [one._replace(stored="_id", other_names=()) if one.name == id else one for one in fields]
+
+    def declared(self, document: Document) -> Document:
+        """Return a document without what the model does not declare, and with each field under its own name."""
+        return {"_id": document["_id"]} | declared_fields(Values(self.times), document, self.shape, self.fields)
 
     @property
     def has_own_ids(self) -> bool:
@@ -76,6 +89,15 @@ class ModelMapping(Generic[M]):
         with self.refusing("the filter is invalid"):
             return _MISSING if self.id is None or "." in self.id.stored else self.id.name
 
+    def attempt(self, what: str, convert: Callable[..., T], *arguments: Any) -> T:
+        """Call `convert` as within `refusing`, which takes longer."""
+        try:
+            return convert(*arguments)
+        except ZkvError:
+            raise
+        except Exception as error:
+            raise self._refusal(error, what, "correct it", "none") from error
+
     @contextmanager
     def refusing(self, what: str, advice: str = "correct it", effect: Effect = "none") -> Iterator[None]:
         """Raise CodecError for any failure of a conversion, which can run the validators of the model."""
@@ -101,7 +123,7 @@ class ModelMapping(Generic[M]):
                 advice = "convert it, or open the collection with its class; the collection's `raw` takes dicts"
                 raise Refused(f"it would be read as {name}", advice)
             document = self._store(model, values)
-            values.require_equal(model, self._load(decode(encode(document))), name)
+            values.require_equal(model, self.load(decode(encode(document))), name)
         if document.get("_id") is None:
             document.pop("_id", None)
         return document
@@ -109,7 +131,7 @@ class ModelMapping(Generic[M]):
     def read(self, document: Document, effect: Effect = "none") -> M:
         """Build and validate the model of a document. Raises CodecError with this `effect`."""
         try:
-            return self._load(document)
+            return self.load(document)
         except ZkvError:
             raise
         except Exception as error:
@@ -163,17 +185,18 @@ class ModelMapping(Generic[M]):
         read, name = self._as_read(after), self.model.__name__
         if _is_same(after, read):
             return
-        if place := _not_kept(before, after, read, name):
+        old, new = before and self.declared(before), self.declared(after)
+        if place := _not_kept(old, new, read, name):
             raise ValueError(f"a read would return another value for {place} than the stored one")
         try:
             read_before = before and self._as_read(before)
         except (ValueError, TypeError):  # the update repairs an invalid document
             return
-        if place := _outdated(before, read_before, after, read, name):
+        if place := _outdated(old, read_before, new, read, name):
             raise ValueError(f"the model derives {place} from a changed field, so the update must set it too")
 
     def _as_read(self, document: Document) -> Document:
-        return {"_id": document["_id"]} | self._store(self._load(document), Values(self.times))
+        return {"_id": document["_id"]} | self._store(self.load(document), Values(self.times))
 
     def _store(self, model: M, values: Values) -> Document:
         document: Document = values.store(model, self.shape, self.model.__name__)
@@ -181,7 +204,8 @@ class ModelMapping(Generic[M]):
             return document
         return {"_id": document.pop(self.id.stored), **document}
 
-    def _load(self, document: Document) -> M:
+    def load(self, document: Document) -> M:
+        """Do what `read` does, but raise the errors of the model's library and validators."""
         fields = dict(document)
         if (identity := fields.pop("_id", _MISSING)) is not _MISSING and self.id is not None:
             fields[self.id.stored] = identity

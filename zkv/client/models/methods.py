@@ -1,13 +1,13 @@
 """The methods of a typed collection, as generators that both clients run. They convert for `CollectionMethods`."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, Generic, TypeVar
 
 from bson.binary import STANDARD
 from bson.codec_options import CodecOptions, DatetimeConversion
 
 from zkv.client.documents import Scope, TakesMigrations
+from zkv.client.models.form import ModelForm
 from zkv.client.models.index_upkeep import IndexUpkeep
 from zkv.client.models.indexes import DeclaredIndexes, Indexes
 from zkv.client.models.mapping import ModelMapping
@@ -48,6 +48,7 @@ class Declaration(Generic[M]):
             raise InvalidRequest(what, advice="leave them out")
         self.namespace = namespace
         self.mapping = ModelMapping(model, times, str(namespace))
+        self.form = ModelForm(self.mapping)
         self.indexes = DeclaredIndexes(self.mapping, indexes)
         self.raw_types = PythonTypes(CodecOptions(uuid_representation=STANDARD, tz_aware=times != "naive"))
 
@@ -76,10 +77,14 @@ class TypedAttributes(TakesMigrations[A], Generic[A, M]):
 
     def _id_read(self, filter: object) -> IdRead | None:
         stored = self._declared.mapping.id_filter(filter) if self._scope.buffer is None else None
-        return None if stored is None else self._scope.id_read(self._declared.namespace, stored)
+        return (
+            None
+            if stored is None
+            else self._scope.client_store().id_read(self._declared.namespace, stored, self._declared.form)
+        )
 
     def _found(self, content: bytes) -> M:
-        return self._declared.mapping.read(decode(content))
+        return self._declared.form.read(decode(content))
 
 
 class ModelMethods(Generic[M]):
@@ -87,7 +92,7 @@ class ModelMethods(Generic[M]):
 
     def __init__(self, scope: Scope[Any], declared: Declaration[M]) -> None:
         self._store = scope.store()
-        self._namespace, self._mapping = declared.namespace, declared.mapping
+        self._namespace, self._mapping, self._form = declared.namespace, declared.mapping, declared.form
         self._upkeep = IndexUpkeep(scope, self._store, declared.namespace, declared.indexes)
 
     def insert_one(self, document: M) -> Steps[InsertOneResult]:
@@ -103,7 +108,10 @@ class ModelMethods(Generic[M]):
         return InsertManyResult(ids)
 
     def replace_one(self, filter: Spec, replacement: M, *, upsert: bool = False) -> Steps[UpdateResult]:
-        """Replace the first document that matches; it keeps its id. `upsert`: insert one if none matches."""
+        """Replace the first document that matches; it keeps its id, and the fields that the model does not declare.
+
+        `upsert`: insert one if none matches. DocumentError 121: the new place of such a field in a list is unclear.
+        """
         query, stored = self._filter(filter), self._mapping.document(replacement)
         if not upsert or "_id" in (*stored, *equalities(query)) or not self._mapping.has_own_ids:
             return (yield from self._replace(query, stored, upsert=upsert))
@@ -144,8 +152,7 @@ class ModelMethods(Generic[M]):
     ) -> Steps[M | None]:
         """As `update_one`, in the order `sort`. Returns the old model, with `return_document` the new one, or None."""
         query = self._filter(filter)
-        with self._translating("update") as translation:
-            changes = translation.update(update, query if upsert else None)
+        changes, _ = self._changes(update, query if upsert else None, ())
         options: Document = {"sort": self._order(sort), "upsert": upsert, "return_document": return_document}
         found = yield from self._write(lambda plain: plain.find_one_and_update(query, changes, **options))
         return None if found is None else self._mapping.read(found, "unknown")
@@ -177,7 +184,7 @@ class ModelMethods(Generic[M]):
         """Return the model of the first document that matches, in the order `sort`, or None."""
         plain = yield from self._plain()
         found = yield from plain.find_one(self._filter({} if filter is None else filter), sort=self._order(sort))
-        return None if found is None else self._mapping.read(found)
+        return None if found is None else self._form.read(found)
 
     def count_documents(self, filter: Spec, *, skip: int = 0, limit: int = 0) -> Steps[int]:
         """Return the number of documents that match, after `skip` and up to `limit`."""
@@ -186,8 +193,7 @@ class ModelMethods(Generic[M]):
 
     def distinct(self, key: str, filter: Spec | None = None) -> Steps[list[Any]]:
         """Return the different values of the field `key`, or of its items, in the documents that match."""
-        with self._translating("key") as translation:
-            path, shape = translation.path(key)
+        path, shape = self._mapping.attempt("the key is invalid", Translation(self._mapping).path, key)
         plain = yield from self._plain()
         values = yield from plain.distinct(path, self._filter({} if filter is None else filter))
         return [self._mapping.read_part(one, shape.items if shape.items.options else shape) for one in each(values)]
@@ -205,16 +211,14 @@ class ModelMethods(Generic[M]):
 
     def _update(self, filter: Spec, update: Spec, conditions: Sequence[Spec], **flags: bool) -> Steps[UpdateResult]:
         query = self._filter(filter)
-        with self._translating("update") as translation:
-            changes = translation.update(update, query if flags["upsert"] else None)
-            filters = translation.array_filters(conditions)
+        changes, filters = self._changes(update, query if flags["upsert"] else None, conditions)
         result = yield from self._write(lambda plain: plain.update(query, changes, array_filters=filters, **flags))
         return self._with_id(result)
 
     def _plain(self) -> Steps[CollectionMethods]:
         """Return the methods for a read or delete."""
         yield from self._upkeep.before_read()
-        return CollectionMethods(self._store, self._namespace, _AS_SENT)
+        return CollectionMethods(self._store.in_form(self._form), self._namespace, _AS_SENT)
 
     def _write(self, write: Callable[[CollectionMethods], Steps[T]], *, is_checked: bool = False) -> Steps[T]:
         """Run a write of documents. `is_checked`: they are already known to be valid models."""
@@ -224,7 +228,7 @@ class ModelMethods(Generic[M]):
             if not is_checked:
                 self._mapping.check_update(before, after)
 
-        plain = CollectionMethods(self._store.checking(check), self._namespace, _AS_SENT)
+        plain = CollectionMethods(self._store.checking(check, self._form), self._namespace, _AS_SENT)
         return self._upkeep.write(lambda: write(plain))
 
     def _with_id(self, result: UpdateResult) -> UpdateResult:
@@ -235,16 +239,15 @@ class ModelMethods(Generic[M]):
     def _filter(self, filter: Spec) -> Document:
         if by_id := self._mapping.id_filter(filter):
             return by_id
-        with self._translating("filter") as translation:
-            return translation.filter(filter)
+        return self._mapping.attempt("the filter is invalid", Translation(self._mapping).filter, filter)
 
     def _order(self, sort: SortSpec | None) -> dict[str, int]:
         if sort is None:
             return {}
-        with self._translating("order") as translation:
-            return translation.order(sort)
+        return self._mapping.attempt("the order is invalid", Translation(self._mapping).order, sort)
 
-    @contextmanager
-    def _translating(self, what: str) -> Iterator[Translation]:
-        with self._mapping.refusing(f"the {what} is invalid"):
-            yield Translation(self._mapping)
+    def _changes(self, update: Spec, upserted: Document | None, conditions: Sequence[Spec]) -> tuple[Document, Any]:
+        """Translate an update and the conditions for its `$[name]`."""
+        translation, what = Translation(self._mapping), "the update is invalid"
+        changes = self._mapping.attempt(what, translation.update, update, upserted)
+        return changes, self._mapping.attempt(what, translation.array_filters, conditions)

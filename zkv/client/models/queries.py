@@ -12,6 +12,7 @@ from zkv.documents.store.layout.bson_codec import Document
 
 _LOGICAL: Final = ("$and", "$or", "$nor")
 _RANGES: Final = ("$lt", "$lte", "$gt", "$gte")
+_PATHS_MAX: Final = 256  # that are cached; the keys of a dict can make any number
 _USE_RAW: Final = "use the collection's `raw`, which has the stored names and values"
 
 
@@ -29,6 +30,8 @@ class Translation:
 
     def path(self, path: str, inside: Shape | None = None) -> tuple[str, Shape]:
         """Return the stored path and the shape of its values."""
+        if inside is None and (known := self._mapping.paths.get(path)):
+            return known
         names, shape, id = path.split("."), inside or self._mapping.shape, self._mapping.id
         for at, name in enumerate(names):
             if name in ("$**", "$natural"):
@@ -46,6 +49,8 @@ class Translation:
                 names[at] = "_id"
             if name.startswith("$["):
                 self._identifiers[name[2:-1]] = shape
+        if inside is None and len(self._mapping.paths) < _PATHS_MAX and "$" not in path:
+            self._mapping.paths[path] = ".".join(names), shape
         return ".".join(names), shape
 
     def order(self, sort: SortSpec | None, inside: Shape | None = None) -> dict[str, Any]:
@@ -112,6 +117,8 @@ class Translation:
         return defaults
 
     def _condition(self, condition: Any, shape: Shape, place: str) -> Any:
+        if type(condition) in shape.stored_as_given:
+            return condition
         if isinstance(condition, set | frozenset):
             condition = {"$eq": condition}
         if not _has_operators(condition):

@@ -2,19 +2,24 @@
 
 import dataclasses
 from collections.abc import Callable, Collection, Iterator, Mapping
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
+from decimal import Decimal
 from enum import Enum
 from functools import cached_property, lru_cache, partial
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, NamedTuple, Union, get_args, get_origin, get_type_hints
 
 import msgspec
+from bson import ObjectId
 
 # These classes of pydantic only stand in annotations. Their values are ordinary dates and datetimes.
 _MARKERS: Final = {
     **dict.fromkeys(("PastDate", "FutureDate"), date),
     **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime),
 }
+_AS_STORED: Final = frozenset((str, int, float, bool, bytes, ObjectId, NoneType))
+_CONSTANT_FACTORIES: Final = (list, dict, set, frozenset, tuple, str, bytes, int, float, bool, Decimal, timedelta)
+_CONVERTERS: Final = ("BeforeValidator", "WrapValidator", "PlainValidator")
 
 
 class Refused(ValueError):
@@ -26,13 +31,32 @@ class Refused(ValueError):
 
 
 class Field(NamedTuple):
-    """A field with its names in Python, in the document, and in the input of the library that builds the model."""
+    """A field with its names in Python, in the document, and in the input of the library that builds the model.
+
+    - `is_constant`: the default is the same at each read.
+    - `other_names`: a read also accepts the field under these.
+    - `converts`: a validator gets the stored value, so a read may accept any type.
+    """
 
     name: str
     stored: str
     argument: str
     shape: "Shape"
     default: Callable[[], Any] | None = None
+    is_constant: bool = False
+    other_names: tuple[str, ...] = ()
+    converts: bool = False
+    has_derived_default: bool = False
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The names under which a document can have the field. A read takes the first one that it finds."""
+        return self.stored, *self.other_names
+
+    @property
+    def is_required(self) -> bool:
+        """Whether the model has no value for the field if a document lacks it."""
+        return self.default is None and not self.has_derived_default
 
 
 class Shape:
@@ -44,7 +68,7 @@ class Shape:
     @cached_property
     def options(self) -> list[tuple[Any, tuple[Any, ...]]]:
         """The class and type arguments of each alternative, except None."""
-        return [option for annotation in self.annotations for option in _options(annotation)]
+        return [one for annotation in self.annotations for one in _options(annotation) if one[0] is not NoneType]
 
     @cached_property
     def only(self) -> Any:
@@ -66,7 +90,7 @@ class Shape:
     @cached_property
     def items(self) -> "Shape":
         """The shape of the items of an array. It has no options if the value is no array."""
-        arrays = [arguments for kind, arguments in self.options if kind is object or _is_array(kind)]
+        arrays = [arguments for kind, arguments in self.options if kind is object or is_array(kind)]
         return Shape(*(one for arguments in arrays for one in arguments or [Any] if one is not ...))
 
     @cached_property
@@ -80,9 +104,29 @@ class Shape:
                 found.append(arguments[1] if len(arguments) == 2 else Any)
         return Shape(*found)
 
+    @cached_property
+    def allows_none(self) -> bool:
+        """Whether None is an alternative."""
+        kinds = [kind for annotation in self.annotations for kind, _ in _options(annotation)]
+        return NoneType in kinds or object in kinds or None in self.choices
+
+    @cached_property
+    def loaded_as_stored(self) -> frozenset[type]:
+        """The classes of the BSON values that a read takes as they are."""
+        return frozenset() if self.choices or self.only is timedelta else _AS_STORED
+
+    @cached_property
+    def stored_as_given(self) -> frozenset[type]:
+        """The classes of the values that a write takes as they are."""
+        return frozenset({self.only} & {str, float, bytes, ObjectId} | {bool, NoneType})
+
+    @cached_property
+    def _kinds(self) -> frozenset[Any]:
+        return frozenset(kind for kind, _ in self.options)
+
     def allows(self, kind: type) -> bool:
         """Whether exactly this class is an alternative."""
-        return any(own is kind for own, _ in self.options)
+        return kind in self._kinds
 
     def item(self, index: int) -> "Shape":
         """Return the shape at one position of an array. Those of a tuple can differ."""
@@ -131,11 +175,25 @@ def is_root_model(kind: object) -> bool:
     return bool(getattr(kind, "__pydantic_root_model__", False))
 
 
+def extra_of(kind: Any) -> str:
+    """Return what a model does with undeclared fields: "ignore", "allow" or "forbid"."""
+    if issubclass(kind, msgspec.Struct):
+        return "forbid" if kind.__struct_config__.forbid_unknown_fields else "ignore"
+    return getattr(kind, "model_config", {}).get("extra") or "ignore"
+
+
+def has_hooks(kind: Any) -> bool:
+    """Whether a model has code that can set any of its fields at a read."""
+    if is_pydantic(kind) and kind.__pydantic_decorators__.model_validators:
+        return True
+    return hasattr(kind, "__post_init__") or bool(getattr(kind, "__pydantic_post_init__", None))
+
+
 def _fields(kind: Any) -> list[Field]:
     if is_pydantic(kind):
         if hasattr(kind, "model_rebuild"):
             kind.model_rebuild()  # resolves the names of classes that were defined after it
-        fields = [_pydantic_field(name, info) for name, info in kind.__pydantic_fields__.items()]
+        fields = [_pydantic_field(kind, name, info) for name, info in kind.__pydantic_fields__.items()]
         if len({one.stored for one in fields}) < len(fields):
             raise Refused(f"two fields of {kind.__name__} would be stored under one name", "change the alias of one")
         return fields
@@ -143,15 +201,15 @@ def _fields(kind: Any) -> list[Field]:
         if kind.__struct_config__.array_like:
             raise Refused(f"{kind.__name__} is an array, and documents have named fields", "remove its `array_like`")
         fields = [
-            Field(one.name, one.encode_name, one.encode_name, Shape(one.type), _default(one, msgspec.NODEFAULT))
+            Field(one.name, one.encode_name, one.encode_name, Shape(one.type), *_default(one, msgspec.NODEFAULT))
             for one in msgspec.structs.fields(kind)
         ]
         tag, name = kind.__struct_config__.tag, kind.__struct_config__.tag_field
-        return fields if name is None else [Field(name, name, name, Shape(Literal[tag]), lambda: tag), *fields]
+        return fields if name is None else [Field(name, name, name, Shape(Literal[tag]), lambda: tag, True), *fields]
     hints = get_type_hints(kind)
     if dataclasses.is_dataclass(kind):
         return [
-            Field(one.name, one.name, one.name, Shape(hints[one.name]), _default(one, dataclasses.MISSING))
+            Field(one.name, one.name, one.name, Shape(hints[one.name]), *_default(one, dataclasses.MISSING))
             for one in dataclasses.fields(kind)
         ]
     return [Field(name, name, name, Shape(hint)) for name, hint in hints.items()]  # of a TypedDict
@@ -160,16 +218,45 @@ def _fields(kind: Any) -> list[Field]:
 fields_in: Final[Callable[[Any], list[Field]]] = lru_cache(1_024)(_fields)
 
 
-def _pydantic_field(name: str, info: Any) -> Field:
+def _pydantic_field(kind: Any, name: str, info: Any) -> Field:
     has_default = not info.is_required() and not info.default_factory_takes_validated_data
     default = partial(info.get_default, call_default_factory=True) if has_default else None
-    return Field(name, info.serialization_alias or name, name, Shape(info.annotation), default)
+    is_constant = has_default and (info.default_factory is None or _is_constant(info.default_factory))
+    field = Field(name, info.serialization_alias or name, name, Shape(info.annotation), default, is_constant)
+    taken = {"_id", *(one.serialization_alias or own for own, one in kind.__pydantic_fields__.items())}
+    taken |= kind.__pydantic_fields__.keys() - {name}
+    aliases = getattr(info.validation_alias, "choices", [info.validation_alias])
+    others = dict.fromkeys(one for one in (name, *aliases) if isinstance(one, str) and one not in taken)
+    is_derived = not has_default and not info.is_required()
+    return field._replace(
+        other_names=tuple(others), converts=_converts(kind, name, info), has_derived_default=is_derived
+    )
 
 
-def _default(field: Any, missing: object) -> Any:
+def _converts(kind: Any, name: str, info: Any) -> bool:
+    validators = [one.info for one in kind.__pydantic_decorators__.field_validators.values()]
+    if any(one.mode != "after" and name in one.fields for one in validators):
+        return True
+    if info.annotation is str and getattr(kind, "model_config", {}).get("coerce_numbers_to_str"):
+        return True
+    return any(type(one).__name__ in _CONVERTERS for one in info.metadata)
+
+
+def _is_constant(factory: Any) -> bool:
+    """Whether a default factory surely returns equal values, as `list` and `lambda: ["new"]` do."""
+    if is_model(factory):
+        return all(one.is_constant for one in fields_in(factory))
+    code = getattr(factory, "__code__", None)
+    return factory in _CONSTANT_FACTORIES or (code is not None and not code.co_names and not code.co_freevars)
+
+
+def _default(field: Any, missing: object) -> tuple[Any, bool]:
+    """Return the function that gives a field's default, if it has one, and whether that default is constant."""
     if field.default_factory is not missing:
-        return field.default_factory
-    return None if field.default is missing or field.default is msgspec.UNSET else lambda: field.default
+        return field.default_factory, _is_constant(field.default_factory)
+    return (
+        (None, False) if field.default is missing or field.default is msgspec.UNSET else (lambda: field.default, True)
+    )
 
 
 def _options(annotation: Any) -> Iterator[tuple[Any, tuple[Any, ...]]]:
@@ -187,7 +274,9 @@ def _options(annotation: Any) -> Iterator[tuple[Any, tuple[Any, ...]]]:
         yield kind, tuple(get_type_hints(kind).values())
     elif getattr(kind, "__module__", "") == "pydantic.types":
         yield _MARKERS.get(kind.__name__, kind), arguments
-    elif kind not in (None, NoneType, msgspec.UnsetType):
+    elif kind is None:
+        yield NoneType, ()
+    elif kind is not msgspec.UnsetType:
         is_known = kind is Literal or (isinstance(kind, type) and kind is not Any)
         yield (kind, arguments) if is_known else (object, ())
 
@@ -196,5 +285,6 @@ def _extends(kind: object, base: Any) -> bool:
     return isinstance(kind, type) and issubclass(kind, base)
 
 
-def _is_array(kind: object) -> bool:
+def is_array(kind: object) -> bool:
+    """Whether values of this class are stored as arrays."""
     return _extends(kind, Collection) and not _extends(kind, str | bytes | bytearray | Mapping | Enum)

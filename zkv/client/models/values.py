@@ -5,12 +5,14 @@ shape of its field, because BSON has one type for dates and datetimes, and one f
 """
 
 import dataclasses
+import logging
 import re
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal, DecimalException
 from enum import Enum
+from functools import lru_cache
 from typing import Any, Final, Literal, TypeAlias
 from uuid import UUID
 
@@ -20,13 +22,22 @@ from bson.binary import UUID_SUBTYPE
 from bson.errors import InvalidId
 
 from zkv.client.models.building import STORED_AS_TEXT, build
-from zkv.client.models.shapes import ANY, Refused, Shape, fields_in, is_model, is_pydantic, is_root_model
+from zkv.client.models.shapes import (
+    ANY,
+    Field,
+    Refused,
+    Shape,
+    fields_in,
+    is_model,
+    is_pydantic,
+    is_root_model,
+)
 from zkv.core.client.codec_diagnosis import changed_part
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.values.order import sort_key
 
 Times: TypeAlias = Literal["exact", "utc", "naive"]
-_AS_STORED: Final = frozenset((str, int, float, bool, bytes, ObjectId, type(None)))
+_log: Final = logging.getLogger("zkv.models")
 _FROM_TEXT: Final[dict[type, Any]] = {
     UUID: UUID,
     ObjectId: ObjectId,
@@ -83,7 +94,7 @@ class Values:
             for choice in shape.choices:
                 if sort_key(self.store(choice, ANY, "an enum")) == sort_key(stored):
                     return choice
-        if type(stored) in _AS_STORED and shape.only is not timedelta:
+        if type(stored) in shape.loaded_as_stored:
             return stored
         if isinstance(stored, dict):
             return self._load_object(stored, shape)
@@ -106,8 +117,40 @@ class Values:
         others, loaded = dict(stored), {}
         for field in fields_in(kind):
             if field.stored in others:
-                loaded[field.argument] = self.load(others.pop(field.stored), field.shape)
-        return {name: self.load(one, ANY) for name, one in others.items()} | loaded if others else loaded
+                one = others.pop(field.stored)
+                loaded[field.argument] = (
+                    one if type(one) in field.shape.loaded_as_stored else self.load(one, field.shape)
+                )
+        if not others:
+            return loaded
+        for field in fields_in(kind):
+            for name in field.other_names:
+                if name in others and field.argument not in loaded:
+                    loaded[field.argument] = self.load(others.pop(name), field.shape)
+                elif name in others and field.stored != "_id":
+                    self._compare_names(stored, kind, field, name)
+                    del others[name]
+        return {name: self.load(one, ANY) for name, one in others.items()} | loaded
+
+    def model_of(self, stored: dict[str, Any], shape: Shape) -> Any:
+        """Return the model of a shape that fits an object best."""
+        return min(shape.models, key=lambda one: self._misfit(stored, one)) if shape.models[1:] else shape.models[0]
+
+    def _compare_names(self, stored: Mapping[str, Any], kind: Any, field: Field, other: str) -> None:
+        """Report a field that has another value under its `other` name. Raises Refused if that can be the newer one.
+
+        A typed write keeps the names equal, and puts the other one last. So a different value in that order comes from
+        a release that knows only the other name. If that release saves a document without it, it adds the default.
+        """
+        used, names = next(name for name in field.names if name in stored), list(stored)
+        if sort_key(stored[used]) == sort_key(stored[other]):
+            return
+        what = f"`{used}` and `{other}` are names of {kind.__name__}.{field.name}, but have different values"
+        advice = "keep one of them in a migration, and run `zkv migrate`"
+        is_default = field.default is not None and field.default() == self.load(stored[other], field.shape)
+        if names.index(used) < names.index(other) and not is_default:
+            raise Refused(what, advice)
+        _warn_once(f"{what} in a document; reads take `{used}`; {advice}")
 
     def require_equal(self, given: Any, read: Any, place: str) -> None:
         """Raise Refused unless a value that was stored is read as it was given, apart from the adjusted times."""
@@ -133,21 +176,28 @@ class Values:
             self.adjusted.setdefault(id(self.adjusted), []).append(value)  # so no other object gets its id
         return kept.replace(tzinfo=None)
 
-    def _store_model(self, model: Any, place: str) -> Any:
-        kind, stored = type(model), {}
-        for field in fields_in(kind):
-            inner = f"{place}.{field.name}"
-            is_tag = isinstance(model, msgspec.Struct) and field.name not in model.__struct_fields__
+    def store_fields(self, model: Any, fields: Sequence[Field], place: str) -> dict[str, Any]:
+        """Return the BSON values of some fields of a model. Raises Refused."""
+        stored, is_struct = {}, isinstance(model, msgspec.Struct)
+        for field in fields:
+            is_tag = is_struct and field.name not in model.__struct_fields__
             value = model.__struct_config__.tag if is_tag else getattr(model, field.name)
-            if value is msgspec.UNSET:
-                continue
-            try:
-                stored[field.stored] = self.store(value, field.shape, inner)
-            except _NoBsonType as refused:
-                stored[field.stored] = self.store(_serialized(model, field.name, refused), field.shape, inner)
-        if is_root_model(kind):
+            if type(value) in field.shape.stored_as_given:
+                stored[field.stored] = value
+            elif value is not msgspec.UNSET:
+                inner = f"{place}.{field.name}"
+                try:
+                    stored[field.stored] = self.store(value, field.shape, inner)
+                except _NoBsonType as refused:
+                    stored[field.stored] = self.store(_serialized(model, field.name, refused), field.shape, inner)
+        return stored
+
+    def _store_model(self, model: Any, place: str) -> Any:
+        stored = self.store_fields(model, fields_in(type(model)), place)
+        if is_root_model(type(model)):
             return stored["root"]
-        return stored | self._store_entries(getattr(model, "model_extra", None) or {}, ANY, place)
+        extra = getattr(model, "model_extra", None)
+        return stored | self._store_entries(extra, ANY, place) if extra else stored
 
     def _store_entries(self, entries: Mapping[Any, Any], shape: Shape, place: str) -> dict[str, Any]:
         stored = {}
@@ -162,7 +212,7 @@ class Values:
     def _load_object(self, stored: dict[str, Any], shape: Shape) -> Any:
         if not shape.models:
             return {name: self.load(one, shape.entries) for name, one in stored.items()}
-        kind = min(shape.models, key=lambda one: self._misfit(stored, one)) if shape.models[1:] else shape.models[0]
+        kind = self.model_of(stored, shape)
         loaded = self.load_fields(stored, kind)
         # The library of the enclosing model may not know these classes, or not run their validators.
         if issubclass(kind, msgspec.Struct) or (is_pydantic(kind) and dataclasses.is_dataclass(kind)):
@@ -198,6 +248,11 @@ class WrittenValues(Values):
             read = values.load(decoded, shape)
         values.require_equal(value, read, place)
         return stored
+
+
+@lru_cache(256)
+def _warn_once(message: str) -> None:
+    _log.warning("%s", message)
 
 
 def parsed(value: Any, shape: Shape, place: str) -> Any:

@@ -1,6 +1,6 @@
 """Filters: which documents a query finds."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
@@ -47,12 +47,16 @@ class Filter(NamedTuple):
     `position` returns the index of the array element that made the document match, which the positional operator `$`
     refers to. It returns None if no element did. `tests_types` says that the filter has `$type` or `$jsonSchema`, so it
     can tell a BSON symbol from a string.
+
+    A filter with `for_page` can depend on more than its paths. That function takes documents with only these paths, and
+    returns a quicker test for them, or None if `matches` needs the whole documents.
     """
 
     matches: Callable[[Mapping[str, Any]], bool]
     position: Locate
     places: tuple[_Place, ...] = ()
     tests_types: bool = False
+    for_page: Callable[[Sequence[Mapping[str, Any]]], Callable[[Mapping[str, Any]], bool] | None] | None = None
 
 
 class _Scope(NamedTuple):

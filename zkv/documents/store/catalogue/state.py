@@ -9,6 +9,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import WriteConflict
 from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.index_usage import Reads
 from zkv.documents.store.catalogue.known_declarations import KnownDeclarations
 from zkv.documents.store.catalogue.plan_cache import RecentPlans
@@ -62,6 +63,7 @@ class StoreState(NamedTuple):
     given_disk: Disk | None = None  # in place of that of the environment
     allows_disk: bool = True
     fills_timestamps: bool = True  # an insert or a replacement stores the time in place of Timestamp(0, 0)
+    form: Form | None = None  # in which filters, sorts and updates see the documents
 
     @property
     def is_at_one_moment(self) -> bool:

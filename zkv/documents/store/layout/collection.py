@@ -186,6 +186,11 @@ class Collection(NamedTuple):
         """The shard key that clients see, or None for an unsharded collection."""
         return self.declared_key or (HASHED_ID if self.is_sharded else None)
 
+    @property
+    def is_in_one_shard(self) -> bool:
+        """Whether the collection has one bucket, which cannot have been cut."""
+        return len(self.prefixes) == 1 and not self.has_roots
+
     def entry_prefix(self, bucket: int, index: Index) -> bytes:
         """The key prefix of the entries that the documents of this bucket have in the index."""
         return self.prefixes[0 if bucket and self.is_global(index) else bucket] + index.prefix

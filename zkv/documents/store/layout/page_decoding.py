@@ -54,8 +54,11 @@ def matching(found: Sequence[Stored], filter: Filter, paths: Paths) -> Page:
     for part in _parts(page):
         cut = None if part.documents or filter.tests_types else _cut(part.contents, paths)
         documents = part.documents or list(_decoded(part, cut))
+        test = filter.matches if filter.for_page is None else filter.for_page(documents)
+        if test is None and cut:
+            cut, documents = None, list(_decoded(part, None))
         tested = map(exact_form, documents, part.contents) if filter.tests_types else documents
-        matched = list(map(filter.matches, tested))
+        matched = list(map(test or filter.matches, tested))
         passes += matched
         kept += () if cut else compress(documents, matched)
     return page.only(passes, kept if len(kept) == sum(passes) else ())

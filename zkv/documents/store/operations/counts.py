@@ -16,6 +16,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.index_statistics import index_sizes
 from zkv.documents.store.planning.candidate_plans import is_id_hint
 from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.reading.form_matches import matches_of
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.reading.read_consistency import at_one_moment
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection, OpenCollection, read_checked
@@ -30,7 +31,7 @@ def count(state: StoreState, namespace: Namespace, query: Query, matches: Matche
     if is_total(query):
         found = yield from _total(state, namespace)
     else:
-        matches = matches or Matches(state, namespace, query._replace(sort={}))
+        matches = matches or matches_of(state, namespace, query._replace(sort={}))
         most = query.skip + query.limit if query.limit else None
         nothing: int | None = 0
         read = partial(_count_entries, state, matches, most)
@@ -99,7 +100,9 @@ def _count_entries(state: StoreState, matches: Matches, most: int | None, opened
     if plan is None:
         return None
     opened.indexes, opened.buckets = plan.indexes, matches.buckets or opened.buckets
-    found = yield from at_one_moment(state, opened, partial(entries_in, state, plan, opened, most))
+    found = yield from at_one_moment(
+        state, opened, partial(entries_in, state, plan, opened, most), guard=matches.guard(opened)
+    )
     yield from opened.check()
     matches.keys_counted = opened.keys_examined
     return found

@@ -16,6 +16,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.counts import count, is_total
 from zkv.documents.store.planning.min_max import hint_of
 from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.reading.form_matches import matches_of
 from zkv.documents.store.reading.pipeline_cursor import PipelineRun
 from zkv.documents.store.reading.plan_stages import count_stages, stages
 from zkv.documents.store.reading.query_execution import Matches, Query
@@ -49,7 +50,7 @@ def explain_pipeline(
     if not executes or not later:
         first = yield from explain(state, namespace, query, {}, executes=executes)
         return {"stages": [{"$cursor": first}, *later]} if later else first
-    matches, counts, started_ms = Matches(state, namespace, query), _Counts(), state.environment().now_ms
+    matches, counts, started_ms = matches_of(state, namespace, query), _Counts(), state.environment().now_ms
     run = PipelineRun(matches, lambda items: start(map(counts.given, items)))
     yield from run.advance(counts.keep, counts.forget)
     statistics = _statistics(matches, counts.documents, state.environment().now_ms - started_ms)
@@ -86,7 +87,7 @@ def explain(
 ) -> Steps[Document]:
     """Explain the plans of a query. With `executes`, also run it and report what it has read."""
     collection = yield from state.catalogue.current(namespace)
-    matches = Matches(state, namespace, query._replace(needs_only_ids=projection == ID_PROJECTION))
+    matches = matches_of(state, namespace, query._replace(needs_only_ids=projection == ID_PROJECTION))
     if not executes and collection is not None:
         yield from matches.choose(collection)
     statistics = (yield from _execute(state, matches)) if executes else None
@@ -96,7 +97,7 @@ def explain(
 def explain_count(state: StoreState, namespace: Namespace, query: Query, *, executes: bool) -> Steps[Document]:
     """Explain the plans of a count. With `executes`, also run it and report what it has read."""
     collection, query = (yield from state.catalogue.current(namespace)), query._replace(sort={})
-    matches, started_ms = Matches(state, namespace, query), state.environment().now_ms
+    matches, started_ms = matches_of(state, namespace, query), state.environment().now_ms
     counted, statistics = {}, None
     if executes:
         counted["nCounted"] = yield from count(state, namespace, query, matches)

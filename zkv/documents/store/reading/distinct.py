@@ -8,7 +8,6 @@ from zkv.documents.collation import fold
 from zkv.documents.meter import each, ordered, tick
 from zkv.documents.query import distinct_values
 from zkv.documents.scalars.sizes import OBJECT_BYTES
-from zkv.documents.store.layout.page_decoding import exact_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.values import sort_key
@@ -25,7 +24,7 @@ def _values(matches: Matches, path: str) -> Steps[list[Any]]:
     memory = Memory("distinct too big")
     while not matches.is_finished:
         page = yield from matches.next_page()
-        for value in distinct_values(list(exact_page(page)), path):
+        for value in distinct_values(matches.shown(page, path), path):
             key = value if matches.collation is None else fold(value, matches.collation)
             tick()
             if (order := sort_key(key)) not in found:

@@ -1,12 +1,13 @@
 """The shortcut for a query by `_id`. That is the most frequent query, so it usually takes one read and no plan."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
 from zkv.core.client.request import KeyRequest
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store.catalogue.catalogue import is_current
+from zkv.documents.store.catalogue.forms import encoded_other_ids
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import encode
@@ -41,6 +42,7 @@ class IdCursor:
         self._state = state
         self._namespace = namespace
         self._encoded_id = encoded_id
+        self._other_ids = encoded_other_ids(state.form, query.filter) if state.form else []
         self._rest: FindCursor | None = None  # of the documents that match, if there can be several
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
@@ -79,10 +81,12 @@ class IdCursor:
         return [encode(self._project(exact_document(found[0])))]
 
     def _read_row(self, opened: OpenCollection) -> Steps[list[bytes]]:
-        read = IdRead(self._state, opened.collection, self._encoded_id)
+        read = IdRead(self._state, opened.collection, self._encoded_id, self._other_ids)
         rows = yield read.request
         yield from opened.confirm(read.bucket, rows[read.index_key])
         if (batch := read.whole_batch(rows)) is not None:
+            if not batch and read.may_have_other_id(rows):
+                return (yield from self._read_other_ids(opened))
             if not batch:
                 yield from opened.confirm_absence([read.bucket])
             return batch
@@ -95,25 +99,45 @@ class IdCursor:
         bucket = recent.take_bucket(collection_id, encoded)
         found = yield from read_documents(opened, [encoded], None if bucket is None else {encoded: bucket})
         recent.learn_bucket(collection_id, encoded, found[0].bucket if found else None)
+        if not found and self._other_ids:
+            return (yield from self._read_other_ids(opened))
         return [stored.row.value for stored in found]
+
+    def _read_other_ids(self, opened: OpenCollection) -> Steps[list[bytes]]:
+        found = yield from read_documents(opened, self._other_ids)
+        return [stored.row.value for stored in found[:1]]
 
 
 class IdRead:
-    """The one `request` of a query by `_id`: it reads the document's row and the index row of its bucket."""
+    """The one `request` of a query by `_id`: it reads the document's row and the index row of its bucket.
 
-    def __init__(self, state: StoreState, collection: Collection, encoded_id: bytes) -> None:
+    The caller sees the encoded `others` as the same `_id`. The request also reads them if that needs no other shard.
+    """
+
+    def __init__(
+        self, state: StoreState, collection: Collection, encoded_id: bytes, others: Sequence[bytes] = ()
+    ) -> None:
         self._state = state
         self._collection = collection
         self.bucket = bucket = collection.bucket(encoded_id)
         self.key, self.index_key = document_key(collection, bucket, encoded_id), collection.roots[bucket] + INDEXES
-        self.request = requests.read_rows([self.index_key, self.key])
+        self._others = others
+        keys = [self.index_key, self.key]
+        if others and collection.is_in_one_shard:
+            keys += map(self.key.removesuffix(encoded_id).__add__, others)
+        self.request = requests.read_rows(keys)
+
+    def may_have_other_id(self, rows: Mapping[bytes, Row | None]) -> bool:
+        """Whether the reply to `request` leaves it possible that the document has one of the other `_id`s."""
+        keys = [document_key(self._collection, self.bucket, one) for one in self._others]
+        return any(key not in rows or rows[key] is not None for key in keys)
 
     def checked_batch(self, rows: Mapping[bytes, Row | None]) -> list[bytes] | None:
         """Turn the reply to `request` into the batch, or return None if the caller needs `DocumentStore.find`.
 
         That is so if the cached collection may be out of date, or if the document is stored in pieces.
         """
-        if rows[self.key] is None and self._collection.has_roots:
+        if rows[self.key] is None and (self._collection.has_roots or (self._others and self.may_have_other_id(rows))):
             return None
         return self.whole_batch(rows) if is_current(self._collection, self.bucket, rows[self.index_key]) else None
 

@@ -4,35 +4,33 @@ Between two pages, no shard keeps any state for the query. The pages that are re
 one moment. Later pages may have documents that were written meanwhile, as in MongoDB.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from math import inf
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
-from zkv.documents.aggregation.group_firsts import Firsts
 from zkv.documents.collation import Collation, effective
-from zkv.documents.collation.scopes import filter_in, for_each_collation, is_ambient, run_in
+from zkv.documents.collation.scopes import for_each_collation, is_ambient, run_in
 from zkv.documents.errors import DocumentError
 from zkv.documents.geo.near import with_near
 from zkv.documents.meter import each, tick
-from zkv.documents.query import EVERYTHING, Filter, compile_filter, compile_sort, is_plain
+from zkv.documents.query import EVERYTHING, Filter, compile_filter, is_plain
 from zkv.documents.query.normal_form import REWRITTEN, normal_form
 from zkv.documents.query.projection import Project, compile_projection, plain_projection
 from zkv.documents.query.used_paths import filter_paths, sort_paths
-from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.slow_queries import READ_MIN, READ_PER_RESULT_MIN, SlowQuery
 from zkv.documents.store.catalogue.index_library_versions import require_readable
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.page_decoding import matching
+from zkv.documents.store.layout.page_decoding import decoded_page, exact_page, matching
 from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.planning.candidate_plans import is_id_hint, make_plans, single_id
+from zkv.documents.store.planning.candidate_plans import make_plans
 from zkv.documents.store.planning.distinct_plans import distinct_plan
 from zkv.documents.store.planning.id_lists import beside_id_list, id_list_plan
-from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.plan_comparison import Contest, Goal
 from zkv.documents.store.planning.shapes import plans_by_shape
@@ -41,6 +39,7 @@ from zkv.documents.store.planning.text_plans import no_text_index, with_scores
 from zkv.documents.store.reading.intercepted_requests import with_requests
 from zkv.documents.store.reading.moved_documents import MovesSource
 from zkv.documents.store.reading.plan_switches import Progress
+from zkv.documents.store.reading.query import Query as Query
 from zkv.documents.store.reading.read_consistency import at_one_moment
 from zkv.documents.store.reading.sampling import Sampler
 from zkv.documents.store.reading.sorting import SortedDocuments
@@ -54,56 +53,11 @@ from zkv.documents.store.sources.dropped_collection_checks import (
     read_on,
 )
 from zkv.documents.store.sources.sources import IndexSource, Source
-from zkv.documents.text.scores import scored_projection, scored_sort, uses_score
+from zkv.documents.text.scores import scored_projection, uses_score
 from zkv.documents.text.search import TextSearch, search_of, with_search
 from zkv.errors import ZkvError
 
 T = TypeVar("T")
-SortKey = Callable[[Mapping[str, Any]], Any]
-
-
-class Query(NamedTuple):
-    """The parameters of a query, as `find` has them.
-
-    - `limit`: 0 means no limit.
-    - `variables`: the variables that `$expr` can use.
-    - `collation`: None means the collation of the command, or else the default of the collection.
-    - `sample`: if not 0, that many random documents suffice. Such a query has no filter, sort or hint.
-    - `distinct`: if it is a path, any documents suffice that together have each value at the path. With `Firsts`,
-      any suffice that include the first of each group.
-    - `needs_only_ids`: the matches may lack their other fields.
-    """
-
-    filter: Mapping[str, Any] = {}
-    sort: Mapping[str, Any] = {}
-    skip: int = 0
-    limit: int = 0
-    hint: Hint = None
-    variables: Mapping[str, Any] = NO_VARIABLES
-    collation: Collation | None = None
-    sample: int = 0
-    distinct: str | Firsts = ""
-    needs_only_ids: bool = False
-
-    @property
-    def only_id(self) -> bytes | None:
-        """The encoded `_id` if the query needs no plan because it reads only that document, and otherwise None."""
-        is_direct = self.collation is None and (not self.hint or is_id_hint(self.hint))
-        return single_id(self.filter) if is_direct else None
-
-    def compile_filter(self) -> Filter:
-        """Compile the filter with the query's variables and collation. Raises DocumentError if it is invalid."""
-        spec, _ = with_near(self.filter)
-        if self.collation is None and not is_ambient():
-            return compile_filter(spec, self.variables)
-        return filter_in(self.collation, partial(compile_filter, spec, self.variables))
-
-    def compile_sort(self) -> SortKey | None:
-        """Compile the sort to a key function, or return None if there is no sort. Raises DocumentError."""
-        if not self.sort:
-            return None
-        key = scored_sort(self.sort, self.filter, compile_sort) if uses_score(self.sort) else compile_sort(self.sort)
-        return key if self.collation is None and not is_ambient() else partial(run_in, self.collation, key)
 
 
 class Matches:
@@ -215,6 +169,10 @@ class Matches:
         spec = query.filter
         if not REWRITTEN.isdisjoint(spec):
             spec = self._normal_form = run_in(collation, normal_form, spec, query.variables)
+        return self._plans_of(collection, spec)
+
+    def _plans_of(self, collection: Collection, spec: Mapping[str, Any]) -> Sequence[Plan]:
+        query, collation = self._query, self._query.collation
         if collection.placement:
             self.placed, self.buckets = collection, target_buckets(collection, spec, collation)
         if query.hint or collation is not None:
@@ -227,6 +185,14 @@ class Matches:
             plan = distinct_plan(collection, query.distinct, spec, collation, plans)
             return plans if plan is None else [plan]
         return plans
+
+    def guard(self, opened: OpenCollection) -> Callable[[Steps[Any]], Steps[Any]] | None:
+        """Return the `guard` for `at_one_moment`. Only `FormMatches` has one."""
+        return None
+
+    def shown(self, page: Sequence[Stored], path: str) -> list[Document]:
+        """Return the documents of a page, for a caller that wants their values at this path."""
+        return list(exact_page(page))
 
     def plan_ahead(self, collection: Collection) -> Sequence[Plan]:
         """Return `plans_for`, and keep them for a read that finds the same state of the collection."""
@@ -386,7 +352,14 @@ class Matches:
             return [(yield from opened.checked_once(consume()))]
 
         def read(opened: OpenCollection) -> "Steps[list[T]]":
-            steps = at_one_moment(self._state, opened, partial(attempt, opened), self._needs_moment, may_mix=may_mix)
+            steps = at_one_moment(
+                self._state,
+                opened,
+                partial(attempt, opened),
+                self._needs_moment,
+                may_mix=may_mix,
+                guard=self.guard(opened),
+            )
             if not self._list_plans(opened.collection):
                 return steps
             steps = self._after_opening(opened.collection, steps)
@@ -478,7 +451,9 @@ class Matches:
         assert contest is not None
         assert progress is not None
         assert opened is not None
-        if not contest.is_due or not progress.can_resume or not (yield from self._probing(contest.review())):
+        if not contest.is_due or not progress.can_resume or not (yield from self._may_change_plan(opened)):
+            return False
+        if not (yield from self._probing(contest.review())):
             return False
         self._adopt(opened.collection, contest.leader, is_change=True)
         self._begin_plan(opened)
@@ -488,6 +463,10 @@ class Matches:
             self._skip, self._progress = self._query.skip, Progress(self._sort_key)
         self._page_rows = min(limits.TRIAL_RESULTS, limits.FIRST_PAGE_ROWS)
         return True
+
+    def _may_change_plan(self, opened: OpenCollection) -> Steps[bool]:
+        return True
+        yield  # a generator, as all steps are
 
     def _first_page(self, wanted: int | None) -> Steps[Sequence[Stored]]:
         """Read and return the first `wanted` matches, or fewer if the query ends or the read becomes large."""
@@ -536,7 +515,7 @@ class Matches:
                 self._progress.add(page)
             return page
         if self._sorted is None:
-            self._sorted = yield from self._sort(self._sort_key)
+            self._sorted = yield from self._sort()
             if self._sorted is None:
                 return []
         page = self._sorted.take(wanted)
@@ -588,11 +567,16 @@ class Matches:
         if self._state.reads is not None:
             self._state.reads.documents += documents
 
-    def _sort(self, sort_key: Callable[[Mapping[str, Any]], Any]) -> Steps[SortedDocuments | None]:
+    def _sort_keys(self, page: Sequence[Stored]) -> Iterable[Any]:
+        assert self._sort_key is not None
+        return map(self._sort_key, decoded_page(page, sort_paths(self._query.sort)))
+
+    def _sort(self) -> Steps[SortedDocuments | None]:
         """Read all matching documents and sort them. Returns None if the contest has switched to another plan."""
-        found = SortedDocuments(sort_key, self._left + self._skip if self._left is not None else None, self._state.disk)
+        found = SortedDocuments(self._left + self._skip if self._left is not None else None, self._state.disk)
         while not self.is_finished:
-            found.add((yield from self._filtered_page(limits.PAGE_ROWS)), sort_paths(self._query.sort))
+            page = yield from self._filtered_page(limits.PAGE_ROWS)
+            found.add(page, self._sort_keys(page))
             if self._contest is not None and not self.is_finished and (yield from self._review()):
                 return None
         return found

@@ -62,20 +62,27 @@ def at_one_moment(
     needs_check: Callable[[T], bool] = lambda _: True,
     *,
     may_mix: bool = False,
+    guard: Callable[[Steps[Any]], Steps[Any]] | None = None,
 ) -> Steps[T]:
     """Run `read`, and repeat it until all its requests show one moment. Returns its result.
 
     `read` must be repeatable, and must read one collection by `requests.read_rows` and `scan_page`.
     `needs_check` can accept a result without a check. With `may_mix`, only a small read is checked and no snapshot is
     taken, so the result can mix several moments.
+
+    `guard` adds requests before the first one of each attempt. In a bucket without a root, one shard gets all of them
+    in this order, so the added ones are not checked. That would cost each read a second round.
     """
+    guarded: Callable[[], Steps[T]] = read if guard is None else lambda: guard(read())
     if state.is_at_one_moment:
-        return (yield from read())
+        return (yield from guarded())
+    unchecked = None if opened.collection.has_roots else guard
     record = _Record(state, opened, {}, may_look_ahead=not may_mix)
     for left in reversed(range(limits.MOMENT_ATTEMPTS)):
         try:
-            with closing(read()) as steps:
-                result = yield from _run(steps, record.answer)
+            with closing(read() if unchecked else guarded()) as steps:
+                recorded = _run(steps, record.answer)
+                result: T = yield from (unchecked(recorded) if unchecked else recorded)
         except _Contended:
             break
         except MovedDocument:
@@ -94,7 +101,7 @@ def at_one_moment(
     for left in reversed(range(_SNAPSHOTS_MAX)):
         rows = SnapshotRows((yield SnapshotRequest([TABLE], prefix=prefix)), prefix)
         try:
-            result = yield from _on_snapshot(rows, opened, read)
+            result = yield from _on_snapshot(rows, opened, guarded)
             break
         except (SnapshotGone, Unavailable) as error:  # the node with a pin has restarted, or is down
             if not left:
@@ -185,7 +192,7 @@ class _Record:
             yield from self._become_large()
         elif self._may_look_ahead and any(wanted):
             self._may_look_ahead = False
-            self._first = wanted[0] if isinstance(wanted[0], ScanWindow) else None
+            self._first = wanted[-1] if isinstance(wanted[-1], ScanWindow) else None  # guards come before it
             if self._first is not None and self._state.large_reads.takes_snapshot(self._first):
                 raise _Contended
             if self._first in self._state.large_reads:

@@ -1,37 +1,34 @@
 """Sorts the documents of a query page by page, so that no step blocks the other operations of the process."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any
 
 from zkv.documents.aggregation.stages.selecting import SORT_MEMORY
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.query.used_paths import Paths
 from zkv.documents.scalars.sizes import OBJECT_BYTES, Size
 from zkv.documents.spilling.sorter import Sorter
 from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.page_decoding import decoded_page
 from zkv.documents.store.layout.stored_documents import Stored
 
 
 class SortedDocuments:
-    """Collects documents, and returns them in the order of `sort_key`. If `most` is given, it keeps only that many."""
+    """Collects documents, and returns them in the order of their keys. If `most` is given, it keeps only that many."""
 
-    def __init__(self, sort_key: Callable[[Mapping[str, Any]], Any], most: int | None, disk: Disk | None) -> None:
+    def __init__(self, most: int | None, disk: Disk | None) -> None:
         self.left = 0  # documents that `take` has not returned
-        self._sort_key = sort_key
         self._most = most
         self._sorter = Sorter(disk, SORT_MEMORY, most, _size)
         self._sorted: Iterator[Stored] | None = None
 
-    def add(self, page: Sequence[Stored], paths: Paths) -> None:
-        """Add a page of documents. `paths` are the fields that the sort key reads.
+    def add(self, page: Sequence[Stored], keys: Iterable[Any]) -> None:
+        """Add a page of documents with their sort keys.
 
         Raises DocumentError if the documents need too much memory or disk space.
         """
         sorter = self._sorter
-        for place, key in enumerate(map(self._sort_key, decoded_page(page, paths))):
+        for place, key in enumerate(keys):
             if sorter.bound is None or key < sorter.bound:
                 stored = page[place]
                 stored.forget_document()

@@ -30,6 +30,10 @@ class MovedDocument(ChangedCollection):
     """A document has moved to another bucket, and the query cannot find its place among the results."""
 
 
+class NeedsOtherPlan(ChangedCollection):
+    """The collection has documents that the plan would miss, so the read must begin again: see `form_matches`."""
+
+
 class OpenCollection:
     """A collection during one read, with the checks that it is still the same.
 
@@ -166,6 +170,8 @@ def read_checked(
             break
         try:
             return (yield from _confirmed(OpenCollection(collection, catalogue), read))
+        except NeedsOtherPlan:
+            continue
         except (ChangedCollection, NoSuchTable):
             catalogue.forget(namespace)
     return nothing

@@ -48,6 +48,7 @@ class Scan(NamedTuple):
     - `skipped`: the number of leading bytes that are equal in all entries, which a merge ignores.
     - `test`: entries that fail it are left out.
     - `skipped_fields`: the number of leading fields that a sort of the entries ignores.
+    - `replaced`: all entries begin with the first bytes, and are merged as if they began with the second.
     """
 
     by: Index
@@ -55,9 +56,12 @@ class Scan(NamedTuple):
     skipped: int = 0
     test: EntryTest | None = None
     skipped_fields: int = 0
+    replaced: tuple[bytes, bytes] | None = None
 
     def order_part(self, values: bytes) -> bytes:
         """Return an entry's encoded values without the leading `skipped_fields` and `skipped` bytes, for sorting."""
+        if self.replaced is not None:
+            values = self.replaced[1] + values.removeprefix(self.replaced[0])
         for _, descending in self.by.fields[: self.skipped_fields]:
             values = values[encoded_size(values, descending=descending) :]
         return values[self.skipped :]
@@ -325,6 +329,8 @@ class IndexSource:
             passes = list(map(test.passes, values, found))
             found, values = list(compress(found, passes)), list(compress(values, passes))
             versions = list(compress(versions, passes))
+        if scan.replaced is not None:
+            values = [scan.replaced[1] + one.removeprefix(scan.replaced[0]) for one in values]
         ids = list(filterfalse(self._seen.__contains__, dict.fromkeys(found)))
         self._seen.update(ids)
         if self._entries is not None:

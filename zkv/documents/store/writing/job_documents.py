@@ -9,13 +9,15 @@ from zkv.documents.collation.scopes import run_in
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import EVERYTHING, Filter, is_plain
+from zkv.documents.store.catalogue.forms import Form, encoded_other_ids
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.placement import named_bucket
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer
 from zkv.documents.store.layout.stored_documents import Stored, document_key
-from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.reading.form_matches import matches_of
+from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import read_documents
 from zkv.documents.store.writing.jobs import Job
@@ -29,13 +31,15 @@ Result = tuple[Answer, Change | None]
 class DocumentsById:
     """The documents of jobs that name an `_id`."""
 
-    __slots__ = ("_changes", "_collection", "_state", "_stored")
+    __slots__ = ("_changes", "_collection", "_form", "_other", "_state", "_stored")
 
     def __init__(self, state: StoreState, collection: Collection) -> None:
         self._state = state
         self._collection = collection
         self._stored: dict[bytes, Stored] = {}
         self._changes: dict[bytes, Change] = {}
+        self._form: Form | None = None  # that of the job that has read
+        self._other: Stored | None = None  # the document whose `_id` is the wanted one only in that form
 
     def take_cached(self, jobs: Sequence[Job]) -> bool:
         """Take the documents from the cache, which can be old. Returns whether it had all of them."""
@@ -57,8 +61,14 @@ class DocumentsById:
             bucket = self._likely_bucket(job)
             self._state.recent.take_bucket(self._collection.id, job.target)
         guesses = None if bucket is None else {job.target: bucket}
-        found = yield from read_documents(OpenCollection(self._collection), [job.target], guesses)
-        self._stored = {job.target: found[0]} if found else {}
+        opened, query = OpenCollection(self._collection), job.modification.query
+        others = encoded_other_ids(query.form, query.filter) if query.form else []
+        at_once = others if others and self._collection.is_in_one_shard else []
+        found = yield from read_documents(opened, [job.target, *at_once], guesses)
+        if not found and others and not at_once:
+            found = yield from read_documents(opened, others)
+        self._stored = {found[0].encoded_id: found[0]} if found else {}
+        self._form, self._other = query.form, found[0] if found and found[0].encoded_id != job.target else None
 
     def run(self, job: Job) -> Result | None:
         """Compute a job, or return None if it needs a later commit. Raises DocumentError or NewMultikey."""
@@ -66,6 +76,10 @@ class DocumentsById:
         if last is not None and last.before is None:  # each document must have a row to write or delete
             return None
         stored = self._stored.get(job.target) if last is None else stored_after(last)
+        if stored is None and query.form is not None:
+            if self._changes or query.form is not self._form:
+                return None
+            stored = self._other
         matches = filter_beside_id(query)
         found = stored if stored is not None and (matches is EVERYTHING or is_match(stored, matches)) else None
         effect = job.effect_on(self._state, found, matches)
@@ -97,7 +111,7 @@ class FirstMatches:
         shapes = [job.shape for job in jobs if job.shape is not None and job.shape.times]
         self._is_widened = len(shapes) > 1
         query = widest(query, shapes) if self._is_widened else query
-        self._matches = Matches(state, namespace, query._replace(limit=len(jobs)))
+        self._matches = matches_of(state, namespace, query._replace(limit=len(jobs)))
         self._state = state
         self._collection = collection
         self._found: list[Stored] = []

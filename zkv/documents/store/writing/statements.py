@@ -10,6 +10,7 @@ from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
 from zkv.documents.expressions import Variables
 from zkv.documents.meter import tick
 from zkv.documents.query.variables import NO_VARIABLES
+from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.view import IsView
 from zkv.documents.store.layout import limits
@@ -79,6 +80,9 @@ def run_statements(
             answer = (yield from batch.next_answer()) if batch is not None else None
             if answer is None:
                 modification, is_multi = parse(given)
+                if state.form is not None:
+                    assert len(statements) == 1, "a batch has no form"
+                    modification = _in_form(state.form, modification, given, "u")
                 answer = yield from (_modify_many if is_multi else modify)(state, namespace, modification, retry, place)
             answers.append((place, answer))
         except FAILURES as error:
@@ -220,12 +224,22 @@ def find_and_modify(
     project = Matches(state, namespace, query).compile_projection(fields) if fields else None
     answer = partial(_found_answer, project, is_new=bool(command.get("new")))
     modification = Modification(query, changed, answer, bool(command.get("upsert")))
+    if state.form is not None:
+        modification = _in_form(state.form, modification, command, "update")
     retry = RetryableWrite(state.sessions, retry_id) if retry_id is not None else None
     try:
         return (yield from modify(state, namespace, modification, retry))
     except IsView:
         yield from require_first_attempt(namespace, retry)
         raise
+
+
+def _in_form(form: Form, modification: Modification, statement: Mapping[str, Any], name: str) -> Modification:
+    """Let a modification see documents in the caller's form. Its update is the field `name` of the statement."""
+    query, update, answer, is_upsert = modification
+    if update is not None:
+        update = form.update(update, statement[name], statement.get("arrayFilters"))
+    return Modification(query._replace(form=form), update, answer, is_upsert)
 
 
 def _update_answer(effect: Effect) -> Answer:

@@ -13,6 +13,7 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.reading.form_matches import matches_of
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import read_documents
@@ -31,7 +32,7 @@ def modify_all(
     A document is changed once, even if the change moves it to a later place of the index that is read. An error leaves
     the documents before it changed, as in MongoDB.
     """
-    writer = _Writer(state, Matches(state, namespace, query), update)
+    writer = _Writer(state, matches_of(state, namespace, query), update)
     try:
         yield from writer.run(namespace)
     except FAILURES as error:

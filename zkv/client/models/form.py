@@ -1,0 +1,297 @@
+"""Shows stored documents to the filters, sorts and updates of a typed collection as its model reads them.
+
+Nearly all documents are in the model's form, and pass unchanged. Any other is read into a model, whose values then
+stand for the stored ones. A document that is no valid model, such as one of another model, matches as it is stored.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from datetime import date, datetime
+from functools import cached_property, lru_cache, partial
+from typing import Any, Final, Generic, NamedTuple, TypeVar
+
+from bson import Binary, Decimal128, Int64, ObjectId
+
+from zkv.client.models.deviations import deviations
+from zkv.client.models.form_checks import FieldChecks
+from zkv.client.models.mapping import ModelMapping
+from zkv.client.models.shapes import Field, Refused
+from zkv.client.models.undeclared import RESIZED, SAVED, Merge
+from zkv.client.models.values import Values
+from zkv.documents.environment import Environment
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.query import Filter
+from zkv.documents.query.conditions import is_operators
+from zkv.documents.query.used_paths import Paths, filter_paths
+from zkv.documents.store.catalogue.forms import Cause, Deviation, Sightings
+from zkv.documents.store.layout.bson_codec import Document, decode, encode
+from zkv.documents.updates.update import Targets, Update
+from zkv.documents.values.order import STRING
+from zkv.errors import CodecError
+
+M = TypeVar("M")
+_CACHED: Final = 256  # sets of paths; the keys of a dict can make any number of them
+_STORED: Final = "\0stored"  # no BSON name; under it, a shown document has the stored one
+_OF_STORED: Final = frozenset(("$exists", "$type"))
+_LOGICAL: Final = frozenset(("$and", "$or", "$nor"))
+_GIVE_FIRST_VALUE: Final = frozenset(("$set", "$setOnInsert", "$min", "$max", "$currentDate"))
+_NOT_PATHS: Final = _LOGICAL | {"$expr", "$text", "$comment"}
+
+
+class ModelForm(Generic[M]):
+    """The `Form` of a model."""
+
+    def __init__(self, mapping: ModelMapping[M]) -> None:
+        self.mapping = mapping
+        self.deviations: Callable[[str], Sequence[Deviation]] = lru_cache(_CACHED)(partial(deviations, mapping))
+        self.lens: Callable[[Paths, bool], ModelLens] = lru_cache(_CACHED)(partial(ModelLens, self))
+        self.sightings = Sightings(self.deviations)
+
+    def read(self, document: Document) -> M:
+        """Return the model of a document. If it lacks a field, later queries learn of that. Raises CodecError."""
+        model = self.mapping.read(document)
+        if not document.keys() >= self.names and (paths := self.sightings.paths):
+            with suppress(DocumentError):  # only a query on that value is refused
+                self.lens(paths, True).shown(document)
+        return model
+
+    def migrated(self, document: Document) -> Document:
+        """Return a document in the model's form, with its `_id` and its undeclared fields.
+
+        Returns the same object if nothing changes. Raises CodecError if it is no valid model.
+        """
+        model = self.mapping.read(document)
+        fields = [one for one in self.lens(None, False).failing(document) if one.stored != "_id"]
+        if not fields:
+            return document
+        with self.mapping.refusing("a document cannot be stored in its model's form"):
+            shown = document | self.stored_fields(model, fields)
+            content = encode(self.merged(document, shown, shown, {one.stored: SAVED for one in fields}))
+        return document if content == encode(document) else decode(content)
+
+    def filter(self, spec: Mapping[str, Any], compile: Callable[[Mapping[str, Any]], Filter]) -> Filter:
+        """Compile a filter that tests what the model reads. Only `$exists` and `$type` test what is stored."""
+        usual = compile(spec)
+        if _NOT_PATHS.isdisjoint(spec):
+            lens = self.lens(frozenset(spec), True)
+        else:  # only an expression can tell None from a missing field
+            lens = self.lens(filter_paths(spec), not _has_any(spec, frozenset(("$expr",))))
+        test = _FormFilter(usual, lens, lambda: compile(_split(spec)))
+        return Filter(test.matches, test.position, usual.places, usual.tests_types, test.for_page)
+
+    def update(self, compiled: Update, spec: Mapping[str, Any], array_filters: Any) -> Update:
+        """Return an update that changes what the model reads, and keeps the rest of the document."""
+        if compiled.is_replacement:
+            return _FormUpdate(self, compiled, self.lens(self._nested_names, False), {}, is_replacement=True)
+        conditions = array_filters or spec.get("$pull")
+        if "$rename" in spec or (conditions and _has_any(conditions, _OF_STORED)):
+            return compiled  # it is about what is stored
+        names = frozenset([path.partition(".")[0] for changes in spec.values() for path in changes])
+        return _FormUpdate(self, compiled, self.lens(names, False), spec)
+
+    def other_ids(self, id: Any) -> Sequence[str]:
+        """Return the usual texts that the model reads as this `_id`."""
+        if not self._reads_text_ids:
+            return ()
+        if type(id) is Binary:
+            text = id.hex()
+            return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}", text
+        if type(id) is datetime:
+            value = self.mapping.read_id(id)
+            return (value.isoformat(),) if isinstance(value, date) else ()
+        return (str(id),) if type(id) in (int, Int64, Decimal128, ObjectId) else ()
+
+    def stored_fields(self, model: Any, fields: Sequence[Field]) -> Document:
+        """Return these fields of a model as BSON. Raises Refused."""
+        values = Values("naive" if self.mapping.times == "naive" else "utc")  # a text can have any time zone
+        return decode(encode(values.store_fields(model, fields, type(model).__name__)))
+
+    def defaults(self, fields: Sequence[Field]) -> Document:
+        """Return the constant defaults of these fields as BSON, apart from None and those that need a serializer."""
+        values, found = Values(self.mapping.times), {}
+        for field in fields:
+            if field.is_constant and field.default is not None and (default := field.default()) is not None:
+                with suppress(Refused):
+                    found[field.stored] = values.store(default, field.shape, field.name)
+        return decode(encode(found)) if found else found
+
+    def merged(self, stored: Document, shown: Document, new: Document, written: Any) -> Document:
+        """Return the document to store after a write has made `new` of `shown`. Raises Refused."""
+        mapping = self.mapping
+        merge = Merge(Values(mapping.times))
+        merged = merge.fields((stored, shown, new), mapping.model, mapping.fields, written, mapping.load)
+        return {"_id": None} | merged | {"_id": stored["_id"]}
+
+    @cached_property
+    def names(self) -> frozenset[str]:
+        """The top-level names of a document in the model's form."""
+        return frozenset(["_id", *(one.stored for one in self.mapping.fields)])
+
+    @cached_property
+    def _nested_names(self) -> frozenset[str]:
+        """The names of the fields within which a replacement has something to keep."""
+        fields = self.mapping.fields
+        nested = [
+            one.stored for one in fields if one.shape.models + one.shape.items.options + one.shape.entries.options
+        ]
+        return frozenset(["_id", *nested])
+
+    @cached_property
+    def _reads_text_ids(self) -> bool:
+        return any(one.cause is Cause.TYPE and STRING in one.values for one in self.deviations("_id"))
+
+
+class ModelLens(FieldChecks):
+    """The `Lens` of a model for some paths, where None stands for all."""
+
+    def __init__(self, form: ModelForm[Any], paths: Paths, null_may_lack: bool) -> None:
+        mapping, self._form = form.mapping, form
+        parts = [[name] for name in form.names] if paths is None else [path.split(".") for path in paths]
+        super().__init__(Values(mapping.times), mapping.model, mapping.fields, parts, null_may_lack=null_may_lack)
+        self.other_names = {name for field, _ in self.checks for name in field.other_names}
+
+    def shown(self, document: Any) -> Any:
+        """Return the document with the values that the model reads at the paths."""
+        fields = [one for one in self.failing(document) if not _is_generated(one, document)]
+        read = self._read(document, fields) if fields else None
+        if not read:
+            return document
+        shown = document | read
+        self._form.sightings.compare(document, shown)
+        return shown
+
+    def shown_to_write(self, document: Document) -> Document:
+        """Return what an update works on. It has no undeclared fields, and can repair an invalid document."""
+        mapping, fields = self._form.mapping, self.failing(document)
+        declared = mapping.declared(document)
+        try:
+            read = self._read(document, fields)
+        except DocumentError:  # the check of the write refuses it, unless it replaces that value
+            read = None
+        if read is None:
+            read = self._form.defaults([one for one in fields if one.stored not in declared])
+        # A missing None stays missing, because most operators work only on that.
+        return declared | {name: one for name, one in read.items() if one is not None or name in declared}
+
+    def _read(self, document: Document, fields: Sequence[Field]) -> Document | None:
+        try:
+            model = self._form.mapping.read(document)
+        except CodecError:
+            return None
+        try:
+            return self._form.stored_fields(model, fields)
+        except Refused as error:
+            what = f"a document has a value that {type(model).__name__} reads, but cannot compare or store: {error}"
+            raise DocumentError(
+                f"{what}; correct it in a migration, and run `zkv migrate`", Code.TypeMismatch
+            ) from None
+
+
+class _FormFilter:
+    """Tests a document by the `usual` filter if it is in the model's form."""
+
+    def __init__(self, usual: Filter, lens: ModelLens, compile_split: Callable[[], Filter]) -> None:
+        self._usual, self._lens, self._compile_split = usual, lens, compile_split
+
+    @cached_property
+    def _split(self) -> Filter:
+        return self._compile_split()
+
+    def matches(self, document: Mapping[str, Any]) -> bool:
+        if self._lens.passes((document,)):
+            return self._usual.matches(document)
+        return self._split.matches(self._lens.shown(document) | {_STORED: document})
+
+    def position(self, document: Mapping[str, Any]) -> int | None:
+        if self._lens.passes((document,)):
+            return self._usual.position(document)
+        return self._split.position(self._lens.shown(document) | {_STORED: document})
+
+    def for_page(self, documents: Sequence[Mapping[str, Any]]) -> Callable[[Mapping[str, Any]], bool] | None:
+        return self._usual.matches if self._lens.passes(documents) else None
+
+
+class _FormUpdate(NamedTuple):
+    """Applies the `usual` update to the document as the model reads it. `spec` has its operators."""
+
+    form: ModelForm[Any]
+    usual: Update
+    lens: ModelLens
+    spec: Mapping[str, Any]
+    is_replacement: bool = False
+
+    def apply(
+        self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
+    ) -> Document:
+        if is_insert:
+            return self.usual.apply(self._with_defaults(document), environment, is_insert=True)
+        if self._is_usual(document):
+            return self.usual.apply(document, environment, position=position)
+        try:
+            shown = self.lens.shown_to_write(document)
+            new = self.usual.apply(shown, environment, position=position)
+            targets = self.usual.targets(shown, position)
+            written = SAVED if targets is None else _written(targets.tree, self._operators())
+            return self.form.merged(document, shown, new, written)
+        except Refused as error:
+            what = f"the write cannot keep the stored document: {error}; {error.advice}"
+            raise DocumentError(what, Code.DocumentValidationFailure) from None
+
+    def targets(self, document: Document, position: int | None) -> Targets | None:
+        return self.usual.targets(document, position) if self._is_usual(document) else None
+
+    def _is_usual(self, document: Document) -> bool:
+        if self.is_replacement and not self.form.names.issuperset(document):
+            return False
+        if not self.lens.other_names.isdisjoint(document):
+            return False
+        return self.lens.passes((document,))
+
+    def _with_defaults(self, document: Document) -> Document:
+        """Add the defaults that the operators of an upsert begin with, as `$inc` does."""
+        if self.is_replacement:
+            return document
+        given = set(document).union(*[self.spec[name] for name in _GIVE_FIRST_VALUE.intersection(self.spec)])
+        return document | self.form.defaults([field for field, _ in self.lens.checks if field.stored not in given])
+
+    def _operators(self) -> list[tuple[str, list[str]]]:
+        return [(operator, path.split(".")) for operator, changes in self.spec.items() for path in changes]
+
+
+def _written(tree: Any, operators: list[tuple[str, list[str]]]) -> Any:
+    """Say what an update has done at each of its targets. `operators` has the rests of the paths that lead there."""
+    if all(operator == "$setOnInsert" for operator, _ in operators):
+        return None
+    if not isinstance(tree, dict):
+        return SAVED if ("$set", []) in operators else RESIZED
+    written = {}
+    for name, part in tree.items():
+        inner = [(operator, path[1:]) for operator, path in operators if path and (path[0] == name or "$" in path[0])]
+        written[name] = _written(part, inner)
+    return written
+
+
+def _is_generated(field: Field, document: Document) -> bool:
+    """Whether the field is missing, and can have another default at each read."""
+    return field.default is not None and not field.is_constant and document.keys().isdisjoint(field.names)
+
+
+def _split(spec: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Move the conditions with `$exists` or `$type` to the paths of the stored document."""
+    split: Document = {}
+    for path, condition in spec.items():
+        if path in _LOGICAL:
+            split[path] = [_split(one) for one in condition]
+        elif path.startswith("$") or not is_operators(condition):
+            split[path] = condition
+        else:
+            for operator, operand in condition.items():
+                place = f"{_STORED}.{path}" if _has_any({operator: operand}, _OF_STORED) else path
+                split.setdefault(place, {})[operator] = operand
+    return split
+
+
+def _has_any(spec: Any, operators: frozenset[str]) -> bool:
+    if isinstance(spec, dict):
+        return not operators.isdisjoint(spec) or _has_any(list(spec.values()), operators)
+    return isinstance(spec, list) and any(_has_any(one, operators) for one in spec)

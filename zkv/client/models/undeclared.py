@@ -1,0 +1,231 @@
+"""Keeps what a model does not declare when it writes a document: the fields and names of other releases.
+
+A write has three versions of a value: the `stored` one, the one that was `shown` to the write in the model's form, and
+the `new` one that the write has made of that. All are BSON.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Sequence
+from functools import partial
+from typing import Any, Final
+
+from zkv.client.models.building import build
+from zkv.client.models.shapes import Field, Refused, Shape, extra_of, fields_in, has_hooks
+from zkv.client.models.values import Values
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.values import MISSING, sort_key
+
+# What a write has done to a value. A dict in their place says that for each part that it has changed.
+SAVED: Final = "saved"  # it has replaced the value
+RESIZED: Final = "resized"  # it has added or removed items, and changed none
+
+
+def declared(values: Values, stored: Any, shape: Shape) -> Any:
+    """Return a value without the fields that no model of its shape declares, and with the others under their names."""
+    if isinstance(stored, list):
+        return [declared(values, one, shape.item(at)) for at, one in enumerate(stored)]
+    if not isinstance(stored, dict) or shape.allows(object):
+        return stored
+    if not shape.models:
+        return {name: declared(values, one, shape.entries) for name, one in stored.items()}
+    return declared_fields(values, stored, shape, fields_in(values.model_of(stored, shape)))
+
+
+def declared_fields(values: Values, stored: Document, shape: Shape, fields: Sequence[Field]) -> Document:
+    """Do what `declared` does, for an object with these fields."""
+    rest, found = dict(stored), {}
+    for field in fields:
+        if held := [rest.pop(name) for name in field.names if name in rest]:
+            found[field.stored] = declared(values, held[0], field.shape)
+    of_union = {one.stored for kind in shape.models for one in fields_in(kind)} if shape.models[1:] else ()
+    return found | {name: one for name, one in rest.items() if shape.entries.options or name in of_union}
+
+
+class Merge:
+    """Puts the undeclared parts of a stored value into the new one. Its methods raise Refused."""
+
+    def __init__(self, values: Values) -> None:
+        self._values = values
+
+    def fields(
+        self,
+        versions: tuple[Document, Document, Document],
+        kind: Any,
+        fields: Sequence[Field],
+        written: Any,
+        read: Callable[[Document], Any],
+    ) -> Document:
+        """Merge the stored, shown and new version of an object. `read` builds its model."""
+        stored, shown, new = versions
+        if written is SAVED and _is_of_other_model(self._values, stored, kind, fields):
+            return new
+        names = {name for field in fields for name in field.names}
+        others = {name: one for name, one in stored.items() if name not in names and extra_of(kind) != "allow"}
+        if written is SAVED and has_hooks(kind):  # a validator can read an old name, which would undo the write
+            others = {name: one for name, one in others.items() if not _changes_model(read, new, {name: one})}
+        merged = {name: one for name, one in stored.items() if name in names or name in others}
+        for field in fields:
+            if (part := _part(written, field.stored)) is not None:
+                old = next((stored[name] for name in field.names if name in stored), MISSING)
+                value = self._value(old, shown.get(field.stored), new.get(field.stored, MISSING), field.shape, part)
+                merged = _with_field(merged, field, old, value)
+        merged |= {name: one for name, one in new.items() if name not in names}
+        return {name: merged[name] for name in new} if merged.keys() == new.keys() else merged
+
+    def _value(self, stored: Any, shown: Any, new: Any, shape: Shape, written: Any) -> Any:
+        if written is None:
+            return new if stored is MISSING else stored
+        if all(isinstance(one, list) for one in (stored, shown, new)):
+            return self._items(_aligned(stored, shown), shown, new, shape, written)
+        if not all(isinstance(one, dict) for one in (stored, shown, new)) or shape.allows(object):
+            return new
+        if not shape.models:
+            return self._entries(stored, shown, new, shape.entries, written)
+        kind = self._values.model_of(new, shape)
+        is_free = shape.entries.options and not {one.stored for one in fields_in(kind)} <= new.keys() & shown.keys()
+        if kind is not self._values.model_of(shown, shape) or is_free:
+            return new
+        return self.fields((stored, shown, new), kind, fields_in(kind), written, partial(self._read, kind))
+
+    def _read(self, kind: Any, stored: Document) -> Any:
+        return build(kind, self._values.load_fields(stored, kind))
+
+    def _entries(self, stored: Document, shown: Document, new: Document, shape: Shape, written: Any) -> Document:
+        """Merge the values of a dict by their keys. An unchanged value can also move to a new key."""
+        removed = {sort_key(one): name for name, one in shown.items() if name not in new}
+        merged = {}
+        for name, one in new.items():
+            old = name if name in shown else removed.pop(sort_key(one), name)
+            merged[name] = self._value(stored.get(old, MISSING), shown.get(old), one, shape, _part(written, name))
+        return merged
+
+    def _items(self, stored: list[Any], shown: list[Any], new: list[Any], shape: Shape, written: Any) -> list[Any]:
+        pairs = {at: at for at in range(min(len(shown), len(new)))}
+        if not isinstance(written, dict) and shape.item(0) is shape.items:  # a place in a fixed tuple is like a name
+            pairs = self._pairs(stored, shown, new, shape.items, written)
+        merged = list(new)
+        for at, old in pairs.items():
+            part = _part(written, str(at))
+            if part is not SAVED or _id_of(shown[old]) in (None, _id_of(new[at])):
+                merged[at] = self._value(stored[old], shown[old], new[at], shape.item(at), part)
+        return merged
+
+    def _pairs(self, stored: list[Any], shown: list[Any], new: list[Any], shape: Shape, written: Any) -> dict[int, int]:
+        """Return the old position of each new item that has one. Raises Refused if a wrong guess would matter."""
+        pairs: dict[int, int] = {}
+        old_left, new_left = dict(enumerate(shown)), dict(enumerate(new))
+        unclear: list[int] = []
+        for identity in _IDENTITIES:
+            new_groups = _grouped(new_left, identity)
+            for key, olds in _grouped(old_left, identity).items():
+                news = new_groups.get(key, [])
+                if identity is _first_field and (len(olds) > 1 or olds != news or written is RESIZED):
+                    continue
+                is_guess = 0 < len(news) < len(olds) or (identity is _id_of and news and len(olds + news) > 2)
+                if is_guess and len({sort_key(stored[at]) for at in olds}) > 1:
+                    unclear += olds
+                for at, old in zip(news, olds, strict=False):
+                    pairs[at] = old
+                    del new_left[at], old_left[old]
+        if written is SAVED:  # each remaining item was either removed, or changed into a new one of its model
+            kinds = {self._kind(one, shape) for one in new_left.values()}
+            unclear += [at for at, one in old_left.items() if _id_of(one) is None and self._kind(one, shape) in kinds]
+        for at in unclear:
+            if names := sorted(self._undeclared(stored[at], shown[at], shape)):
+                what = f"item {at} of a list has the undeclared field `{names[0]}`, whose new place is unclear"
+                raise Refused(what, "change the list with update_one, or give the model of its items a field `id`")
+        return pairs
+
+    def _kind(self, value: Any, shape: Shape) -> Any:
+        return self._values.model_of(value, shape) if shape.models and isinstance(value, dict) else type(value)
+
+    def _undeclared(self, stored: Any, shown: Any, shape: Shape) -> set[str]:
+        """Return the names of the undeclared fields at any depth."""
+        parts: list[tuple[Any, Any, Shape]] = []
+        names: set[str] = set()
+        if isinstance(stored, list) and isinstance(shown, list):
+            parts = [(*pair, shape.items) for pair in zip(_aligned(stored, shown), shown, strict=True)]
+        elif isinstance(stored, dict) and isinstance(shown, dict):
+            fields = fields_in(self._values.model_of(shown, shape)) if shape.models else []
+            known = {name: (one, shape.entries) for name, one in shown.items()}
+            known |= {name: (shown.get(field.stored), field.shape) for field in fields for name in field.names}
+            parts = [(one, *known[name]) for name, one in stored.items() if name in known]
+            names = stored.keys() - known.keys()
+        return names.union(*(self._undeclared(*part) for part in parts))
+
+
+def _part(written: Any, name: str) -> Any:
+    """Return what a write has done to a part of a value, or None if it has left that part alone."""
+    if not isinstance(written, dict):
+        return SAVED
+    return written.get(name)
+
+
+def _with_field(merged: Document, field: Field, old: Any, value: Any) -> Document:
+    """Write a value under its own name, and under each other name that had the `old` value, for older releases.
+
+    The own name comes first, which tells a read that the names must stay equal: see `Values._compare_names`.
+    """
+    copies = [name for name in field.other_names if name in merged and sort_key(merged[name]) == sort_key(old)]
+    if value is MISSING:
+        return {name: one for name, one in merged.items() if name not in field.names}
+    others = {name: one for name, one in merged.items() if name not in copies} if copies else merged
+    return others | dict.fromkeys([field.stored, *copies], value)
+
+
+def _is_of_other_model(values: Values, stored: Document, kind: Any, fields: Sequence[Field]) -> bool:
+    """Whether the object has another tag, or lacks a required field of a model that forbids undeclared ones."""
+    for field in fields:
+        if field.stored in stored and len(field.shape.choices) == len(field.shape.options) == 1:
+            if values.load(stored[field.stored], field.shape) not in (None, *field.shape.choices):
+                return True
+        elif field.is_required and stored.keys().isdisjoint(field.names) and extra_of(kind) == "forbid":
+            return True
+    return False
+
+
+def _changes_model(read: Callable[[Document], Any], new: Document, more: Document) -> bool:
+    try:
+        return bool(read(new | more) != read(new) == read(new))
+    except (ValueError, TypeError):  # the check of the write reports it
+        return False
+
+
+def _aligned(stored: list[Any], shown: list[Any]) -> list[Any]:
+    """Return the stored item of each shown one. A set or a validator can have reordered or dropped items."""
+    if len(stored) == len(shown) and not any(map(_differences, stored, shown)):
+        return stored
+    left, found = list(stored), []
+    for item in shown:
+        distances = [_differences(one, item) for one in left]
+        found.append(left.pop(distances.index(min(distances))) if left else MISSING)
+    return found
+
+
+def _differences(stored: Any, shown: Any) -> int:
+    """Count the scalars that both versions have in the same type, but with different values."""
+    if isinstance(stored, dict) and isinstance(shown, dict):
+        return sum(_differences(stored[name], shown[name]) for name in stored.keys() & shown.keys())
+    return type(stored) is type(shown) and not isinstance(stored, list) and sort_key(stored) != sort_key(shown)
+
+
+def _grouped(items: dict[int, Any], identity: Callable[[Any], Hashable]) -> dict[Hashable, list[int]]:
+    groups = defaultdict(list)
+    for at, one in items.items():
+        if (key := identity(one)) is not None:
+            groups[key].append(at)
+    return groups
+
+
+def _id_of(item: Any) -> Hashable:
+    found = item.get("id", item.get("_id")) if isinstance(item, dict) else None
+    return None if found is None else sort_key(found)
+
+
+def _first_field(item: Any) -> Hashable:
+    """The first field usually names an item. It counts only for an item without an id that has kept its position."""
+    return sort_key(next(iter(item.values()))) if isinstance(item, dict) and item and _id_of(item) is None else None
+
+
+# The ways to recognize an item, the surest first. An operator such as `$pop` keeps the objects of the other items.
+_IDENTITIES: Final[tuple[Callable[[Any], Hashable], ...]] = (id, sort_key, _id_of, _first_field)

@@ -1,0 +1,256 @@
+"""Keeps a plan from missing documents that are stored in another form than its caller sees: see `catalogue.forms`.
+
+A query begins with its ordinary plan, and with guards. A guard is a range of the plan's index in which only deviating
+documents have entries, such as the strings in an index of dates. If a guard has an entry, the query is planned again
+with a widened filter, which also selects that range.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from decimal import Decimal
+from math import inf, isfinite, nextafter
+from typing import Any, Final, NamedTuple
+
+from zkv.documents.query import Interval, intervals, is_plain
+from zkv.documents.query.intervals import OF_TYPE, has_value, point
+from zkv.documents.query.used_paths import filter_paths
+from zkv.documents.store.catalogue.forms import Cause, Deviation, Form
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.planning.index_ranges import WHOLE_LENGTH_MAX
+from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.planning.special_indexes import Spec
+from zkv.documents.store.sources.bson_prefilters import RawTest, raw_test
+from zkv.documents.store.sources.sources import KeyRange, Scan
+from zkv.documents.values import encode_key, order, sort_key
+
+_OF_MISSING: Final = (Cause.DEFAULT, Cause.NAME)
+_AFTER: Final = b"\xff"  # more than any byte that follows an encoded value in a key
+_TYPE_NAMES: Final = {
+    order.NUMBER: "number",
+    order.STRING: "string",
+    order.OBJECT: "object",
+    order.BINARY: "binData",
+    order.OBJECT_ID: "objectId",
+    order.BOOLEAN: "bool",
+    order.DATE: "date",
+}
+_TYPE_RANGES: Final = {  # by the first rank, the last rank, and whether the index is descending
+    (low, high, descending): whole._replace(low=first.low).key_range(descending=descending)
+    for low, first in OF_TYPE.items()
+    for high, whole in OF_TYPE.items()
+    for descending in (False, True)
+}
+_NULL_RANGES: Final = {descending: point(None).key_range(descending=descending) for descending in (False, True)}
+
+
+class Guard(NamedTuple):
+    """A range of the index `by` that is empty unless documents have the deviation. None stands for the `_id`s."""
+
+    deviation: Deviation
+    by: Index | None
+    low: bytes
+    high: bytes
+
+
+class Risks:
+    """The deviations that would make one plan wrong, by how the query learns of them.
+
+    - `guards`: by a read of the index.
+    - `assumed`: not at all, because their entries lie among those that the plan reads anyway. It must allow for them.
+    - `sampled`: by `Sightings`, because no range of the index has only them.
+
+    `spec` is the filter of the plan. `ordered` has the paths whose order or distinct values the plan supplies.
+    """
+
+    def __init__(self, form: Form, collection: Collection, plan: Plan, spec: Spec, ordered: Sequence[str]) -> None:
+        self.guards: list[Guard] = []
+        self.assumed: list[Deviation] = []
+        self.sampled: list[Deviation] = []
+        self._form, self._spec, self._ordered = form, spec, ordered
+        self._is_plain = is_plain(spec)
+        self._paths = list(spec) if self._is_plain else list(tested_paths(spec))
+        self._ranges: Mapping[str, Sequence[Interval]] | None = None
+        indexes = plan.indexes
+        for index in indexes:
+            self._add_index(index)
+        if "_id" in self._paths or "_id" in ordered:
+            self._add_field(None, "_id", [b""], descending=False)
+        if collection.placement:
+            self._add_sampled([path for path in collection.placement if path in self._paths])
+        if plan.raw_test is not None:
+            self.sampled += [one for one in self._at_paths() if one.cause is Cause.OTHER]
+
+    def raw_test(self) -> RawTest | None:
+        """Build a prefilter for a scan that also passes the deviating documents."""
+        possible = [one for one in self._at_paths() if one.cause is not Cause.OTHER]
+        renamed = [one for one in possible if one.cause is Cause.NAME and one.values]
+        test = raw_test(widened(self._form, self._spec, [one for one in possible if one not in renamed]))
+        names = [name.encode() + b"\0" for one in renamed for name in one.values]
+        if test is None or not names:
+            return test
+        return lambda content: test(content) or any(map(content.__contains__, names))
+
+    def _at_paths(self) -> list[Deviation]:
+        return [one for path in dict.fromkeys(self._paths) for one in self._at(path)]
+
+    def _add_index(self, index: Index) -> None:
+        if index.partial_filter:
+            self._add_sampled(list(tested_paths(index.partial_filter)))
+        if index.kind or index.collation is not None:
+            own = [path for path, _ in index.fields]
+            is_wildcard = "$**" in "".join(index.key_pattern)
+            self._add_sampled([path for path in (*self._paths, *self._ordered) if is_wildcard or path in own])
+            searched = [one for path in index.options.get("weights", ()) for one in self._form.deviations(path)]
+            self.sampled += [one for one in searched if one.cause is Cause.NAME]
+            return
+        prefixes, done = [b""], 0
+        for place, (path, descending) in enumerate(index.fields):
+            if (path in self._paths or path in self._ordered) and path != "_id" and self._form.deviations(path):
+                for earlier in index.fields[done:place]:
+                    prefixes = self._extended(prefixes, *earlier)
+                done = place
+                self._add_field(index, path, prefixes, descending=descending)
+
+    def _add_field(self, index: Index | None, path: str, prefixes: list[bytes], *, descending: bool) -> None:
+        """Add the risks of a field. `prefixes` has the values of the fields before it, if these are a few."""
+        for one in self._at(path):
+            if one.is_sampled or (index is not None and one.cause in _OF_MISSING and index.is_sparse):
+                self.sampled.append(one)
+            elif prefixes:
+                for low, high in self._key_ranges(one, descending):
+                    self.guards += [Guard(one, index, prefix + low, prefix + high) for prefix in prefixes]
+            else:
+                self.assumed += [one] if path in self._paths else []
+                self.sampled += [one] if path in self._ordered else []
+
+    def _add_sampled(self, paths: Sequence[str]) -> None:
+        self.sampled += [one for path in paths for one in self._at(path)]
+
+    def _at(self, path: str) -> list[Deviation]:
+        return [one for one in self._form.deviations(path) if one.cause is not Cause.DEFAULT or self._can_match(one)]
+
+    def _can_match(self, default: Deviation) -> bool:
+        """Whether the filter may accept the default, or its ranges include the entries of a missing field."""
+        found = None if default.has_arrays else self._intervals(default.path)
+        return found is None or any(has_value(found, one) for one in (*default.values, None))
+
+    def _intervals(self, path: str) -> Sequence[Interval] | None:
+        if self._is_plain:
+            return [point(self._spec[path])] if path in self._spec else None
+        if self._ranges is None:
+            self._ranges = intervals(self._spec)
+        return self._ranges.get(path)
+
+    def _extended(self, prefixes: list[bytes], path: str, descending: bool) -> list[bytes]:
+        """Append each value of a field to the prefixes. There are none unless the filter allows a few short values."""
+        values = _points(self._intervals(path))
+        if len(prefixes) * len(values) > limits.MERGED_SCANS_MAX:
+            return []
+        longer = [prefix + encode_key(one, descending=descending) for prefix in prefixes for one in values]
+        return longer if max(map(len, longer), default=0) < WHOLE_LENGTH_MAX else []
+
+    def _key_ranges(self, deviation: Deviation, descending: bool) -> list[tuple[bytes, bytes]]:
+        if deviation.cause is Cause.TYPE:
+            return [_TYPE_RANGES[deviation.values[0], deviation.values[-1], descending]]
+        if deviation.cause is Cause.ROUNDING:
+            return [one.key_range(descending=descending) for one in _rounded(deviation, self._spec)]
+        return [_NULL_RANGES[descending]]
+
+
+def tested_paths(spec: Spec) -> Iterator[str]:
+    """Yield the paths that can limit the plan of a filter, with those within `$elemMatch`."""
+    for name, condition in spec.items():
+        if name in ("$and", "$or"):
+            for part in condition:
+                yield from tested_paths(part)
+        elif name == "$expr":
+            yield from sorted(filter_paths({name: condition}) or ())
+        elif not name.startswith("$"):
+            yield name
+            if isinstance(condition, dict) and ("$elemMatch" in condition or "$all" in condition):
+                yield from intervals({name: condition})
+
+
+def widened(form: Form, spec: Spec, deviations: Sequence[Deviation]) -> Spec:
+    """Return a filter for the planner that also selects the stored values of matches with these deviations."""
+    wide: dict[str, Any] = {}
+    more: list[Spec] = []
+    for name, condition in spec.items():
+        own = [one for one in deviations if one.path in tested_paths({name: condition})]
+        if not own:
+            wide[name] = condition
+        elif name in ("$and", "$or"):
+            wide[name] = [widened(form, part, own) for part in condition]
+        elif name == "$expr" or any(one.cause is Cause.OTHER for one in own):
+            continue
+        elif name == "_id" and (ids := _points(intervals({name: condition}).get(name))):
+            wide[name] = {"$in": [*ids, *[other for one in ids for other in form.other_ids(one)]]}
+        else:
+            stored = [{one.path: test} for one in own for test in _stored_tests(one, {name: condition})]
+            more.append({"$or": [{name: condition}, *stored]})
+    return wide | {"$and": [*wide.get("$and", ()), *more]} if more else wide
+
+
+def with_defaults_in_order(plan: Plan, guards: Sequence[Guard], deviation: Deviation) -> Plan | None:
+    """Make a sorted plan merge the entries of a missing field at the place of its default, or return None."""
+    if deviation.cause is not Cause.DEFAULT or deviation.has_nulls or len(deviation.values) > 1 or not plan.scans:
+        return None
+    scans: list[Scan] = []
+    for scan in plan.scans:
+        nulls = [one for one in guards if one.deviation == deviation and one.by == scan.by]
+        if not nulls or scan.by.is_multikey or scan.skipped_fields or scan.replaced is not None:
+            return None
+        default = encode_key(deviation.values[0], descending=dict(scan.by.fields)[deviation.path])
+        rest = scan.ranges
+        for _, _, low, high in nulls:
+            replaced = low, low[: -len(encode_key(None))] + default
+            scans.append(scan._replace(ranges=_within(rest, low, high), replaced=replaced))
+            rest = _within(rest, b"", low) + _within(rest, high, _AFTER)
+        scans.append(scan._replace(ranges=rest))
+    scans = [scan for scan in scans if scan.ranges]
+    return plan._replace(scans=tuple(scans))
+
+
+def _within(ranges: Sequence[KeyRange], low: bytes, high: bytes) -> tuple[KeyRange, ...]:
+    parts = [KeyRange(max(one.low, low), min(one.high or _AFTER, high)) for one in ranges]
+    return tuple([one for one in parts if one.low < one.high])
+
+
+def _points(found: Sequence[Interval] | None) -> list[Any]:
+    """Return the values of intervals that each have only one, and otherwise nothing."""
+    values = [one.low for one in found or () if one.low is one.high or sort_key(one.low) == sort_key(one.high)]
+    return values if len(values) == len(found or ()) else []
+
+
+def _stored_tests(deviation: Deviation, spec: Spec) -> list[Any]:
+    if deviation.cause is Cause.TYPE:
+        return [{"$type": [_TYPE_NAMES[rank] for rank in deviation.values]}]
+    if deviation.cause is Cause.ROUNDING:  # one range in each condition, also for an index with arrays
+        return [{"$elemMatch": {"$gte": one.low, "$lte": one.high}} for one in _rounded(deviation, spec)]
+    return [None]
+
+
+def _rounded(deviation: Deviation, spec: Spec) -> Iterator[Interval]:
+    """Yield the stored numbers that can be read as a bound of the filter, but lie on its wrong side in an index."""
+    for name, condition in spec.items():
+        if name in ("$and", "$or"):
+            for part in condition:
+                yield from _rounded(deviation, part)
+            continue
+        parts = [condition]
+        if isinstance(condition, dict) and "$regex" not in condition:
+            parts = [{operator: operand} for operator, operand in condition.items()]
+        for part in parts:
+            for one in intervals({name: part}).get(deviation.path, ()):
+                yield from _beside(deviation, one.low, -inf if one.includes_low else inf)
+                yield from _beside(deviation, one.high, inf if one.includes_high else -inf)
+
+
+def _beside(deviation: Deviation, bound: Any, side: float) -> Iterator[Interval]:
+    rank, number = sort_key(bound)
+    if rank != order.NUMBER or number is order.NAN or not isfinite(near := float(number)):
+        return
+    if deviation.values[0] is not Decimal:
+        yield Interval(min(near, nextafter(near, side)), max(near, nextafter(near, side)), False, False)
+    elif near != number and (near < number) == (side < 0):
+        yield point(near)

@@ -1,0 +1,74 @@
+"""The parameters of a query, and their compilation to a filter and a sort key."""
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, NamedTuple
+
+from zkv.documents.aggregation.group_firsts import Firsts
+from zkv.documents.collation import Collation
+from zkv.documents.collation.scopes import filter_in, is_ambient, run_in
+from zkv.documents.geo.near import with_near
+from zkv.documents.query import Filter, compile_filter, compile_sort
+from zkv.documents.query.variables import NO_VARIABLES
+from zkv.documents.store.catalogue.forms import Form
+from zkv.documents.store.planning.candidate_plans import is_id_hint, single_id
+from zkv.documents.store.planning.min_max import Hint
+from zkv.documents.text.scores import scored_sort, uses_score
+
+SortKey = Callable[[Mapping[str, Any]], Any]
+
+
+class Query(NamedTuple):
+    """The parameters of a query, as `find` has them.
+
+    - `limit`: 0 means no limit.
+    - `variables`: the variables that `$expr` can use.
+    - `collation`: None means the collation of the command, or else the default of the collection.
+    - `sample`: if not 0, that many random documents suffice. Such a query has no filter, sort or hint.
+    - `distinct`: if it is a path, any documents suffice that together have each value at the path. With `Firsts`,
+      any suffice that include the first of each group.
+    - `needs_only_ids`: the matches may lack their other fields.
+    - `form`: the filter and the sort see the documents in it.
+    """
+
+    filter: Mapping[str, Any] = {}
+    sort: Mapping[str, Any] = {}
+    skip: int = 0
+    limit: int = 0
+    hint: Hint = None
+    variables: Mapping[str, Any] = NO_VARIABLES
+    collation: Collation | None = None
+    sample: int = 0
+    distinct: str | Firsts = ""
+    needs_only_ids: bool = False
+    form: Form | None = None
+
+    @property
+    def only_id(self) -> bytes | None:
+        """The encoded `_id` if the query needs no plan because it reads only that document, and otherwise None."""
+        is_direct = self.collation is None and (not self.hint or is_id_hint(self.hint))
+        return single_id(self.filter) if is_direct else None
+
+    def compile_filter(self) -> Filter:
+        """Compile the filter with the query's variables and collation. Raises DocumentError if it is invalid."""
+        spec, _ = with_near(self.filter)
+        return self._compiled(spec) if self.form is None else self.form.filter(spec, self._compiled)
+
+    def _compiled(self, spec: Mapping[str, Any]) -> Filter:
+        if self.collation is None and not is_ambient():
+            return compile_filter(spec, self.variables)
+        return filter_in(self.collation, partial(compile_filter, spec, self.variables))
+
+    def compile_sort(self) -> SortKey | None:
+        """Compile the sort to a key function, or return None if there is no sort. Raises DocumentError."""
+        if not self.sort:
+            return None
+        key = scored_sort(self.sort, self.filter, compile_sort) if uses_score(self.sort) else compile_sort(self.sort)
+        if self.form is not None:
+            key = partial(_key_in_form, self.form, frozenset(self.sort), key)
+        return key if self.collation is None and not is_ambient() else partial(run_in, self.collation, key)
+
+
+def _key_in_form(form: Form, paths: frozenset[str], key: SortKey, document: Mapping[str, Any]) -> Any:
+    lens = form.lens(paths, True)
+    return key(document if lens.passes((document,)) else lens.shown(document))

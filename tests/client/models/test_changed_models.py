@@ -1,0 +1,253 @@
+"""Typed collections on documents that another model has written: undeclared fields, defaults, types and names."""
+
+from dataclasses import dataclass, field
+from datetime import date
+from decimal import Decimal
+from typing import Any, Literal
+from uuid import UUID
+
+import pytest
+from pydantic import AliasChoices, BaseModel, Field, model_validator
+from pydantic.alias_generators import to_camel
+
+import zkv
+from tests.client.models.orders import DAY, ID, models
+from tests.client.models.test_typed_collections import database
+from tests.documents.store.shop import Shop
+from zkv.documents.store.layout.collection import Namespace
+
+THINGS = Namespace("shop", "things")
+
+
+@dataclass
+class Line:
+    sku: str
+    count: int = 1
+
+
+@dataclass
+class Cart:
+    id: int
+    lines: list[Line] = field(default_factory=list)
+    by_name: dict[str, Line] = field(default_factory=dict)
+    credits: int = 10
+    rank: int = 0
+
+
+class Card(BaseModel):
+    kind: Literal["card"] = "card"
+    number: str
+    fee: int = 0
+
+
+class Bill(BaseModel):
+    kind: Literal["bill"] = "bill"
+    days: int
+
+
+class Renamed(BaseModel):
+    id: int
+    remark: str = Field("", validation_alias=AliasChoices("remark", "note"))
+
+
+def holding(model: Any, *documents: dict[str, Any], indexes: Any = (), shop: Shop | None = None) -> Any:
+    things = database(shop or Shop()).collection("things", model, indexes=indexes)
+    things.ensure_indexes()
+    things.raw.insert_many([{"_id": id, **one} for id, one in enumerate(documents)])
+    return things
+
+
+def gifts(carts: Any) -> list[Any]:
+    return [one.get("gift") for one in carts.raw.find_one()["lines"]]
+
+
+@pytest.fixture
+def carts() -> Any:
+    return holding(Cart, {"lines": [{"sku": "a", "gift": 1}, {"sku": "b", "gift": 2}], "paid": True})
+
+
+@pytest.mark.parametrize(
+    ("lines", "kept"),
+    [
+        ([Line("b"), Line("c"), Line("a")], [2, None, 1]),
+        ([Line("b")], [2]),
+        ([Line("a", 5), Line("b", 6), Line("c")], [1, 2, None]),
+        ([], []),
+    ],
+)
+def test_undeclared_fields_follow_their_items(carts: Any, lines: list[Line], kept: list[Any]) -> None:
+    carts.replace_one({"id": 0}, Cart(0, lines))
+    assert (carts.find_one().lines, gifts(carts), carts.raw.find_one()["paid"]) == (lines, kept, True)
+
+
+@pytest.mark.parametrize("lines", [[Line("a"), Line("c")], [Line("b", 2)]])
+def test_save_is_refused_only_if_an_undeclared_field_has_no_clear_place(carts: Any, lines: list[Line]) -> None:
+    with pytest.raises(zkv.DocumentError, match="undeclared field `gift`") as caught:
+        carts.replace_one({"id": 0}, Cart(0, lines))
+    assert (caught.value.code, caught.value.effect, gifts(carts)) == (121, "none", [1, 2])
+    carts.raw.update_one({}, {"$unset": {"lines.$[].gift": 1}})
+    assert carts.replace_one({"id": 0}, Cart(0, lines)).modified_count == 1
+
+
+@pytest.mark.parametrize(
+    ("update", "lines", "kept"),
+    [
+        ({"$inc": {"lines.$.count": 1}}, [Line("a", 2), Line("b")], [1, 2]),
+        ({"$set": {"lines.1.sku": "c"}}, [Line("a"), Line("c")], [1, 2]),
+        ({"$addToSet": {"lines": Line("a")}}, [Line("a"), Line("b")], [1, 2]),
+        ({"$pullAll": {"lines": [Line("a")]}}, [Line("b")], [2]),
+        ({"$push": {"lines": {"$each": [Line("c")], "$slice": -2}}}, [Line("b"), Line("c")], [2, None]),
+    ],
+)
+def test_operators_see_items_as_they_are_read(carts: Any, update: Any, lines: list[Line], kept: list[Any]) -> None:
+    assert carts.find_one_and_update({"lines": Line("a")}, update, return_document=True).lines == lines
+    assert gifts(carts) == kept
+
+
+def test_undeclared_fields_follow_the_values_of_a_dict() -> None:
+    carts = holding(Cart, {"by_name": {name: {"sku": name, "gift": name} for name in "abc"}})
+    carts.replace_one({}, Cart(0, by_name={"a": Line("z"), "moved": Line("b")}))
+    assert {name: one["gift"] for name, one in carts.raw.find_one()["by_name"].items()} == {"a": "a", "moved": "b"}
+
+
+def test_other_variant_keeps_nothing_of_the_old_one() -> None:
+    model = models(payment=Card | Bill)[0]
+    orders = holding(model, {"payment": {"kind": "card", "number": "1", "bank": "b"}})
+    orders.replace_one({"payment.fee": 0}, model(payment=Card(number="2")))
+    assert orders.raw.find_one()["payment"] == {"kind": "card", "number": "2", "bank": "b", "fee": 0}
+    orders.replace_one({}, model(payment=Bill(days=3)))
+    assert orders.raw.find_one()["payment"] == {"kind": "bill", "days": 3}
+
+
+def test_documents_of_another_model_get_no_defaults_and_are_replaced_whole() -> None:
+    cards = holding(Card, {"kind": "bill", "days": 3}, {"number": "1"}, indexes=["fee"])
+    assert cards.delete_many({"fee": 0}).deleted_count == 1
+    cards.replace_one({}, Card(number="2"))
+    assert cards.raw.find_one() == {"_id": 0, "kind": "card", "number": "2", "fee": 0}
+
+
+@pytest.mark.parametrize("indexes", [[], ["credits"]])
+def test_exists_tests_what_is_stored(indexes: list[str]) -> None:
+    carts = holding(Cart, {"lines": [{"sku": "a"}]}, {"credits": 10}, indexes=indexes)
+    assert carts.count_documents({"credits": {"$exists": False, "$gt": 9}}) == 1
+    assert carts.update_many({"credits": {"$exists": False}}, {"$set": {"credits": 10}}) == (1, 1, None)
+    carts.update_one({"id": 0}, {"$set": {"lines.$[one].count": 7}}, array_filters=[{"one.count": {"$exists": False}}])
+    assert carts.raw.find_one() == {"_id": 0, "lines": [{"sku": "a", "count": 7}], "credits": 10}
+
+
+def test_upserts_and_expressions_begin_with_the_default() -> None:
+    carts = holding(Cart, {}, indexes=["credits", "lines"])
+    assert carts.count_documents({"$expr": {"$gt": ["$credits", 9]}}) == carts.count_documents({"lines": []}) == 1
+    for query in ({"credits": 10}, {"id": 1}):
+        carts.update_one(query, {"$inc": {"credits": -1}}, upsert=True)
+    assert carts.find().to_list() == [Cart(0, credits=9), Cart(1, credits=9)]
+
+
+@pytest.mark.parametrize(
+    ("query", "sort", "ids"),
+    [({"credits": 10}, {"rank": -1}, [999, 998, 997]), ({}, {"credits": 1, "rank": 1}, [1000, 0, 1])],
+)
+def test_page_over_missing_defaults_reads_few_documents(query: Any, sort: Any, ids: list[int]) -> None:
+    documents = [{"rank": at} | ({"credits": 10} if at % 2 else {}) for at in range(1_000)]
+    carts = holding(Cart, *documents, {"credits": 9, "rank": 5}, indexes=[zkv.Index([("credits", 1), ("rank", 1)])])
+    assert [one.id for one in carts.find(query, sort=sort, limit=3)] == ids
+    assert carts.find(query, sort=sort, limit=3).explain()["executionStats"]["totalDocsExamined"] < 10
+
+
+def test_query_that_changes_its_index_finds_older_documents() -> None:
+    documents = [{"rank": 1, "credits": 1}] * 600 + [{"rank": 1}, {"rank": 1, "credits": 10}]
+    documents += [{"rank": 2, "credits": 2}] + [{"rank": 3, "credits": 2}] * 600
+    carts = holding(Cart, *documents, indexes=["rank", "credits"])
+    assert [one.id for one in carts.find({"rank": 2, "credits": 2})] == [602]
+    assert sorted(one.id for one in carts.find({"rank": 1, "credits": 10})) == [600, 601]
+
+
+@pytest.mark.parametrize("is_sharded", [False, True])
+@pytest.mark.parametrize("text", [str(ID), ID.hex])
+def test_id_that_is_stored_as_text_is_found(text: str, is_sharded: bool) -> None:
+    shop, model = Shop(), models(id=UUID, n=int)[1]
+    shop.run(shop.client.create_collection(THINGS, is_sharded=is_sharded))
+    things = holding(model, {"_id": text, "n": 1}, shop=shop)
+    for query in ({"id": ID}, {"id": ID, "n": 1}, {"id": {"$in": [ID]}}, {"id": {"$gte": ID}}):
+        assert (things.find_one(query), things.count_documents(query)) == (model(ID, 1), 1)
+    things.replace_one({"id": ID}, model(ID, 2), upsert=True)
+    things.update_one({"id": ID}, {"$inc": {"n": 1}}, upsert=True)
+    assert things.raw.find().to_list() == [{"_id": text, "n": 3}]
+    assert things.find_one_and_delete({"id": ID}) == model(ID, 3)
+    assert things.find_one({"id": ID}) is None
+
+
+@pytest.mark.parametrize("indexes", [[], ["remark"]])
+def test_two_names_stay_equal_or_are_refused(indexes: list[str]) -> None:
+    things = holding(Renamed, {"note": "a"}, indexes=indexes)
+    things.update_one({"remark": "a"}, {"$set": {"remark": "b"}})
+    things.replace_one({"remark": "b"}, Renamed(id=0, remark="c"))
+    assert things.raw.find_one() == {"_id": 0, "remark": "c", "note": "c"}
+    things.raw.update_one({}, {"$set": {"note": "from the old release"}})
+    with pytest.raises(zkv.CodecError, match=r"different values.*zkv migrate"):
+        things.find_one()
+
+
+def test_old_name_that_a_backfill_has_left_is_only_logged(caplog: pytest.LogCaptureFixture) -> None:
+    things = holding(Renamed, {"note": "outdated", "remark": "a"})
+    things.replace_one({}, Renamed(id=0, remark="b"))
+    assert things.find_one().remark == "b"
+    assert "different values" in caplog.text
+
+
+def test_name_that_a_validator_reads_does_not_undo_a_save() -> None:
+    class Ticket(BaseModel):
+        subject: str
+
+        @model_validator(mode="before")
+        @classmethod
+        def rename(cls, given: Any) -> Any:
+            return given | {"subject": given["title"]} if "title" in given else given
+
+    tickets = holding(Ticket, {"title": "a", "paid": True}, indexes=["subject"])
+    tickets.replace_one({"subject": "a"}, Ticket(subject="b"))
+    assert tickets.raw.find_one() == {"_id": 0, "subject": "b", "paid": True}
+
+
+def test_samples_show_what_an_index_cannot() -> None:
+    class Ticket(BaseModel, alias_generator=to_camel):
+        owner_id: int | None = None
+
+    shop = Shop()
+    tickets = holding(Ticket, {"ownerId": None}, indexes=["owner_id"], shop=shop)
+    assert tickets.count_documents({"owner_id": 1}) == 0
+    tickets.raw.insert_one({"owner_id": 1})
+    shop.wait(10)
+    assert tickets.count_documents({"owner_id": 1}) == 1
+    carts = holding(Cart, {"rank": 1}, indexes=[zkv.Index("rank", partialFilterExpression={"credits": 10})])
+    assert carts.count_documents({"rank": 1, "credits": 10}) == 1
+
+
+def test_shard_key_in_an_older_type_is_found() -> None:
+    shop = Shop()
+    shop.run(shop.client.shard_collection(THINGS, {"tenant": "hashed"}))
+    things = holding(models(tenant=UUID)[1], *({"tenant": str(UUID(int=at))} for at in range(4)), shop=shop)
+    assert [things.count_documents({"tenant": UUID(int=at)}) for at in range(4)] == [1] * 4
+
+
+def test_text_search_is_refused_only_if_it_would_miss_an_old_name() -> None:
+    search, indexes = {"$text": {"$search": "tea"}}, [zkv.Index([("remark", "text")])]
+    assert holding(Renamed, {"remark": "tea"}, {}, indexes=indexes).count_documents(search) == 1
+    with pytest.raises(zkv.DocumentError, match="zkv migrate"):
+        holding(Renamed, {"note": "tea"}, indexes=indexes).count_documents(search)
+
+
+def test_migrated_document_has_the_form_of_the_model_and_its_other_fields() -> None:
+    class Order(Renamed):
+        day: date
+        price: Decimal
+        lines: list[Line]
+
+    stored = {"_id": 0, "note": "a", "day": str(DAY), "price": 0.1, "lines": [{"sku": "a", "gift": 1}], "paid": True}
+    orders = holding(Order, stored)
+    before, migrated = orders.find_one(), orders._declared.form.migrated(stored)
+    assert orders._declared.form.migrated(migrated) is migrated
+    orders.raw.replace_one({}, migrated)
+    own = {"remark": "a", "day": {"$type": "date"}, "price": {"$type": "decimal"}, "lines.count": 1}
+    assert orders.raw.count_documents(own | {"note": "a", "lines.gift": 1, "paid": True}) == 1
+    assert orders.find_one() == before

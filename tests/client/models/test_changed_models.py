@@ -11,8 +11,8 @@ from pydantic import AliasChoices, BaseModel, Field, model_validator
 from pydantic.alias_generators import to_camel
 
 import zkv
+from tests.client.models.memory_database import database
 from tests.client.models.orders import DAY, ID, models
-from tests.client.models.test_typed_collections import database
 from tests.documents.store.shop import Shop
 from zkv.documents.store.layout.collection import Namespace
 
@@ -235,6 +235,16 @@ def test_text_search_is_refused_only_if_it_would_miss_an_old_name() -> None:
     assert holding(Renamed, {"remark": "tea"}, {}, indexes=indexes).count_documents(search) == 1
     with pytest.raises(zkv.DocumentError, match="zkv migrate"):
         holding(Renamed, {"note": "tea"}, indexes=indexes).count_documents(search)
+
+
+def test_search_by_distance_sees_defaults() -> None:
+    class Place(BaseModel):
+        at: list[float]
+        is_open: bool = True
+
+    places = holding(Place, {"at": [2, 2]}, {"at": [1, 1]}, indexes=[zkv.Index([("at", "2dsphere"), ("is_open", 1)])])
+    near = {"$near": {"$geometry": {"type": "Point", "coordinates": [0, 0]}}}
+    assert [one.at for one in places.find({"at": near, "is_open": True})] == [[1, 1], [2, 2]]
 
 
 def test_migrated_document_has_the_form_of_the_model_and_its_other_fields() -> None:

@@ -12,7 +12,7 @@ import msgspec
 import pydantic
 import pytest
 
-from tests.client.models.test_typed_collections import database
+from tests.client.models.memory_database import database
 from tests.documents.store.shop import Shop
 from zkv.documents.store.layout.collection import Namespace
 
@@ -135,7 +135,9 @@ def check_pair(seed: int) -> None:
     shop.run(shop.client.create_collection(Namespace("shop", "things"), is_sharded=seed % 8 == 7))
     for _ in range(draw.randrange(5)):
         place = draw.choice(["", "", "", "part.", "lines."])
-        new.things.raw.create_index({place + one: draw.choice([1, -1]) for one in draw.sample("abc", draw.randint(1, 3))})
+        new.things.raw.create_index(
+            {place + one: draw.choice([1, -1]) for one in draw.sample("abc", draw.randint(1, 3))}
+        )
     for id in range(10):
         draw.choice([old, new]).insert(id)
         release = new if changes["c"] in ONE_WAY else draw.choice([old, new])

@@ -104,6 +104,32 @@ def test_concurrent_tasks_keep_the_index_and_the_rules_of_the_model(app: zkv.App
     asyncio.run(main())
 
 
+def test_concurrent_tasks_of_two_releases_lose_nothing(app: zkv.App) -> None:
+    @dataclass
+    class NewUser(User):
+        visits: int = 10
+
+    old, new = app.aio.collection("releases", User), app.aio.collection("releases", NewUser, indexes=["visits"])
+
+    async def save(txn: zkv.AsyncTransaction) -> None:
+        user = await old.within(txn).find_one({"id": 1})
+        user.credit += 1
+        await old.within(txn).replace_one({"id": 1}, user)
+
+    def visit(txn: zkv.AsyncTransaction | None = None) -> Any:
+        return (new.within(txn) if txn else new).update_one({"visits": {"$gte": 10}}, {"$inc": {"visits": 1}})
+
+    async def main() -> None:
+        async with app.aio.client:
+            await new.ensure_indexes()
+            await old.insert_one(User(1, "a"))
+            assert await app.aio.transact(lambda txn: new.within(txn).count_documents({"visits": 10})) == 1
+            await asyncio.gather(*map(app.aio.transact, [save, visit] * 3), visit(), visit())
+            assert await new.find({"visits": 15}).to_list() == [NewUser(1, "a", 3, 15)]
+
+    asyncio.run(main())
+
+
 def test_a_transaction_repairs_duplicates(app: zkv.App) -> None:
     users = app.collection("repaired", User, indexes=UNIQUE)
     users.raw.insert_many([{"_id": 1, "email": "a"}, {"_id": 2, "email": "a"}])

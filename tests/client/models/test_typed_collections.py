@@ -4,8 +4,6 @@ from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from fractions import Fraction
-from functools import partial
-from types import SimpleNamespace
 from typing import Annotated, Any, Literal
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -17,9 +15,9 @@ from bson import ObjectId
 from pydantic import AfterValidator, BaseModel, Field, NonNegativeInt, RootModel
 
 import zkv
+from tests.client.models.memory_database import database
 from tests.client.models.orders import AT, DAY, DOCUMENT, ID, MIDNIGHT, ORDERS, OWNER, VALUES, Line, State, models
 from tests.documents.store.shop import Shop
-from zkv.client.documents import Scope
 
 UNIQUE = [zkv.Index("email", unique=True)]
 
@@ -30,14 +28,6 @@ class User(BaseModel, validate_by_name=True, extra="forbid"):
     credit: NonNegativeInt = 5
     tags: set[str] = set()
     friends: list["User"] = []
-
-
-def database(shop: Shop) -> zkv.Database:
-    def ask(request: Any, timeout_s: object = None) -> Any:
-        return SimpleNamespace(result=partial(shop.memory.ask, request), error=lambda: None)
-
-    store = shop.new_client()
-    return zkv.Database(Scope(ask, lambda: store), "shop")
 
 
 @pytest.fixture

@@ -173,7 +173,7 @@ class ModelMethods(Generic[M]):
         plain = yield from self._plain()
         return (yield from plain.delete_many(self._filter(filter)))
 
-    def find(self, filter: Spec | None, sort: SortSpec | None, hint: str | Spec | None, **counts: int) -> Steps[Cursor]:
+    def find(self, filter: Spec | None, sort: SortSpec | None, hint: str | Spec | None, **counts: Any) -> Steps[Cursor]:
         """Begin a query, and return its cursor."""
         plain = yield from self._plain()
         query = self._filter({} if filter is None else filter)

@@ -116,9 +116,11 @@ class Shape:
         return frozenset() if self.choices or self.only is timedelta else _AS_STORED
 
     @cached_property
-    def stored_as_given(self) -> frozenset[type]:
+    def stored_as_given(self) -> frozenset[Any]:
         """The classes of the values that a write takes as they are."""
-        return frozenset({self.only} & {str, float, bytes, ObjectId} | {bool, NoneType})
+        return frozenset(
+            (bool, NoneType, self.only) if self.only in (str, float, bytes, ObjectId) else (bool, NoneType)
+        )
 
     @cached_property
     def _kinds(self) -> frozenset[Any]:

@@ -129,7 +129,9 @@ class Merge:
                     del new_left[at], old_left[old]
         if written is SAVED:  # each remaining item was either removed, or changed into a new one of its model
             kinds = {self._kind(one, shape) for one in new_left.values()}
-            unclear += [at for at, one in old_left.items() if _id_of(one) is None and self._kind(one, shape) in kinds]
+            unclear += [
+                at for at, one in old_left.items() if _id_of(stored[at]) is None and self._kind(one, shape) in kinds
+            ]
         for at in unclear:
             if names := sorted(self._undeclared(stored[at], shown[at], shape)):
                 what = f"item {at} of a list has the undeclared field `{names[0]}`, whose new place is unclear"
@@ -195,6 +197,8 @@ def _aligned(stored: list[Any], shown: list[Any]) -> list[Any]:
     """Return the stored item of each shown one. A set or a validator can have reordered or dropped items."""
     if len(stored) == len(shown) and not any(map(_differences, stored, shown)):
         return stored
+    if {dict, list}.isdisjoint(map(type, stored)):
+        return shown
     left, found = list(stored), []
     for item in shown:
         distances = [_differences(one, item) for one in left]

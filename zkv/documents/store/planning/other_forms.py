@@ -10,10 +10,12 @@ from decimal import Decimal
 from math import inf, isfinite, nextafter
 from typing import Any, Final, NamedTuple
 
+from zkv.documents.geo.near import with_near
 from zkv.documents.query import Interval, intervals, is_plain
 from zkv.documents.query.intervals import OF_TYPE, has_value, point
 from zkv.documents.query.used_paths import filter_paths
 from zkv.documents.store.catalogue.forms import Cause, Deviation, Form
+from zkv.documents.store.indexes.text import TERM
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.planning.index_ranges import WHOLE_LENGTH_MAX
@@ -66,12 +68,14 @@ class Risks:
         self.guards: list[Guard] = []
         self.assumed: list[Deviation] = []
         self.sampled: list[Deviation] = []
+        self.searched: list[str] = []  # the paths at which a search cannot be widened
         self._form, self._spec, self._ordered = form, spec, ordered
         self._is_plain = is_plain(spec)
         self._paths = list(spec) if self._is_plain else list(tested_paths(spec))
         self._ranges: Mapping[str, Sequence[Interval]] | None = None
-        indexes = plan.indexes
-        for index in indexes:
+        for path in () if self._is_plain else _paths_tested_as_stored(spec):
+            self.assumed += [one for one in self._at(path) if not one.is_sampled]
+        for index in plan.indexes:
             self._add_index(index)
         if "_id" in self._paths or "_id" in ordered:
             self._add_field(None, "_id", [b""], descending=False)
@@ -100,8 +104,13 @@ class Risks:
             own = [path for path, _ in index.fields]
             is_wildcard = "$**" in "".join(index.key_pattern)
             self._add_sampled([path for path in (*self._paths, *self._ordered) if is_wildcard or path in own])
-            searched = [one for path in index.options.get("weights", ()) for one in self._form.deviations(path)]
-            self.sampled += [one for one in searched if one.cause is Cause.NAME]
+            if TERM in own:
+                texts = list(index.options.get("weights", ()))
+                self.searched += own[: own.index(TERM)] + texts
+                self.sampled += [one for path in texts for one in self._at(path) if one.cause is Cause.NAME]
+            elif (near := with_near(self._spec)[1]) is not None:
+                self.searched.append(near[0])
+                self.sampled = [one for one in self.sampled if one.path != near[0] or one.cause in _OF_MISSING]
             return
         prefixes, done = [b""], 0
         for place, (path, descending) in enumerate(index.fields):
@@ -169,6 +178,16 @@ def tested_paths(spec: Spec) -> Iterator[str]:
             yield name
             if isinstance(condition, dict) and ("$elemMatch" in condition or "$all" in condition):
                 yield from intervals({name: condition})
+
+
+def _paths_tested_as_stored(spec: Spec) -> Iterator[str]:
+    """Yield the paths that must be missing or have a type. The planner can take further conditions for impossible."""
+    for name, condition in spec.items():
+        if name in ("$and", "$or"):
+            for part in condition:
+                yield from _paths_tested_as_stored(part)
+        elif isinstance(condition, dict) and ("$type" in condition or not condition.get("$exists", True)):
+            yield name
 
 
 def widened(form: Form, spec: Spec, deviations: Sequence[Deviation]) -> Spec:

@@ -8,7 +8,6 @@ from zkv.core.client.request import Request
 from zkv.core.client.scan import ScanPage
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.geo.near import with_near
 from zkv.documents.meter import each
 from zkv.documents.query.used_paths import sort_paths
 from zkv.documents.store.catalogue.forms import Deviation, Form, encoded_other_ids
@@ -78,9 +77,6 @@ class FormMatches(Matches):
                 return plans
 
     def _widened(self, spec: Mapping[str, Any], known: list[Deviation]) -> Mapping[str, Any]:
-        if self._search is not None or with_near(self._query.filter)[1] is not None:
-            what = f"documents of {self._namespace} have `{known[0].path}` in an older form, which a search would miss"
-            raise DocumentError(f"{what}; run `zkv migrate`", Code.IllegalOperation)
         self._beside_ids, self._query = None, self._query._replace(distinct="")
         return widened(self._form, spec, known)
 
@@ -98,22 +94,30 @@ class FormMatches(Matches):
             if one not in self._assumed:
                 self._assumed.append(one)
         if risks.sampled:
-            self._add_sighted(risks)
+            self._present += self._newly_sighted(risks)
+        for one in self._present:
+            if one.path in risks.searched and one in risks.sampled:
+                self._present = []  # so a repetition of the query gets the same error
+                what = f"documents of {self._namespace} have `{one.path}` in an older form, which the search would miss"
+                raise DocumentError(f"{what}; run `zkv migrate`", Code.IllegalOperation)
         if plan.raw_test is not None:
             plan = plan._replace(raw_test=risks.raw_test() if self.collation is None else None)
         if known:
             plan = plan._replace(is_exact=False, needs_filter=True)
-            for one in known:
-                if plan.is_sorted and one.path in query.sort and one in self._present:
+            for one in self._present:
+                if plan.is_sorted and one.path in query.sort:
                     plan = with_defaults_in_order(plan, risks.guards, one) or plan._replace(is_sorted=False)
             risks.guards = [guard for guard in risks.guards if guard.deviation not in self._present]
         self._risks[id(plan)] = risks
         return plan
 
-    def _add_sighted(self, risks: Risks) -> None:
-        for one in risks.sampled:
-            if one in self._form.sightings.at(one.path) and one not in self._present:
-                self._present.append(one)
+    def _newly_sighted(self, risks: Risks) -> list[Deviation]:
+        return [one for one in risks.sampled if one in self._form.sightings.at(one.path) and one not in self._present]
+
+    def _begin(self, opened: OpenCollection) -> None:
+        super()._begin(opened)
+        if self._query.limit and (self._present or self._assumed):  # usually all that a widened plan reads matches
+            self._page_rows = min(self._page_rows, self._query.limit)
 
     def _guarded(self, collection: Collection, risks: Sequence[Risks], steps: Steps[T]) -> Steps[T]:
         """Send the guards with the first request of the steps, and a sample if one is due. Raises NeedsOtherPlan."""
@@ -170,9 +174,8 @@ class FormMatches(Matches):
                 lens = self._form.lens(frozenset((path,)), True)
                 pairs = [] if lens.passes(sample) else [(one, lens.shown(one)) for one in each(sample)]
                 self._form.sightings.add_sample(path, self._state.environment().now_ms, pairs)
-            for risk in risks:
-                self._add_sighted(risk)
-        if len(self._present) > before:
+        is_sighted = due and any(map(self._newly_sighted, risks))
+        if is_sighted or len(self._present) > before:
             self._planned_for = None
             raise NeedsOtherPlan
 

@@ -80,9 +80,7 @@ def run_statements(
             answer = (yield from batch.next_answer()) if batch is not None else None
             if answer is None:
                 modification, is_multi = parse(given)
-                if state.form is not None:
-                    assert len(statements) == 1, "a batch has no form"
-                    modification = _in_form(state.form, modification, given, "u")
+                modification = _in_form(state.form, modification, given, "u") if state.form else modification
                 answer = yield from (_modify_many if is_multi else modify)(state, namespace, modification, retry, place)
             answers.append((place, answer))
         except FAILURES as error:
@@ -188,6 +186,7 @@ def _jobs_of(
 
     The list ends before the first statement that is invalid or applies to all matches.
     """
+    assert state.form is None, "a caller with a form sends single statements"
     jobs: list[Job] = []
     for place in range(start, min(len(statements), start + limits.BATCHED_STATEMENTS)):
         tick()

@@ -46,6 +46,7 @@ nav:
       - guides/transactions.md
       - guides/testing-programs.md
       - guides/shop.md
+      - guides/changing-an-app.md
       - guides/documents.md
       - guides/document-queries.md
   - The layer below:

@@ -60,6 +60,7 @@ if TYPE_CHECKING:
     from zkv.client.leases import AsyncLease, Lease
     from zkv.client.locks import Lock
     from zkv.client.memoized import AsyncMemoized, Memoized, MemoizedTransaction
+    from zkv.client.migrations.report import MigrationFinding, MigrationReport
     from zkv.client.models.aio import AsyncFoundModels, AsyncTypedCollection
     from zkv.client.models.blocking import FoundModels, TypedCollection
     from zkv.client.models.indexes import Index
@@ -163,6 +164,8 @@ __all__ = [
     "MapSnapshot",
     "Memoized",
     "MemoizedTransaction",
+    "MigrationFinding",
+    "MigrationReport",
     "NoSuchTable",
     "NotPossible",
     "OutOfDiskSpace",
@@ -234,6 +237,7 @@ _NAMES: Final = {
     "zkv.client.leases": ("AsyncLease", "Lease"),
     "zkv.client.locks": ("Lock",),
     "zkv.client.memoized": ("AsyncMemoized", "Memoized", "MemoizedTransaction"),
+    "zkv.client.migrations.report": ("MigrationFinding", "MigrationReport"),
     "zkv.client.models.aio": ("AsyncFoundModels", "AsyncTypedCollection"),
     "zkv.client.models.blocking": ("FoundModels", "TypedCollection"),
     "zkv.client.models.indexes": ("Index",),

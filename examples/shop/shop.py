@@ -39,7 +39,7 @@ class Mail(BaseModel):
 shop = zkv.AsyncApp("shop")
 products = shop.collection("products", Product)
 orders = shop.collection("orders", PlacedOrder, indexes=["placed_at"])
-sent_mails = shop.collection("sent_mails", Mail)
+sent_mails = shop.collection("sent_mails", Mail, indexes=["order_id"])
 
 
 app = FastAPI(title="Shop")

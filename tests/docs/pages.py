@@ -32,7 +32,7 @@ class Block(NamedTuple):
 
     @property
     def runs(self) -> bool:
-        return not self.mark and self.language not in ("text", "json", "mermaid")
+        return not self.mark and self.language not in ("text", "json", "diff", "mermaid")
 
     @property
     def file_name(self) -> str:

@@ -167,6 +167,12 @@ COMMANDS: Final = {
     "worker": _Command(
         "processes.worker", "worker", _PROCESSES, "Run the tasks of an app, or a function for each job of a queue."
     ),
+    "migrate": _Command(
+        "data.migrate",
+        "migrate",
+        _PROCESSES,
+        "Make the documents and indexes of an app match its code, while the app runs.",
+    ),
     "sim": _Command("lab.sim", "sim", _TOOLS, "Simulate clusters with faults and delays from a seed."),
     "sim-placement": _Command(
         "lab.sim_placement",

@@ -9,6 +9,8 @@ from zkv.client.arguments import Given, KeyFile
 from zkv.client.client import Client
 from zkv.client.lazy import AsyncLazyClient, LazyClient, connecting_like
 from zkv.client.memoized import Memoized, needs_options, result_codec
+from zkv.client.migrations.declarations import Declarations
+from zkv.client.migrations.report import MigrationReport, Progress, require_complete
 from zkv.client.queues import PolicyOptions, Queue, work_queue
 from zkv.client.tasks.decorators import TaskDecorator
 from zkv.client.tasks.definitions import AppTasks, Hook
@@ -70,6 +72,7 @@ class App:
         self._connection = AppConnection(client, AppStart(name, wait_s, now_ms, machine.random))
         self._wait_s = wait_s
         self._twin: AsyncApp | None = None
+        self._declared: Declarations = Declarations()
         self._tasks: AppTasks = AppTasks(name, client, lambda: self._connection, lambda: self.aio._connection)
         return self
 
@@ -96,7 +99,7 @@ class App:
 
             client = connecting_like(self.client, AsyncLazyClient())
             twin = AsyncApp.__new__(AsyncApp)._use(self._name, client, self._wait_s)
-            twin._tasks, twin._twin, self._twin = self._tasks, self, twin
+            twin._tasks, twin._declared, twin._twin, self._twin = self._tasks, self._declared, self, twin
         return self._twin
 
     @property
@@ -150,7 +153,9 @@ class App:
         """
         database = self.client.documents(self._name, codec_options=codec_options)
         database._scope = database._scope._replace(ask=self._connection.ask)
-        return database.collection(name, model, indexes=indexes, times=times)
+        collection = database.collection(name, model, indexes=indexes, times=times)
+        self._declared.add_collection(collection)
+        return collection
 
     @overload
     def queue(
@@ -201,12 +206,34 @@ class App:
 
         def decorate(function: Callable[P, R]) -> Memoized[P, R]:
             stored = result_codec(function, codec)
-            return Memoized(
+            memoized: Memoized[P, R] = Memoized(
                 self._connection, stored, policy, name, function, app=self._name, ignore=ignore, group=group
             )
+            self._declared.cached_functions.add(memoized)
+            return memoized
 
         return decorate
 
     def transact(self, run: Callable[[Transaction], T], *, timeout_s: Duration | None = None) -> T:
         """Call `run(txn)` and commit, as `Client.transact` does. The app's handles join it by `within(txn)`."""
         return self._connection.started().transact(run, timeout_s=timeout_s)
+
+    def migrate(self, *, check: bool = False, prune: bool = False, progress: Progress | None = None) -> MigrationReport:
+        """Make the documents and indexes match the code, and drop the cached results, as `zkv migrate` does.
+
+        Raises NotPossible at the end if a document or index could not be changed. See docs/guides/changing-an-app.md.
+
+        - `check`: change nothing, and only report what differs, also about waiting jobs.
+        - `prune`: also drop the indexes and schedules that the code does not declare.
+        - `progress` is called with the name of a collection, the number of its documents read so far, and their total.
+        """
+        return require_complete(self._migrate(progress, check=check, prune=prune))
+
+    def _migrate(self, progress: Progress | None, *, check: bool, prune: bool) -> MigrationReport:
+        from zkv.client.documents import run
+        from zkv.client.migrations.run import migrate
+
+        store = self._connection.started().documents(self._name)._scope.store()
+        return run(
+            self._connection.ask, migrate(store, self._declared, self._tasks, progress, check=check, prune=prune)
+        )

@@ -12,6 +12,8 @@ from zkv.client.async_queues import AsyncQueue
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.lazy import AsyncLazyClient, LazyClient, connecting_like
 from zkv.client.memoized import AsyncMemoized, needs_options, result_codec
+from zkv.client.migrations.declarations import Declarations
+from zkv.client.migrations.report import MigrationReport, Progress, require_complete
 from zkv.client.queues import PolicyOptions, work_queue
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.decorators import AsyncTaskDecorator
@@ -62,6 +64,7 @@ class AsyncApp:
         self._connection = AsyncAppConnection(client, AppStart(name, wait_s, now_ms, machine.random))
         self._wait_s = wait_s
         self._twin: App | None = None
+        self._declared: Declarations = Declarations()
         self._tasks: AppTasks = AppTasks(name, client, lambda: self.blocking._connection, lambda: self._connection)
         return self
 
@@ -80,7 +83,7 @@ class AsyncApp:
         """This app for plain functions. It has the same data and tasks, and a client of its own."""
         if self._twin is None:
             twin = App.__new__(App)._use(self._name, connecting_like(self.client, LazyClient()), self._wait_s)
-            twin._tasks, twin._twin, self._twin = self._tasks, self, twin
+            twin._tasks, twin._declared, twin._twin, self._twin = self._tasks, self._declared, self, twin
         return self._twin
 
     @property
@@ -117,7 +120,9 @@ class AsyncApp:
     ) -> "AsyncCollection | AsyncTypedCollection[T]":
         database = self.client.documents(self._name, codec_options=codec_options)
         database._scope = database._scope._replace(ask=self._connection.ask)
-        return database.collection(name, model, indexes=indexes, times=times)
+        collection = database.collection(name, model, indexes=indexes, times=times)
+        self._declared.add_collection(collection)
+        return collection
 
     @overload
     def queue(
@@ -164,9 +169,11 @@ class AsyncApp:
 
         def decorate(function: Callable[P, Awaitable[R]]) -> AsyncMemoized[P, R]:
             stored = result_codec(function, codec)
-            return AsyncMemoized(
+            memoized: AsyncMemoized[P, R] = AsyncMemoized(
                 self._connection, stored, policy, name, function, app=self._name, ignore=ignore, group=group
             )
+            self._declared.cached_functions.add(memoized)
+            return memoized
 
         return decorate
 
@@ -175,3 +182,13 @@ class AsyncApp:
     ) -> T:
         client = await self._connection.started()
         return await client.transact(run, timeout_s=timeout_s)
+
+    async def migrate(
+        self, *, check: bool = False, prune: bool = False, progress: Progress | None = None
+    ) -> MigrationReport:
+        from zkv.client.async_documents import run
+        from zkv.client.migrations.run import migrate
+
+        store = (await self._connection.started()).documents(self._name)._scope.store()
+        steps = migrate(store, self._declared, self._tasks, progress, check=check, prune=prune)
+        return require_complete(await run(self._connection.ask, steps))

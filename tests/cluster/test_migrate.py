@@ -1,0 +1,177 @@
+"""`app.migrate()` and `zkv migrate`, run by a user who has only the right to the app."""
+
+import asyncio
+import json
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from decimal import Decimal
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import pytest
+from bson import Decimal128
+
+import zkv
+from tests.cluster.users import PASSWORD, target
+from zkv.core.access.rules import Right
+from zkv.core.access.scram import make_verifier
+from zkv.core.client.users import requests as users
+from zkv.testing import Cluster
+
+pytestmark = pytest.mark.cluster
+NewRelease = Callable[[], zkv.App]
+NAMES = [f"desk{number}" for number in range(12)]
+_numbers = count()
+MODULE = """import zkv
+app = zkv.AsyncApp({name!r})
+print("imported")
+@app.collection("tickets").migration({{"subject": None}})
+def copy_title(ticket):
+    ticket["subject"] = ticket["title"]
+"""
+
+
+@dataclass
+class Ticket:
+    id: int
+    subject: str
+    fee: Decimal = Decimal(0)
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with Cluster(nodes=1, secure=True) as started:
+        with started.client(timeout_s=30) as client:
+            for name in NAMES:
+                client.ask(users.grant("ann", Right.WRITE, f"documents.{name}.*")).result()
+            client.ask(users.add_user("ann", make_verifier(PASSWORD, bytes(16)), ["ann"])).result()
+        yield started
+
+
+@pytest.fixture
+def release(cluster: Cluster) -> Iterator[NewRelease]:
+    """Makes releases of one empty app."""
+    name = NAMES[next(_numbers)]
+    with ExitStack() as stack:
+
+        def new() -> zkv.App:
+            app = zkv.App(name, target(cluster), timeout_s=30)
+            stack.enter_context(closing(app.client))
+            return app
+
+        yield new
+
+
+def tickets_of(app: zkv.App, *indexes: zkv.Index) -> zkv.TypedCollection[Ticket]:
+    tickets = app.collection("tickets", Ticket, indexes=indexes)
+
+    @tickets.migration({"subject": {"$exists": False}})
+    def copy_title(ticket: dict[str, Any]) -> None:
+        ticket["subject"] = ticket["title"].lower()
+
+    return tickets
+
+
+def listed(findings: list[zkv.MigrationFinding]) -> dict[str, list[str]]:
+    return {one.what: sorted(one.examples) for one in findings}
+
+
+def test_check_shows_what_the_run_does_and_cannot_do(release: NewRelease) -> None:
+    app, plain = release(), release().collection("tickets")
+    tickets_of(app, zkv.Index("subject", unique=True))
+    stored: Any = [{"_id": 1, "title": "a", "fee": 4.5}, {"_id": 2, "title": "A"}, {"_id": 3}, {"_id": 4, "subject": 4}]
+    plain.insert_many(stored)
+    plain.create_index("title")
+    report = app.migrate(check=True, prune=True)
+    assert listed(report.steps) == {
+        "run copy_title": ["1", "2"],
+        "store in the model's form": ["1", "2"],
+        "build the index subject_1": [],
+        "drop the index title_1": [],
+    }
+    assert listed(report.problems) == {
+        "copy_title fails": ["3"],
+        "no valid Ticket": ["4"],
+        "duplicates under the unique index subject_1": ["1", "2"],
+    }
+    assert plain.find().to_list() == stored
+
+    with pytest.raises(zkv.NotPossible, match=r"KeyError.*no valid Ticket.*cannot be built"):
+        app.migrate(prune=True)
+    assert plain.find_one({"_id": 1}) == {"_id": 1, "title": "a", "subject": "a", "fee": Decimal128("4.5")}
+    assert plain.find().to_list()[2:] == stored[2:]
+
+    plain.delete_many({"_id": {"$gt": 1}})
+    assert listed(app.migrate().undeclared) == {"drop the index title_1": []}
+    assert app.migrate(check=True).passed
+    assert not app.migrate(check=True, prune=True).passed
+    app.migrate(prune=True)
+    assert plain.index_information().keys() == {"_id_", "subject_1"}
+
+
+def test_check_of_a_new_app_creates_no_collection(release: NewRelease) -> None:
+    tickets_of(app := release(), zkv.Index("subject"))
+    assert listed(app.migrate(check=True).steps) == {"build the index subject_1": []}
+    assert app.client.documents(app.name).list_collection_names() == []
+    assert app.migrate().passed
+    assert app.migrate(check=True).passed
+
+
+def test_run_after_one_that_ended_at_its_last_document_drops_the_cached_results(release: NewRelease) -> None:
+    app, old = release(), release()
+    tickets = tickets_of(app).raw
+    tickets.insert_one({"_id": 1, "title": "a"})
+
+    @old.memoize(ttl_s=600, name="subjects")
+    def subjects() -> list[str]:
+        return tickets.distinct("subject")
+
+    assert subjects() == []
+    with pytest.raises(SystemExit):
+        app.migrate(progress=lambda *_: sys.exit())
+    assert app.migrate(check=True).passed
+    assert subjects() == []
+    assert app.migrate().steps == []
+    assert subjects() == ["a"]
+
+
+def test_asyncio_app_migrates_a_sharded_collection(release: NewRelease) -> None:
+    app, shown = release(), list[Any]()
+    tickets = tickets_of(app)
+    plain = app.client.documents(app.name).create_collection("tickets", sharded=True)
+    plain.insert_many({"_id": number, "title": "A"} for number in range(700))
+
+    async def migrate() -> zkv.MigrationReport:
+        async with app.aio.client:
+            return await app.aio.migrate(progress=lambda *now: shown.append(now))
+
+    assert [(one.count, len(one.examples)) for one in asyncio.run(migrate()).steps] == [(700, 5)] * 2
+    assert shown[0] < shown[-1] == ("tickets", 700, 700)
+    assert tickets.count_documents({"subject": "a"}) == 700
+
+
+def test_command_has_exit_codes_and_json(cluster: Cluster, release: NewRelease, tmp_path: Path) -> None:
+    def migrate(code: int, *arguments: str) -> str:
+        words = [sys.executable, "-m", "zkv", "migrate", "--address", target(cluster), *arguments]
+        done = subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, check=False)
+        assert done.returncode == code, done.stderr
+        return done.stdout or done.stderr
+
+    app = release()
+    (tmp_path / "desk.py").write_text(MODULE.format(name=app.name))
+    tickets = app.collection("tickets")
+    tickets.insert_many([{"_id": 1, "title": "a"}, {"_id": "b"}])
+    tickets.create_index("title")
+    report = json.loads(migrate(1, "desk", "--check", "--json"))
+    step = {"kind": "migration", "subject": "tickets", "what": "run copy_title", "count": 1, "examples": ["1"]}
+    assert (report["passed"], report["steps"]) == (False, [step | {"detail": ""}])
+    assert "problem: tickets: copy_title fails (1 document, such as \"b\"): KeyError: 'title'" in migrate(1, "desk:app")
+    tickets.delete_one({"_id": "b"})
+    assert migrate(0, "desk", "--prune") == "passed; steps done: 0; problems: 0\n"
+    assert "title_1" in tickets.index_information()
+    assert "has no app" in migrate(2, "desk:other")
+    assert "without .py" in migrate(2, "desk.py")

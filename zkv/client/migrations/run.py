@@ -1,0 +1,140 @@
+"""The steps of `app.migrate()`: documents, then cached results, then indexes and schedules.
+
+The documents come before the indexes, because a migration can remove the duplicates that a unique index would refuse.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from zkv.client.migrations.declarations import Declarations, DeclaredCollection
+from zkv.client.migrations.forms import in_form
+from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
+from zkv.client.tasks.definitions import AppTasks
+from zkv.core.client.memo_deletion import drop_results_of_app
+from zkv.core.client.steps import Steps
+from zkv.documents.errors import DocumentError
+from zkv.documents.meter import each
+from zkv.documents.migrations import Outcome, migrate_documents
+from zkv.documents.scalars.types import shown
+from zkv.documents.store.catalogue.view import IsView
+from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.index_builds.duplicates import DuplicateFinder
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Namespace
+
+_CACHE_LEVELS_MIN: Final = 4  # for functions that call themselves, and those that only another release has
+
+
+def migrate(
+    store: DocumentStore,
+    declared: Declarations,
+    tasks: AppTasks,
+    progress: Progress | None,
+    *,
+    check: bool,
+    prune: bool,
+) -> Steps[MigrationReport]:
+    """Make the cluster match the code as far as possible, or with `check` only compare the two."""
+    report = MigrationReport(check)
+    collections = [
+        _CollectionRun(store, Namespace(tasks.name, name), one, report) for name, one in declared.collections().items()
+    ]
+    for collection in collections:
+        yield from collection.documents(progress or (lambda *_: None))
+    if not check:
+        # Also if no document has changed: an earlier run may have been killed after its last one.
+        for _ in range(max(len(declared.cached_functions), _CACHE_LEVELS_MIN)):
+            yield from drop_results_of_app(tasks.name)
+    for collection in collections:
+        yield from collection.indexes(prune=prune)
+    return report
+
+
+class _CollectionRun:
+    """Migrates or checks one collection, and adds its findings to the report."""
+
+    def __init__(
+        self, store: DocumentStore, namespace: Namespace, declared: DeclaredCollection, report: MigrationReport
+    ) -> None:
+        self._store = store
+        self._namespace = namespace
+        self._name = namespace.collection
+        self._declared = declared
+        self._report = report
+        self._indexes = store.index_migration(
+            namespace, [spec for one in declared.models for spec in one.indexes.specs]
+        )
+
+    def documents(self, progress: Progress) -> Steps[None]:
+        store, report = self._store, self._report
+        finders: Sequence[DuplicateFinder] = ()
+        if report.is_check:
+            with suppress(DocumentError):  # `indexes` reports it
+                finders = yield from self._indexes.duplicate_finders()
+        read, total = 0, (yield from store.count(self._namespace))
+
+        def add_page(outcomes: Sequence[Outcome]) -> None:
+            nonlocal read
+            for outcome in each(outcomes):
+                self._count(outcome)
+                for finder in finders:
+                    self._add_to(finder, outcome.document)
+            read += len(outcomes)
+            progress(self._name, read, max(read, total))
+
+        models = {(one.mapping.model, one.mapping.times): one for one in self._declared.models}
+        migrations, form = self._declared.migrations, partial(in_form, list(models.values()))
+        yield from migrate_documents(store, self._namespace, migrations, form, add_page, writes=not report.is_check)
+        for finder in finders:
+            count, ids = finder.result()
+            if count:
+                finding = MigrationFinding("duplicates", self._name, f"duplicates under the unique index {finder.name}")
+                count_in(report.problems, finding, map(shown, ids), count)
+
+    def indexes(self, *, prune: bool) -> Steps[None]:
+        """A collection without a model declares no indexes, and keeps all that it has."""
+        if not self._declared.models:
+            return
+        report = self._report
+        try:
+            found = yield from self._indexes.differences()
+            if not report.is_check:
+                yield from self._indexes.apply()
+        except IsView:  # a model can read one, but it has no indexes
+            return
+        except DocumentError as error:  # nothing is pruned, because an old index may still enforce the unique rule
+            what = "the declared indexes cannot be built"
+            report.problems.append(MigrationFinding("failed", self._name, what, detail=error.what))
+            return
+        report.steps += self._of_indexes("build", found.missing) + self._of_indexes("replace", found.changed)
+        undeclared = (yield from self._indexes.prune()) if prune and not report.is_check else found.undeclared
+        (report.steps if prune else report.undeclared).extend(self._of_indexes("drop", undeclared))
+
+    def _add_to(self, finder: DuplicateFinder, document: Document) -> None:
+        try:
+            finder.add(document)
+        except DocumentError as error:
+            finding = MigrationFinding("failed", self._name, f"refused by the index {finder.name}", detail=error.what)
+            count_in(self._report.problems, finding, [shown(document["_id"])])
+
+    def _of_indexes(self, verb: str, names: Sequence[str]) -> list[MigrationFinding]:
+        return [MigrationFinding("index", self._name, f"{verb} the index {name}") for name in names]
+
+    def _count(self, outcome: Outcome) -> None:
+        def count(findings: list[MigrationFinding], kind: str, what: str, detail: str = "") -> None:
+            finding = MigrationFinding(kind, self._name, what, detail=detail)
+            count_in(findings, finding, map(shown, [outcome.document["_id"]]))
+
+        for name in outcome.migrations:
+            count(self._report.steps, "migration", f"run {name}")
+        if outcome.has_new_form:
+            count(self._report.steps, "form", "store in the model's form")
+        if (rejection := outcome.rejection) is not None:
+            count(
+                self._report.problems,
+                "invalid" if rejection.is_invalid else "failed",
+                rejection.problem,
+                rejection.what,
+            )

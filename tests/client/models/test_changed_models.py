@@ -1,7 +1,7 @@
 """Typed collections on documents that another model has written: undeclared fields, defaults, types and names."""
 
 from dataclasses import dataclass, field
-from datetime import date
+from datetime import date, datetime
 from decimal import Decimal
 from typing import Any, Literal
 from uuid import UUID
@@ -12,7 +12,7 @@ from pydantic.alias_generators import to_camel
 
 import zkv
 from tests.client.models.memory_database import database
-from tests.client.models.orders import DAY, ID, models
+from tests.client.models.orders import AT, DAY, DOCUMENT, ID, ORDERS, VALUES, models
 from tests.documents.store.shop import Shop
 from zkv.documents.store.layout.collection import Namespace
 
@@ -261,3 +261,42 @@ def test_migrated_document_has_the_form_of_the_model_and_its_other_fields() -> N
     own = {"remark": "a", "day": {"$type": "date"}, "price": {"$type": "decimal"}, "lines.count": 1}
     assert orders.raw.count_documents(own | {"note": "a", "lines.gift": 1, "paid": True}) == 1
     assert orders.find_one() == before
+
+
+@pytest.mark.parametrize("model", ORDERS)
+def test_each_type_survives_a_write_beside_undeclared_fields(model: Any) -> None:
+    stored = DOCUMENT | {"lines": [DOCUMENT["lines"][0] | {"gift": 1}], "paid": True}
+    orders = holding(model, stored)
+    assert orders._declared.form.migrated(stored) is stored
+    assert orders.replace_one(VALUES, model(**VALUES)) == orders.update_one({}, {"$set": VALUES}) == (1, 0, None)
+
+
+def test_optional_nested_field_that_is_missing_takes_any_operator() -> None:
+    class Counts(BaseModel):
+        seen: int | None = None
+
+    things = holding(models(counts=Counts)[0], {"counts": {}})
+    things.update_one({"counts.seen": None}, {"$inc": {"counts.seen": 1}})
+    assert things.find_one().counts.seen == 1
+
+
+def test_model_with_extras_decides_about_them() -> None:
+    class Open(BaseModel, extra="allow"):
+        n: int = 1
+
+    class Closed(BaseModel, extra="forbid"):
+        n: int
+
+    things = holding(Open, {"a": 1, "b": 2})
+    things.update_one({"n": 1}, {"$inc": {"n": 1, "a": 1}})
+    assert things.find_one() == Open(n=2, a=2, b=2)
+    things.replace_one({}, Open(a=1))
+    assert things.raw.find_one() == {"_id": 0, "n": 1, "a": 1}
+    assert holding(Closed, {"of_other_model": 1}).replace_one({}, Closed(n=2)).modified_count == 1
+    with pytest.raises(zkv.DocumentError, match="no valid Closed"):
+        holding(Closed, {"n": 1, "of_new_release": 1}).replace_one({}, Closed(n=2))
+
+
+def test_text_of_a_time_in_another_zone_is_found_and_stays_writable() -> None:
+    things = holding(models(at=datetime, n=int)[1], {"at": "2026-05-01T14:00:00.005+02:00", "n": 1}, indexes=["at"])
+    assert things.update_one({"at": AT}, {"$inc": {"n": 1}}).modified_count == 1

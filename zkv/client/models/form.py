@@ -65,7 +65,7 @@ class ModelForm(Generic[M]):
         if not fields:
             return document
         with self.mapping.refusing("a document cannot be stored in its model's form"):
-            shown = document | self.stored_fields(model, fields)
+            shown = document | Values(self.mapping.times).store_fields(model, fields, type(model).__name__)
             content = encode(self.merged(document, shown, shown, {one.stored: SAVED for one in fields}))
         return document if content == encode(document) else decode(content)
 
@@ -103,7 +103,7 @@ class ModelForm(Generic[M]):
 
     def stored_fields(self, model: Any, fields: Sequence[Field]) -> Document:
         """Return these fields of a model as BSON. Raises Refused."""
-        values = Values("naive" if self.mapping.times == "naive" else "utc")  # a text can have any time zone
+        values = Values(self.mapping.read_times)
         return decode(encode(values.store_fields(model, fields, type(model).__name__)))
 
     def defaults(self, fields: Sequence[Field]) -> Document:
@@ -170,8 +170,7 @@ class ModelLens(FieldChecks):
             read = None
         if read is None:
             read = self._form.defaults([one for one in fields if one.stored not in declared])
-        # A missing None stays missing, because most operators work only on that.
-        return declared | {name: one for name, one in read.items() if one is not None or name in declared}
+        return declared | read
 
     def _read(self, document: Document, fields: Sequence[Field]) -> Document | None:
         try:
@@ -229,6 +228,8 @@ class _FormUpdate(NamedTuple):
             return self.usual.apply(document, environment, position=position)
         try:
             shown = self.lens.shown_to_write(document)
+            for _, path in self._operators():
+                _keep_missing(document, shown, path)
             new = self.usual.apply(shown, environment, position=position)
             targets = self.usual.targets(shown, position)
             written = SAVED if targets is None else _written(targets.tree, self._operators())
@@ -269,6 +270,18 @@ def _written(tree: Any, operators: list[tuple[str, list[str]]]) -> Any:
         inner = [(operator, path[1:]) for operator, path in operators if path and (path[0] == name or "$" in path[0])]
         written[name] = _written(part, inner)
     return written
+
+
+def _keep_missing(stored: Any, shown: Any, path: Sequence[str]) -> None:
+    """Remove from `shown` a default of None on this path. Most operators accept a missing field, but not None."""
+    if path and isinstance(stored, list) and isinstance(shown, list):
+        for pair in zip(stored, shown, strict=False):
+            _keep_missing(*pair, path[1:])
+    elif path and isinstance(stored, dict) and isinstance(shown, dict):
+        if path[0] in stored:
+            _keep_missing(stored[path[0]], shown.get(path[0]), path[1:])
+        elif shown.get(path[0]) is None:
+            shown.pop(path[0], None)
 
 
 def _is_generated(field: Field, document: Document) -> bool:

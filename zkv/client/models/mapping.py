@@ -41,6 +41,7 @@ class ModelMapping(Generic[M]):
             raise InvalidRequest(f'times is "exact", "utc" or "naive", not {times!r}')
         self.model = model
         self.times: Times = times
+        self.read_times: Times = "utc" if times == "exact" else times  # a time that was read from text has any zone
         self.shape = Shape(model)
         self.paths: dict[str, tuple[str, Shape]] = {}  # the cache of `Translation.path`
         self._collection = collection
@@ -196,7 +197,7 @@ class ModelMapping(Generic[M]):
             raise ValueError(f"the model derives {place} from a changed field, so the update must set it too")
 
     def _as_read(self, document: Document) -> Document:
-        return {"_id": document["_id"]} | self._store(self.load(document), Values(self.times))
+        return {"_id": document["_id"]} | self._store(self.load(document), Values(self.read_times))
 
     def _store(self, model: M, values: Values) -> Document:
         document: Document = values.store(model, self.shape, self.model.__name__)

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 from datetime import date, datetime
 from decimal import Decimal
+from itertools import count
 from typing import Any, Literal
 from uuid import UUID
 
@@ -15,6 +16,7 @@ from tests.client.models.memory_database import database
 from tests.client.models.orders import AT, DAY, DOCUMENT, ID, ORDERS, VALUES, models
 from tests.documents.store.shop import Shop
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.reading.intercepted_requests import with_requests
 
 THINGS = Namespace("shop", "things")
 
@@ -300,3 +302,29 @@ def test_model_with_extras_decides_about_them() -> None:
 def test_text_of_a_time_in_another_zone_is_found_and_stays_writable() -> None:
     things = holding(models(at=datetime, n=int)[1], {"at": "2026-05-01T14:00:00.005+02:00", "n": 1}, indexes=["at"])
     assert things.update_one({"at": AT}, {"$inc": {"n": 1}}).modified_count == 1
+
+
+@pytest.mark.parametrize("moment", range(6))
+@pytest.mark.parametrize("direction", [1, -1])
+def test_document_that_is_migrated_during_a_query_is_found_once(moment: int, direction: int) -> None:
+    shop, numbers = Shop(), count()
+    carts = holding(Cart, {}, {"credits": 10}, indexes=[zkv.Index([("credits", direction)])], shop=shop)
+
+    def migrate(_: object) -> None:
+        if next(numbers) == moment:
+            database(shop).things.update_one({"_id": 0}, {"$set": {"credits": 10}})
+
+    shop.memory.before = migrate
+    assert sorted(one.id for one in carts.find({"credits": 10})) == [0, 1]
+
+
+def test_guards_of_an_unchanged_model_need_no_round_trip() -> None:
+    shop = Shop()
+    carts = holding(Cart, {"credits": 10, "rank": 1}, indexes=[zkv.Index([("credits", 1), ("rank", 1)])], shop=shop)
+    rounds = []
+    for methods in (carts._methods, carts.raw._methods):
+        sent: list[Any] = []
+        steps = methods.find_one({"credits": 10}, sort="rank")
+        assert shop.run(with_requests(steps, lambda request, sent=sent: sent.append(request) or request))
+        rounds.append(len(sent))
+    assert rounds == [2, 2]

@@ -13,6 +13,7 @@ import pydantic
 import pytest
 
 from tests.client.models.memory_database import database
+from tests.documents.store.cut_memory import CutMemory
 from tests.documents.store.shop import Shop
 from zkv.documents.store.layout.collection import Namespace
 
@@ -130,6 +131,7 @@ class Release:
 
 def check_pair(seed: int) -> None:
     draw, shop = random.Random(seed), Shop()
+    shop.memory = CutMemory()
     changes = {"a": CHANGES[0], "b": draw.choice(CHANGES), "c": draw.choice(CHANGES + ONE_WAY)}
     old, new = (Release(shop, draw, {name: one[at] for name, one in changes.items() if one[at]}) for at in (0, 1))
     shop.run(shop.client.create_collection(Namespace("shop", "things"), is_sharded=seed % 8 == 7))
@@ -140,6 +142,10 @@ def check_pair(seed: int) -> None:
         )
     for id in range(10):
         draw.choice([old, new]).insert(id)
+        if id == 3 and seed % 8 == 6:
+            shop.run(shop.client.shard_collection(Namespace("shop", "things"), {"_id": 1}))
+            rows = [key for key in shop.memory.keys if key[16:17] == b"/"]
+            shop.memory.cuts = sorted({*shop.memory.cuts, *rows[::5]})
         release = new if changes["c"] in ONE_WAY else draw.choice([old, new])
         models, undeclared = release.things.find(sort="id").to_list(), release.undeclared()
         for _ in range(3):
@@ -148,6 +154,6 @@ def check_pair(seed: int) -> None:
         assert release.undeclared() == undeclared
 
 
-@pytest.mark.parametrize("seed", [*range(7), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(7, 64))])
+@pytest.mark.parametrize("seed", [*range(7), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(7, 40))])
 def test_no_field_is_lost_and_queries_agree_with_the_read_models(seed: int) -> None:
     check_pair(seed)

@@ -4,6 +4,7 @@ import contextlib
 from decimal import Decimal
 from typing import Any
 
+import pydantic
 import pymongo
 
 import zkv
@@ -32,6 +33,31 @@ def update_key_field(site: Site) -> None:
 
 def read_events(site: Site) -> None:
     expect([event["status"] for event in site.client.documents(site.name).events.find()], ["done"] * 3)
+
+
+class Item(pydantic.BaseModel):
+    sku: str
+    count: int = 1
+
+
+class Cart(pydantic.BaseModel):
+    items: list[Item]
+    credits: int = 10
+    remark: str = pydantic.Field("", validation_alias=pydantic.AliasChoices("remark", "note"))
+
+
+def change_older_cart(site: Site) -> None:
+    carts = site.client.app(site.name).collection("carts", Cart)
+    carts.raw.insert_one({"items": [{"sku": "tea", "unused": 1}], "note": "old", "remark": "new"})
+    expect(carts.update_many({"credits": {"$exists": False}}, {"$set": {"credits": 10}}).modified_count, 1)
+    cart = carts.find_one({"credits": 10})
+    cart.items[0].count = 2
+    carts.replace_one({"remark": "new"}, cart)
+
+
+def read_cart(site: Site) -> None:
+    found = site.client.app(site.name).collection("carts", Cart).find_one()
+    expect(found, Cart(items=[Item(sku="tea", count=2)], remark="new"))
 
 
 def in_app(value: object) -> Case:
@@ -66,6 +92,7 @@ def in_app(value: object) -> Case:
 CASES = {
     "transaction that skips duplicates": Case(skip_duplicates, read_events, fails_in="0.6.0"),
     "update of a key field that places nothing": Case(update_key_field, read_events, fails_in="0.6.0"),
+    "backfill and save of an older document": Case(change_older_cart, read_cart, fails_in="0.5.0"),
     "app with a dataclass": in_app(m.Square(3)),
     "app with a Struct": in_app(m.Reading("roof")),
     "app with a computed field": in_app(m.Basket(prices=(Decimal("1.10"),))),

@@ -111,12 +111,12 @@ class Shape:
         return NoneType in kinds or object in kinds or None in self.choices
 
     @cached_property
-    def loaded_as_stored(self) -> frozenset[type]:
+    def loaded_as_stored(self) -> frozenset[object]:
         """The classes of the BSON values that a read takes as they are."""
         return frozenset() if self.choices or self.only is timedelta else _AS_STORED
 
     @cached_property
-    def stored_as_given(self) -> frozenset[Any]:
+    def stored_as_given(self) -> frozenset[object]:
         """The classes of the values that a write takes as they are."""
         return frozenset(
             (bool, NoneType, self.only) if self.only in (str, float, bytes, ObjectId) else (bool, NoneType)

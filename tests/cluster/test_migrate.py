@@ -17,9 +17,12 @@ from bson import Decimal128
 
 import zkv
 from tests.cluster.users import PASSWORD, target
+from zkv.client import documents
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import make_verifier
+from zkv.core.client import operations
 from zkv.core.client.users import requests as users
+from zkv.documents.store.layout.collection import Namespace
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
@@ -175,3 +178,44 @@ def test_command_has_exit_codes_and_json(cluster: Cluster, release: NewRelease, 
     assert "title_1" in tickets.index_information()
     assert "has no app" in migrate(2, "desk:other")
     assert "without .py" in migrate(2, "desk.py")
+
+
+def test_result_that_uses_an_old_one_during_the_drop_is_dropped_too(
+    release: NewRelease, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app, old, subject, seen = release(), release(), "old", list[str]()
+    inner = old.memoize(ttl_s=600, name="inner")(lambda: subject)
+    outer = old.memoize(ttl_s=600, name="outer")(lambda: inner().upper())
+    mdelete = operations.mdelete
+
+    def call_then_delete(*args: Any, **options: Any) -> Any:
+        seen.append(outer())
+        return mdelete(*args, **options)
+
+    inner()
+    subject = "new"
+    monkeypatch.setattr(operations, "mdelete", call_then_delete)
+    app.migrate()
+    assert (seen[0], outer()) == ("OLD", "NEW")
+
+
+def test_views_capped_collections_and_unusual_documents(cluster: Cluster, release: NewRelease) -> None:
+    app = release()
+    tickets, view = tickets_of(app).raw, app.collection("view", Ticket)
+    others = app.collection("others")
+    others.migration({"kind": "OLD"})(lambda one: one.update(kind="new"))
+    options: Any = {
+        "tickets": {"capped": True, "size": 10**6},
+        "view": {"viewOn": "tickets", "pipeline": []},
+        "others": {"collation": {"locale": "en", "strength": 2}},
+    }
+    tickets.count_documents({})
+    with cluster.client(timeout_s=30) as admin:
+        for name in options:
+            documents.run(admin.ask, documents.new_store().create_collection(Namespace(app.name, name), options[name]))
+    tickets.insert_one({"_id": 1, "title": "A"})
+    others.insert_many({"_id": id, "kind": "old"} for id in (None, float("nan"), {"a": [1]}, "Tea", b"\0"))
+    others.insert_one({"kind": "old", "text": "x" * 3_000_000})
+    assert app.migrate().passed
+    assert view.find().to_list() == [Ticket(1, "a")]
+    assert [one["kind"] for one in others.find()] == ["new"] * 6

@@ -5,7 +5,7 @@ import json
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from decimal import Decimal
 from itertools import count
@@ -18,12 +18,18 @@ from bson import Decimal128
 import zkv
 from tests.cluster.users import PASSWORD, target
 from zkv.client import documents
+from zkv.client.queues import surroundings
+from zkv.client.runners import run
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import make_verifier
 from zkv.core.client import operations
+from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.tasks.inventory import stored_schedules
+from zkv.core.client.tasks.schedules import Schedules
 from zkv.core.client.users import requests as users
 from zkv.documents.store.layout.collection import Namespace
-from zkv.testing import Cluster
+from zkv.server.metrics import machine_id
+from zkv.testing import Cluster, run_jobs
 
 pytestmark = pytest.mark.cluster
 NewRelease = Callable[[], zkv.App]
@@ -219,3 +225,45 @@ def test_views_capped_collections_and_unusual_documents(cluster: Cluster, releas
     assert app.migrate().passed
     assert view.find().to_list() == [Ticket(1, "a")]
     assert [one["kind"] for one in others.find()] == ["new"] * 6
+
+
+def test_check_lists_the_jobs_that_the_new_code_cannot_run(release: NewRelease) -> None:
+    def remind(text: str) -> None:
+        raise ValueError(text)
+
+    def by_number(text: int) -> None: ...
+
+    old, new = release(), release()
+    old.task(name="dead", max_attempts=1)(remind).enqueue("a")
+    with suppress(ValueError, zkv.JobFailed):
+        run_jobs(old)
+    gone = old.task(name="gone", queue="former", concurrency=1)(remind)
+    waiting = [gone.enqueue("a").id, gone.using(delay_s=600).enqueue("b").id]
+    assert gone.enqueue("c").cancel()
+    changed: Any = {
+        "type": by_number,
+        "fewer": lambda: None,
+        "more": lambda text, to: None,
+        "fits": lambda text, to=1: None,
+    }
+    ids = {name: [old.task(name=name)(remind).enqueue("a" * 100_000).id] for name in changed}
+    for name, function in changed.items():
+        new.task(name=name)(function)
+    del ids["fits"]
+    assert old.migrate(check=True).passed
+    problems = new.migrate(check=True).problems
+    assert {one.subject: sorted(one.examples) for one in problems} == ids | {"gone": sorted(waiting)}
+
+
+def test_only_prune_drops_undeclared_schedules(release: NewRelease) -> None:
+    old, new = release(), release()
+    for name in ("kept", "gone", "moved", "unscheduled"):
+        old.task(name=name, cron="0 3 1 7 *")(lambda: None)
+    new.task(name="kept", cron="0 4 1 7 *")(lambda: None)
+    new.task(name="moved", cron="0 3 1 7 *", queue="other")(lambda: None)
+    new.task(name="unscheduled")(lambda: None)
+    rows, options = TaskRows(old.name, "default"), [one.options for one in old._tasks.by_name.values()]
+    run(old._connection.ask, Schedules(rows, options, surroundings(), machine_id()).tick())
+    for found in (new.migrate().undeclared, new.migrate(check=True, prune=True).steps, new.migrate(prune=True).steps):
+        assert sorted(one.subject for one in found) == ["gone", "moved", "unscheduled"]
+    assert [one.task for one in run(old.client.ask, stored_schedules(rows))] == ["kept"]

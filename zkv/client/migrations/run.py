@@ -10,6 +10,7 @@ from typing import Final
 
 from zkv.client.migrations.declarations import Declarations, DeclaredCollection
 from zkv.client.migrations.forms import in_form
+from zkv.client.migrations.queues import migrate_queues
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
 from zkv.client.tasks.definitions import AppTasks
 from zkv.core.client.memo_deletion import drop_results_of_app
@@ -49,6 +50,7 @@ def migrate(
             yield from drop_results_of_app(tasks.name)
     for collection in collections:
         yield from collection.indexes(prune=prune)
+    yield from migrate_queues(tasks, report, prune=prune)
     return report
 
 

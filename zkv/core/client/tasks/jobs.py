@@ -10,23 +10,22 @@ from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.durations import Duration, optional_seconds, seconds
 from zkv.core.client.large_values.reads import get_header
 from zkv.core.client.operations import VersionedValue
-from zkv.core.client.queues.rows import Record, name_of
+from zkv.core.client.queues.rows import Record
 from zkv.core.client.queues.settings import Surroundings, delay_ms
 from zkv.core.client.queues.source import OUTAGE_PAUSE_S
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.retry_policy import is_temporary
-from zkv.core.client.scan import Scan, ScanRow
+from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Pause, Steps, TimeLimited, result_of
 from zkv.core.client.tasks.held import TaskJob, completion, end_of_hold
+from zkv.core.client.tasks.inventory import stored_queues
 from zkv.core.client.tasks.options import TaskOptions
 from zkv.core.client.tasks.rates import count_late_start
 from zkv.core.client.transactions.change_waits import wait_for_any
 from zkv.core.client.transactions.transaction import TransactionBuffer
-from zkv.core.formats import apps, tasks
-from zkv.core.formats.queues import DELIMITER
+from zkv.core.formats import tasks
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Put
-from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import InvalidRequest, Timeout, Unavailable, ZkvError
 
 State = Literal["queued", "delayed", "running", "done", "dead", "cancelled", "absent"]
@@ -171,15 +170,12 @@ class TaskJobs:
     def in_queue_of(self, job_id: str) -> Steps["TaskJobs"]:
         """Return the task's jobs in the queue that a job's id names. Only a former queue of the task needs requests."""
         options, app = self._options, self._rows.app
-        prefix = apps.queues_prefix(app) + tasks.QUEUE_PREFIX.encode()
-        queue, start = options.queue, prefix
-        while tasks.job_id(job_id, queue, options.tag) != job_id:
-            pages = yield from Scan(apps.TABLE, start=start, end=after_prefix(prefix), limit=1, headers=True).pages()
-            names = [name_of(key) for page in pages for key, _, _ in page.rows]
-            if not names:
-                return self  # that queue has no rows, so the job is absent everywhere
-            queue, start = names[0].removeprefix(prefix).decode(errors="replace"), after_prefix(names[0] + DELIMITER)
-        return self if queue == options.queue else TaskJobs(app, options._replace(queue=queue), self._around)
+        if tasks.job_id(job_id, options.queue, options.tag) == job_id:
+            return self
+        for queue in (yield from stored_queues(app)):
+            if tasks.job_id(job_id, queue, options.tag) == job_id:
+                return TaskJobs(app, options._replace(queue=queue), self._around)
+        return self  # that queue has no rows, so the job is absent everywhere
 
     def status(self, id: str) -> Steps[JobStatus]:
         """Read the state of a job."""

@@ -1,0 +1,52 @@
+"""Compares the stored jobs and schedules of an app with its tasks."""
+
+from zkv.client.migrations.report import MigrationFinding, MigrationReport, count_in
+from zkv.client.tasks.definitions import AppTasks
+from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.steps import Steps
+from zkv.core.client.tasks.inventory import drop_schedule, stored_queues, stored_schedules, task_names, visit_jobs
+from zkv.core.formats.tasks import TAG_DIGITS
+from zkv.errors import InvalidRequest
+
+
+def migrate_queues(tasks: AppTasks, report: MigrationReport, *, prune: bool) -> Steps[None]:
+    """Report or drop the undeclared schedules. A check also reports the jobs that this code cannot run."""
+    for queue in (yield from stored_queues(tasks.name)):
+        rows = TaskRows(tasks.name, queue)
+        yield from _schedules(rows, tasks, report, prune=prune)
+        if report.is_check:
+            yield from _check_jobs(rows, tasks, report)
+
+
+def _schedules(rows: TaskRows, tasks: AppTasks, report: MigrationReport, *, prune: bool) -> Steps[None]:
+    """A changed expression needs no step, because the first new worker replaces it."""
+    queues = {name: one.options.queue for name, one in tasks.by_name.items() if one.options.schedule is not None}
+    for schedule in (yield from stored_schedules(rows)):
+        if queues.get(schedule.task) == rows.queue:
+            continue
+        if prune and not report.is_check:
+            yield from drop_schedule(rows, schedule.task, has_moved=schedule.task in queues)
+        what = f'drop the schedule "{schedule.cron}" in queue {rows.queue}'
+        (report.steps if prune else report.undeclared).append(MigrationFinding("schedule", schedule.task, what))
+
+
+def _check_jobs(rows: TaskRows, tasks: AppTasks, report: MigrationReport) -> Steps[None]:
+    by_tag = {task.options.tag: task for task in tasks.by_name.values()}
+    gone: list[MigrationFinding] = []
+
+    def check(job_id: str, data: bytes) -> None:
+        tag = job_id[-TAG_DIGITS:]
+        if (task := by_tag.get(tag)) is None:
+            count_in(gone, MigrationFinding("jobs", tag, "the code has no such task"), [job_id])
+            return
+        try:
+            task.signature.with_defaults(task.signature.decode(data))
+        except InvalidRequest as error:
+            finding = MigrationFinding("jobs", task.name, "the arguments no longer fit", detail=error.what)
+            count_in(report.problems, finding, [job_id])
+
+    yield from visit_jobs(rows, check)
+    names = (yield from task_names(rows)) if gone else {}
+    for finding in gone:
+        finding.subject = names.get(finding.subject, "unknown task")
+    report.problems += gone

@@ -51,8 +51,27 @@ ONLY_IN_FULL_SUITE = frozenset(
         "tests/gateway/test_misuses.py::test_second_client_is_answered[all_protocols_at_once]",
         # Each of these takes some seconds. Other cases of the same test guard the promise.
         *(
-            f"tests/gateway/test_misuses.py::test_second_client_is_answered[mongodb_{name}]"
-            for name in ("text_with_many_numbers", "costly_texts_for_icu", "large_statement")
+            f"tests/gateway/test_misuses.py::test_second_client_is_answered[{name}]"
+            for name in (
+                "mongodb_text_with_many_numbers",
+                "mongodb_costly_texts_for_icu",
+                "mongodb_large_statement",
+                "mongodb_long_patterns",
+                "mongodb_large_polygons",
+                "mongodb_pipeline_that_decoding_changes",
+                "mongodb_unread_large_documents",
+                "mongodb_unfinished_commands_of_many_connections",
+                "mongodb_long_pipeline",
+                "redis_long_pipeline",
+                "redis_endless_subscriptions",
+                "redis_large_executions_of_many_connections",
+                "redis_long_replies_of_many_connections",
+                "redis_large_transactions_of_many_connections",
+                "redis_command_of_empty_arguments",
+                "http_long_pipeline",
+                "http_unfinished_bodies_of_many_connections",
+                "http_deep_documents_in_the_console",
+            )
         ),
         # Each of these scripts runs until it has used the 30 s of SCRIPT_COMMANDS_S_MAX.
         "tests/gateway/test_misuses.py::test_second_client_is_answered[redis_scripts_with_endless_commands]",

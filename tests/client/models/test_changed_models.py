@@ -5,6 +5,7 @@ from datetime import date, datetime
 from decimal import Decimal
 from itertools import count
 from typing import Any, Literal
+from unittest.mock import ANY
 from uuid import UUID
 
 import pytest
@@ -137,12 +138,12 @@ def test_exists_tests_what_is_stored(indexes: list[str]) -> None:
     assert carts.raw.find_one() == {"_id": 0, "lines": [{"sku": "a", "count": 7}], "credits": 10}
 
 
-def test_upserts_and_expressions_begin_with_the_default() -> None:
+def test_default_counts_in_a_stored_document_but_not_in_an_inserted_one() -> None:
     carts = holding(Cart, {}, indexes=["credits", "lines"])
     assert carts.count_documents({"$expr": {"$gt": ["$credits", 9]}}) == carts.count_documents({"lines": []}) == 1
     for query in ({"credits": 10}, {"id": 1}):
         carts.update_one(query, {"$inc": {"credits": -1}}, upsert=True)
-    assert carts.find().to_list() == [Cart(0, credits=9), Cart(1, credits=9)]
+    assert carts.find().to_list() == [Cart(0, credits=9), Cart(1, credits=-1)]
 
 
 @pytest.mark.parametrize(
@@ -184,15 +185,18 @@ def test_two_names_stay_equal_or_are_refused(indexes: list[str]) -> None:
     things = holding(Renamed, {"note": "a"}, indexes=indexes)
     things.update_one({"remark": "a"}, {"$set": {"remark": "b"}})
     things.replace_one({"remark": "b"}, Renamed(id=0, remark="c"))
-    assert things.raw.find_one() == {"_id": 0, "remark": "c", "note": "c"}
+    assert things.raw.find_one() == {"_id": 0, "remark": "c", "note": "c", "_zkv_copy_note": ANY}
     things.raw.update_one({}, {"$set": {"note": "from the old release"}})
     with pytest.raises(zkv.CodecError, match=r"different values.*zkv migrate"):
         things.find_one()
 
 
 def test_old_name_that_a_backfill_has_left_is_only_logged(caplog: pytest.LogCaptureFixture) -> None:
-    things = holding(Renamed, {"note": "outdated", "remark": "a"})
-    things.replace_one({}, Renamed(id=0, remark="b"))
+    class Backfilled(Renamed):
+        """A process warns once for each model."""
+
+    things = holding(Backfilled, {"note": "outdated", "remark": "a"})
+    things.replace_one({}, Backfilled(id=0, remark="b"))
     assert things.find_one().remark == "b"
     assert "different values" in caplog.text
 

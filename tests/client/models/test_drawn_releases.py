@@ -12,6 +12,7 @@ import msgspec
 import pydantic
 import pytest
 
+import zkv
 from tests.client.models.memory_database import database
 from tests.documents.store.cut_memory import CutMemory
 from tests.documents.store.shop import Shop
@@ -28,6 +29,7 @@ class Version(NamedTuple):
     kind: Any
     values: list[Any]
     default: Any = REQUIRED
+    alias: Any = None  # the arguments of pydantic's `Field` that give it other names
 
 
 NUMBERS = Version(int, [1, 2, 3])
@@ -44,7 +46,8 @@ ONE_WAY = [(Version(str, list(map(str, values))), Version(type(values[0]), value
 def model_of(library: str, fields: dict[str, Version]) -> Any:
     specs = [(name, one.kind, *([] if one.default is REQUIRED else [one.default])) for name, one in fields.items()]
     if library == "pydantic":
-        return pydantic.create_model("Model", **{name: (kind, *(rest or [...])) for name, kind, *rest in specs})
+        infos = {name: (kind, pydantic.Field(*rest, **fields[name].alias or {})) for name, kind, *rest in specs}
+        return pydantic.create_model("Model", __config__={"populate_by_name": True}, **infos)
     return (msgspec.defstruct if library == "msgspec" else dataclasses.make_dataclass)("Model", specs, kw_only=True)
 
 
@@ -58,6 +61,8 @@ class Release:
 
     def __init__(self, shop: Shop, draw: random.Random, fields: dict[str, Version]) -> None:
         library = draw.choice(["pydantic", "msgspec", "dataclass"])
+        if any(one.alias for one in fields.values()):
+            library = "pydantic"
         self.draw, self.fields = draw, fields
         self.inner = model_of(library, {"id": NUMBERS, **fields})
         nested = {"part": Version(self.inner, []), "lines": Version(list[self.inner], [])}
@@ -99,6 +104,8 @@ class Release:
         keys = sorted((values_at(one, path) for one in wanted), reverse=direction < 0)
         page = self.things.find(spec, sort={path: direction}, skip=1, limit=3)
         assert [values_at(one, path) for one in page] == keys[1:4], (spec, path)
+        part = models[-1].part
+        assert self.things.count_documents({"part": part}) == sum(one.part == part for one in models)
         assert self.things.distinct(path, spec) == sorted({key for (key,) in keys}), (spec, path)
 
     def check_write(self, models: list[Any]) -> None:
@@ -157,3 +164,38 @@ def check_pair(seed: int) -> None:
 @pytest.mark.parametrize("seed", [*range(7), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(7, 40))])
 def test_no_field_is_lost_and_queries_agree_with_the_read_models(seed: int) -> None:
     check_pair(seed)
+
+
+RENAMES = [  # the new name in Python, the new stored name, and the declaration
+    ("new", "old", {"alias": "old"}),
+    ("new", "new", {"validation_alias": pydantic.AliasChoices("new", "old")}),
+    ("old", "new", {"alias": "new"}),
+]
+
+
+def values_of(model: Any, name: str) -> list[Any]:
+    return [values_at(model, place + name) for place in ("", "part.", "lines.")]
+
+
+@pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 18))])
+def test_both_releases_read_the_same_value_of_a_renamed_field_or_the_read_is_refused(seed: int) -> None:
+    draw, shop, (name, stored, alias) = random.Random(seed), Shop(), RENAMES[seed % 3]
+    version = NUMBERS._replace(default=draw.choice([REQUIRED, 2]))
+    old = Release(shop, draw, {"a": NUMBERS, "old": version})
+    new = Release(shop, draw, {"a": NUMBERS, name: version._replace(alias=alias)})
+    for place in draw.sample(["", "part.", "lines."], draw.randrange(3)):
+        new.things.raw.create_index(place + stored)
+    for id in range(8):
+        old.insert(id)
+        release = draw.choice([old, new])
+        models = release.things.find(sort="id").to_list()
+        release.check_query(models)
+        release.check_write(models)
+        for one in old.things.find().to_list():
+            try:
+                read = new.things.find_one({"id": one.id})
+            except zkv.CodecError:
+                assert (release, stored) == (old, "new")
+                new.things.raw.update_one({"_id": one.id}, {"$unset": {"new": 1, "part.new": 1, "lines.$[].new": 1}})
+                read = new.things.find_one({"id": one.id})
+            assert values_of(read, name) == values_of(one, "old")

@@ -15,13 +15,14 @@ from bson import Binary, Decimal128, Int64, ObjectId
 from zkv.client.models.deviations import deviations
 from zkv.client.models.form_checks import FieldChecks
 from zkv.client.models.mapping import ModelMapping
+from zkv.client.models.old_names import unused_marks
 from zkv.client.models.shapes import Field, Refused
-from zkv.client.models.undeclared import RESIZED, SAVED, Merge
+from zkv.client.models.stored_tests import LOGICAL, OF_STORED, both_versions, has_any, split, stored_paths, with_stored
+from zkv.client.models.undeclared import MOVED, RESIZED, SAVED, Merge
 from zkv.client.models.values import Values
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import Filter
-from zkv.documents.query.conditions import is_operators
 from zkv.documents.query.used_paths import Paths, filter_paths
 from zkv.documents.store.catalogue.forms import Cause, Deviation, Sightings
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
@@ -31,11 +32,7 @@ from zkv.errors import CodecError
 
 M = TypeVar("M")
 _CACHED: Final = 256  # sets of paths; the keys of a dict can make any number of them
-_STORED: Final = "\0stored"  # no BSON name; under it, a shown document has the stored one
-_OF_STORED: Final = frozenset(("$exists", "$type"))
-_LOGICAL: Final = frozenset(("$and", "$or", "$nor"))
-_GIVE_FIRST_VALUE: Final = frozenset(("$set", "$setOnInsert", "$min", "$max", "$currentDate"))
-_NOT_PATHS: Final = _LOGICAL | {"$expr", "$text", "$comment"}
+_NOT_PATHS: Final = LOGICAL | {"$expr", "$text", "$comment"}
 
 
 class ModelForm(Generic[M]):
@@ -62,7 +59,7 @@ class ModelForm(Generic[M]):
         """
         model = self.mapping.read(document)
         fields = [one for one in self.lens(None, False).failing(document) if one.stored != "_id"]
-        if not fields:
+        if not fields and not unused_marks(document):
             return document
         with self.mapping.refusing("a document cannot be stored in its model's form"):
             shown = document | Values(self.mapping.times).store_fields(model, fields, type(model).__name__)
@@ -75,19 +72,18 @@ class ModelForm(Generic[M]):
         if _NOT_PATHS.isdisjoint(spec):
             lens = self.lens(frozenset(spec), True)
         else:  # only an expression can tell None from a missing field
-            lens = self.lens(filter_paths(spec), not _has_any(spec, frozenset(("$expr",))))
-        test = _FormFilter(usual, lens, lambda: compile(_split(spec)))
+            lens = self.lens(filter_paths(spec), not has_any(spec, frozenset(("$expr",))))
+        test = _FormFilter(usual, lens, lambda: compile(split(spec)) if has_any(spec, OF_STORED) else None)
         return Filter(test.matches, test.position, usual.places, usual.tests_types, test.for_page)
 
     def update(self, compiled: Update, spec: Mapping[str, Any], array_filters: Any) -> Update:
         """Return an update that changes what the model reads, and keeps the rest of the document."""
         if compiled.is_replacement:
             return _FormUpdate(self, compiled, self.lens(self._nested_names, False), {}, is_replacement=True)
-        conditions = array_filters or spec.get("$pull")
-        if "$rename" in spec or (conditions and _has_any(conditions, _OF_STORED)):
-            return compiled  # it is about what is stored
         names = frozenset([path.partition(".")[0] for changes in spec.values() for path in changes])
-        return _FormUpdate(self, compiled, self.lens(names, False), spec)
+        if "$rename" in spec:
+            names |= {path.partition(".")[0] for path in spec["$rename"].values()}
+        return _FormUpdate(self, compiled, self.lens(names, False), spec, array_filters)
 
     def other_ids(self, id: Any) -> Sequence[str]:
         """Return the usual texts that the model reads as this `_id`."""
@@ -189,22 +185,24 @@ class ModelLens(FieldChecks):
 class _FormFilter:
     """Tests a document by the `usual` filter if it is in the model's form."""
 
-    def __init__(self, usual: Filter, lens: ModelLens, compile_split: Callable[[], Filter]) -> None:
+    def __init__(self, usual: Filter, lens: ModelLens, compile_split: Callable[[], Filter | None]) -> None:
         self._usual, self._lens, self._compile_split = usual, lens, compile_split
 
     @cached_property
-    def _split(self) -> Filter:
+    def _split(self) -> Filter | None:
         return self._compile_split()
 
     def matches(self, document: Mapping[str, Any]) -> bool:
         if self._lens.passes((document,)):
             return self._usual.matches(document)
-        return self._split.matches(self._lens.shown(document) | {_STORED: document})
+        shown = self._lens.shown(document)
+        return self._split.matches(both_versions(document, shown)) if self._split else self._usual.matches(shown)
 
     def position(self, document: Mapping[str, Any]) -> int | None:
         if self._lens.passes((document,)):
             return self._usual.position(document)
-        return self._split.position(self._lens.shown(document) | {_STORED: document})
+        shown = self._lens.shown(document)
+        return self._split.position(both_versions(document, shown)) if self._split else self._usual.position(shown)
 
     def for_page(self, documents: Sequence[Mapping[str, Any]]) -> Callable[[Mapping[str, Any]], bool] | None:
         return self._usual.matches if self._lens.passes(documents) else None
@@ -217,22 +215,26 @@ class _FormUpdate(NamedTuple):
     usual: Update
     lens: ModelLens
     spec: Mapping[str, Any]
+    array_filters: Any = None
     is_replacement: bool = False
 
     def apply(
         self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
     ) -> Document:
-        if is_insert:
-            return self.usual.apply(self._with_defaults(document), environment, is_insert=True)
+        if is_insert:  # `$inc` by 1 inserts a count of 1, whatever its default is
+            return self.usual.apply(document, environment, is_insert=True)
         if self._is_usual(document):
             return self.usual.apply(document, environment, position=position)
         try:
             shown = self.lens.shown_to_write(document)
-            for _, path in self._operators():
+            for path in stored_paths(self.spec, self.array_filters):
+                shown = with_stored(document, shown, path)
+            operators = self._operators(shown)
+            for _, path in operators:
                 _keep_missing(document, shown, path)
             new = self.usual.apply(shown, environment, position=position)
             targets = self.usual.targets(shown, position)
-            written = SAVED if targets is None else _written(targets.tree, self._operators())
+            written = SAVED if targets is None else _written(targets.tree, operators) or {}
             return self.form.merged(document, shown, new, written)
         except Refused as error:
             what = f"the write cannot keep the stored document: {error}; {error.advice}"
@@ -248,21 +250,25 @@ class _FormUpdate(NamedTuple):
             return False
         return self.lens.passes((document,))
 
-    def _with_defaults(self, document: Document) -> Document:
-        """Add the defaults that the operators of an upsert begin with, as `$inc` does."""
-        if self.is_replacement:
-            return document
-        given = set(document).union(*[self.spec[name] for name in _GIVE_FIRST_VALUE.intersection(self.spec)])
-        return document | self.form.defaults([field for field, _ in self.lens.checks if field.stored not in given])
+    def _operators(self, shown: Document) -> list[tuple[str, list[str]]]:
+        """List each operator with a path that it writes. A `$rename` writes two, or none if its source is missing."""
+        found = [(name, path) for name, changes in self.spec.items() if name != "$rename" for path in changes]
+        for source, target in self.spec.get("$rename", {}).items():
+            if _has_path(shown, source.split(".")):
+                found += [("$unset", source), ("$rename", target)]
+        return [(name, path.split(".")) for name, path in found]
 
-    def _operators(self) -> list[tuple[str, list[str]]]:
-        return [(operator, path.split(".")) for operator, changes in self.spec.items() for path in changes]
+
+def _has_path(value: Any, path: Sequence[str]) -> bool:
+    return not path or (isinstance(value, dict) and path[0] in value and _has_path(value[path[0]], path[1:]))
 
 
 def _written(tree: Any, operators: list[tuple[str, list[str]]]) -> Any:
     """Say what an update has done at each of its targets. `operators` has the rests of the paths that lead there."""
     if all(operator == "$setOnInsert" for operator, _ in operators):
         return None
+    if ("$rename", []) in operators:
+        return MOVED
     if not isinstance(tree, dict):
         return SAVED if ("$set", []) in operators else RESIZED
     written = {}
@@ -287,24 +293,3 @@ def _keep_missing(stored: Any, shown: Any, path: Sequence[str]) -> None:
 def _is_generated(field: Field, document: Document) -> bool:
     """Whether the field is missing, and can have another default at each read."""
     return field.default is not None and not field.is_constant and document.keys().isdisjoint(field.names)
-
-
-def _split(spec: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Move the conditions with `$exists` or `$type` to the paths of the stored document."""
-    split: Document = {}
-    for path, condition in spec.items():
-        if path in _LOGICAL:
-            split[path] = [_split(one) for one in condition]
-        elif path.startswith("$") or not is_operators(condition):
-            split[path] = condition
-        else:
-            for operator, operand in condition.items():
-                place = f"{_STORED}.{path}" if _has_any({operator: operand}, _OF_STORED) else path
-                split.setdefault(place, {})[operator] = operand
-    return split
-
-
-def _has_any(spec: Any, operators: frozenset[str]) -> bool:
-    if isinstance(spec, dict):
-        return not operators.isdisjoint(spec) or _has_any(list(spec.values()), operators)
-    return isinstance(spec, list) and any(_has_any(one, operators) for one in spec)

@@ -3,7 +3,6 @@
 import dataclasses
 from collections.abc import Callable, Collection, Iterator, Mapping
 from datetime import date, datetime, timedelta
-from decimal import Decimal
 from enum import Enum
 from functools import cached_property, lru_cache, partial
 from types import NoneType, UnionType
@@ -12,13 +11,14 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, Union, get_args, 
 import msgspec
 from bson import ObjectId
 
+from zkv.client.models import factories
+
 # These classes of pydantic only stand in annotations. Their values are ordinary dates and datetimes.
 _MARKERS: Final = {
     **dict.fromkeys(("PastDate", "FutureDate"), date),
     **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime),
 }
 _AS_STORED: Final = frozenset((str, int, float, bool, bytes, ObjectId, NoneType))
-_CONSTANT_FACTORIES: Final = (list, dict, set, frozenset, tuple, str, bytes, int, float, bool, Decimal, timedelta)
 _CONVERTERS: Final = ("BeforeValidator", "WrapValidator", "PlainValidator")
 
 
@@ -223,7 +223,7 @@ fields_in: Final[Callable[[Any], list[Field]]] = lru_cache(1_024)(_fields)
 def _pydantic_field(kind: Any, name: str, info: Any) -> Field:
     has_default = not info.is_required() and not info.default_factory_takes_validated_data
     default = partial(info.get_default, call_default_factory=True) if has_default else None
-    is_constant = has_default and (info.default_factory is None or _is_constant(info.default_factory))
+    is_constant = has_default and (info.default_factory is None or factories.is_constant(info.default_factory))
     field = Field(name, info.serialization_alias or name, name, Shape(info.annotation), default, is_constant)
     taken = {"_id", *(one.serialization_alias or own for own, one in kind.__pydantic_fields__.items())}
     taken |= kind.__pydantic_fields__.keys() - {name}
@@ -244,18 +244,10 @@ def _converts(kind: Any, name: str, info: Any) -> bool:
     return any(type(one).__name__ in _CONVERTERS for one in info.metadata)
 
 
-def _is_constant(factory: Any) -> bool:
-    """Whether a default factory surely returns equal values, as `list` and `lambda: ["new"]` do."""
-    if is_model(factory):
-        return all(one.is_constant for one in fields_in(factory))
-    code = getattr(factory, "__code__", None)
-    return factory in _CONSTANT_FACTORIES or (code is not None and not code.co_names and not code.co_freevars)
-
-
 def _default(field: Any, missing: object) -> tuple[Any, bool]:
     """Return the function that gives a field's default, if it has one, and whether that default is constant."""
     if field.default_factory is not missing:
-        return field.default_factory, _is_constant(field.default_factory)
+        return field.default_factory, factories.is_constant(field.default_factory)
     return (
         (None, False) if field.default is missing or field.default is msgspec.UNSET else (lambda: field.default, True)
     )

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any, Final
 
 from zkv.client.models.building import build
+from zkv.client.models.old_names import held_names, unused_marks, with_field
 from zkv.client.models.shapes import Field, Refused, Shape, extra_of, fields_in, has_hooks
 from zkv.client.models.values import Values
 from zkv.documents.store.layout.bson_codec import Document
@@ -18,6 +19,7 @@ from zkv.documents.values import MISSING, sort_key
 # What a write has done to a value. A dict in their place says that for each part that it has changed.
 SAVED: Final = "saved"  # it has replaced the value
 RESIZED: Final = "resized"  # it has added or removed items, and changed none
+MOVED: Final = "moved"  # it has put another stored value there, with the undeclared parts of that one
 
 
 def declared(values: Values, stored: Any, shape: Shape) -> Any:
@@ -35,8 +37,10 @@ def declared_fields(values: Values, stored: Document, shape: Shape, fields: Sequ
     """Do what `declared` does, for an object with these fields."""
     rest, found = dict(stored), {}
     for field in fields:
-        if held := [rest.pop(name) for name in field.names if name in rest]:
-            found[field.stored] = declared(values, held[0], field.shape)
+        if held := held_names(stored, field):
+            found[field.stored] = declared(values, stored[held[0]], field.shape)
+            for name in (*held, *{field.name}.intersection(field.other_names)):  # the Python name is never an extra
+                rest.pop(name, None)
     of_union = {one.stored for kind in shape.models for one in fields_in(kind)} if shape.models[1:] else ()
     return found | {name: one for name, one in rest.items() if shape.entries.options or name in of_union}
 
@@ -57,33 +61,39 @@ class Merge:
     ) -> Document:
         """Merge the stored, shown and new version of an object. `read` builds its model."""
         stored, shown, new = versions
-        if written is SAVED and _is_of_other_model(self._values, stored, kind, fields):
+        if written is SAVED and _is_of_other_model(self._values, stored, fields, read):
             return new
-        names = {name for field in fields for name in field.names}
+        names = {name for field in fields for name in (field.stored, *held_names(stored, field))}
         others = {name: one for name, one in stored.items() if name not in names and extra_of(kind) != "allow"}
         if written is SAVED and has_hooks(kind):  # a validator can read an old name, which would undo the write
             others = {name: one for name, one in others.items() if not _changes_model(read, new, {name: one})}
         merged = {name: one for name, one in stored.items() if name in names or name in others}
         for field in fields:
-            if (part := _part(written, field.stored)) is not None:
+            part = _part(written, field.stored)
+            if part is not None and (field.stored in shown or field.stored in new):
                 old = next((stored[name] for name in field.names if name in stored), MISSING)
                 value = self._value(old, shown.get(field.stored), new.get(field.stored, MISSING), field.shape, part)
-                merged = _with_field(merged, field, old, value)
+                merged = with_field(merged, field, value, keeps_copies=extra_of(kind) != "forbid")
         merged |= {name: one for name, one in new.items() if name not in names}
+        for name in unused_marks(merged):
+            del merged[name]
         return {name: merged[name] for name in new} if merged.keys() == new.keys() else merged
 
     def _value(self, stored: Any, shown: Any, new: Any, shape: Shape, written: Any) -> Any:
         if written is None:
             return new if stored is MISSING else stored
+        if written is MOVED:
+            return new
         if all(isinstance(one, list) for one in (stored, shown, new)):
-            return self._items(_aligned(stored, shown), shown, new, shape, written)
+            return self._items(aligned(stored, shown), shown, new, shape, written)
         if not all(isinstance(one, dict) for one in (stored, shown, new)) or shape.allows(object):
             return new
         if not shape.models:
             return self._entries(stored, shown, new, shape.entries, written)
         kind = self._values.model_of(new, shape)
         is_free = shape.entries.options and not {one.stored for one in fields_in(kind)} <= new.keys() & shown.keys()
-        if kind is not self._values.model_of(shown, shape) or is_free:
+        has_other_id = written is SAVED and _id_of(stored) is not None and _id_of(shown) not in (None, _id_of(new))
+        if kind is not self._values.model_of(shown, shape) or is_free or has_other_id:
             return new
         return self.fields((stored, shown, new), kind, fields_in(kind), written, partial(self._read, kind))
 
@@ -105,9 +115,7 @@ class Merge:
             pairs = self._pairs(stored, shown, new, shape.items, written)
         merged = list(new)
         for at, old in pairs.items():
-            part = _part(written, str(at))
-            if part is not SAVED or _id_of(shown[old]) in (None, _id_of(new[at])):
-                merged[at] = self._value(stored[old], shown[old], new[at], shape.item(at), part)
+            merged[at] = self._value(stored[old], shown[old], new[at], shape.item(at), _part(written, str(at)))
         return merged
 
     def _pairs(self, stored: list[Any], shown: list[Any], new: list[Any], shape: Shape, written: Any) -> dict[int, int]:
@@ -115,11 +123,14 @@ class Merge:
         pairs: dict[int, int] = {}
         old_left, new_left = dict(enumerate(shown)), dict(enumerate(new))
         unclear: list[int] = []
-        for identity in _IDENTITIES:
+        first_field = partial(self._first_field, shape)
+        # The surest way to recognize an item comes first. An operator such as `$pop` keeps the other items' objects.
+        identities: list[Callable[[Any], Hashable]] = [id, sort_key, _id_of, first_field]
+        for identity in identities:
             new_groups = _grouped(new_left, identity)
             for key, olds in _grouped(old_left, identity).items():
                 news = new_groups.get(key, [])
-                if identity is _first_field and (len(olds) > 1 or olds != news or written is RESIZED):
+                if identity is first_field and (len(olds) > 1 or olds != news or written is RESIZED):
                     continue
                 is_guess = 0 < len(news) < len(olds) or (identity is _id_of and news and len(olds + news) > 2)
                 if is_guess and len({sort_key(stored[at]) for at in olds}) > 1:
@@ -138,6 +149,15 @@ class Merge:
                 raise Refused(what, "change the list with update_one, or give the model of its items a field `id`")
         return pairs
 
+    def _first_field(self, shape: Shape, item: Any) -> Hashable:
+        """The first field usually names an item without an id. Many items share a tag, an enum or a bool."""
+        if not shape.models or not isinstance(item, dict) or _id_of(item) is not None:
+            return None
+        for field in fields_in(self._values.model_of(item, shape)):
+            if not field.shape.choices and not isinstance(item.get(field.stored), bool | None):
+                return field.stored, sort_key(item[field.stored])
+        return None
+
     def _kind(self, value: Any, shape: Shape) -> Any:
         return self._values.model_of(value, shape) if shape.models and isinstance(value, dict) else type(value)
 
@@ -146,11 +166,12 @@ class Merge:
         parts: list[tuple[Any, Any, Shape]] = []
         names: set[str] = set()
         if isinstance(stored, list) and isinstance(shown, list):
-            parts = [(*pair, shape.items) for pair in zip(_aligned(stored, shown), shown, strict=True)]
+            parts = [(*pair, shape.items) for pair in zip(aligned(stored, shown), shown, strict=True)]
         elif isinstance(stored, dict) and isinstance(shown, dict):
             fields = fields_in(self._values.model_of(shown, shape)) if shape.models else []
             known = {name: (one, shape.entries) for name, one in shown.items()}
-            known |= {name: (shown.get(field.stored), field.shape) for field in fields for name in field.names}
+            for field in fields:
+                known |= dict.fromkeys(held_names(stored, field), (shown.get(field.stored), field.shape))
             parts = [(one, *known[name]) for name, one in stored.items() if name in known]
             names = stored.keys() - known.keys()
         return names.union(*(self._undeclared(*part) for part in parts))
@@ -163,25 +184,18 @@ def _part(written: Any, name: str) -> Any:
     return written.get(name)
 
 
-def _with_field(merged: Document, field: Field, old: Any, value: Any) -> Document:
-    """Write a value under its own name, and under each other name that had the `old` value, for older releases.
-
-    The own name comes first, which tells a read that the names must stay equal: see `Values._compare_names`.
-    """
-    copies = [name for name in field.other_names if name in merged and sort_key(merged[name]) == sort_key(old)]
-    if value is MISSING:
-        return {name: one for name, one in merged.items() if name not in field.names}
-    others = {name: one for name, one in merged.items() if name not in copies} if copies else merged
-    return others | dict.fromkeys([field.stored, *copies], value)
-
-
-def _is_of_other_model(values: Values, stored: Document, kind: Any, fields: Sequence[Field]) -> bool:
-    """Whether the object has another tag, or lacks a required field of a model that forbids undeclared ones."""
+def _is_of_other_model(
+    values: Values, stored: Document, fields: Sequence[Field], read: Callable[[Document], Any]
+) -> bool:
+    """Whether the object has another tag, or lacks a required field that no validator supplies."""
     for field in fields:
-        if field.stored in stored and len(field.shape.choices) == len(field.shape.options) == 1:
-            if values.load(stored[field.stored], field.shape) not in (None, *field.shape.choices):
-                return True
-        elif field.is_required and stored.keys().isdisjoint(field.names) and extra_of(kind) == "forbid":
+        is_tag = field.stored in stored and len(field.shape.choices) == len(field.shape.options) == 1
+        if is_tag and values.load(stored[field.stored], field.shape) not in (None, *field.shape.choices):
+            return True
+    if any(field.is_required and stored.keys().isdisjoint(field.names) for field in fields):
+        try:
+            read(stored)
+        except (ValueError, TypeError, LookupError):
             return True
     return False
 
@@ -193,7 +207,7 @@ def _changes_model(read: Callable[[Document], Any], new: Document, more: Documen
         return False
 
 
-def _aligned(stored: list[Any], shown: list[Any]) -> list[Any]:
+def aligned(stored: list[Any], shown: list[Any]) -> list[Any]:
     """Return the stored item of each shown one. A set or a validator can have reordered or dropped items."""
     if len(stored) == len(shown) and not any(map(_differences, stored, shown)):
         return stored
@@ -224,12 +238,3 @@ def _grouped(items: dict[int, Any], identity: Callable[[Any], Hashable]) -> dict
 def _id_of(item: Any) -> Hashable:
     found = item.get("id", item.get("_id")) if isinstance(item, dict) else None
     return None if found is None else sort_key(found)
-
-
-def _first_field(item: Any) -> Hashable:
-    """The first field usually names an item. It counts only for an item without an id that has kept its position."""
-    return sort_key(next(iter(item.values()))) if isinstance(item, dict) and item and _id_of(item) is None else None
-
-
-# The ways to recognize an item, the surest first. An operator such as `$pop` keeps the objects of the other items.
-_IDENTITIES: Final[tuple[Callable[[Any], Hashable], ...]] = (id, sort_key, _id_of, _first_field)

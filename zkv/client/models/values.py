@@ -22,6 +22,7 @@ from bson.binary import UUID_SUBTYPE
 from bson.errors import InvalidId
 
 from zkv.client.models.building import STORED_AS_TEXT, build
+from zkv.client.models.old_names import held_names, require_unchanged_copies
 from zkv.client.models.shapes import (
     ANY,
     Field,
@@ -124,33 +125,18 @@ class Values:
         if not others:
             return loaded
         for field in fields_in(kind):
-            for name in field.other_names:
-                if name in others and field.argument not in loaded:
-                    loaded[field.argument] = self.load(others.pop(name), field.shape)
-                elif name in others and field.stored != "_id":
-                    self._compare_names(stored, kind, field, name)
-                    del others[name]
+            if field.other_names and field.stored != "_id" and (held := held_names(stored, field)):
+                require_unchanged_copies(stored, field)
+                if held[0] != field.stored:
+                    loaded[field.argument] = self.load(stored[held[0]], field.shape)
+                others = {name: one for name, one in others.items() if name not in held}
+                for name in others.keys() & field.other_names:
+                    _warn_of_two_names(kind.__name__, held[0], name)
         return {name: self.load(one, ANY) for name, one in others.items()} | loaded
 
     def model_of(self, stored: dict[str, Any], shape: Shape) -> Any:
         """Return the model of a shape that fits an object best."""
         return min(shape.models, key=lambda one: self._misfit(stored, one)) if shape.models[1:] else shape.models[0]
-
-    def _compare_names(self, stored: Mapping[str, Any], kind: Any, field: Field, other: str) -> None:
-        """Report a field that has another value under its `other` name. Raises Refused if that can be the newer one.
-
-        A typed write keeps the names equal, and puts the other one last. So a different value in that order comes from
-        a release that knows only the other name. If that release saves a document without it, it adds the default.
-        """
-        used, names = next(name for name in field.names if name in stored), list(stored)
-        if sort_key(stored[used]) == sort_key(stored[other]):
-            return
-        what = f"`{used}` and `{other}` are names of {kind.__name__}.{field.name}, but have different values"
-        advice = "keep one of them in a migration, and run `zkv migrate`"
-        is_default = field.default is not None and field.default() == self.load(stored[other], field.shape)
-        if names.index(used) < names.index(other) and not is_default:
-            raise Refused(what, advice)
-        _warn_once(f"{what} in a document; reads take `{used}`; {advice}")
 
     def require_equal(self, given: Any, read: Any, place: str) -> None:
         """Raise Refused unless a value that was stored is read as it was given, apart from the adjusted times."""
@@ -251,8 +237,9 @@ class WrittenValues(Values):
 
 
 @lru_cache(256)
-def _warn_once(message: str) -> None:
-    _log.warning("%s", message)
+def _warn_of_two_names(model: str, used: str, other: str) -> None:
+    advice = "if they are one field, keep one of them in a migration"
+    _log.warning("%s reads `%s` and ignores `%s`, which can have different values; %s", model, used, other, advice)
 
 
 def parsed(value: Any, shape: Shape, place: str) -> Any:

@@ -1,0 +1,60 @@
+"""Keeps the old name of a renamed field up to date, for the releases that know only that name.
+
+If a document has a field only under an old name such as `note`, a write stores it under both names. It also stores the
+mark `_zkv_copy_note`, which is a digest of the value. The mark tells a copy from a leftover or an unrelated field of
+that name, and it shows whether an older release has changed the copy.
+"""
+
+from collections.abc import Mapping
+from hashlib import blake2b
+from typing import Any, Final
+
+from zkv.client.models.shapes import Field, Refused
+from zkv.documents.store.layout.bson_codec import Document, encode
+from zkv.documents.values import MISSING, sort_key
+
+_MARK: Final = "_zkv_copy_"
+
+
+def held_names(stored: Mapping[str, Any], field: Field) -> list[str]:
+    """List the names that belong to a field in this object: first the one that is read, then copies and marks."""
+    present = [name for name in field.names if name in stored]
+    marks = [_MARK + name for name in field.other_names if _MARK + name in stored]
+    return present[:1] + [name for name in present[1:] if _MARK + name in marks] + marks if present else []
+
+
+def require_unchanged_copies(stored: Mapping[str, Any], field: Field) -> None:
+    """Raise Refused if an older release has given a copy a value that the field's own name lacks."""
+    held = held_names(stored, field)
+    for name in field.other_names:
+        differs = name in held and sort_key(stored[name]) != sort_key(stored[held[0]])
+        if differs and stored[_MARK + name] != _digest(stored[name]):
+            what = f"`{held[0]}` and `{name}` are names of one field, but have different values since `{name}` changed"
+            raise Refused(what, "delete the outdated one in a migration, and run `zkv migrate`")
+
+
+def with_field(stored: Document, field: Field, value: Any, *, keeps_copies: bool) -> Document:
+    """Return the object with a new value of a field, or without the field if that is MISSING. Raises Refused."""
+    require_unchanged_copies(stored, field)
+    held = held_names(stored, field)
+    if value is MISSING:
+        if field.name in field.other_names and field.name in stored and field.name not in held:
+            what = f"`{field.stored}` cannot be removed, because the stored `{field.name}` would be read in its place"
+            raise Refused(what, "set it to its default")
+        return {name: one for name, one in stored.items() if name not in (*held, *field.names)}
+    written = stored | {field.stored: value}
+    for name in field.other_names:
+        if name in held and keeps_copies:
+            written |= {name: value, _MARK + name: _digest(value)}
+        elif name in held:
+            del written[name]
+    return written
+
+
+def unused_marks(stored: Mapping[str, Any]) -> list[str]:
+    """List the marks whose old name has been removed."""
+    return [name for name in stored if name.startswith(_MARK) and name.removeprefix(_MARK) not in stored]
+
+
+def _digest(value: Any) -> str:
+    return blake2b(encode({"": value}), digest_size=8).hexdigest()

@@ -1,0 +1,100 @@
+"""Lets `$exists` and `$type` test what is stored, while the conditions beside them test what the model reads."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from zkv.client.models.undeclared import aligned
+from zkv.documents.query.conditions import is_operators
+from zkv.documents.store.layout.bson_codec import Document
+
+LOGICAL: Final = frozenset(("$and", "$or", "$nor"))
+OF_STORED: Final = frozenset(("$exists", "$type"))
+# No BSON name has a zero byte. Under these names, an object has its versions.
+_STORED: Final = "\0stored"
+_SHOWN: Final = "\0shown"
+_PAIRED: Final = "\0paired"
+
+
+def both_versions(stored: Mapping[str, Any], shown: Document) -> Document:
+    """Return what a filter from `split` tests."""
+    return shown | {_STORED: stored, _PAIRED: _paired(stored, shown)}
+
+
+def _paired(stored: Any, shown: Any) -> Any:
+    """Give each object at any depth its two versions, so that `$elemMatch` can test both for the same item."""
+    if isinstance(shown, list):
+        items = aligned(stored, shown) if isinstance(stored, list) else [None] * len(shown)
+        return list(map(_paired, items, shown))
+    if not isinstance(shown, dict):
+        return shown
+    stored = stored if isinstance(stored, dict) else {}
+    return {name: _paired(stored.get(name), one) for name, one in shown.items()} | {_STORED: stored, _SHOWN: shown}
+
+
+def split(spec: Mapping[str, Any], *, is_of_item: bool = False) -> Document:
+    """Move each condition of a filter to the version that it tests."""
+    parts: list[Document] = []
+    for path, condition in spec.items():
+        shown_path = f"{_SHOWN}.{path}" if is_of_item else path
+        if path in LOGICAL:
+            parts.append({path: [split(one, is_of_item=is_of_item) for one in condition]})
+        elif path.startswith("$"):
+            parts.append({path: condition})
+        elif not is_operators(condition):
+            parts.append({shown_path: condition})
+        else:
+            others = {name: one for name, one in condition.items() if not has_any({name: one}, OF_STORED)}
+            parts += [_moved(path, name, one, is_of_item) for name, one in condition.items() if name not in others]
+            parts += [{shown_path: others}] if others else []
+    return {"$and": parts} if parts else {}
+
+
+def _moved(path: str, operator: str, operand: Any, is_of_item: bool) -> Document:
+    if operator == "$not":
+        return {"$nor": [split({path: operand}, is_of_item=is_of_item)]}
+    if operator == "$all":
+        return split({"$and": [{path: one} for one in operand]}, is_of_item=is_of_item)
+    if operator == "$elemMatch" and (not is_operators(operand) or next(iter(operand)) in LOGICAL):
+        return {path if is_of_item else f"{_PAIRED}.{path}": {operator: split(operand, is_of_item=True)}}
+    return {f"{_STORED}.{path}": {operator: operand}}
+
+
+def stored_paths(update: Mapping[str, Any], array_filters: Any) -> list[list[str]]:
+    """List the paths at which an update works on what is stored: those that it tests so, and those that it renames."""
+    found = [path.split(".") for path in update.get("$rename", ())]
+    found += _tested(update.get("$pull"), [])
+    changed = [path.split(".") for changes in update.values() for path in changes]
+    for name, *rest in _tested(list(array_filters or ()), []):
+        found += [path[: path.index(f"$[{name}]")] + rest for path in changed if f"$[{name}]" in path]
+    return [[name for name in path if not name.startswith("$")] for path in found]
+
+
+def _tested(condition: Any, path: list[str]) -> Iterator[list[str]]:
+    if isinstance(condition, list):
+        for one in condition:
+            yield from _tested(one, path)
+    elif isinstance(condition, dict):
+        if not OF_STORED.isdisjoint(condition):
+            yield path
+        for name, one in condition.items():
+            yield from _tested(one, path if name.startswith("$") else path + name.split("."))
+
+
+def with_stored(stored: Any, shown: Any, path: Sequence[str]) -> Any:
+    """Return `shown` with the stored values at a path, which enters arrays."""
+    if not path or (isinstance(stored, list) and path[0].isdecimal()):
+        return stored
+    if isinstance(stored, list) and isinstance(shown, list):
+        return [with_stored(old, one, path) for old, one in zip(aligned(stored, shown), shown, strict=True)]
+    if not isinstance(stored, dict) or not isinstance(shown, dict):
+        return shown
+    if path[0] in stored:
+        return shown | {path[0]: with_stored(stored[path[0]], shown.get(path[0]), path[1:])}
+    return shown if path[1:] else {name: one for name, one in shown.items() if name != path[0]}
+
+
+def has_any(spec: Any, operators: frozenset[str]) -> bool:
+    """Whether a filter has one of these operators at any depth."""
+    if isinstance(spec, dict):
+        return not operators.isdisjoint(spec) or has_any(list(spec.values()), operators)
+    return isinstance(spec, list) and any(has_any(one, operators) for one in spec)

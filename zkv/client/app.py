@@ -113,6 +113,7 @@ class App:
         - `time_limit_s` of an attempt. `result_ttl_s`: how long a result is kept (a day).
         - `concurrency` and `rate`, such as "10/s": limits in the whole cluster, for each value of `key(*arguments)`.
         - `cron` and `timezone` ("UTC"): a schedule.
+        - `may_drop`: names of removed parameters and fields. A job with any other unknown one waits for another worker.
         """
         return TaskDecorator(self._tasks, {})
 

@@ -88,7 +88,7 @@ class TaskBackend(BaseTaskBackend):  # type: ignore[misc]  # Django has no annot
                 return None
             last.error_class, last.traceback = "zkv.JobFailed", letter.traceback or letter.note
             last.ended_at = datetime.fromtimestamp(letter.time_ms / 1_000, UTC)
-        (call,) = definition.signature.decode(data).args
+        (call,) = definition.signature.decode(data, checks_fields=False).args
         return task_result(task, job_id, _STATUSES.get(status.state, TaskResultStatus.READY), call, attempts)
 
 

@@ -19,7 +19,7 @@ from zkv.client.socket_loop import target_of
 from zkv.client.tasks import tracing
 from zkv.client.tasks.definitions import AppTasks, TaskDefinition
 from zkv.client.tasks.running_job import RUNNING, RunningJob
-from zkv.client.tasks.signature import Call
+from zkv.client.tasks.signature import Call, WouldDrop
 from zkv.client.transaction import Transaction
 from zkv.core.client.queues.endings import Ending, Way, ending_of
 from zkv.core.client.queues.source import Source
@@ -29,6 +29,7 @@ from zkv.core.client.transactions.hot_rows import of_kind
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import InvalidRequest
 from zkv.worker.attempt import Attempt
+from zkv.worker.left_jobs import LeftJobs
 from zkv.worker.log import LOG
 from zkv.worker.settings import Settings
 
@@ -87,6 +88,7 @@ class _TaskCallee:
         self.title = f"task {task.name}"
         self.is_async = task.signature.transaction is AsyncTransaction or inspect.iscoroutinefunction(task.function)
         self.time_limit_s = min(filter(None, (task.time_limit_s, time_limit_s)), default=None)
+        self.left = LeftJobs()
 
     def lend(self, job: TaskJob) -> bytes:
         return msgspec.msgpack.encode(job)
@@ -103,6 +105,7 @@ class _TaskAttempt(Attempt):
         title = f"job {job.record.id} of {callee.title}"
         super().__init__(callee.task.function, title, job.record.attempts, callee.time_limit_s)
         self._task = callee.task
+        self._left = callee.left
         self._job = job
         self._final = callee.task.final
         self._result: bytes | None = None
@@ -145,7 +148,7 @@ class _TaskAttempt(Attempt):
         """Add the acknowledgement after the block. A repeated block gets new arguments, since it can change them."""
         buffer, self._transaction = txn._buffer, None
         buffer.is_of_running_task = True
-        yield self._task.signature.decode(self._job.data)
+        yield self._task.signature.decode(self._job.data, checks_fields=False)
         buffer.is_of_running_task = False
         if self._unawaited:
             txn.cancel()
@@ -193,6 +196,9 @@ class _TaskAttempt(Attempt):
     def _ending(self, error: BaseException | None) -> Ending:
         if not self._may_start:
             return Ending(Way.RELEASED)
+        if isinstance(error, WouldDrop):
+            self.error = error
+            return self._left.leave(self._job.record.id, error, self._job.claim_answered_ms)
         return ending_of(
             error, result=self._result, final=self._final, unawaited=self._unawaited, transaction=self._transaction
         )

@@ -1,7 +1,7 @@
 """What an app knows about its tasks. The blocking and the asyncio form of the app share it."""
 
 import inspect
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cached_property
 from math import inf
@@ -38,6 +38,7 @@ class TaskArguments(TypedDict, total=False):
     rate: str | None
     cron: str | None
     timezone: str
+    may_drop: Collection[str]
 
 
 class AppTasks:
@@ -105,6 +106,7 @@ class TaskDefinition:
         self._key = given.pop("key", None)
         if self._key is not None and not callable(self._key):
             raise InvalidRequest(f"key must be a function of the task's arguments, not {self._key!r}")
+        self._may_drop = _field_names(given.pop("may_drop", ()))
         self._has_schedule = given.get("cron") is not None
         self.options = task_options(self.name, has_key=self._key is not None, **given)
         self.jobs = TaskJobs(app.name, self.options, surroundings())
@@ -141,7 +143,7 @@ class TaskDefinition:
         return str.__str__(key) if isinstance(key, str) else str(int(key))  # an enum counts as its value
 
     def _read_signature(self) -> TaskSignature:
-        signature = TaskSignature(self.name, self.function)
+        signature = TaskSignature(self.name, self.function, self._may_drop)
         kind = AsyncTransaction if wraps_coroutine(self.function) else Transaction
         if signature.transaction not in (None, kind):
             what = f"task {self.name} takes the wrong kind of transaction"
@@ -173,6 +175,13 @@ def _is_defined_again(earlier: Callable[..., Any], later: Callable[..., Any]) ->
     if "<" in new.__qualname__ or old.__code__ is new.__code__:  # lambdas, factories and loops make many of one name
         return False
     return new.__code__.co_filename != new.__globals__.get("__file__")
+
+
+def _field_names(given: Any) -> frozenset[str]:
+    names = [given] if isinstance(given, str) else given
+    if not isinstance(names, Collection) or not all(isinstance(one, str) for one in names):
+        raise InvalidRequest(f"may_drop must be a list of the names of parameters or fields, not {given!r}")
+    return frozenset(names)
 
 
 def _error_classes(given: Any) -> tuple[type[BaseException], ...]:

@@ -6,7 +6,7 @@ parameters, and add some with defaults.
 
 import dis
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from inspect import Parameter
 from itertools import pairwise
 from types import GenericAlias, NoneType, SimpleNamespace
@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple, get_type_hints
 import msgspec
 
 from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.tasks.dropped_fields import DroppedFields
 from zkv.client.tasks.unset_fields import Unset, mark_unset, unset_fields
 from zkv.client.transaction import Transaction
 from zkv.core.client.codec_types import needs_pydantic
@@ -23,6 +24,7 @@ from zkv.core.formats import apps
 from zkv.errors import CodecError, InvalidRequest
 
 _VARIADIC: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
+_WITHOUT_FIELDS: Final = (Any, object, str, int, float, bool, bytes, dict, list)
 
 
 class Call(NamedTuple):
@@ -42,11 +44,21 @@ class _StoredCall(msgspec.Struct, omit_defaults=True):
 _DECODER: Final = msgspec.json.Decoder(_StoredCall)
 
 
+class WouldDrop(InvalidRequest):
+    """A job has an argument, or a field in one, that this version of its task does not read."""
+
+
+def _would_drop(what: str, name: str) -> WouldDrop:
+    advice = f'run a worker of the release that queued the job, cancel the job, or give the task may_drop=["{name}"]'
+    return WouldDrop(f"{what} {name}", advice=advice)
+
+
 class _Part:
     """One argument, or the result. Its errors name it."""
 
-    def __init__(self, name: str, kind: Any) -> None:
+    def __init__(self, name: str, kind: Any, may_drop: Collection[str] = ()) -> None:
         self._name = name
+        self._dropped = None if kind in _WITHOUT_FIELDS else DroppedFields(kind, may_drop)
         try:
             self._codec = ValueCodec[Any](apps.TABLE, "json" if kind in (Any, object) else kind)
         except InvalidRequest as error:
@@ -60,12 +72,15 @@ class _Part:
             what = f"{self._name} cannot be stored: {error.__cause__}"
             raise CodecError(what, advice="give it a value of its annotated type") from error.__cause__
 
-    def decode(self, data: bytes) -> Any:
+    def decode(self, data: bytes, checks_fields: bool = False) -> Any:
         try:
-            return self._codec.decode(b"", data)
+            value = self._codec.decode(b"", data)
         except CodecError as error:
             what = f"{self._name} cannot be read: {error.__cause__}"
             raise CodecError(what, advice="let its annotation accept what earlier versions stored") from error.__cause__
+        if self._dropped and checks_fields and (field := self._dropped.first(data, value)) is not None:
+            raise _would_drop(f"{self._name} would lose the field", field)
+        return value
 
 
 class TaskSignature:
@@ -74,8 +89,9 @@ class TaskSignature:
     Raises NameError if an annotation names a type that is not defined yet, and InvalidRequest if it cannot be stored.
     """
 
-    def __init__(self, name: str, function: Callable[..., Any]) -> None:
+    def __init__(self, name: str, function: Callable[..., Any], may_drop: Collection[str] = ()) -> None:
         self._name = name
+        self._may_drop = may_drop
         signature, hints = _declared(function)
         parameters = list(signature.parameters.values())
         self.transaction: type[Transaction | AsyncTransaction] | None = None
@@ -96,13 +112,14 @@ class TaskSignature:
         unset = unset_fields({name: given.get(name) for name in self._with_models}) if self._with_models else {}
         return msgspec.json.encode(_StoredCall(args, call.trace, unset))
 
-    def decode(self, data: bytes) -> Call:
-        """Return a stored call. The job of a schedule has no data."""
+    def decode(self, data: bytes, *, checks_fields: bool = True) -> Call:
+        """Return a stored call. The job of a schedule has no data. Raises CodecError and WouldDrop."""
         stored = _DECODER.decode(data or b"{}")
         if unknown := stored.args.keys() - self._parts.keys():
-            advice = "keep a parameter until its last job has finished"
-            raise InvalidRequest(f"task {self._name} has no parameter {min(unknown)}", advice=advice)
-        values: Any = {name: self._parts[name].decode(bytes(raw)) for name, raw in stored.args.items()}
+            if refused := unknown.difference(self._may_drop):
+                raise _would_drop(f"task {self._name} has no parameter", min(refused))
+            stored.args = {name: raw for name, raw in stored.args.items() if name not in unknown}
+        values: Any = {name: self._parts[name].decode(bytes(raw), checks_fields) for name, raw in stored.args.items()}
         if stored.unset:
             mark_unset(values, stored.unset)
         if list(values) == self._positional:
@@ -139,7 +156,7 @@ class TaskSignature:
             kind = GenericAlias(tuple, (kind, ...))
         elif parameter.kind is Parameter.VAR_KEYWORD:
             kind = GenericAlias(dict, (str, kind))
-        return _Part(name, kind)
+        return _Part(name, kind, self._may_drop)
 
 
 def _declared(function: Callable[..., Any]) -> tuple[inspect.Signature, dict[str, Any]]:

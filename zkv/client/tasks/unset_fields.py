@@ -39,9 +39,9 @@ def _models(value: Any, path: str, owners: tuple[int, ...]) -> list[tuple[str, A
     if kind is list and all(map(_is_flat_model, set[Any](map(type, value)))):  # for speed
         return [(f"{path}/{index}", model) for index, model in enumerate(value)]
     found = [(path, value)] if kind is not dict and hasattr(kind, "model_fields_set") else []
-    for step, part in value.items() if kind is dict else _parts(value):
+    for step, part in value.items() if kind is dict else parts_of(value):
         if type(part) not in SCALARS and id(part) not in owners:  # an excluded field can refer to its owner
-            name = step if type(step) in (str, int) else _as_json(step)
+            name = step if type(step) in (str, int) else as_json(step)
             found += _models(part, f"{path}/{name!r}", (*owners, id(value)))
     return found
 
@@ -55,7 +55,8 @@ def _is_flat_model(kind: Any) -> bool:
     return not has_extras and not any(needs_pydantic(field.annotation) for field in kind.model_fields.values())
 
 
-def _parts(value: Any) -> Iterable[tuple[object, object]]:
+def parts_of(value: Any) -> Iterable[tuple[object, object]]:
+    """Return the items or fields of a value, each with its index, key or name."""
     if isinstance(value, list | tuple | deque):
         return enumerate(value)
     if isinstance(value, set | frozenset):  # their order differs between processes
@@ -65,5 +66,6 @@ def _parts(value: Any) -> Iterable[tuple[object, object]]:
     return (fields_of(value) | (getattr(value, "__pydantic_extra__", None) or {})).items()
 
 
-def _as_json(step: object) -> object:
-    return import_module("pydantic_core").to_jsonable_python(step, bytes_mode="hex", fallback=str)
+def as_json(value: object) -> object:
+    """Return a value as pydantic writes it in JSON."""
+    return import_module("pydantic_core").to_jsonable_python(value, bytes_mode="hex", fallback=str)

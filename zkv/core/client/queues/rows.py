@@ -55,7 +55,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
     data: bytes | None = None  # a copy of the body's data until the first claim, if that is short
     worker: str = ""  # it holds the job, or has held it without storing an ending
     is_counted: bool = False  # against the concurrency of the subqueue
-    retry_error: str = ""  # why the last attempt has failed, until the next claim
+    retry_error: str = ""  # why the last attempt has failed or was left to others, until the next claim
 
     @property
     def ready_ms(self) -> int | None:

@@ -193,6 +193,7 @@ class HeldTasks:
         if way is Way.RELEASED:
             return rows.to_front(record.uncharged())
         if way is Way.POSTPONED:
+            record = replace(record, retry_error=ending.error[: limits.RETRY_ERROR_CHARACTERS_MAX])
             return (yield from self._again(record.uncharged(), options, ending.delay_ms))
         if way is Way.RETRY and record.attempts < options.policy.max_attempts:
             record = replace(record, retry_error=ending.error[: limits.RETRY_ERROR_CHARACTERS_MAX])

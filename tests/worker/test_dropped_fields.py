@@ -1,0 +1,199 @@
+"""A worker leaves a job to others if it would drop a field of its arguments."""
+
+import json
+from dataclasses import dataclass, field
+from typing import Any
+from uuid import UUID, uuid4
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+from bson import ObjectId
+from pydantic import BaseModel, Field, computed_field, create_model, model_validator
+from typing_extensions import TypedDict
+
+import zkv
+from tests.cluster.waits import wait_until
+from zkv.client.tasks.signature import Call, TaskSignature, WouldDrop
+from zkv.testing import run_jobs
+from zkv.worker.left_jobs import LeftJobs
+
+
+@dataclass(frozen=True)
+class Refund:
+    order: int
+
+
+@dataclass(frozen=True)
+class PartRefund(Refund):
+    cents: int | None = None
+
+
+@dataclass
+class WithId:
+    order: int
+    id: UUID = field(default_factory=uuid4)
+
+
+@pydantic.dataclasses.dataclass
+class Validated:
+    order: int
+
+
+@attrs.define
+class Attrs:
+    order: int
+
+
+class Struct(msgspec.Struct, omit_defaults=True):
+    order: int = 1
+
+
+class Row(msgspec.Struct, array_like=True):
+    order: int
+
+
+class Typed(TypedDict):
+    order: int
+
+
+class Model(BaseModel):
+    order: int
+
+
+class Open(Model, extra="allow"): ...
+
+
+class Computed(Model):
+    @computed_field
+    def double(self) -> int:
+        return 2 * self.order
+
+
+class Converting(BaseModel):
+    order: int = 1
+    is_urgent: bool = False
+
+    @model_validator(mode="before")
+    @classmethod
+    def convert(cls, data):
+        data = {name: value for name, value in data.items() if name != "fax"}
+        data.pop("version", None)
+        return {"order": data.get("number", 1), "is_urgent": data.get("speed") == "high", **data}
+
+
+class Lowering(BaseModel):
+    order: int = 1
+
+    @model_validator(mode="before")
+    @classmethod
+    def convert(cls, data):
+        return {name.lower(): value for name, value in data.items()}
+
+
+def renamed(kind: Any) -> Any:
+    return create_model("Renamed", new=(kind, Field(None, validation_alias="old")))
+
+
+def signature_of(kind: Any, *may_drop: str) -> TaskSignature:
+    def task(a: kind): ...
+
+    return TaskSignature("task", task, may_drop)
+
+
+def read(kind: Any, stored: object, *may_drop: str) -> Any:
+    return signature_of(kind, *may_drop).decode(json.dumps({"args": {"a": stored}}).encode()).args[0]
+
+
+@pytest.mark.parametrize("kind", [Refund, WithId, Validated, Attrs, Struct, Typed, Model, Computed, Converting])
+@pytest.mark.parametrize("cents", [500, None, {"a": []}])
+def test_unknown_field_is_found_at_any_depth(kind: Any, cents: object) -> None:
+    known, new = {"order": 1}, {"order": 1, "cents": cents}
+    assert read(kind, known)
+    for outer, stored in ((kind, new), (dict[str, list[kind | None]], {"k": [known, None, new]})):
+        with pytest.raises(WouldDrop, match="would lose the field cents"):
+            read(outer, stored, "other")
+        assert read(outer, stored, "cents")
+
+
+@pytest.mark.parametrize(
+    ("kind", "stored", "name"),
+    [
+        (Row, [1, 500], "1"),
+        (frozenset[Refund], [{"order": 1, "cents": 1}, {"order": 1, "cents": 2}], "cents"),
+        (renamed(list[Model]), {"old": [{"order": 1, "cents": 5}]}, "cents"),
+        (Model | create_model("Gift", code=str, cents=int), {"order": 1, "cents": 5}, "cents"),
+        (Converting, {"number": 2, "cents": 5}, "cents"),
+        (Lowering, {"ORDER": 2, "CENTS": 5}, "CENTS"),
+        (Computed, {"order": 1, "double": 3}, "double"),
+    ],
+)
+def test_conversion_hides_no_dropped_field(kind: Any, stored: object, name: str) -> None:
+    with pytest.raises(WouldDrop, match=f"the field {name}"):
+        read(kind, stored)
+
+
+@pytest.mark.parametrize(
+    ("kind", "stored"),
+    [
+        (Open, {"order": 1, "cents": {"a": 5}}),
+        (list[Computed], [{"order": 1, "double": 2}]),
+        (Converting, {"number": 1, "speed": "low", "version": 1, "fax": {"a": [1]}}),
+        (Lowering, {"ORDER": 1}),
+        (renamed(int | None), {"old": None}),
+        (renamed(dict[str, list[Model]]), {"old": {"k": [{"order": 1}]}}),
+        (create_model("Excluding", note=(str, Field("", exclude=True))), {"note": ""}),
+        (set[int], [1, 1, 2]),
+    ],
+)
+def test_field_that_is_read_is_not_dropped(kind: Any, stored: object) -> None:
+    assert read(kind, stored) == pydantic.TypeAdapter(kind).validate_python(stored)
+
+
+def test_field_beside_an_object_id_is_found() -> None:
+    old = create_model("Old", __config__={"arbitrary_types_allowed": True}, id=ObjectId)
+    new = create_model("New", __base__=old, cents=int)
+    data = signature_of(new).encode(Call((new(id=ObjectId(), cents=5),), {}, {}))
+    with pytest.raises(WouldDrop, match="the field cents"):
+        signature_of(old).decode(data)
+
+
+def test_delay_grows_and_warnings_are_rare(caplog: pytest.LogCaptureFixture) -> None:
+    left = LeftJobs()
+    delays = [left.leave("j", WouldDrop("why"), now_ms).delay_ms for now_ms in (0, 4_000, 500_000)]
+    assert delays == [1_000, 4_000, 60_000]
+    assert caplog.text.count("job j is left to other workers") == 2
+
+
+def test_may_drop_takes_names() -> None:
+    with pytest.raises(zkv.InvalidRequest, match="may_drop must be"):
+        zkv.App("shop").task(name="f", may_drop=True)(lambda: None)
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+@pytest.mark.parametrize("drops", [False, True])
+@pytest.mark.parametrize(("more", "cause"), [([], "the field cents"), (["late"], "no parameter reason")])
+def test_left_job_keeps_its_only_attempt(zkv_client: zkv.Client, drops: bool, more: list[str], cause: str) -> None:
+    old, new, dropping = (zkv.App("shop") for _ in range(3))
+
+    async def refund(txn: zkv.AsyncTransaction, what: Refund) -> str:
+        return "all"
+
+    @new.task(name="refund", max_attempts=1)
+    def new_refund(what: PartRefund, reason: str = "") -> str:
+        return f"{what.cents}{reason}"
+
+    old.task(max_attempts=1, final=Exception)(refund)
+    dropping.task(max_attempts=1, may_drop=["cents", "reason"])(refund)
+    job = new_refund.enqueue(PartRefund(1, 5), *more)
+    with pytest.raises(zkv.InvalidRequest, match=cause):
+        run_jobs(old)
+    assert cause in job.status().error
+    assert job.status().attempts == 0
+    assert [(one.kind, one.count) for one in old.migrate(check=True).problems] == [("jobs", 1)]
+    app = dropping if drops else new
+    assert not app.migrate(check=True).problems
+    wait_until(lambda: run_jobs(app) == 1, "the job runs")
+    assert job.result() == ("all" if drops else "".join(["5", *more]))

@@ -138,6 +138,9 @@ def test_a_transaction_repairs_duplicates(app: zkv.App) -> None:
     assert users.distinct("email") == ["a", "b"]
 
 
-def test_a_ttl_index_without_a_gateway_is_a_problem(app: zkv.App) -> None:
-    app.collection("expiring", User, indexes=[zkv.Index("email", expireAfterSeconds=5)]).ensure_indexes()
-    assert "TTL indexes of collection shop.expiring;" in str(warnings(load_whole_state(app.client)))
+def test_a_ttl_index_without_a_gateway_is_a_problem() -> None:
+    with Cluster(nodes=1) as cluster:  # another test starts a gateway for the shared cluster
+        app = zkv.App("shop", cluster.address, timeout_s=60)
+        with closing(app.client):
+            app.collection("expiring", User, indexes=[zkv.Index("email", expireAfterSeconds=5)]).ensure_indexes()
+            assert "TTL indexes of collection shop.expiring;" in str(warnings(load_whole_state(app.client)))

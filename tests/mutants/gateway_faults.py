@@ -478,7 +478,7 @@ FAULTS = (
         "second plan of a query repeats the results of the first",
         "44",
         "a query returns a document twice",
-        (Edit(_STORE + "reading/query_execution.py", "progress.resume()", "pass"),),
+        (Edit(_STORE + "reading/query_execution.py", " progress.resume()", " pass"),),
         seeds=0,
         tests=("tests/documents/store/test_contest.py",),
         why="the collections of the loads are too small for a change of the plan after a result",

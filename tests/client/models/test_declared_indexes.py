@@ -41,10 +41,10 @@ def migrate(shop: Shop, users: Any) -> None:
     shop.run(migration.prune())
 
 
-def test_only_ensure_indexes_undoes_a_drop_by_hand(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
+def test_only_ensure_indexes_undoes_the_drop_by_another_process(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
     users = process(shop, UNIQUE)
     users.insert_one(User("a"))
-    users.raw.drop_index("email_1")
+    process(shop).raw.drop_index("email_1")
     for writer in (users, users, process(shop, UNIQUE)):
         writer.insert_one(User("a"))
     assert caplog.text.count("unique index email_1 of shop.users is absent") == 2
@@ -157,3 +157,69 @@ def test_an_index_that_includes_none_serves_until_the_migration(shop: Shop, spar
     migrate(shop, users)
     users.insert_one(User("c"))
     assert users.count_documents({"phone": None}) == 2
+
+
+def test_queries_for_none_still_have_an_index(shop: Shop) -> None:
+    users = process(shop, Index("phone", unique=True))
+    users.insert_many([User("c", "1"), User("a"), User("b")])
+    for hint in ("phone_1", [("phone", 1)]):
+        assert [one.phone for one in users.find({}, hint=hint)] == [None, None, "1"]
+    for query in ({"filter": {"phone": None}}, {"sort": {"phone": 1}}, {"filter": {"phone": {"$gt": "0"}}}):
+        plans = shop.run(shop.client.explain(USERS, {"find": "users", **query}))["queryPlanner"]
+        assert "IXSCAN" in str(plans["winningPlan"])
+        assert "IXSCAN" not in str(plans["rejectedPlans"])
+    users.raw.create_index("phone", unique=True)
+    assert list(users.raw.index_information()) == ["_id_", "phone_1"]
+    users.raw.aggregate([{"$out": "users"}]).to_list()
+    assert "IXSCAN" in str(users.find({"phone": None}).explain())
+    users.raw.drop_index("phone_1")
+    assert "IXSCAN" not in str(users.raw.find({"phone": None}).explain())
+
+
+def test_a_process_that_drops_its_own_index_builds_it_again(shop: Shop) -> None:
+    process(shop, UNIQUE).insert_one(User("a"))
+    users = process(shop, UNIQUE)
+    for email in "bc":
+        users.raw.drop_index("email_1")
+        users.raw.insert_one({"email": email})
+        with pytest.raises(zkv.DocumentError, match="E11000"):
+            users.insert_one(User(email))
+    migrate(shop, process(shop))
+    users.insert_one(User("a"))
+
+
+def test_an_optional_unique_field_can_be_the_shard_key(shop: Shop) -> None:
+    users = process(shop, Index("phone", unique=True))
+    users.insert_one(User("a", "1"))
+    shop.run(shop.client.shard_collection(USERS, {"phone": 1}, is_unique=True))
+    users.insert_many([User("b"), User("c")])
+    assert users.count_documents({"phone": None}) == 2
+
+
+@pytest.mark.parametrize("is_new_process", [False, True])
+def test_the_next_write_builds_the_indexes_after_all_were_dropped(shop: Shop, is_new_process: bool) -> None:
+    users, loader = process(shop, UNIQUE), process(shop).raw
+    users.insert_one(User("a"))
+    for email in "bc":
+        loader.drop_index("*")
+        loader.insert_one({"email": email})
+        with pytest.raises(zkv.DocumentError, match="E11000"):
+            (process(shop, UNIQUE) if is_new_process else users).insert_one(User(email))
+
+
+@pytest.mark.parametrize("later", [UNIQUE, "phone"])
+@pytest.mark.parametrize("order", [None, [("email", -1)], [("phone", 1)]])
+@pytest.mark.parametrize("only_ids", [False, True])
+def test_a_cursor_outlives_the_migration_of_its_index(
+    shop: Shop, later: Any, order: Any, only_ids: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zkv.documents.methods.BATCH_DOCUMENTS", 3)
+    users = process(shop, "email")
+    users.insert_many([User(f"{number:02}", str(number)) for number in range(20)])
+    find = partial(users.raw.find, projection={"_id": 1}) if only_ids else users.find
+    first, cursor = (find({"email": {"$gt": "00"}}, sort=order, skip=2, limit=15) for _ in range(2))
+    expected, found = first.to_list(), []
+    for index in (later, "email"):
+        found += [next(cursor) for _ in range(4)]
+        migrate(shop, process(shop, index))
+    assert [*found, *cursor] == expected

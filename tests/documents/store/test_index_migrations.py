@@ -11,8 +11,8 @@ from tests.documents.store.stepping import all_of, at_each_step, expire_leases, 
 from zkv.documents import limits as memory_limits
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.index_builds.migration import IndexMigration
-from zkv.documents.store.indexes.declared import NOT_NULL
 from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import NOT_NULL
 
 Spec = dict[str, Any]
 PLAIN: Spec = {"key": {"email": 1}, "name": "email"}
@@ -118,3 +118,16 @@ def test_several_models_share_a_collection() -> None:
     assert shop.run(migration(shop).differences()) == ([], [], ["email"])
     with pytest.raises(DocumentError, match="different ways"):
         shop.run(migration(shop, *CHANGES["expiry"]).apply())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("new", [UNIQUE, {"key": {"other": 1}}])
+def test_update_many_changes_each_document_once_beside_a_migration(new: Spec, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("MOMENT_ROWS", "PAGE_ROWS", "FIRST_PAGE_ROWS"):
+        monkeypatch.setattr(limits, name, 2)
+    statement = {"q": {"email": {"$gt": "e"}}, "u": {"$inc": {"n": 1}}, "multi": True}
+    for shop, paused in at_each_step(lambda: filled(PLAIN), lambda shop: shop.client.update(USERS, [statement])):
+        shop.run(migration(shop, new).apply())
+        shop.run(migration(shop, new).prune())
+        assert paused.finish() == {"n": 6, "nModified": 6}
+        assert [one["n"] for one in shop.find()] == [1] * 6

@@ -10,9 +10,8 @@ import msgspec
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.queries import Translation
 from zkv.documents.methods import SortSpec, index_spec, sort_fields
-from zkv.documents.store.indexes.declared import NOT_NULL
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
-from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.collection import NOT_NULL, Collection
 from zkv.errors import InvalidRequest
 
 
@@ -73,8 +72,9 @@ class DeclaredIndexes:
 def _leave_out_none(options: Document, paths: Sequence[str]) -> None:
     """Make a unique index partial, so that it allows many Nones. A filter that can name these paths stays as it is."""
     given = options.get("partialFilterExpression", {})
+    if "partialFilterExpression" in options and options.get("sparse"):
+        return  # the store refuses that
     if paths and not any(name in paths or name.startswith("$") for name in given):
-        options.pop("sparse", None)
         options["partialFilterExpression"] = {**given, **dict.fromkeys(paths, NOT_NULL)}
 
 

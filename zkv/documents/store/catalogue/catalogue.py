@@ -438,9 +438,9 @@ class Catalogue:
 
     def _new_like(self, namespace: Namespace, like: Collection) -> Collection:
         """Define a new collection with the options and ready indexes of `like`, sharded if that has a shard key."""
-        number = max((index.number for index in like.ready_indexes), default=0) + 1
+        number = max((index.number for index in like.usable_indexes), default=0) + 1
         is_approximate = any(index.is_approximate for index in like.indexes if index.name == ID_INDEX)
-        indexes = [index._replace(failed_renewal=()) for index in like.ready_indexes]  # the documents are other ones
+        indexes = [index._replace(failed_renewal=()) for index in like.usable_indexes]  # the documents are other ones
         indexes += id_index(like.options, number, is_approximate=is_approximate)
         new = self._new(
             namespace, like.options, indexes, is_sharded=like.shard_key is not None, placement=like.placement

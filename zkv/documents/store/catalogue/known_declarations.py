@@ -38,13 +38,26 @@ class FailedBuild(NamedTuple):
 class KnownDeclarations:
     """The knowledge about `collection` and its later states. Indexes appear as their fingerprints.
 
-    A record is deleted only with its collection, so `recorded` can be incomplete, but never wrong. `compared` has the
+    No record is deleted while this `holds_for` the collection, so `recorded` is at worst incomplete. `compared` has the
     last result for each encoded list of specifications, after the state and the number of records that it holds for.
     """
 
     collection: Collection
     recorded: set[bytes] = field(default_factory=set)
+    dropped: set[bytes] = field(default_factory=set)  # by this client, which ignores their records
     failures: dict[bytes, FailedBuild] = field(default_factory=dict)
     tried_for_reads: set[bytes] = field(default_factory=set)
     compared: dict[bytes, tuple[Collection, int, list[Declared]]] = field(default_factory=dict)
     reported: set[bytes] = field(default_factory=set)
+
+    def note_drop(self, fingerprints: set[bytes]) -> None:
+        """Let the next write build these indexes again, if it declares them. Reads leave them absent."""
+        self.dropped |= fingerprints
+        self.recorded -= fingerprints
+        self.tried_for_reads |= fingerprints
+        self.compared.clear()
+
+    def holds_for(self, other: Collection) -> bool:
+        """Whether `other` is a state of the same collection, with no drop of all indexes in between."""
+        own = self.collection
+        return own.cleared_at == other.cleared_at and (other.continues(own) or own.continues(other))

@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from zkv.documents.collation import Collation
 from zkv.documents.environment import Environment
@@ -20,9 +20,11 @@ from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
 from zkv.documents.store.catalogue.validators import WriteCheck
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.retryable_writes import Sessions
+
+_DECLARATIONS_MAX: Final = 10_000  # collections; a gateway adds each one in which it drops an index
 
 
 class StoreState(NamedTuple):
@@ -64,6 +66,15 @@ class StoreState(NamedTuple):
     allows_disk: bool = True
     fills_timestamps: bool = True  # an insert or a replacement stores the time in place of Timestamp(0, 0)
     form: Form | None = None  # in which filters, sorts and updates see the documents
+
+    def known_declarations(self, collection: Collection) -> KnownDeclarations:
+        """Return what this client knows. It starts anew after a drop, a rename, a restore, or a drop of all indexes."""
+        known = self.declarations.get(collection.namespace)
+        if known is None or not known.holds_for(collection):
+            if len(self.declarations) >= _DECLARATIONS_MAX:
+                self.declarations.clear()
+            known = self.declarations[collection.namespace] = KnownDeclarations(collection)
+        return known
 
     @property
     def is_at_one_moment(self) -> bool:

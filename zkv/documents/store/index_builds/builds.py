@@ -28,7 +28,8 @@ from zkv.documents.store.catalogue.index_library_versions import (
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.backfill import Backfill, CannotBuild, progress_key
 from zkv.documents.store.index_builds.build_leases import BuildLease, OtherBuilder
-from zkv.documents.store.indexes.declared import can_become
+from zkv.documents.store.indexes.companions import unneeded_companions, with_companions
+from zkv.documents.store.indexes.declared import can_become, fingerprint, record_key
 from zkv.documents.store.indexes.specs import is_related, new_indexes
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
@@ -78,6 +79,7 @@ def try_build(state: StoreState, collection: Collection, added: Sequence[Index],
         if error is not None and collection.id == first.id and other.build >= first.next_index:
             raise error
         return False
+    added = with_companions(collection, added)
     if collection.is_sharded and len(added) > limits.SHARDED_INDEXES_MAX:  # their rollback is one transaction
         what = f"one command creates at most {limits.SHARDED_INDEXES_MAX} indexes of a sharded collection"
         raise DocumentError(what, Code.CannotCreateIndex)
@@ -135,7 +137,12 @@ def drop_indexes(state: StoreState, namespace: Namespace, wanted: object) -> Ste
         if collection is None:
             raise DocumentError(f"ns not found {namespace}", Code.NamespaceNotFound)
         dropped = _chosen(collection, wanted)
-        if not dropped or (yield from remove(state, collection, dropped)):
+        records = []
+        if wanted == "*":  # the next write of a model builds its indexes again: see `declarations`
+            records = [Delete(record_key(collection, index)) for index in collection.ready_indexes]
+            collection = collection._replace(cleared_at=collection.next_index)
+        if not dropped or (yield from remove(state, collection, dropped, records)):
+            state.known_declarations(collection).note_drop(set(map(fingerprint, dropped)))
             return len(collection.ready_indexes) + 1
     return 0
 
@@ -301,12 +308,13 @@ def _chosen(collection: Collection, wanted: object) -> list[Index]:
 
 
 def remove(
-    state: StoreState, collection: Collection, dropped: Sequence[Index], records: Sequence[Put] = ()
+    state: StoreState, collection: Collection, dropped: Sequence[Index], records: Sequence[Put | Delete] = ()
 ) -> Steps[bool]:
     """Drop the indexes, mark their entries as garbage in the same commit, and delete some of these at once.
 
     That commit also writes `records`. Returns False if the collection has changed meanwhile.
     """
+    dropped = [*dropped, *unneeded_companions([index for index in collection.indexes if index not in dropped])]
     kept = [index for index in collection.indexes if index not in dropped]
     prefixes = [prefix + index.prefix for index in dropped for prefix in collection.prefixes]
     builds = list(dict.fromkeys(index.build for index in dropped if not index.is_ready))

@@ -1,7 +1,9 @@
 """Builds an index that a program declares, unless the collection has had it before.
 
 Two releases of an application can declare different indexes. So a collection has a record of each declared index that
-was once ready. If an index has a record and is absent, it was dropped or replaced on purpose.
+was once ready. If an index has a record and is absent, it was dropped or replaced on purpose. A drop of all indexes,
+as before a bulk load, deletes their records, so the next write builds them again. For the same reason, a client ignores
+the record of an index that it has dropped itself.
 
 Each record is a row in the first bucket, which backups, renames and drops treat like the collection's other rows. It is
 not in the index row, because clients of release 0.6.0 rewrite that without the fields that they do not know.
@@ -16,12 +18,11 @@ from zkv.documents.store.catalogue.catalogue import check, read_rows
 from zkv.documents.store.catalogue.known_declarations import Declared, FailedBuild, KnownDeclarations, Status
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import try_build
-from zkv.documents.store.indexes.declared import fingerprint, is_enforced, is_same, is_same_declaration
+from zkv.documents.store.indexes.declared import fingerprint, is_enforced, is_same, is_same_declaration, record_key
 from zkv.documents.store.indexes.specs import is_related, new_indexes, numbered
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import encode
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
-from zkv.documents.store.layout.keys import DECLARED
 from zkv.documents.store.layout.requests import Steps
 
 Specs = Sequence[Mapping[str, Any]]
@@ -33,11 +34,6 @@ def definitions(collection: Collection, specs: Specs) -> list[Index]:
     """Return the indexes that the specifications mean in this collection, existing or not. Raises DocumentError."""
     named = collection.ready_indexes
     return new_indexes(collection._replace(indexes=tuple(one for one in collection.indexes if one not in named)), specs)
-
-
-def record_key(collection: Collection, index: Index) -> bytes:
-    """The key of the record that this index was declared."""
-    return collection.prefixes[0] + DECLARED + fingerprint(index)
 
 
 class Declarations:
@@ -54,11 +50,8 @@ class Declarations:
         return self._state.catalogue.find(self._namespace)
 
     def known(self, collection: Collection) -> KnownDeclarations:
-        """Return what this client knows. It starts anew after a drop, a rename or a restore."""
-        known = self._state.declarations.get(self._namespace)
-        if known is None or not (collection.continues(known.collection) or known.collection.continues(collection)):
-            known = self._state.declarations[self._namespace] = KnownDeclarations(collection)
-        return known
+        """Return what this client knows."""
+        return self._state.known_declarations(collection)
 
     def compare(self, collection: Collection) -> list[Declared]:
         """Return the status of each index, by the records that this client knows. This needs no request."""
@@ -130,13 +123,20 @@ class Declarations:
         keys = {record_key(collection, one): fingerprint(one) for one in definitions(collection, self._specs)}
         rows = (yield from read_rows(list(keys))) if keys else {}
         values = {keys[key]: row.value for key, row in rows.items() if row is not None}
-        self.known(collection).recorded.update(values)
-        return {key for key, value in values.items() if value == RETIRED}
+        retired = {key for key, value in values.items() if value == RETIRED}
+        known = self.known(collection)
+        known.dropped -= retired | {fingerprint(index) for index in collection.ready_indexes}
+        known.recorded.update(values.keys() - known.dropped)
+        return retired
 
     def _record(self, collection: Collection) -> Steps[bool]:
         """Write the missing records of the ready indexes. Returns False if the collection has changed."""
         new = [one for one in self.compare(collection) if one.status is Status.UNRECORDED]
         puts = [Put(record_key(collection, one.definition), b"") for one in new]
+        if any(index.allows_many_nulls for index in collection.indexes) and puts:
+            # If a client of release 0.6.0 has finished the build, the index row still lacks the decoy.
+            yield from self._state.catalogue.change_indexes(collection, collection.indexes, also=puts)
+            return False
         if puts and (yield from requests.written([check(collection, 0), *puts])).failed is not None:
             return False
         self.known(collection).recorded.update(one.fingerprint for one in new)

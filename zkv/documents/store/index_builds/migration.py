@@ -8,22 +8,20 @@ repeated, or run twice at once.
 """
 
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from zkv.core.shard.commands import Put
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.catalogue import check
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import await_build, remove, try_build
-from zkv.documents.store.index_builds.declarations import RETIRED, Specs, definitions, record_key
+from zkv.documents.store.index_builds.declarations import RETIRED, Specs, definitions
 from zkv.documents.store.index_builds.duplicates import DuplicateFinder
-from zkv.documents.store.indexes.declared import can_become, is_same, is_same_declaration
+from zkv.documents.store.indexes.declared import REPLACEMENT, can_become, is_same, is_same_declaration, record_key
 from zkv.documents.store.indexes.specs import is_related, numbered
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
 from zkv.documents.store.layout.requests import Steps
-
-_REPLACEMENT: Final = ".replacement-"  # between the final name and the number, in a temporary name
 
 
 class IndexDifferences(NamedTuple):
@@ -139,7 +137,7 @@ def _serves(index: Index, other: Index) -> bool:
 
 def _competes(existing: Index, wanted: Sequence[Index]) -> bool:
     """Whether an index is one of the wanted ones, is in the place of one, or was built as a replacement for it."""
-    return is_related(existing, wanted) or any(existing.name.startswith(one.name + _REPLACEMENT) for one in wanted)
+    return is_related(existing, wanted) or any(existing.name.startswith(one.name + REPLACEMENT) for one in wanted)
 
 
 def _source(collection: Collection, wanted: Index) -> Index | None:
@@ -149,7 +147,7 @@ def _source(collection: Collection, wanted: Index) -> Index | None:
 
 def _beside_others(collection: Collection, wanted: Index) -> Index:
     new = numbered(collection, wanted)
-    return new._replace(name=f"{new.name}{_REPLACEMENT}{new.number}") if is_related(new, collection.indexes) else new
+    return new._replace(name=f"{new.name}{REPLACEMENT}{new.number}") if is_related(new, collection.indexes) else new
 
 
 def _undeclared(collection: Collection, wanted: Sequence[Index]) -> list[Index]:
@@ -159,6 +157,6 @@ def _undeclared(collection: Collection, wanted: Sequence[Index]) -> list[Index]:
 
 
 def _records(collection: Collection, retired: Sequence[Index], declared: Sequence[Index]) -> list[Put]:
-    values = {record_key(collection, index): RETIRED for index in retired if _REPLACEMENT not in index.name}
+    values = {record_key(collection, index): RETIRED for index in retired if REPLACEMENT not in index.name}
     values |= {record_key(collection, index): b"" for index in declared}
     return [Put(key, value) for key, value in values.items()]

@@ -4,14 +4,12 @@ from collections.abc import Mapping
 from hashlib import blake2b
 from typing import Any, Final
 
-from zkv.documents.scalars.types import TYPE_NUMBERS
 from zkv.documents.store.indexes.specs import meaning
 from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.layout.keys import DECLARED
 from zkv.documents.values import encode_key
 
-# The condition of a partial index that leaves out null. An index sees the three deprecated types as other ones.
-NOT_NULL: Final = {"$type": [name for name in TYPE_NUMBERS if name not in ("null", "undefined", "dbPointer", "symbol")]}
-_FILTER: Final = "partialFilterExpression"
+REPLACEMENT: Final = ".replacement-"  # between the final name and the number, in a temporary name
 
 
 def fingerprint(index: Index) -> bytes:
@@ -20,6 +18,11 @@ def fingerprint(index: Index) -> bytes:
     options |= {flag: bool(options.get(flag)) for flag in ("unique", "sparse", "hidden")}
     definition = [index.name, [path for path, _ in index.fields], _with_sorted_fields(options)]
     return blake2b(encode_key(definition), digest_size=16).digest()
+
+
+def record_key(collection: Collection, index: Index) -> bytes:
+    """The key of the record that this index was declared."""
+    return collection.prefixes[0] + DECLARED + fingerprint(index)
 
 
 def is_same(index: Index, other: Index) -> bool:
@@ -46,16 +49,10 @@ def is_enforced(index: Index, collection: Collection) -> bool:
 
 
 def _as_declared(index: Index) -> Index:
-    """Remove the NOT_NULL conditions that optional fields have added to a unique index.
-
-    With several fields, they stand for the option `sparse`. With one field, that option makes no difference.
-    """
+    """Remove what optional fields have added to a unique index. With one field, `sparse` makes no difference."""
     if not index.is_unique:
         return index
-    given = index.partial_filter or {}
-    own = {path: condition for path, condition in given.items() if condition != NOT_NULL}
-    is_sparse = len(index.fields) > 1 and (index.is_sparse or len(own) < len(given))
-    return index._replace(options={**index.options, "sparse": is_sparse, _FILTER: own or None})
+    return index._replace(options={**index.with_nulls().options, "sparse": index.is_sparse and len(index.fields) > 1})
 
 
 def _with_sorted_fields(value: Any) -> Any:

@@ -16,7 +16,7 @@ from zkv.documents.store.catalogue.index_library_versions import require_readabl
 from zkv.documents.store.indexes.kinds import KINDS
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
-from zkv.documents.store.layout.collection import Index
+from zkv.documents.store.layout.collection import NOT_NULL, Index
 from zkv.documents.values import encode_key, index_entries, is_exact, lookup
 from zkv.documents.values.order import MISSING
 
@@ -84,10 +84,11 @@ def _entries_of_stored_texts(index: Index, document: Document, replaced: Documen
 
 
 def _entries(index: Index, document: Document, replaced: Document | None) -> Entries:
-    if index.partial_filter is not None and not _filter_of(encode(index.partial_filter), index.collation).matches(
-        document
-    ):
-        return NO_ENTRIES
+    if (filter := index.partial_filter) is not None:
+        if _is_plainly_not_null(filter, document):
+            index = index.with_nulls()  # `scalar_entry` takes no partial index
+        elif not _filter_of(encode(filter), index.collation).matches(document):
+            return NO_ENTRIES
     if (scalar := scalar_entry(index, document)) is not None:
         return Entries(frozenset((scalar,)), False)
     found = _values_of_kind(index, document, replaced) if index.kind else _ordinary_values(index, document)
@@ -105,6 +106,14 @@ def _entries(index: Index, document: Document, replaced: Document | None) -> Ent
     columns = zip(*encoded, strict=True) if len(found) > 1 else ()
     array_places = [place for place, column in enumerate(columns) if len(set(column)) > 1]
     return Entries(frozenset(map(shortened, joined)), len(found) > 1 or is_long, array_places)
+
+
+def _is_plainly_not_null(filter: Mapping[str, Any], document: Document) -> bool:
+    """A shortcut: whether the filter only excludes null, in top-level fields that have a text or an integer."""
+    for path, condition in filter.items():
+        if condition != NOT_NULL or "." in path or not isinstance(document.get(path), (str, int)):
+            return False
+    return True
 
 
 def scalar_entry(index: Index, document: Document) -> bytes | None:

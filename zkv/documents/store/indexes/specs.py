@@ -15,7 +15,7 @@ from zkv.documents.store.catalogue.index_library_versions import needs_table, ow
 from zkv.documents.store.indexes.kind import Definition, ordered_field
 from zkv.documents.store.indexes.kinds import kind_of_key
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
+from zkv.documents.store.layout.collection import ID_INDEX, NOT_NULL, Collection, Index
 from zkv.documents.values import encode_key
 
 _IGNORED: Final = frozenset(("background", "v", "ns", "comment", "dropDups"))
@@ -156,10 +156,11 @@ def check_options(options: Mapping[str, Any], fields: Sequence[tuple[str, bool]]
             what = "TTL indexes are single-field indexes, and not on _id"
             raise DocumentError(what, Code.CannotCreateIndex)
     if "partialFilterExpression" in options:
-        if options.get("sparse"):
+        given = options["partialFilterExpression"]
+        if options.get("sparse") and not (isinstance(given, Mapping) and NOT_NULL in given.values()):
             what = 'cannot mix "partialFilterExpression" and "sparse" options'
             raise DocumentError(what, Code.CannotCreateIndex)
-        _check_partial_filter(options["partialFilterExpression"])
+        _check_partial_filter(given)
 
 
 def _check_partial_filter(spec: Any) -> None:
@@ -229,7 +230,7 @@ def _exists(index: Index, others: Sequence[Index]) -> bool:
     """
     for other in sorted(others, key=lambda other: other.name != index.name):
         if index.name == other.name:
-            if meaning(index) == meaning(other):
+            if meaning(index) in (meaning(other), meaning(other.with_nulls())):
                 return True
             what = f"An existing index has the same name as the requested index: {index.name}"
             is_equivalent = _identity(index) == _identity(other)

@@ -1,12 +1,13 @@
 """What the catalogue knows of a collection: its id, its buckets and its indexes."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from bson.binary import UUID_SUBTYPE, Binary
 
 from zkv.documents.collation import Collation
 from zkv.documents.collation.options import approximate_collation, stored_collation
+from zkv.documents.scalars.types import TYPE_NUMBERS
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.buckets import bucket_of, bucket_prefixes
@@ -15,6 +16,11 @@ from zkv.documents.values.order import OBJECT, STRING
 
 ID_INDEX = "_id_"
 HASHED_ID: Mapping[str, Any] = {"_id": "hashed"}
+# The condition of a partial index that leaves out null. An index sees the three deprecated types as other ones.
+NOT_NULL: Final = {"$type": [name for name in TYPE_NUMBERS if name not in ("null", "undefined", "dbPointer", "symbol")]}
+COMPANION: Final = ".with-nulls-"  # in the name of an index: see `indexes.companions`
+_DECOY_NUMBER: Final = 0  # no index has it
+_NO_RENEWAL: Final = ("ICU 9999", "it needs a gateway of zkv 0.7.0")
 _EARLIER_MAX = 100  # a cursor survives so many changes of the options between two of its pages
 
 
@@ -89,6 +95,19 @@ class Index(NamedTuple):
         return given
 
     @property
+    def allows_many_nulls(self) -> bool:
+        """Whether this is a unique index that leaves out null, as models declare it for optional fields."""
+        return self.is_unique and NOT_NULL in (self.partial_filter or {}).values()
+
+    def with_nulls(self) -> "Index":
+        """Return the index without its NOT_NULL conditions."""
+        options = dict(self.options)
+        given = options.pop("partialFilterExpression", {})
+        if own := {path: condition for path, condition in given.items() if condition != NOT_NULL}:
+            options["partialFilterExpression"] = own
+        return self._replace(options=options)
+
+    @property
     def collation(self) -> Collation | None:
         """The collation in which the entries compare strings, or None if they compare bytes.
 
@@ -145,6 +164,7 @@ class Collection(NamedTuple):
     - `earlier_count`: the number of documents when the buckets got their roots. The counts in the roots start at 0.
     - `declared_key`: the shard key that `shardCollection` was given.
     - `placement`: the fields of that key whose hash chooses a document's bucket. If it is empty, that of `_id` does.
+    - `cleared_at`: the value of `next_index` when all indexes were last dropped at once.
     """
 
     namespace: Namespace
@@ -163,6 +183,7 @@ class Collection(NamedTuple):
     declared_key: Mapping[str, Any] | None = None
     is_shard_key_unique: bool = False
     placement: tuple[str, ...] = ()
+    cleared_at: int = 0
 
     @property
     def roots(self) -> tuple[bytes, ...]:
@@ -208,11 +229,16 @@ class Collection(NamedTuple):
 
     @property
     def ready_indexes(self) -> list[Index]:
-        """The indexes that clients see, without the index of `_id`.
+        """The indexes that clients see, without the index of `_id` and without companions.
 
         The index of `_id` is among `indexes` only if the collection has a default collation. Otherwise the keys of the
         documents serve as that index.
         """
+        return [one for one in self.indexes if one.is_ready and one.name != ID_INDEX and COMPANION not in one.name]
+
+    @property
+    def usable_indexes(self) -> list[Index]:
+        """The `ready_indexes` with their companions."""
         return [index for index in self.indexes if index.is_ready and index.name != ID_INDEX]
 
     @property
@@ -316,6 +342,7 @@ def encode_indexes(collection: Collection) -> bytes:
     return encode(
         {
             **placed,
+            **({"cleared": collection.cleared_at} if collection.cleared_at else {}),
             "next": collection.next_index,
             "validation": collection.validation,
             "placed" if placed else "indexes": [
@@ -330,10 +357,31 @@ def encode_indexes(collection: Collection) -> bytes:
                     **({"failed": index.failed_renewal} if index.failed_renewal else {}),
                     **({} if index.is_ready else {"build": index.build, "progress": index.has_progress_rows}),
                 }
-                for index in collection.indexes
+                for index in _with_decoys(collection.indexes)
             ],
         }
     )
+
+
+def _with_decoys(indexes: Sequence[Index]) -> list[Index]:
+    """Put a decoy for release 0.6.0 before each index that allows many nulls.
+
+    A model of that release writes only if the first index of the declared name has exactly the declared options. The
+    decoy has them, but no entries, because it is a geospatial index without a location. That release maintains the real
+    index too, and answers a hint that names two indexes with all matches.
+
+    Its rebuilds confuse indexes of one name. So there is no decoy during a build, and `_NO_RENEWAL` lets it start none.
+    """
+    unready = {index.name for index in indexes if not index.is_ready}
+    stored = []
+    for index in indexes:
+        if not index.allows_many_nulls or index.kind or index.name in unready:
+            stored.append(index)
+            continue
+        failed = _NO_RENEWAL if index.library.startswith("ICU") else ()
+        stored.append(index.with_nulls()._replace(number=_DECOY_NUMBER, kind="2dsphere", failed_renewal=failed))
+        stored.append(index._replace(failed_renewal=index.failed_renewal or failed))
+    return stored
 
 
 def _stored_options(index: Index) -> Document:
@@ -370,13 +418,15 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
             row["options"].get("kind", ""),
             row["options"].get("library", ""),
             tuple(row["arrays"]) if "arrays" in row else None,
-            tuple(row.get("failed", ())),
+            tuple(row["failed"]) if "failed" in row and row["failed"] != list(_NO_RENEWAL) else (),
         )
         for row in content["indexes"]
+        if row["number"] != _DECOY_NUMBER
     )
     return collection._replace(
         indexes=indexes,
         next_index=content["next"],
+        cleared_at=content.get("cleared", 0),
         versions=tuple(versions),
         validation=content.get("validation", b""),
     )

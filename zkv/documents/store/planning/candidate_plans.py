@@ -15,6 +15,7 @@ from zkv.documents.query.filter import PLAIN_TYPES
 from zkv.documents.query.normal_form import conjuncts
 from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.catalogue.index_library_versions import is_readable
+from zkv.documents.store.indexes.companions import companions_of
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.planning.index_collation import collated_bounds, collated_use
@@ -187,6 +188,7 @@ def _choices(
         indexes = [index for index in indexes if index.kind or index.fields[0][0] in ranges or index.is_sparse]
     uses = [use for index in indexes for use in _uses(index, spec, sort, collation, ranges)]
     if len(uses) > 1:
+        uses = [use for use in uses if not companions_of(use.by, indexes) or _value(use).is_unique]
         uses.sort(key=lambda use: (_value(use), use.by.fields[0][0] in preferred), reverse=True)
     own = _OF_IDS if by_id.ids is not None else _Value(False, 0, by_id.of_ids != _ALL_IDS, by_id.is_sorted)
     ahead: list[_Choice] = []
@@ -413,6 +415,8 @@ def _hinted(collection: Collection, hint: str | Spec | Index) -> list[Index]:
         found = [index for index in found if list(index.key_pattern) == list(hint)] or found
     if not found and not (isinstance(hint, Mapping) and next(iter(hint)) == "_id"):
         raise DocumentError("hint provided does not correspond to an existing index")
+    if len(found) == 1 and found[0].allows_many_nulls and not isinstance(hint, Index):
+        return companions_of(found[0], collection.usable_indexes)[:1]
     return found
 
 

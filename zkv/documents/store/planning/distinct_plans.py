@@ -53,7 +53,7 @@ def distinct_plan(
     The index must then have no arrays, whose other elements would be outside the ranges.
     """
     paths = (wanted,) if isinstance(wanted, str) else wanted.paths
-    usable = [one for one in collection.ready_indexes if not one.options.get("hidden") and is_readable(one)]
+    usable = [one for one in collection.usable_indexes if not one.options.get("hidden") and is_readable(one)]
     whole = [one for one in usable if one.partial_filter is None and not one.kind]
     if spec and isinstance(wanted, Firsts) and plans[0].is_covered:  # the best index for the filter can lack the order
         plans = [
@@ -98,7 +98,7 @@ def array_guards(collection: Collection, paths: Sequence[str]) -> tuple[Index, .
     places documents has no arrays. Each other field on the way needs a partial index of `{$type: "array"}`.
     """
     free = _fields_to(list(collection.declared_key or ())) if collection.placement else set()
-    plain = [one for one in collection.ready_indexes if not one.kind and not one.is_sparse and is_readable(one)]
+    plain = [one for one in collection.usable_indexes if not one.kind and not one.is_sparse and is_readable(one)]
     guards = []
     for path in sorted(_fields_to(paths) - free):
         guard = next((one for one in plain if one.partial_filter == {path: {"$type": "array"}}), None)

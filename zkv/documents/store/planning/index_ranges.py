@@ -12,10 +12,9 @@ from zkv.documents.query import Interval, intervals
 from zkv.documents.query.index_ranges import EXCLUDED_MAX, NEGATIONS, is_wide, negated, requires_field
 from zkv.documents.query.intervals import ALL_VALUES, has_value
 from zkv.documents.query.normal_form import conjuncts, normal_form
-from zkv.documents.store.indexes.declared import NOT_NULL
 from zkv.documents.store.indexes.entries import HASH_BYTES, KEPT_BYTES
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.collection import Index
+from zkv.documents.store.layout.collection import NOT_NULL, Index
 from zkv.documents.store.sources.entry_prefilters import EntryTest, FieldTest
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.values import encode_key, sort_key

@@ -9,11 +9,12 @@ from zkv.documents.collation import Collation
 from zkv.documents.collation.scopes import filter_in, is_ambient, run_in
 from zkv.documents.geo.near import with_near
 from zkv.documents.query import Filter, compile_filter, compile_sort
+from zkv.documents.query.projection import Project, compile_projection
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.planning.candidate_plans import is_id_hint, single_id
 from zkv.documents.store.planning.min_max import Hint
-from zkv.documents.text.scores import scored_sort, uses_score
+from zkv.documents.text.scores import scored_projection, scored_sort, uses_score
 
 SortKey = Callable[[Mapping[str, Any]], Any]
 
@@ -58,6 +59,13 @@ class Query(NamedTuple):
         if self.collation is None and not is_ambient():
             return compile_filter(spec, self.variables)
         return filter_in(self.collation, partial(compile_filter, spec, self.variables))
+
+    def compile_projection(self, spec: Mapping[str, Any], filter: Filter) -> Project:
+        """Compile a projection for the matches of `filter`, which is this query's. Raises DocumentError."""
+        if is_ambient():  # the positional operator needs the filter in this collation
+            filter = compile_filter(with_near(self.filter)[0], self.variables)
+        compile_unscored = partial(compile_projection, filter=filter, variables=self.variables)
+        return scored_projection(spec, self.filter, compile_unscored) if uses_score(spec) else compile_unscored(spec)
 
     def compile_sort(self) -> SortKey | None:
         """Compile the sort to a key function, or return None if there is no sort. Raises DocumentError."""

@@ -10,13 +10,12 @@ from math import inf
 from typing import Any, TypeVar
 
 from zkv.documents.collation import Collation, effective
-from zkv.documents.collation.scopes import for_each_collation, is_ambient, run_in
+from zkv.documents.collation.scopes import for_each_collation, run_in
 from zkv.documents.errors import DocumentError
-from zkv.documents.geo.near import with_near
 from zkv.documents.meter import each, tick
-from zkv.documents.query import EVERYTHING, Filter, compile_filter, is_plain
+from zkv.documents.query import EVERYTHING, Filter, is_plain
 from zkv.documents.query.normal_form import REWRITTEN, normal_form
-from zkv.documents.query.projection import Project, compile_projection, plain_projection
+from zkv.documents.query.projection import Project, plain_projection
 from zkv.documents.query.used_paths import filter_paths, sort_paths
 from zkv.documents.slow_queries import READ_MIN, READ_PER_RESULT_MIN, SlowQuery
 from zkv.documents.store.catalogue.index_library_versions import require_readable
@@ -41,6 +40,7 @@ from zkv.documents.store.reading.moved_documents import MovesSource
 from zkv.documents.store.reading.plan_switches import Progress
 from zkv.documents.store.reading.query import Query as Query
 from zkv.documents.store.reading.read_consistency import at_one_moment
+from zkv.documents.store.reading.replaced_indexes import reopened
 from zkv.documents.store.reading.sampling import Sampler
 from zkv.documents.store.reading.sorting import SortedDocuments
 from zkv.documents.store.reading.transaction_scans import searching
@@ -48,12 +48,12 @@ from zkv.documents.store.reading.unchecked_requests import Probing, without_prob
 from zkv.documents.store.sources.bare_ids import BareId
 from zkv.documents.store.sources.dropped_collection_checks import (
     ChangedCollection,
+    DroppedIndex,
     OpenCollection,
     read_checked,
     read_on,
 )
 from zkv.documents.store.sources.sources import IndexSource, Source
-from zkv.documents.text.scores import scored_projection, uses_score
 from zkv.documents.text.search import TextSearch, search_of, with_search
 from zkv.errors import ZkvError
 
@@ -83,7 +83,7 @@ class Matches:
     _beside_ids: Filter | None = None  # the other conditions of a filter that lists `_id`s
     _id_plan: Plan | None = None  # it reads only these `_id`s
     _contest: Contest | None = None
-    _progress: Progress | None = None  # only with a contest
+    _progress: Progress | None = None  # with a contest, or once a plan with an index needs a second page
     _entries: Sequence[IndexSource] = ()  # those of `_source`, while the skip can use them
     _is_reported = False
     _names_command = False  # its plan is that of the command in `state.reads`
@@ -133,25 +133,12 @@ class Matches:
         """Compile a projection to a function that applies it in this query's collation. Raises DocumentError."""
         if (plain := plain_projection(spec)) is not None:
             return plain
-        current = for_each_collation(partial(self._projection, spec))
+        current = for_each_collation(lambda: self._query.compile_projection(spec, self.filter))
 
         def project(document: Mapping[str, Any]) -> dict[str, Any]:
             return current()(document)
 
         return lambda document: run_in(self.collation, project, document) if self.collation else project(document)
-
-    def _projection(self, spec: Mapping[str, Any]) -> Project:
-        query = self._query
-        compile_unscored = partial(compile_projection, filter=self.filter, variables=query.variables)
-        if is_ambient():  # the positional operator needs the filter in this collation
-            compile_unscored = partial(
-                compile_unscored, filter=compile_filter(with_near(query.filter)[0], query.variables)
-            )
-        return (
-            scored_projection(spec, self._query.filter, compile_unscored)
-            if uses_score(spec)
-            else compile_unscored(spec)
-        )
 
     def plans_for(self, collection: Collection) -> Sequence[Plan]:
         """List the candidate plans for this collection, and adopt its default collation. Raises DocumentError.
@@ -390,7 +377,7 @@ class Matches:
         self._opened, opened.keys_examined, opened.passed = opened, 0, 0
         self.is_finished, self._examined, self._found, self._sorted = False, 0, 0, None
         self._skip, self._left = self._query.skip, self._query.limit or None
-        self._page_rows = limits.FIRST_PAGE_ROWS
+        self._page_rows, self._progress = limits.FIRST_PAGE_ROWS, None
         if self._contest is not None:
             self._contest.begin_again()
             self._progress = Progress(self._sort_key)
@@ -400,7 +387,7 @@ class Matches:
         indexes = self.plan.indexes
         for index in indexes:
             if index not in opened.collection.indexes:
-                raise ChangedCollection  # during the attempt before
+                raise DroppedIndex  # or changed, since the plans were listed
             require_readable(index)
         if self.buckets:
             opened.buckets, opened.found_in = self.buckets, {}
@@ -440,9 +427,10 @@ class Matches:
         self._skip -= len(passed)
         if isinstance(self._source, MovesSource):
             self._source.met.update(passed)
-        if contest is not None and self._progress is not None:  # its probes also count a document for each match
+        if contest is not None:  # its probes also count a document for each match
             contest.add_page(len(passed), opened.keys_examined - before, len(passed))
-            self._progress.add_skipped(passed)
+        self._progress = self._progress or Progress(self._sort_key)
+        self._progress.add_skipped(passed)
         return True
 
     def _review(self) -> Steps[bool]:
@@ -499,19 +487,38 @@ class Matches:
         return self._skip + (wanted if self._left is None else min(wanted, self._left))
 
     def _following_page(self, opened: OpenCollection, wanted: int | None) -> Steps[Sequence[Stored]]:
+        try:
+            if self._sorted is not None:
+                yield from opened.check()
+            return (yield from self._page(self._needed(wanted)))
+        except DroppedIndex:
+            self._opened = yield from reopened(self._state.catalogue, opened, self._plan_again)
+            return []
+
+    def _plan_again(self, opened: OpenCollection) -> Steps[None]:
+        """Continue without the lost index. Documents that are already sorted need no other plan."""
         if self._sorted is not None:
-            yield from opened.check()
-        return (yield from self._page(self._needed(wanted)))
+            return
+        self._query = self._query._replace(needs_only_ids=False)  # `Progress` compares documents
+        self.plans, self._contest, self._entries = self.plans_for(opened.collection), None, ()
+        self._adopt(opened.collection, self.plans[0], is_change=True)
+        if (guard := self.guard(opened)) is not None:
+            yield from guard(self._state.run_all([]))
+        yield from opened.check()
+        self._begin_plan(opened)
+        if self._progress is not None:
+            self._progress.resume()
 
     def _page(self, wanted: int) -> Steps[Sequence[Stored]]:
-        if self._progress is not None and self._sorted is None:
+        if self._contest is not None and self._sorted is None:
             yield from self._review()
         if self._skip and (yield from self._skip_entries(wanted)):
             return []
         assert self.plan is not None
         if self._sort_key is None or self.plan.is_sorted:
             page = yield from self._filtered_page(wanted)
-            if self._progress is not None:
+            if not self.is_finished and (self.plan.indexes or (self._progress and self._progress.can_resume)):
+                self._progress = self._progress or Progress(self._sort_key)
                 self._progress.add(page)
             return page
         if self._sorted is None:
@@ -544,8 +551,9 @@ class Matches:
         self._count_read(read)
         if self.plan.needs_filter:
             found = self._matching(found)
-        if contest is not None and self._progress is not None:
-            contest.add_page(read, self._opened.keys_examined - entries, len(found))
+        if self._progress is not None:
+            if contest is not None:
+                contest.add_page(read, self._opened.keys_examined - entries, len(found))
             found = self._progress.new(found)
         return with_scores(found, self._search) if self._search is not None and self._search.adds_score else found
 

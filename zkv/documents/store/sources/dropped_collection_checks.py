@@ -30,6 +30,10 @@ class MovedDocument(ChangedCollection):
     """A document has moved to another bucket, and the query cannot find its place among the results."""
 
 
+class DroppedIndex(ChangedCollection):
+    """The collection is still there, but an index that the read uses is not."""
+
+
 class NeedsOtherPlan(ChangedCollection):
     """The collection has documents that the plan would miss, so the read must begin again: see `form_matches`."""
 
@@ -94,7 +98,7 @@ class OpenCollection:
         if found is None or not found.continues(known):
             raise ChangedCollection
         if any(found.index_numbered(index.number) is None for index in self.indexes):
-            raise ChangedCollection
+            raise DroppedIndex
         self.collection = found
 
     def check(self, buckets: Sequence[int] = ()) -> Steps[None]:

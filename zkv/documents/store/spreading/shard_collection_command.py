@@ -7,7 +7,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import create_indexes
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, Namespace
+from zkv.documents.store.layout.collection import COMPANION, ID_INDEX, Collection, Index, Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.spreading.cut_requests import can_be_cut, spread_at_once
 
@@ -101,7 +101,7 @@ def _check_collection(collection: Collection, key: ShardKey) -> None:
         what = "Collection has a default collation. Must specify collation {locale: 'simple'}"
         raise DocumentError(what, Code.BadValue)
     paths = list(key.pattern)
-    for index in [index for index in collection.indexes if index.name != ID_INDEX]:
+    for index in [index for index in collection.indexes if index.name != ID_INDEX and COMPANION not in index.name]:
         if index.is_unique and list(index.key_pattern)[: len(paths)] != paths:
             what = f"can't shard collection '{collection.namespace}' with the unique index {index.name}"
             advice = "drop the index, and create it again after sharding"
@@ -116,5 +116,5 @@ def _has_index(collection: Collection, key: ShardKey) -> bool:
 
 def _supports(index: Index, key: ShardKey) -> bool:
     fields, wanted = list(index.key_pattern.items()), list(key.pattern.items())
-    is_whole = not (index.is_sparse or index.is_multikey or index.partial_filter or index.collation)
+    is_whole = not (index.is_sparse or index.is_multikey or index.with_nulls().partial_filter or index.collation)
     return is_whole and (index.is_unique and fields == wanted if key.is_unique else fields[: len(wanted)] == wanted)

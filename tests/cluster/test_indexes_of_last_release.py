@@ -1,0 +1,47 @@
+"""One program with an optional unique field runs on this library and on that of release 0.6.0."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.released_cluster import RELEASES, ROOT, extract_release
+from zkv.testing import Cluster
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+PROGRAM = """
+import dataclasses, os, sys
+import pytest, zkv
+
+@dataclasses.dataclass
+class User:
+    name: str
+    phone: str | None = None
+
+assert zkv.__file__.startswith(os.getcwd())
+app, turn = zkv.App("desk", sys.argv[1], timeout_s=60), int(sys.argv[2])
+variants = [{}, {"sparse": True}, {"partialFilterExpression": {"name": {"$gt": ""}}}]
+variants += [{"collation": {"locale": "en", "strength": 2}}, {"expireAfterSeconds": 5}]
+for number, options in enumerate(variants):
+    users = app.collection(f"users{number}", User, indexes=[zkv.Index("phone", unique=True, **options)])
+    users.insert_many([User("a"), User("b"), User("c"), User("d", "gone")])
+    users.raw.create_index(f"other{turn}")  # this rewrites the index row
+    users.ensure_indexes()
+    users.update_one({"phone": None}, {"$set": {"phone": str(turn)}})
+    users.delete_one({"phone": "gone"})
+    for used in range(1, turn + 1):
+        with pytest.raises(zkv.DocumentError, match="E11000.*phone_1 "):
+            users.insert_one(User("e", str(used)))
+        assert users.find_one({"phone": str(used)})
+    assert users.count_documents({"phone": None}) == 2 * turn
+    assert len(users.find({"phone": None}, hint="phone_1").to_list()) == 2 * turn
+    assert len(users.find(hint="phone_1").to_list()) == len(users.find().sort("phone").to_list()) == 3 * turn
+"""
+
+
+def test_both_libraries_keep_an_index_that_allows_many_nones(tmp_path: Path) -> None:
+    old = extract_release(RELEASES["0.6.0"], tmp_path)
+    with Cluster(nodes=1) as cluster:
+        for turn, code in enumerate((ROOT, old, ROOT, old), 1):
+            subprocess.run([sys.executable, "-c", PROGRAM, cluster.address, str(turn)], cwd=code, check=True)

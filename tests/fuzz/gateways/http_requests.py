@@ -70,6 +70,7 @@ _SAMPLES = (
             Sample("POST", "/v1/console/item", source, body=edit | {"action": "set", "seen": "any", "value": "{}"}),
         )
     ],
+    Sample("GET", "/v1/console/collection", {"source": "shop.people"}),
     Sample("GET", "/v1/console/events"),
     Sample("GET", "/v1/console/apps"),
     Sample("GET", "/v1/console/queues", {"source": "shop", "cursor": "f"}),

@@ -7,11 +7,13 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
+from uuid import uuid4
 
+import bson
 import pymongo
 import pytest
 import redis
-from bson import Decimal128, Int64
+from bson import Binary, Decimal128, Int64
 
 from tests.cluster.waits import wait_until
 from tests.gateway.dashboard.browser_page import MARKUP, Page
@@ -174,6 +176,28 @@ def test_a_document_is_found_edited_and_deleted(data: Data, browser: Any) -> Non
     page.delete("#detail button", "Delete")
     assert '"last"' in page.find("#items a", "deleted").text
     assert data.people.find_one({"_id": "last"}) is None
+    assert browser.get_log("browser") == []
+
+
+def test_a_collection_shows_its_count_its_indexes_and_readable_values(data: Data, browser: Any) -> None:
+    tickets, uuid = data.mongo.desk.tickets, uuid4()
+    ticket = {"_id": Binary.from_uuid(uuid), "born": datetime.datetime(1965, 3, 4), **TYPED}
+    tickets.insert_many([ticket, {"price": Decimal128("2")}])
+    tickets.create_index([("price", 1), ("at", -1)], name=MARKUP, unique=True)
+    tickets.create_index("born", partialFilterExpression={"at": {"$gt": TYPED["at"]}})
+    page, label = Console(browser, data, "writer"), f'UUID("{uuid}")'
+    assert page.all("#collection") == []
+    fields = [f'"_id": {label}', '"born": ISODate("1965-03-04T00:00:00Z")', '"price": NumberDecimal("1.50")']
+    page.open("desk.tickets", f"{{{', '.join(fields)}}}", label)
+    assert [field for field in fields if field not in page.value()] == []
+    page.find("#items .preview", fields[1])
+    page.find("#collection-totals", "2 documents, 3 indexes").click()
+    assert page.find("#indexes li", MARKUP).text.splitlines() == ['{"price": 1, "at": -1}', MARKUP, "unique"]
+    page.type("#detail textarea", page.value() + " ")
+    page.save()
+    assert bson.encode(tickets.find_one(ticket["_id"])) == bson.encode(ticket)
+    page.delete("#detail button", "Delete")
+    page.find("#collection-totals", "1 document, 3 indexes")
     assert browser.get_log("browser") == []
 
 

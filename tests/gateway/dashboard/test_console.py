@@ -95,3 +95,8 @@ def test_the_history_has_the_mean_rates_of_an_hour() -> None:
         history.add({"node1": None if reads is None else status, "coordinator": {"role": "coordinator"}}, at_s)
     assert history.points(50) == [(-40, 10, 0, 2.5, 0), (-10, 5, 0, 2.5, 0)]
     assert history.points(3_620) == [(-3_580, 5, 0, 2.5, 0)]
+
+
+@pytest.mark.parametrize("query", ["", "?source=shop"])
+def test_a_summary_needs_the_name_of_a_collection(query: str) -> None:
+    assert asyncio.run(MemoryGateway().send(f"GET /v1/console/collection{query}")).status == 400

@@ -80,5 +80,7 @@ def test_users_see_only_their_sources_and_hot_keys(cluster: Cluster) -> None:
             for source in ("source=private", "kind=redis&source=0", "kind=documents&source=shop.closed")
         ]
         closed += ["/v1/console/items?source=documents", "/v1/console/history", "/metrics"]
+        closed += ["/v1/console/collection?source=shop.closed", "/v1/console/collection?source=shop.absent"]
         assert {path: get(cluster, user, path)[0] for path in closed} == dict.fromkeys(closed, 403)
         assert get(cluster, user, "/")[0] == 200
+    assert json.loads(get(cluster, "collection", "/v1/console/collection?source=shop.open")[1])["count"] == 1

@@ -6,7 +6,7 @@ from threading import current_thread
 from typing import Any
 
 import pytest
-from bson import Int64
+from bson import Binary, Int64, json_util
 
 from tests.gateway.access.policies import login_of
 from tests.gateway.mongo.secured import Secured
@@ -142,3 +142,40 @@ def test_saves_are_converted_in_one_thread_beside_the_loop(people: People, monke
     assert len(people.documents("shop.people")) == 5
     assert len(threads) == 1
     assert current_thread() not in threads
+
+
+def test_programs_get_extended_json_beside_the_texts_of_the_page(people: People) -> None:
+    uuid = Binary(bytes(16), 4)
+    people.insert("shop.people", {"_id": uuid, "friends": [uuid] * 20})
+    item = people.first()
+    assert [json_util.loads(item["value"])] == people.documents("shop.people")
+    assert json_util.loads(item["label"]) == uuid
+    assert item["shell_label"] == 'UUID("00000000-0000-0000-0000-000000000000")'
+    assert ("$" in item["shell_preview"], item["shell_preview"][-1]) == (False, "…")
+    assert people.pages(item["shell_value"]) == [[item["label"]]]
+
+
+def test_a_summary_has_the_count_and_the_indexes(people: People) -> None:
+    people.user = "reader"
+    assert people.call("summary") == {"count": 0, "indexes": []}
+    people.insert("shop.people", {"n": 1}, {"n": 2})
+    index = {"key": {"n": -1}, "name": "n", "unique": True, "expireAfterSeconds": 1}
+    people.ok("admin", {"createIndexes": "people", "indexes": [index]})
+    indexes = [
+        {"name": "_id_", "key": '{"_id": 1}', "options": []},
+        {"name": "n", "key": '{"n": -1}', "options": ["unique", "expireAfterSeconds: 1"]},
+    ]
+    assert people.call("summary") == {"count": 2, "indexes": indexes}
+    people.ok("admin", {"create": "names", "viewOn": "people", "pipeline": []})
+    people.user, people.source = "browser", "shop.names"
+    assert people.call("summary") == {"count": None, "indexes": []}
+
+
+def test_a_summary_reads_no_documents(people: People, monkeypatch: pytest.MonkeyPatch) -> None:
+    people.insert("shop.people", *[{"_id": n, "name": "stored text"} for n in range(200)])
+    answers, ask = [], people.memory.ask
+    monkeypatch.setattr(people.memory, "ask", lambda request: answers.append(ask(request)) or answers[-1])
+    assert people.call("summary")["count"] == 200
+    assert "stored text" not in repr(answers)
+    people.first()
+    assert "stored text" in repr(answers)

@@ -2,6 +2,7 @@
 
 import datetime
 import re
+from uuid import UUID
 
 import bson
 import pytest
@@ -9,9 +10,11 @@ from bson import Binary, Decimal128, Int64, ObjectId, Regex, Timestamp
 from hypothesis import given
 from hypothesis import strategies as st
 
+from zkv.documents.scalars.types import shown
 from zkv.documents.store.layout.bson_codec import enclosed
 from zkv.errors import InvalidRequest
-from zkv.gateway.dashboard.document_texts import edited, parsed, text_of_document
+from zkv.gateway.dashboard.document_texts import edited, line_of_value, parsed, text_of_document
+from zkv.gateway.dashboard.shell_notation import from_shell, to_shell
 from zkv.gateway.dashboard.texts import bytes_of, line_of, text_of
 
 PARTS = st.sampled_from([b"\\", b"x", b"41", b"5c", b"\0", b"\xff", b"\r", b"\n", "é\u202e".encode(), b"\xc3"])
@@ -77,3 +80,49 @@ def test_depth_is_checked_before_anything_is_encoded(monkeypatch: pytest.MonkeyP
         parsed(too_deep)
     with pytest.raises(InvalidRequest, match="more than 100 levels"):
         edited(bson.encode({"a": [[1]]}), too_deep)
+
+
+@given(
+    st.uuids().map(Binary.from_uuid)
+    | st.datetimes()
+    | st.decimals(-(10**20), 10**20, places=2).map(Decimal128)
+    | st.integers(-(2**63), 2**63 - 1).map(Int64)
+    | st.binary(min_size=12, max_size=12).map(ObjectId)
+)
+def test_a_shown_call_gives_its_value_again(value: object) -> None:
+    content = bson.encode({"a": [{"b": value}] * 2})
+    text = to_shell(text_of_document(content))
+    assert "$" not in text
+    assert bson.encode(parsed(text)) == content
+
+
+@pytest.mark.parametrize("year", [1969, 2030])
+def test_each_millisecond_is_shown_as_a_date(year: int) -> None:
+    dates = [datetime.datetime(year, 1, 2, microsecond=ms * 1_000) for ms in range(1_000)]
+    assert to_shell(line_of_value(dates)).count(f'ISODate("{year}-01-02T00:00:00') == len(dates)
+
+
+def test_values_that_only_look_like_calls_are_kept() -> None:
+    alike = [
+        *[{"$date": one} for one in ("x", "tomorrow", "2030-01-02T03:04:05+01:00", Int64(-5))],
+        *[{"$binary": {"base64": letter * 22 + "==", "subType": "04"}} for letter in "ABé"],
+        {"$uuid": str(UUID(int=1))},
+        {'UUID("x")': '{"$oid": "x"}'},
+        Binary(bytes(16), 3),
+        bson.DatetimeMS(-(2**62)),
+    ]
+    content = enclosed(bson.encode(TYPED | {"alike": alike})[4:-1] + SYMBOL + UNDEFINED)
+    text = text_of_document(content)
+    assert from_shell(to_shell(text)) == text
+    assert edited(content, to_shell(text)) == content
+
+
+def test_an_id_from_an_error_message_is_a_filter() -> None:
+    for value in (ObjectId(), Binary.from_uuid(UUID(int=7))):
+        assert parsed(shown({"_id": value})) == {"_id": value}
+
+
+@pytest.mark.parametrize("call", ['UUID("x")', 'ISODate("")', 'ISODate("2030-13-01T00:00:00Z")', "NumberDecimal('x')"])
+def test_wrong_calls_are_refused(call: str) -> None:
+    with pytest.raises(InvalidRequest):
+        parsed(f"{{a: {call}}}")

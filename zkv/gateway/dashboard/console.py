@@ -116,6 +116,9 @@ class Console:
                 help="The workers, running jobs and schedules of a queue of tasks.",
                 query=("source", "queue"),
             ),
+            read(
+                "/v1/console/collection", self.collection, help="A collection's count and indexes.", query=("source",)
+            ),
             read("/v1/console/items", self.page, help="A page of a search.", query=(*_SOURCE, "search", "cursor")),
             read("/v1/console/changes", self.changes, help="Changes by name, as events.", query=(*_SOURCE, "search")),
             read(
@@ -243,6 +246,13 @@ class Console:
         """List the workers, running jobs and schedules of a queue of tasks."""
         return _json(await _open_queues(call).activity(call.query.get("queue", "")))
 
+    async def collection(self, call: Call) -> Response:
+        """Return the number of documents and the indexes of a collection."""
+        source = call.query.get("source", "")
+        if "." not in source:
+            raise InvalidRequest("the `source` names no collection", advice="write it as DATABASE.COLLECTION")
+        return _json(await self._open_collection(call, source).summary())
+
     async def page(self, call: Call) -> Response:
         """Return the next page of the rows, Redis keys or documents that the query's `search` finds in its source."""
         return _json(await self._open(call).page(call.query.get("search", ""), call.query.get("cursor")))
@@ -293,11 +303,14 @@ class Console:
             table = TABLES[int(source)]
             return RedisKeys(call.open(table), table, partial(self._redis, call, int(source)))
         if kind == "documents":
-            namespace = bytes_of(source).decode(errors="replace")
-            assert isinstance(call.route.right, Right)
-            self._rights(call).require(call.route.right, Namespace(*namespace.partition(".")[::2]))  # as each command
-            return Documents(MongoCommands(self._mongo, call.login, call.request.host), namespace)
+            return self._open_collection(call, source)
         raise InvalidRequest("a source is rows of a table, redis with a number, or documents of DATABASE.COLLECTION")
+
+    def _open_collection(self, call: Call, source: str) -> Documents:
+        namespace = bytes_of(source).decode(errors="replace")
+        assert isinstance(call.route.right, Right)
+        self._rights(call).require(call.route.right, Namespace(*namespace.partition(".")[::2]))  # as each command
+        return Documents(MongoCommands(self._mongo, call.login, call.request.host), namespace)
 
     def _rights(self, call: Call) -> Rights:
         return Rights(Caller(self._access, call.login, host=call.request.host, command=call.route.name), Right.READ)

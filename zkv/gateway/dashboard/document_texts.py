@@ -11,7 +11,6 @@ from operator import ne
 from typing import Any, Final
 
 from bson import Int64, json_util
-from bson.codec_options import DatetimeConversion
 from bson.errors import BSONError
 
 from zkv.documents.errors import DocumentError
@@ -20,20 +19,10 @@ from zkv.documents.store.layout.bson_codec import Document, encode_exactly
 from zkv.documents.store.layout.exact_bson import decode_exactly
 from zkv.documents.values.order import Verbatim
 from zkv.errors import InvalidRequest
+from zkv.gateway.dashboard.shell_notation import OPTIONS, from_shell
 from zkv.gateway.dashboard.texts import INVISIBLE
 
-_OPTIONS: Final = json_util.RELAXED_JSON_OPTIONS.with_options(datetime_conversion=DatetimeConversion.DATETIME_AUTO)
 _INVISIBLE: Final = re.compile(f"[{INVISIBLE}]")
-_STRING: Final = r'"(?:[^"\\]|\\.)*+"'
-_OF_SHELL: Final = {
-    "ObjectId": "$oid",
-    "ISODate": "$date",
-    "NumberLong": "$numberLong",
-    "NumberDecimal": "$numberDecimal",
-}
-_SHELL: Final = re.compile(
-    rf'({"|".join(_OF_SHELL)})\(\s*+({_STRING})\s*+\)|"(?:[^"\\]|\\.)*+"?|(?<![\w$.])([A-Za-z_$][\w$.]*+)(?=\s*+:)'
-)
 _LINE_CHARACTERS: Final = 72  # a shorter part stays in one line
 _TYPE_LEVELS: Final = 3  # that Extended JSON can need for one value, as in {$dbPointer: {$id: {$oid: ...}}}
 _INVALID: Final = (ValueError, TypeError, LookupError, ArithmeticError, AttributeError, RecursionError, BSONError)
@@ -64,9 +53,7 @@ def edited(content: bytes, text: str) -> bytes:
 
 def _merged(stored: Document | None, text: str) -> Document:
     try:
-        document = _kept(
-            stored, _shallow(json.loads(_SHELL.sub(_as_json, text), object_pairs_hook=_without_repetitions))
-        )
+        document = _kept(stored, _shallow(json.loads(from_shell(text), object_pairs_hook=_without_repetitions)))
     except _INVALID as error:
         raise InvalidRequest(f"this is no valid Extended JSON: {error}", advice="correct the text") from error
     if not isinstance(document, dict):
@@ -84,11 +71,6 @@ def _shallow(plain: Any) -> Any:
     except DocumentError as error:
         raise InvalidRequest(f"the text has {error.what}", advice="nest fewer values in each other") from None
     return plain
-
-
-def _as_json(found: re.Match[str]) -> str:
-    function, argument, name = found.groups()
-    return f'{{"{_OF_SHELL[function]}": {argument}}}' if function else f'"{name}"' if name else found[0]
 
 
 def _without_repetitions(fields: list[tuple[str, Any]]) -> Document:
@@ -111,7 +93,7 @@ def _kept(stored: Any, plain: Any) -> Any:
         return plain
     fields = stored if isinstance(stored, dict) else {}
     document = {name: _kept(fields.get(name), value) for name, value in plain.items()}
-    return document if "$regex" in document else json_util.object_hook(document, _OPTIONS)  # an operator of filters
+    return document if "$regex" in document else json_util.object_hook(document, OPTIONS)  # an operator of filters
 
 
 def _sources(items: list[Any], lines: list[str]) -> list[Any]:
@@ -147,7 +129,7 @@ def _plain(value: Any) -> Any:
         return {"$numberLong": str(value)}
     if value is None or type(value) in (str, int, bool):
         return value
-    return json.loads(json_util.dumps(value, json_options=_OPTIONS))
+    return json.loads(json_util.dumps(value, json_options=OPTIONS))
 
 
 def _line(plain: Any) -> str:

@@ -1,6 +1,7 @@
 """Lists, reads and edits the documents of a collection for the console.
 
-The page names a document by the BSON of its `_id`, in hexadecimal.
+The page names a document by the BSON of its `_id`, in hexadecimal. A document's `label`, `preview` and `value` are
+Extended JSON, which programs can parse. The page shows `shell_label`, `shell_preview` and `shell_value` instead.
 """
 
 import asyncio
@@ -17,8 +18,9 @@ from zkv.documents.store.layout.exact_bson import decode_exactly, only_id, singl
 from zkv.errors import InvalidRequest, NotPossible, TooLarge
 from zkv.gateway.dashboard.document_texts import edited, line_of_value, parsed, text_of_document
 from zkv.gateway.dashboard.mongo_commands import RAW, MongoCommands
+from zkv.gateway.dashboard.shell_notation import to_shell
 from zkv.gateway.dashboard.sources import QUIET_S, Changes, Edit, SearchTime, Shown, changed
-from zkv.gateway.dashboard.texts import digest_of, too_large
+from zkv.gateway.dashboard.texts import digest_of, line_of, too_large
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
 
@@ -65,8 +67,24 @@ class Documents:
             return None
         shown = listed(content) | {"seen": digest_of(content)}
         if len(content) > limits.CONSOLE_VALUE_BYTES_MAX:
-            return shown | {"value": await _converted(_beginning, content), "fixed": too_large()}
-        return shown | await _converted(_editable, content)
+            shown |= {"value": await _converted(_beginning, content), "fixed": too_large()}
+        else:
+            shown |= await _converted(_editable, content)
+        return shown | {"shell_value": await _converted(to_shell, shown["value"])}
+
+    async def summary(self) -> Shown:
+        """Return the stored `count` of the documents, and the ready `indexes`. It reads no document.
+
+        The count of a view is None, because only a run of its pipeline could give it.
+        """
+        entry = await self._catalogue_entry()
+        if entry is None:
+            return {"count": 0, "indexes": []}
+        if entry["type"] == "view":
+            return {"count": None, "indexes": []}
+        counted = await self._run({"count": self._collection})
+        indexes, _ = await self._commands.first_batch(self._database, {"listIndexes": self._collection})
+        return {"count": int(counted["n"]), "indexes": [await _converted(_listed_index, one) for one in indexes]}
 
     async def edit(self, edit: Edit) -> str:
         """Replace or delete a document in a transaction, and return its name. A `set` without a name inserts one.
@@ -144,9 +162,13 @@ class Documents:
         )
         if explained.get("queryPlanner", {}).get("winningPlan", {}).get("stage") != "COLLSCAN":
             return False
+        entry = await self._catalogue_entry()
+        return entry is not None and entry["type"] == "collection" and "collation" not in entry["options"]
+
+    async def _catalogue_entry(self) -> Document | None:
         command = {"listCollections": 1, "filter": {"name": self._collection}}
-        found = [decode(one) for one in (await self._commands.first_batch(self._database, command))[0]]
-        return any(one["type"] == "collection" and "collation" not in one["options"] for one in found)
+        found, _ = await self._commands.first_batch(self._database, command)
+        return decode(found[0]) if found else None
 
     async def _walk(self, spec: Document, start: str) -> Shown:
         """Return the next page of a search that has no index, reading in the order of `_id` from the cursor `start`.
@@ -183,7 +205,8 @@ def listed(content: bytes) -> Shown:
     shown: Shown = {"label": "no _id", "bytes": len(content)}
     if len(content) <= _PREVIEW_BYTES:
         text = line_of_value({name: value for name, value in decode(content).items() if name != "_id"})
-        shown["preview"] = text if len(text) <= _PREVIEW_CHARACTERS else f"{text[:_PREVIEW_CHARACTERS]}…"
+        shown["preview"] = _preview(text)
+        shown["shell_preview"] = _preview(to_shell(text[: 2 * _PREVIEW_CHARACTERS]))  # it shrinks by less than half
     try:
         return shown | named(only_id(content))
     except DocumentError:
@@ -191,9 +214,26 @@ def listed(content: bytes) -> Shown:
 
 
 def named(identity: bytes) -> Shown:
-    """From the BSON of `{_id: ...}`, return a document's `name`, which is that BSON in hex, and a readable `label`."""
+    """From the BSON of `{_id: ...}`, return a document's `name`, which is that BSON in hex, and its labels."""
     value = decode(identity)["_id"]
-    return {"name": identity.hex(), "label": str(value) if isinstance(value, ObjectId) else line_of_value(value)}
+    line = line_of_value(value)
+    label = str(value) if isinstance(value, ObjectId) else line
+    return {"name": identity.hex(), "label": label, "shell_label": to_shell(line)}
+
+
+def _preview(text: str) -> str:
+    return text if len(text) <= _PREVIEW_CHARACTERS else f"{text[:_PREVIEW_CHARACTERS]}…"
+
+
+def _listed_index(content: bytes) -> Shown:
+    """Convert an entry of `listIndexes` into texts: its `name`, its `key`, and one for each of its `options`."""
+    index = decode(content)
+    options = [
+        name if value is True else f"{name}: {to_shell(line_of_value(value))}"
+        for name, value in index.items()
+        if name not in ("v", "name", "key")
+    ]
+    return {"name": line_of(index["name"].encode()), "key": to_shell(line_of_value(index["key"])), "options": options}
 
 
 def _id_of(name: str) -> Any:

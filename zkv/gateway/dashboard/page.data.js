@@ -3,7 +3,7 @@
 const KINDS = {
   rows: {title: "Tables", one: "row", search: "key, prefix, or pattern such as user:*", hint: ESCAPES_HINT},
   redis: {title: "Redis", one: "key", search: "key, prefix, or pattern such as user:*", hint: ESCAPES_HINT},
-  documents: {title: "Collections", one: "document", search: 'filter, such as {age: {$gt: 30}}', hint: "Extended JSON. Unchanged values keep their types."},
+  documents: {title: "Collections", one: "document", search: 'filter, such as {age: {$gt: 30}}', hint: 'JSON with UUID("…"), ISODate("…") and the like. Unchanged values keep their types.'},
 };
 const CHANGES_SHOWN = 100;
 const CHANGES_EVERY_MS = 250; // a fast stream must not fill the page more often
@@ -12,6 +12,7 @@ let sources = [];
 let place = {}; // what is shown: `source`, `search`, `name`
 let shownHash = null;
 let feed = null;
+let collectionRequests = 0;
 
 const findSource = (kind, name) => sources.find(one => one.kind === kind && one.source === name);
 
@@ -22,7 +23,8 @@ const pager = new Pager($("items"), $("progress"), $("more"), "", undefined, ite
 function listed(item) {
   const facts = item.change ? [item.type && badge(item.type), badge(item.change), item.at] : [item.bytes != null && bytes(item.bytes), item.type && badge(item.type)];
   const line = element(item.name == null ? "div" : "a", [
-    stored("span", item.label ?? item.name), element("span", facts, "facts"), item.preview && stored("span", item.preview, "preview"),
+    stored("span", item.shell_label ?? item.label ?? item.name), element("span", facts, "facts"),
+    item.preview && stored("span", item.shell_preview ?? item.preview, "preview"),
   ]);
   if (item.name != null) Object.assign(line, {href: dataLink({...place.source, search: place.search, name: item.name}), itemName: item.name});
   markCurrent(line, item.name != null && item.name === place.name);
@@ -33,15 +35,30 @@ function listed(item) {
 function updateListed(name, item) {
   const line = feed ? null : [...$("items").querySelectorAll("a")].find(link => link.itemName === name)?.parentElement;
   if (!line) return;
-  const hadFocus = line.contains(document.activeElement), fresh = item && listed({preview: item.value?.slice(0, 200), ...item});
+  const hadFocus = line.contains(document.activeElement), fresh = item && listed({preview: textOf(item)?.slice(0, 200), ...item});
   if (fresh) line.replaceWith(fresh); else line.remove();
   if (hadFocus) fresh?.firstChild.focus();
   pager.describe();
 }
 
+/** Read and show the count and the indexes, if the source is a collection. */
+async function showCollection() {
+  const own = ++collectionRequests, {kind, source} = place.source;
+  $("collection").hidden = kind !== "documents";
+  if (kind !== "documents") return;
+  const {count, indexes = [], ...problem} = await ask("console/collection", {source});
+  if (own !== collectionRequests) return;
+  const totals = count === null ? "A view has no stored count and no indexes." : `${counted(count, "document")}, ${counted(indexes.length, "index", "indexes")}`;
+  $("collection-totals").textContent = problem.detail ? problemText(problem) : totals;
+  $("indexes").replaceChildren(...indexes.map(({name, key, options}) => element("li", [
+    stored("div", key), element("div", [name, ...options.map(option => element("span", option, "badge"))], "facts"),
+  ])));
+}
+
 function search() {
   const {source, search: text} = place;
   unfollow();
+  showCollection();
   pager.one = KINDS[source.kind].one;
   pager.begin(async cursor => {
     const answer = await ask("console/items", {...where(source), search: text, cursor});
@@ -119,6 +136,10 @@ function showData(query) {
   for (const one of $("sources").querySelectorAll("a")) markCurrent(one, one.getAttribute("href") === link);
   for (const one of $("items").querySelectorAll("a")) markCurrent(one, one.itemName === place.name);
   const isOther = !before.source || dataLink(before.source) !== link;
+  if (isOther) {
+    $("collection-totals").textContent = "Counting…";
+    $("indexes").replaceChildren();
+  }
   if (isOther || before.search !== place.search) {
     Object.assign($("search"), {value: place.search, placeholder: KINDS[source.kind].search});
     search();

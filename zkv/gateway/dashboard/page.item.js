@@ -17,6 +17,7 @@ let openings = 0;
 const where = ({kind, source}) => ({kind, source});
 const readItem = (source, name, more) => ask("console/item", {...where(source), name, ...more});
 const write = (source, edit) => ask("console/item", where(source), edit);
+const textOf = item => item.shell_value ?? item.value;
 const isConflict = answer => answer.error === "ConditionFailed";
 const hasDraft = () => [...document.querySelectorAll("textarea")].some(area => area.value !== area.defaultValue);
 const mayLeave = async () => !hasDraft() || await confirmed("Discard your changes?", "They are not saved.", "Discard");
@@ -58,14 +59,14 @@ function field(label, name, properties) {
  */
 function editor({item, fields = [], hint, save, reread, saved, cancel, isFormatted}) {
   let seen = item.seen;
-  const area = element("textarea", "", "", {...PLAIN_INPUT, defaultValue: item.value ?? "", readOnly: !save, hidden: item.value == null, ariaLabel: "Value"});
+  const area = element("textarea", "", "", {...PLAIN_INPUT, defaultValue: textOf(item) ?? "", readOnly: !save, hidden: item.value == null, ariaLabel: "Value"});
   const problem = element("div", "", "problem", {role: "alert"}), submit = element("button", "Save", "primary", {title: "Ctrl+Enter"});
   const foot = element("div", [element("span", item.fixed ?? (save && hint), "quiet"), cancel && button(save ? "Cancel" : "Close", cancel), save && submit], "bar foot");
   const form = element("form", [...fields, ...isFormatted ? [area] : withJsonView(area), problem, foot], "editor");
   const review = () => { submit.disabled = !fields.length && seen === item.seen && Boolean(seen) && area.value === area.defaultValue; };
   const showConflict = ({item: now}) => {
     const text = now ? "Another client has changed this since you opened it. Nothing was saved. Now it is:" : "Another client has deleted this since you opened it. Nothing was saved.";
-    problem.replaceChildren(element("div", [text, now && element("pre", now.value ?? `a ${now.type}`)]));
+    problem.replaceChildren(element("div", [text, now && element("pre", textOf(now) ?? `a ${now.type}`)]));
     if (now?.value == null || now.fixed) return;
     seen = now.seen;
     submit.textContent = "Overwrite";
@@ -121,11 +122,12 @@ async function showItem(source, name) {
   back.ariaLabel = "Back to the list";
   if (item !== undefined) updateListed(name, item);
   if (!item) return $("detail").replaceChildren(element("div", back, "bar"), element("p", problem.detail ? problemText(problem) : `This ${KINDS[source.kind].one} does not exist.`, "empty"));
-  const reload = () => own === openings && showItem(source, name), type = TYPES[item.type], label = item.label ?? item.name;
+  const reload = () => own === openings && showItem(source, name), type = TYPES[item.type], label = item.shell_label ?? item.label ?? item.name;
   const erase = async () => {
     if (!await remove(source, `Delete this ${KINDS[source.kind].one}?`, label, {name, seen: item.seen})) return;
     $("detail").replaceChildren();
     updateListed(name, null);
+    showCollection();
     go({name: null});
   };
   const hasTtl = source.kind !== "documents";

@@ -92,7 +92,7 @@ async function showHotKeys() {
   const answer = await ask("console/hot-keys");
   const keys = answer.keys ?? [];
   fill($("hot"), [
-    ["key", row => row.label ?? row.name, "stored"], ["in", row => (row.kind === "redis" ? "Redis " : "") + sourceLabel(row)],
+    ["key", row => row.shell_label ?? row.label ?? row.name, "stored"], ["in", row => (row.kind === "redis" ? "Redis " : "") + sourceLabel(row)],
     ["requests/s", row => `≈ ${rounded.format(row.per_s)}`, "number"],
   ], keys, answer.detail ? problemText(answer) : "No key stands out.");
   keys.forEach((row, at) => {

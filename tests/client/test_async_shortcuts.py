@@ -10,9 +10,11 @@ from tests.client.fake_server import FakeServer
 from tests.core.client.fake_shards import REPLY_LOST, REQUEST_LOST
 from zkv import requests
 from zkv.client.aio import call_of
+from zkv.client.runners import submit
 from zkv.core.client import loop_shortcuts
 from zkv.core.client.request import WRITE, KeyRequest
 from zkv.core.client.shortcut import IDS_PER_SHORTCUT
+from zkv.core.client.steps import Together
 from zkv.core.shard.commands import MAJORITY, Put, WriteGroup
 
 
@@ -97,5 +99,46 @@ def test_malformed_lone_request_fails_alone(server: FakeServer, item: object) ->
         assert not client._io._sockets.send_shortcut(request, None, 10**15, 10**14, 1)
         assert (request.deadline_ms, client._io._shortcuts.open) == (0, {})
         assert await client.increment("k") == 1
+
+    run(server, work)
+
+
+@pytest.mark.parametrize(
+    "event", ["none", "new leader", "cancelled", "closed", pytest.param("stopped", marks=pytest.mark.slow)]
+)
+def test_reads_of_a_step_take_the_shortcut_and_survive(server: FakeServer, event: str) -> None:
+    keys = server.keys_in(1, 3)
+    leader, follower = server.leader_address(1), server.shards[2].info.leader_member().node
+
+    async def work(client: zkv.AsyncClient) -> None:
+        def read() -> Awaitable[list[object]]:
+            return submit(client.ask, Together([*map(requests.get, keys)]))
+
+        await client.mput({key: key for key in keys})
+        shortcuts = client._io._shortcuts
+        while client._io._sending is not None:
+            await asyncio.sleep(0)
+        if event in ("new leader", "stopped"):
+            server.run_in_thread(lambda: server.set_leader(1, follower, publish=False))
+        if event == "stopped":
+            server.silent.add(leader)
+        shortcuts.batching_until_ms = 0
+        results = read()
+        client._io._sending.cancel()
+        client._io._send_reads()  # at once, so that no turn of the router comes first
+        assert len(shortcuts.open) == len(keys)
+        if event == "closed":
+            await client.close()
+            assert [*map(type, await results)] == [zkv.Unavailable] * len(keys)
+            return
+        if event == "stopped":
+            server.stop_node(leader)
+        if event == "cancelled":
+            results.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await results
+            results = read()
+        assert await results == keys
+        assert (shortcuts.open, shortcuts._adopted) == ({}, {})
 
     run(server, work)

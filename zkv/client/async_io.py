@@ -7,7 +7,8 @@ Requests wait in an inbox until the next send, so a `__del__` method or signal h
 results have arrived, the next send waits until the tasks that these results resume have run. The new requests of those
 tasks then leave together.
 
-A single request takes a shortcut (`LoopShortcuts`): it skips the inbox and the router, and leaves at once.
+A single request takes a shortcut (`LoopShortcuts`): it skips the inbox and the router, and leaves at once. The reads
+of one step meet in the inbox, and skip the router if nothing else has happened by the next send.
 """
 
 import asyncio
@@ -18,7 +19,7 @@ from typing import Any, Final, TypeVar
 from zkv.client import guards
 from zkv.client.cache import ClientCache
 from zkv.client.socket_loop import SocketLoop
-from zkv.core.client.loop_shortcuts import CALLS_MAX
+from zkv.core.client.loop_shortcuts import CALLS_MAX, WITH_OTHERS, Submitted
 from zkv.core.client.request import KeyRequest, LongBatch, Request
 from zkv.core.client.results import Finished
 from zkv.core.client.shortcut import CALL_TYPES
@@ -28,7 +29,6 @@ from zkv.net.clock import now_ms
 T = TypeVar("T")
 _TIMER_S_MAX: Final = 3_600.0
 _HITS_PER_YIELD: Final = 64
-Submitted = tuple[Request[object], object, int, int]  # ..., future or Done, deadline_ms, submitted_ms
 Done = Callable[[object], None]  # gets the result or the ZkvError
 Call = Callable[[KeyRequest[Any], int, Done], None]  # see `AsyncIo.call`
 
@@ -55,7 +55,8 @@ class AsyncIo:
         self._loop = asyncio.get_running_loop()
         self._process = guards.current_process()
         self._inbox: deque[Submitted] = deque()
-        self._sending: asyncio.Handle | None = None  # the scheduled call of `_send`
+        self._sending: asyncio.Handle | None = None  # the scheduled call of `_send` or `_send_reads`
+        self._router_must_send = False  # it has received, and relies on the scheduled call
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due_s = 0.0  # `TimerHandle.when` is missing in uvloop
         self._shortcuts = sockets.shortcuts
@@ -104,6 +105,10 @@ class AsyncIo:
 
     def _start(self, request: Request[object], token: object, deadline_ms: int, now: int, open_max: int) -> None:
         if self._sending is None and not self._is_working and isinstance(request, CALL_TYPES):
+            if request.token is WITH_OTHERS:
+                self._inbox.append((request, token, deadline_ms, now))
+                self._sending = self._loop.call_soon(self._send_reads)
+                return
             self._is_working = True
             try:
                 is_sent = self._sockets.send_shortcut(request, token, deadline_ms, now, open_max)
@@ -222,7 +227,7 @@ class AsyncIo:
             return
         sockets = self._sockets
         now = now_ms()
-        self._is_working = True
+        self._is_working = self._router_must_send = True
         try:
             self._shortcuts.hand_over(now)
             now = sockets.receive(sockets.poller.ready(0))
@@ -237,12 +242,36 @@ class AsyncIo:
         elif self._sending is None:
             self._send()
 
+    def _send_reads(self) -> None:
+        """Send the inbox by the shortcut if it has only a few reads for one node, and otherwise by the router."""
+        inbox = self._inbox
+        if not inbox or self._router_must_send or self._is_closed or self._process.is_forked_child:
+            self._send()
+            return
+        now = now_ms()
+        self._is_working = True
+        self._sending = None
+        reads = [*inbox]
+        try:
+            if self._sockets.send_reads(reads, now):
+                for _ in reads:
+                    inbox.popleft()
+                if self._sockets.poller.recheck():
+                    self._loop.call_soon(self._read)
+        finally:
+            self._is_working = False
+            if self._shortcut_timer is None and self._shortcuts.open:
+                self._set_shortcut_timer(now)
+            if inbox:
+                self._send()
+
     def _send(self) -> None:
         """Give the requests of the inbox to the router, send its messages, and set the timer for the next turn.
 
         If the client was garbage-collected and no call is left, this closes the sockets.
         """
         self._sending = None
+        self._router_must_send = False
         if self._is_closed or self._process.is_forked_child:
             return
         sockets = self._sockets

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 from zkv.client import guards
 from zkv.client.future import ResultFuture
 from zkv.core.client.durations import Duration
+from zkv.core.client.loop_shortcuts import mark_reads
 from zkv.core.client.request import Request
 from zkv.core.client.steps import Pause, Steps, TimeLimited, Together, Unawaited, mark_awaited
 from zkv.errors import ZkvError
@@ -133,6 +134,7 @@ def submit(ask: AsyncAsk, step: Request[Any], timeout_s: Duration | None = None)
         return _send_unawaited(ask, step.request)
     if isinstance(step, Pause):
         return asyncio.sleep(step.pause_s)
+    mark_reads(step.requests)
     return asyncio.gather(*[ask(one, timeout_s=timeout_s) for one in step.requests], return_exceptions=True)
 
 

@@ -2,7 +2,7 @@
 
 from tests.core.client.fake_cluster import FakeCluster
 from zkv.core.client import operations as ops
-from zkv.core.client.loop_shortcuts import LoopShortcuts
+from zkv.core.client.loop_shortcuts import CALLS_MAX, LoopShortcuts, mark_reads
 from zkv.core.client.request import KeyRequest
 
 
@@ -23,3 +23,26 @@ def test_lone_write_does_not_overtake_one_that_waits_for_its_frame() -> None:
     assert not is_short(ops.put("k", "3"))
     cluster.run(held)
     assert is_short(ops.put("k", "3"))
+
+
+def test_reads_of_a_step_begin_in_their_order_or_not_at_all() -> None:
+    cluster = FakeCluster()
+    keys, distant = cluster.keys_in(1, 3), cluster.key_in(2)
+    cluster.result(ops.mget([*keys, distant]))
+    cluster.run(for_ms=100)
+    calls, now_ms = LoopShortcuts(cluster.router), cluster.now_ms
+
+    def sent_keys(*requests: KeyRequest[object]) -> list[bytes]:
+        mark_reads(requests)
+        frame = calls.begin_reads([(one, object(), now_ms + 5_000, now_ms) for one in requests], now_ms)
+        assert [bool(one.deadline_ms) for one in requests] == [frame is not None] * len(requests)
+        return [] if frame is None else [group.keys[0] for group in frame.groups]
+
+    assert not sent_keys(ops.get(keys[0]), ops.get(distant))
+    assert not sent_keys(ops.get(keys[0]), ops.get("k", table="unknown"))
+    assert not sent_keys(ops.get(keys[0]), ops.put(keys[1], "v"))
+    assert not sent_keys(*[ops.get(keys[0]) for _ in range(CALLS_MAX + 1)])
+    assert sent_keys(*map(ops.get, keys)) == keys
+    calls.hand_over(now_ms)
+    cluster.ask(ops.put(keys[0], "queued"))
+    assert not sent_keys(*map(ops.get, keys))

@@ -1,9 +1,12 @@
 """Lets single requests of an event loop take a Shortcut over the router's own connections (rule 12).
 
+The reads of one step can take it together, in one frame and in their order. Each of them is a call of its own.
+
 The router adopts a call after LOOK_MS, or as soon as it has other work. While requests come in batches, none takes a
 shortcut, because in the router's queues they share request groups and frames. No write overtakes those queues.
 """
 
+from collections.abc import Sequence
 from typing import Any, Final
 
 from zkv.core.client.attempts import NEVER
@@ -13,11 +16,26 @@ from zkv.core.client.router import Router, ToClient
 from zkv.core.client.shortcut import LOOK_MS, UNUSUAL, Handover, Shortcut
 from zkv.core.message import Message
 from zkv.core.protocol.frames import ReplyFrame
+from zkv.core.shard.request_groups import Group
 
 CALLS_MAX: Final = 8  # calls at a time, including adopted ones; each shortcut is a session in the shards
 BATCHING_MS: Final = 5  # no shortcut call begins for this long after a batch
 
 _Call = tuple[Shortcut, object, int]  # ..., token, sent_ms
+Submitted = tuple[Request[Any], object, int, int]  # ..., token, deadline_ms, submitted_ms
+
+WITH_OTHERS: Final = object()  # the token of a read until it is submitted: further reads of its step follow at once
+
+
+def mark_reads(requests: Sequence[Request[Any]]) -> None:
+    """Give the requests of a step the token WITH_OTHERS, if they are a few new reads."""
+    if not 1 < len(requests) <= CALLS_MAX:
+        return
+    for request in requests:
+        if type(request) is not KeyRequest or request.kind == WRITE or request.deadline_ms:
+            return
+    for request in requests:
+        request.token = WITH_OTHERS
 
 
 class LoopShortcuts:
@@ -65,8 +83,42 @@ class LoopShortcuts:
         self.address = path.address
         return path.frame((group,))
 
+    def begin_reads(self, reads: Sequence[Submitted], now_ms: int) -> Message | None:
+        """Begin a call for each of these requests, and return their one message for `address`.
+
+        Either all begin or none does, so that none overtakes another. They must have passed `mark_reads`, and go to one
+        node. After None, submit them to the router.
+        """
+        free, count = self._free, len(reads)
+        if now_ms < self.batching_until_ms or self.open or self._router.has_queued:
+            return None
+        if count + len(self._adopted) > CALLS_MAX:
+            return None
+        while len(free) < count:
+            free.insert(0, self._router.new_shortcut(shares_thread=True))
+        paths = free[-count:]  # the replies restore this order, so single writes stay in one session
+        groups: list[Group] = []
+        calls: dict[int, _Call] = {}
+        try:
+            for path, (request, token, deadline_ms, _) in zip(paths, reads, strict=True):
+                if request.token is not WITH_OTHERS or deadline_ms - now_ms < LOOK_MS:
+                    return None
+                if (group := path.begin(request, deadline_ms, now_ms)) is None:
+                    return None
+                groups.append(group)
+                calls[path.id] = (path, token, now_ms)
+                if path.address != paths[0].address:
+                    return None
+            del free[-count:]
+            self.open, self.address = calls, paths[0].address
+            return paths[0].frame(tuple(groups))
+        finally:
+            if not self.open:  # also if a malformed request has raised an error
+                for path in paths[: len(calls)]:
+                    path.not_sent()
+
     def not_sent(self) -> None:
-        """Undo the latest `begin`, because its message could not be sent.
+        """Undo the latest call, because its message could not be sent.
 
         The caller submits the request to the router.
         """

@@ -66,8 +66,9 @@ def bounds(window: ScanWindow, partitioner: Partitioner) -> tuple[bytes, bytes]:
     """
     low, high = b"", b""
     if partitioner == Partitioner.RANGE:
-        low = max(window.start, window.prefix)
-        high = _lower_end(window.end, after_prefix(window.prefix))
+        low, high = window.start, window.end
+        if window.prefix:
+            low, high = max(low, window.prefix), _lower_end(high, after_prefix(window.prefix))
     if window.position is not None:
         if window.reverse:
             high = _lower_end(high, window.position)

@@ -61,6 +61,7 @@ class StoreState(NamedTuple):
     is_in_transaction: bool = False
     is_on_snapshot: bool = False
     journal: Journal | None = None  # that of the transaction
+    has_read: Callable[[bytes], bool] | None = None  # whether the transaction has found the row with this key
     reads: Reads | None = None  # gets what the queries of the command read
     given_disk: Disk | None = None  # in place of that of the environment
     allows_disk: bool = True

@@ -108,10 +108,15 @@ class IdCursor:
         return [stored.row.value for stored in found[:1]]
 
 
+def reads_other_ids_at_once(state: StoreState, collection: Collection, key: bytes) -> bool:
+    """Whether a read of the document at `key` can include the other forms of its `_id` without a further request."""
+    return collection.is_in_one_shard and (state.has_read is None or not state.has_read(key))
+
+
 class IdRead:
     """The one `request` of a query by `_id`: it reads the document's row and the index row of its bucket.
 
-    The caller sees the encoded `others` as the same `_id`. The request also reads them if that needs no other shard.
+    The caller sees the encoded `others` as the same `_id`. The request also reads them if that adds no request.
     """
 
     def __init__(
@@ -123,7 +128,7 @@ class IdRead:
         self.key, self.index_key = document_key(collection, bucket, encoded_id), collection.roots[bucket] + INDEXES
         self._others = others
         keys = [self.index_key, self.key]
-        if others and collection.is_in_one_shard:
+        if others and reads_other_ids_at_once(state, collection, self.key):
             keys += map(self.key.removesuffix(encoded_id).__add__, others)
         self.request = requests.read_rows(keys)
 

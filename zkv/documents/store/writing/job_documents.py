@@ -17,6 +17,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.reading.form_matches import matches_of
+from zkv.documents.store.reading.id_cursor import reads_other_ids_at_once
 from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import read_documents
@@ -63,7 +64,10 @@ class DocumentsById:
         guesses = None if bucket is None else {job.target: bucket}
         opened, query = OpenCollection(self._collection), job.modification.query
         others = encoded_other_ids(query.form, query.filter) if query.form else []
-        at_once = others if others and self._collection.is_in_one_shard else []
+        at_once: list[bytes] = []
+        if others:
+            key = document_key(self._collection, 0, job.target)  # a collection in one shard has only this bucket
+            at_once = others if reads_other_ids_at_once(self._state, self._collection, key) else []
         found = yield from read_documents(opened, [job.target, *at_once], guesses)
         if not found and others and not at_once:
             found = yield from read_documents(opened, others)

@@ -3,6 +3,8 @@
 from functools import partial
 from typing import Any
 
+from pydantic import BaseModel
+
 import zkv
 from tools.costs.loads import Load, gather_leaders
 from zkv.client.async_documents import AsyncCollection
@@ -30,6 +32,18 @@ async def application_loads(client: zkv.AsyncClient) -> dict[str, Load]:
         "the client's find by _id": lambda number: sales.find_one({"_id": number}),
         "the client's page of 20": partial(_newest, sales),
     }
+
+
+class _Sale(BaseModel):
+    id: int
+    user: str
+    at: int
+
+
+def typed_loads(client: zkv.AsyncClient) -> dict[str, Load]:
+    """Return a load that reads the sales of `application_loads` as models, and so sends a guard."""
+    sales = client.app("shop").collection("sales", _Sale)
+    return {"a typed page of 20": lambda _: sales.find({"user": "user1"}, sort=[("at", -1)], limit=20).to_list()}
 
 
 async def _newest(sales: AsyncCollection, number: int) -> None:

@@ -4,11 +4,12 @@ from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any, Literal
-from uuid import UUID
+from uuid import UUID, uuid4
 
 import pytest
 from bson import Binary, CodecOptions, Decimal128, Int64, encode
 from bson.binary import JAVA_LEGACY
+from pydantic import Field, create_model
 
 import zkv
 from zkv.client.migrations.forms import in_form
@@ -117,3 +118,18 @@ def test_form_of_one_model_does_not_change_what_another_reads(app: zkv.App, othe
     stored = {"_id": 1, "born": "2030-01-02"}
     for order in (models, models[::-1]):
         assert in_form(order, stored) == in_form(order, stored | changes) == stored | changes
+
+
+def test_generated_defaults_and_adjusted_times_are_stored(app: zkv.App) -> None:
+    model = create_model("Pet", chip=(UUID, Field(default_factory=uuid4)), at=(datetime, ...))
+    models = [app.collection("pets", model, times="utc")._declared]
+    result = in_form(models, {"_id": 1, "at": "2030-01-02T01:00:00.000007+01:00"})
+    assert (type(result["chip"]), result["at"]) == (Binary, MIDNIGHT)
+
+
+@pytest.mark.parametrize(("file", "ages"), [("<cell>", [3, 2]), ("zoo.py", [1, 2, 3])])
+def test_cell_that_runs_again_replaces_its_migration(app: zkv.App, file: str, ages: list[int]) -> None:
+    variables = {"pets": app.collection("pets"), "__file__": "zoo.py"}
+    for age, name in enumerate(["rename", "weigh", "rename"], 1):
+        exec(compile(f"@pets.migration({{'age': {age}}})\ndef {name}(pet): ...", file, "exec"), variables)
+    assert [one.filter["age"] for one in app._declared.collections()["pets"].migrations] == ages

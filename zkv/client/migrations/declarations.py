@@ -5,8 +5,10 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakKeyDictionary, WeakSet
+
+from zkv.client.tasks.definitions import is_defined_again
 
 if TYPE_CHECKING:  # bson is loaded at the first use
     from zkv.client.documents import CollectionAttributes
@@ -23,13 +25,29 @@ class DeclaredCollection:
     migrations: "list[Migration]" = field(default_factory=list)
 
 
+class _Registered(NamedTuple):
+    """A migration. It keeps its model registered."""
+
+    collection: str
+    migration: "Migration"
+    function: Callable[..., Any]
+    model: "Declaration[Any] | None"
+
+    def replaces(self, old: "_Registered") -> bool:
+        """Whether it repeats an earlier declaration, or comes from a notebook's cell that runs again."""
+        if (old.collection, old.migration.name) != (self.collection, self.migration.name):
+            return False
+        has_same_filter = repr(old.migration.filter) == repr(self.migration.filter)
+        return has_same_filter or is_defined_again(old.function, self.function)
+
+
 class Declarations:
     """A model counts while the program has its handle, so a function can open collections any number of times."""
 
     def __init__(self) -> None:
         self.cached_functions: WeakSet[Any] = WeakSet()
         self._models: WeakKeyDictionary[Declaration[Any], None] = WeakKeyDictionary()
-        self._migrations: dict[tuple[str, str, str], tuple[Migration, Declaration[Any] | None]] = {}
+        self._migrations: list[_Registered] = []
 
     def add_collection(self, handle: "CollectionAttributes[Any] | TypedAttributes[Any, Any]") -> None:
         """Register a new handle, and let it take migrations."""
@@ -39,6 +57,12 @@ class Declarations:
         add = partial(self._add_migration, handle.name, model, handle._scope.types)
         handle._scope = handle._scope._replace(add_migration=add)
 
+    def include(self, other: "Declarations") -> None:
+        """Add what another object of the same app has declared."""
+        self.cached_functions |= other.cached_functions
+        self._models.update(other._models)
+        self._migrations += other._migrations
+
     def collections(self) -> dict[str, DeclaredCollection]:
         """Return the collections that have a model or a migration, by their names."""
         gc.collect()  # or a handle that the program has dropped would count by chance
@@ -46,8 +70,8 @@ class Declarations:
         for reference in self._models.keyrefs():  # a copy, because other threads can open collections
             if (model := reference()) is not None:
                 found[model.namespace.collection].models.append(model)
-        for (name, _, _), (migration, _) in list(self._migrations.items()):
-            found[name].migrations.append(migration)
+        for one in self._migrations:
+            found[one.collection].migrations.append(one.migration)
         return dict(found)
 
     def _add_migration(
@@ -58,8 +82,11 @@ class Declarations:
         filter: Mapping[str, Any],
         function: Callable[..., Any],
     ) -> None:
-        """A migration keeps its model registered, and replaces an earlier one with the same name and filter."""
         from zkv.client.migrations.functions import migration_of
 
         migration = migration_of(filter, function, types, "utc" if model is None else model.mapping.times)
-        self._migrations[collection, migration.name, repr(migration.filter)] = migration, model
+        new = _Registered(collection, migration, function, model)
+        replaced = [place for place, old in enumerate(self._migrations) if new.replaces(old)]
+        for place in reversed(replaced):
+            del self._migrations[place]
+        self._migrations.insert(min(replaced, default=len(self._migrations)), new)

@@ -1,16 +1,18 @@
 """The form in which a migration stores a document, for a collection with any number of models."""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 from zkv.client.models.methods import Declaration
 from zkv.documents.migrations import Rejected
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.errors import CodecError
 
+_ADVICE: Final = "let the model accept and keep its own values and defaults, or convert the value in a migration"
+
 
 def in_form(models: Sequence[Declaration[Any]], document: Document) -> Document:
-    """Return the document in the form of the models that can read it. Raises Rejected if none of them can."""
+    """Return the document in the form of the models that can read it. Raises Rejected if it has no such form."""
     forms: dict[Declaration[Any], Document] = {}
     reasons = []
     for model in models:
@@ -18,12 +20,23 @@ def in_form(models: Sequence[Declaration[Any]], document: Document) -> Document:
             forms[model] = model.form.migrated(document)
         except CodecError as error:
             reasons.append(str(error.__cause__ or error.what))
+            if _reads(model, document):
+                problem = f"cannot be stored in the form of {model.mapping.model.__name__}"
+                raise Rejected(problem, f"{reasons[-1]}; {_ADVICE}") from error
     if models and not forms:
         names = " or ".join(one.mapping.model.__name__ for one in models)
         raise Rejected(f"no valid {names}", "; ".join(reasons), is_invalid=True)
     if len(forms) == 1 or len({encode(form) for form in forms.values()}) == 1:
         return next(iter(forms.values()))
     return _in_common_form(document, forms)
+
+
+def _reads(model: Declaration[Any], document: Document) -> bool:
+    try:
+        model.mapping.read(document)
+    except CodecError:
+        return False
+    return True
 
 
 def _in_common_form(document: Document, forms: dict[Declaration[Any], Document]) -> Document:

@@ -65,7 +65,7 @@ class AppTasks:
         """Register a task, or replace one that a notebook's cell defines again. Raises InvalidRequest."""
         task = TaskDefinition(self, function, arguments)
         known = self.by_name.get(task.name)
-        if known is not None and not _is_defined_again(known.function, function):
+        if known is not None and not is_defined_again(known.function, function):
             raise InvalidRequest(f"app {self.name} has a task {task.name} already", advice="give one of them a `name`")
         self.by_name[task.name] = task
         return task
@@ -165,7 +165,7 @@ def wraps_coroutine(function: Callable[..., Any]) -> bool:
     return inspect.iscoroutinefunction(inspect.unwrap(function, stop=inspect.iscoroutinefunction))
 
 
-def _is_defined_again(earlier: Callable[..., Any], later: Callable[..., Any]) -> bool:
+def is_defined_again(earlier: Callable[..., Any], later: Callable[..., Any]) -> bool:
     """Whether a notebook or a prompt has compiled a new `def` that takes the name of an earlier one."""
     old, new = (inspect.unwrap(one, stop=inspect.ismethod) for one in (earlier, later))
     if not inspect.isfunction(old) or not inspect.isfunction(new):

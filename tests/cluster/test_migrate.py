@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -33,7 +34,7 @@ from zkv.testing import Cluster, run_jobs
 
 pytestmark = pytest.mark.cluster
 NewRelease = Callable[[], zkv.App]
-NAMES = [f"desk{number}" for number in range(12)]
+NAMES = [f"desk{number}" for number in range(20)]
 _numbers = count()
 MODULE = """import zkv
 app = zkv.AsyncApp({name!r})
@@ -83,6 +84,13 @@ def tickets_of(app: zkv.App, *indexes: zkv.Index) -> zkv.TypedCollection[Ticket]
         ticket["subject"] = ticket["title"].lower()
 
     return tickets
+
+
+def command(directory: Path, code: int, *arguments: str) -> str:
+    words = [sys.executable, "-m", "zkv", "migrate", *arguments]
+    done = subprocess.run(words, cwd=directory, capture_output=True, text=True, check=False)
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stdout or done.stderr
 
 
 def listed(findings: list[zkv.MigrationFinding]) -> dict[str, list[str]]:
@@ -165,10 +173,7 @@ def test_asyncio_app_migrates_a_sharded_collection(release: NewRelease) -> None:
 
 def test_command_has_exit_codes_and_json(cluster: Cluster, release: NewRelease, tmp_path: Path) -> None:
     def migrate(code: int, *arguments: str) -> str:
-        words = [sys.executable, "-m", "zkv", "migrate", "--address", target(cluster), *arguments]
-        done = subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, check=False)
-        assert done.returncode == code, done.stderr
-        return done.stdout or done.stderr
+        return command(tmp_path, code, "--address", target(cluster), *arguments)
 
     app = release()
     (tmp_path / "desk.py").write_text(MODULE.format(name=app.name))
@@ -267,3 +272,51 @@ def test_only_prune_drops_undeclared_schedules(release: NewRelease) -> None:
     for found in (new.migrate().undeclared, new.migrate(check=True, prune=True).steps, new.migrate(prune=True).steps):
         assert sorted(one.subject for one in found) == ["gone", "moved", "unscheduled"]
     assert [one.task for one in run(old.client.ask, stored_schedules(rows))] == ["kept"]
+
+
+def test_check_lists_results_that_the_collection_refuses(cluster: Cluster, release: NewRelease) -> None:
+    tickets = tickets_of(app := release()).raw
+    tickets.count_documents({})
+    with cluster.client(timeout_s=30) as admin:
+        options = {"validator": {"subject": {"$ne": "spam"}}}
+        documents.run(admin.ask, documents.new_store().create_collection(Namespace(app.name, "tickets"), options))
+    tickets.create_index("subject", unique=True, sparse=True)
+    tickets.insert_many([{"_id": 1, "subject": "a"}, {"_id": 2, "title": "A"}, {"_id": 3, "title": "Spam"}])
+    assert listed(app.migrate(check=True).problems) == {
+        "duplicates under the existing unique index subject_1": ["1", "2"],
+        "the collection refuses the result": ["3"],
+    }
+
+
+def test_check_lists_the_jobs_in_a_queue_that_new_workers_do_not_serve(release: NewRelease) -> None:
+    old, new = release(), release()
+    job = old.task(name="moved", queue="former")(lambda: None).enqueue()
+    new.task(name="moved")(lambda: None)
+    assert listed(new.migrate(check=True).problems) == {"no task has the queue former": [job.id]}
+    new.task(name="other", queue="former")(lambda: None)
+    assert new.migrate(check=True).passed
+
+
+def test_command_refuses_an_address_that_it_would_ignore(cluster: Cluster, release: NewRelease, tmp_path: Path) -> None:
+    (tmp_path / "desk.py").write_text(f"import zkv; app = zkv.App({release().name!r}, {target(cluster)!r})")
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        assert "another address" in command(tmp_path, 2, "desk", "--address", f"127.0.0.1:{other.getsockname()[1]}")
+
+
+def test_module_can_set_the_address_as_dotenv_does(
+    cluster: Cluster, release: NewRelease, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("ZKV_ADDRESS", raising=False)
+    setting = f"import os; assert os.environ.setdefault('ZKV_ADDRESS', {target(cluster)!r}) == {target(cluster)!r}\n"
+    (tmp_path / "desk.py").write_text(setting + MODULE.format(name=release().name))
+    assert command(tmp_path, 0, "desk").startswith("passed")
+
+
+def test_command_covers_all_objects_of_its_app(cluster: Cluster, release: NewRelease, tmp_path: Path) -> None:
+    app = release()
+    app.task(name="mail")(lambda: None).enqueue()
+    app.collection("tickets").insert_one({"title": "a"})
+    backend = "backend = zkv.App(app.name); backend.task(name='mail')(lambda: None)"
+    (tmp_path / "desk.py").write_text(MODULE.format(name=app.name) + backend)
+    for module in ("desk:backend", "desk"):
+        assert "pending: 1; problems: 0" in command(tmp_path, 1, module, "--check", "--address", target(cluster))

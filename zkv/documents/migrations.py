@@ -7,15 +7,17 @@ no further step. So a run stores no position, and can be killed, repeated, or ru
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from zkv.documents.collation import Collation, effective
+from zkv.documents.collation import effective
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.scalars.nesting_depth import check_depth
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.catalogue.validators import require_valid
 from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.index_builds.duplicates import DuplicateFinder
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
-from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.document_size import require_size
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.query_execution import Matches, Query
@@ -55,9 +57,11 @@ class Outcome(NamedTuple):
 class _Rules:
     """Decides what becomes of a document, without any request."""
 
-    def __init__(self, migrations: Sequence[Migration], in_form: Change, collation: Collation | None) -> None:
+    def __init__(self, migrations: Sequence[Migration], in_form: Change, collection: Collection) -> None:
+        collation = effective(None, collection.collation)
         self._tests = [(one, Query(one.filter, collation=collation).compile_filter().matches) for one in migrations]
         self._in_form = in_form
+        self._validation = collection.validation
 
     def outcome(self, stored: Document) -> Outcome:
         try:
@@ -84,6 +88,7 @@ class _Rules:
         if done or has_new_form:
             check_depth(document)
             require_size(encode(document))
+            require_valid(self._validation, stored, document)
         return Outcome(document, [one.name for one in done], has_new_form)
 
     def _first_match(self, document: Document) -> Migration | None:
@@ -133,7 +138,7 @@ def migrate_documents(
     collection = yield from state.catalogue.without_view(namespace)
     if collection is None:
         return
-    rules = _Rules(migrations, in_form, effective(None, collection.collation))
+    rules = _Rules(migrations, in_form, collection)
     scan = Matches(state, namespace, Query())
     while not scan.is_finished:
         page = yield from scan.next_page(PAGE_DOCUMENTS)
@@ -142,6 +147,13 @@ def migrate_documents(
         if writes and changed:
             yield from _store(state, namespace, _PageUpdate(rules, outcomes), changed)
         report(list(outcomes.values()))
+
+
+def finders_of_existing(store: DocumentStore, namespace: Namespace) -> Steps[list[DuplicateFinder]]:
+    """Return a finder for each unique index of the collection. Each can refuse a result, even if it is undeclared."""
+    collection = yield from store._state.catalogue.without_view(namespace)
+    indexes = () if collection is None else collection.ready_indexes
+    return [DuplicateFinder(index, store._state.required_disk) for index in indexes if index.is_unique]
 
 
 def _store(state: StoreState, namespace: Namespace, update: _PageUpdate, changed: list[bytes]) -> Steps[None]:

@@ -14,13 +14,16 @@ from zkv.cli import options as o
 from zkv.cli.render import note, print_json
 from zkv.client.app import App
 from zkv.client.async_app import AsyncApp
+from zkv.client.lazy import addresses_of
 from zkv.client.migrations.report import MigrationReport
+from zkv.client.socket_loop import target_of
 from zkv.errors import InvalidRequest
 
 _PROGRESS_S: Final = 2
 
 
 def migrate(
+    context: typer.Context,
     module: Annotated[str, typer.Argument(metavar="MODULE[:APP]", help="Module with an app, or one app of a module.")],
     *,
     check: Annotated[bool, typer.Option("--check", help="Change nothing, and list what differs.")] = False,
@@ -35,9 +38,16 @@ def migrate(
 
     Example: zkv migrate shop --check
     """
-    os.environ["ZKV_ADDRESS"] = address  # for the app of the user's module
+    source = context.get_parameter_source("address")
+    wanted: tuple[str, ...] = ()
+    if source is not None and source.name == "COMMANDLINE":  # otherwise the module can set it, as dotenv does
+        os.environ["ZKV_ADDRESS"] = address
+        wanted = target_of((), None)[0]
     with redirect_stdout(sys.stderr):  # what that module prints must not mix with the report
         app = _load(module)
+        if wanted and set(wanted).isdisjoint(addresses_of(app.client)):
+            what = f"--address does not apply, because the code of app {app.name} names another address"
+            raise InvalidRequest(what, advice="remove one of the two")
         with closing(app.client):
             report = app._migrate(_ProgressLines().show, check=check, prune=prune)
     if as_json:
@@ -70,7 +80,10 @@ def _print(report: MigrationReport) -> None:
 
 
 def _load(target: str) -> App:
-    """Import the module, also from the current directory, and return its app. Raises InvalidRequest."""
+    """Import the module, also from the current directory, and return its app. Raises InvalidRequest.
+
+    The app gets the declarations of the module's other objects with its name and cluster, such as a Django backend's.
+    """
     name, colon, attribute = target.partition(":")
     if not all(part.isidentifier() for part in name.split(".")):
         raise InvalidRequest(f"migrate takes MODULE or MODULE:APP, not {target!r}")
@@ -80,10 +93,21 @@ def _load(target: str) -> App:
     except ModuleNotFoundError as error:
         advice = "name it without .py, and install it or run the command in the directory that has it"
         raise InvalidRequest(f"{name} cannot be imported: {error}", advice=advice) from error
-    values = [variables.get(attribute)] if colon else list(variables.values())
     # `isinstance` would evaluate the module's lazy objects.
-    apps: set[App] = {one.blocking for one in values if one is not None and issubclass(type(one), App | AsyncApp)}
-    if len(apps) != 1:
-        what = f"{target} has {'several apps' if apps else 'no app'}"
+    apps: dict[str, App] = {
+        key: one.blocking for key, one in variables.items() if issubclass(type(one), App | AsyncApp)
+    }
+    named = [one for key, one in apps.items() if key == attribute or not colon]
+    if not named or not all(_is_same(named[0], one) for one in named):
+        what = f"{target} has {'several apps' if named else 'no app'}"
         raise InvalidRequest(what, advice="import the app into that module, and name its variable as MODULE:APP")
-    return apps.pop()
+    app = named[0]
+    for other in dict.fromkeys(apps.values()):
+        if other is not app and _is_same(app, other):
+            app._declared.include(other._declared)
+            app._tasks.by_name = other._tasks.by_name | app._tasks.by_name
+    return app
+
+
+def _is_same(app: App, other: App) -> bool:
+    return app.name == other.name and not set(addresses_of(app.client)).isdisjoint(addresses_of(other.client))

@@ -32,6 +32,7 @@ def _schedules(rows: TaskRows, tasks: AppTasks, report: MigrationReport, *, prun
 
 def _check_jobs(rows: TaskRows, tasks: AppTasks, report: MigrationReport) -> Steps[None]:
     by_tag = {task.options.tag: task for task in tasks.by_name.values()}
+    is_served = any(task.options.queue == rows.queue for task in by_tag.values())
     gone: list[MigrationFinding] = []
 
     def check(job_id: str, data: bytes) -> None:
@@ -39,6 +40,9 @@ def _check_jobs(rows: TaskRows, tasks: AppTasks, report: MigrationReport) -> Ste
         if (task := by_tag.get(tag)) is None:
             count_in(gone, MigrationFinding("jobs", tag, "the code has no such task"), [job_id])
             return
+        if not is_served:
+            what, advice = f"no task has the queue {rows.queue}", f"run a worker with --queue {rows.queue}"
+            count_in(report.problems, MigrationFinding("jobs", task.name, what, detail=advice), [job_id])
         try:
             task.signature.with_defaults(task.signature.decode(data))
         except InvalidRequest as error:

@@ -17,7 +17,7 @@ from zkv.core.client.memo_deletion import drop_results_of_app
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
-from zkv.documents.migrations import Outcome, migrate_documents
+from zkv.documents.migrations import Outcome, finders_of_existing, migrate_documents
 from zkv.documents.scalars.types import shown
 from zkv.documents.store.catalogue.view import IsView
 from zkv.documents.store.document_store import DocumentStore
@@ -71,17 +71,19 @@ class _CollectionRun:
 
     def documents(self, progress: Progress) -> Steps[None]:
         store, report = self._store, self._report
-        finders: Sequence[DuplicateFinder] = ()
+        existing: Sequence[DuplicateFinder] = ()
+        new: Sequence[DuplicateFinder] = ()
         if report.is_check:
+            existing = yield from finders_of_existing(store, self._namespace)
             with suppress(DocumentError):  # `indexes` reports it
-                finders = yield from self._indexes.duplicate_finders()
+                new = yield from self._indexes.duplicate_finders()
         read, total = 0, (yield from store.count(self._namespace))
 
         def add_page(outcomes: Sequence[Outcome]) -> None:
             nonlocal read
             for outcome in each(outcomes):
                 self._count(outcome)
-                for finder in finders:
+                for finder in (*existing, *new):
                     self._add_to(finder, outcome.document)
             read += len(outcomes)
             progress(self._name, read, max(read, total))
@@ -89,11 +91,17 @@ class _CollectionRun:
         models = {(one.mapping.model, one.mapping.times): one for one in self._declared.models}
         migrations, form = self._declared.migrations, partial(in_form, list(models.values()))
         yield from migrate_documents(store, self._namespace, migrations, form, add_page, writes=not report.is_check)
+        # Without a step, they could only find a key that has moved to another document during the scan.
+        if any(step.subject == self._name for step in report.steps):
+            self._add_duplicates(existing, "existing unique index")
+        self._add_duplicates(new, "unique index")
+
+    def _add_duplicates(self, finders: Sequence[DuplicateFinder], title: str) -> None:
         for finder in finders:
             count, ids = finder.result()
             if count:
-                finding = MigrationFinding("duplicates", self._name, f"duplicates under the unique index {finder.name}")
-                count_in(report.problems, finding, map(shown, ids), count)
+                finding = MigrationFinding("duplicates", self._name, f"duplicates under the {title} {finder.name}")
+                count_in(self._report.problems, finding, map(shown, ids), count)
 
     def indexes(self, *, prune: bool) -> Steps[None]:
         """A collection without a model declares no indexes, and keeps all that it has."""

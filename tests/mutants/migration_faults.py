@@ -5,7 +5,9 @@ from tests.mutants.mutant import Edit, Mutant
 
 def _fault(name: str, harm: str, old: str, new: str) -> Mutant:
     edit, test = Edit("zkv/documents/migrations.py", old, new), "tests/documents/store/test_migrations.py"
-    return Mutant(name, "89", harm, (edit,), seeds=0, tests=(test,), why="simulated clients run no migrations")
+    return Mutant(
+        name, "89", harm, (edit,), seeds=0, tests=(test,), why="only a plan that includes migrations runs them"
+    )
 
 
 FAULTS = (

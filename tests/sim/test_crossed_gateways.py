@@ -11,6 +11,7 @@ from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.gateways import document_model as model
 from zkv.lab.sim.crossed.gateways.document_model import User
 from zkv.lab.sim.crossed.gateways.history import Change, Operation, contradiction, emptying
+from zkv.lab.sim.crossed.gateways.migrations import MIGRATIONS
 from zkv.lab.sim.crossed.gateways.shard_keys import SHARD_KEYS
 from zkv.lab.sim.crossed.gateways.tree_model import Command, execute
 from zkv.lab.sim.plan import Plan
@@ -91,3 +92,10 @@ def test_event_hits_the_shard_keys_and_the_seed_passes(event: str) -> None:
     report = simulate(1, Plan(crossed=True, include=(SHARD_KEYS, event)))
     assert (report.result, report.failures) == ("passed", [])
     assert report.coverage[SHARD_KEYS][event] > 0
+
+
+@pytest.mark.release
+def test_migrations_lose_no_write_in_an_outage() -> None:
+    report = simulate(1, Plan(crossed=True, include=(MIGRATIONS, matrix.MAJORITY_OUTAGE)))
+    assert (report.result, report.failures) == ("passed", [])
+    assert report.coverage[MIGRATIONS][matrix.MAJORITY_OUTAGE] > 0

@@ -17,6 +17,7 @@ from zkv.lab.sim.backups import State as Rows
 from zkv.lab.sim.crossed import events, matrix
 from zkv.lab.sim.crossed.coverage import Place, Shard
 from zkv.lab.sim.crossed.gateways.documents import Documents
+from zkv.lab.sim.crossed.gateways.migrations import MIGRATIONS, Migrations
 from zkv.lab.sim.crossed.gateways.shard_keys import SHARD_KEYS, ShardKeys
 from zkv.lab.sim.crossed.gateways.trees import Trees
 from zkv.lab.sim.crossed.gateways.use import Use
@@ -30,6 +31,7 @@ _USES: Final[dict[str, tuple[str, type[Use]]]] = {
     matrix.REDIS_TREES: ("redis", Trees),
     matrix.DOCUMENTS: ("mongo", Documents),
     SHARD_KEYS: ("mongo", ShardKeys),
+    MIGRATIONS: ("mongo", Migrations),
 }
 _GATEWAYS: Final = 2
 _GATEWAY_KILL: Final = "gateway kill"
@@ -73,7 +75,7 @@ class GatewayLoad:
     def events(self) -> Mapping[str, Event]:
         """The events that this load adds or replaces, such as flushes, wrong clocks, and splits that may cut."""
         own: dict[str, Event] = {name: partial(self._command, name) for name in (matrix.FLUSH, matrix.RENAME)}
-        if any(use.name == SHARD_KEYS for use in self._uses):
+        if any(isinstance(use, ShardKeys) for use in self._uses):
             own = {_GATEWAY_KILL: self._kill_gateway}
         return own | {
             matrix.WRONG_CLOCK: partial(skew_clock, self._processes.gateways),

@@ -35,13 +35,13 @@ from zkv.lab.sim.crossed.gateways.use import Family, Use
 from zkv.lab.sim.crossed.scene import Scene, Table
 
 SHARD_KEYS: Final = "shard keys"
-_NAME: Final = "placed"
+NAME: Final = "placed"
 _TENANTS: Final = ("a", "b", "c", "d")
-_RESIDENTS: Final = (-3, -2, -1)
+RESIDENTS: Final = (-3, -2, -1)
 _BURSTS: Final = 1_000_000  # the first `_id` of the documents that bursts of writes use
 _EXCLUDED: Final = (matrix.EVICTION, matrix.DROP, matrix.RESTORE)
 _PLACES: Final = (Place(keys.TABLE),)
-_KEY: Final = (_NAME, "")  # of a family's only document in the model, whose value is its tenant and its counter
+_KEY: Final = (NAME, "")  # of a family's only document in the model, whose value is its tenant and its counter
 _EMPTY_WAITS_MAX: Final = 10
 
 
@@ -53,7 +53,7 @@ class ShardKeys(Use, MongoLoad):
     def __init__(self, driver: Driver, rng: Random, scale: Scale, scene: Scene) -> None:
         super().__init__(driver, rng, scale, scene)
         self._borders: list[bytes] = []
-        self._index = create_indexes(_NAME, "name", unique="name" if rng.random() < 0.25 else "")
+        self._index = create_indexes(NAME, "name", unique="name" if rng.random() < 0.25 else "")
         self._bursts: list[Family] = []
         self._token: Document = {}
         self._copy: dict[Any, Document] = {}
@@ -66,15 +66,15 @@ class ShardKeys(Use, MongoLoad):
     async def prepare(self) -> None:
         """Index and shard the collection, open its stream, and insert the residents."""
         is_unique = "unique" in self._index["indexes"][0]  # `shardCollection` refuses that index
-        await self.command(create_indexes(_NAME, "tenant", *([] if is_unique else ["name"])))
-        await self.command({"shardCollection": f"{DATABASE}.{_NAME}", "key": {"tenant": 1}, "$db": "admin"})
+        await self.command(create_indexes(NAME, "tenant", *([] if is_unique else ["name"])))
+        await self.command({"shardCollection": f"{DATABASE}.{NAME}", "key": {"tenant": 1}, "$db": "admin"})
         await self.command(self._index)
         [listed] = await run_async(self.driver.client.ask, Catalogue(environment, ALL_RIGHTS).all_names())
         expect(listed.placement, ("tenant",), "the placement")
         self._borders[:] = listed.prefixes[1:]
         self._token = self._token or (await self.command(_watch({})))["cursor"]["postBatchResumeToken"]
         with allowed(Code.DuplicateKey):
-            await self.write({"insert": _NAME, "documents": [*map(self._new, _RESIDENTS)], "ordered": False})
+            await self.write({"insert": NAME, "documents": [*map(self._new, RESIDENTS)], "ordered": False})
 
     def steps(self) -> Sequence[Step]:
         """Return the steps of two writers, and of a client that reads documents and events."""
@@ -128,7 +128,7 @@ class ShardKeys(Use, MongoLoad):
         operation = self.begin(family.operations, f"{new} was inserted", partial(_inserted, new["tenant"]))
         with self.writing(family, operation, _PLACES):
             with allowed(Code.DuplicateKey):
-                await self.write({"insert": _NAME, "documents": [new]}, gateway)
+                await self.write({"insert": NAME, "documents": [new]}, gateway)
                 family.guess[_KEY] = new["tenant"]
                 return
             operation.text, operation.change = f"{new} was a duplicate", lambda state: _KEY in state
@@ -136,7 +136,7 @@ class ShardKeys(Use, MongoLoad):
     async def _upsert(self, family: Family, gateway: int) -> None:
         new = self._new(family.number)
         where, fields = {"_id": new["_id"], "tenant": new["tenant"]}, {"name": new["name"], "n": 0}
-        command = {"update": _NAME, "updates": [{"q": where, "u": {"$setOnInsert": fields}, "upsert": True}]}
+        command = {"update": NAME, "updates": [{"q": where, "u": {"$setOnInsert": fields}, "upsert": True}]}
         operation = self.begin(family.operations, f"{new} was upserted", partial(_inserted, new["tenant"]))
         with self.writing(family, operation, _PLACES):
             with allowed(Code.DuplicateKey):
@@ -148,7 +148,7 @@ class ShardKeys(Use, MongoLoad):
     async def _modify(self, family: Family, gateway: int | None = None) -> None:
         """Give the document a tenant or delete it, by a retryable write or in a transaction."""
         where, tenant = self._filter(family), self.rng.choice((*_TENANTS, "", ""))
-        command: Document = {"findAndModify": _NAME, "query": where}
+        command: Document = {"findAndModify": NAME, "query": where}
         command |= {"update": {"$set": {"tenant": tenant}, "$inc": {"n": 1}}} if tenant else {"remove": True}
         change = partial(_modified, where, tenant)
         operation = self.begin(family.operations, str(command), change)
@@ -166,7 +166,7 @@ class ShardKeys(Use, MongoLoad):
     async def _find(self) -> None:
         family, began_ns = self.family(), self.scene.now_ns()
         where = self._filter(family)
-        self._record(family, where, await self.read({"find": _NAME, "filter": where}), began_ns, self.scene.now_ns())
+        self._record(family, where, await self.read({"find": NAME, "filter": where}), began_ns, self.scene.now_ns())
 
     def _record(self, family: Family, where: Document, found: list[Document], began_ns: int, ended_ns: int) -> None:
         family.operations.append(Operation(f"{where} found {found}", _found(where, found), began_ns, ended_ns, "done"))
@@ -174,12 +174,12 @@ class ShardKeys(Use, MongoLoad):
     async def _scan(self) -> None:
         """Move a resident after the first batch of a cursor, which must still return each resident once."""
         field = self.rng.choice(("_id", "name"))
-        command = {"find": _NAME, "filter": {field: {"$lt": 0}, "tenant": {"$in": _TENANTS}}, "batchSize": 1}
-        move = update(_NAME, {"_id": self.rng.choice(_RESIDENTS)}, {"$set": self._new_tenant()})
+        command = {"find": NAME, "filter": {field: {"$lt": 0}, "tenant": {"$in": _TENANTS}}, "batchSize": 1}
+        move = update(NAME, {"_id": self.rng.choice(RESIDENTS)}, {"$set": self._new_tenant()})
         async with self.session() as session:
             first = await session.command(command | {"sort": {field: 1}, "hint": {field: 1}})
             await self.write(move)
-            expect([one["_id"] for one in await all_of(session, first)], list(_RESIDENTS), command)
+            expect([one["_id"] for one in await all_of(session, first)], list(RESIDENTS), command)
 
     def _new_tenant(self) -> Document:
         """The new fields of a resident. The time tells this write from all others."""
@@ -188,19 +188,19 @@ class ShardKeys(Use, MongoLoad):
     async def _watch_anew(self) -> None:
         """Move a resident, and then open a stream, which must not show that write."""
         fields = self._new_tenant()
-        await self.write(update(_NAME, {"_id": self.rng.choice(_RESIDENTS)}, {"$set": fields}))
+        await self.write(update(NAME, {"_id": self.rng.choice(RESIDENTS)}, {"$set": fields}))
         async with self.session() as session:
             number = Int64((await session.command(_watch({"fullDocument": "updateLookup"})))["cursor"]["id"])
-            reply = await session.command({"getMore": number, "collection": _NAME, "maxTimeMS": 100})
+            reply = await session.command({"getMore": number, "collection": NAME, "maxTimeMS": 100})
             shown = [event.get("fullDocument") or {} for event in reply["cursor"]["nextBatch"]]
             expect([one for one in shown if fields.items() <= one.items()], [], "the earlier writes in a new stream")
-            await session.command({"killCursors": _NAME, "cursors": [number]})
+            await session.command({"killCursors": NAME, "cursors": [number]})
 
     async def _follow(self, wait_ms: int = 100, polls: int = 1) -> int:
         """Resume the stream, apply some events to the copy, and return their number."""
         async with self.session() as session:
             cursor = (await session.command(_watch({"resumeAfter": self._token})))["cursor"]
-            more = {"getMore": Int64(cursor["id"]), "collection": _NAME, "batchSize": self.rng.choice((1, 3, 50, 50))}
+            more = {"getMore": Int64(cursor["id"]), "collection": NAME, "batchSize": self.rng.choice((1, 3, 50, 50))}
             for _ in range(polls):
                 last = (await session.command(more | {"maxTimeMS": wait_ms}))["cursor"]
                 if events := last["nextBatch"]:
@@ -210,7 +210,7 @@ class ShardKeys(Use, MongoLoad):
                 known = self._copy.get(event["documentKey"]["_id"]) or event.get("fullDocument", {})
                 expect(event["documentKey"]["tenant"], known.get("tenant"), f"the tenant of {event}")
                 apply_event(self._copy, event)
-            await session.command({"killCursors": _NAME, "cursors": [Int64(cursor["id"])]})
+            await session.command({"killCursors": NAME, "cursors": [Int64(cursor["id"])]})
         return len(events)
 
     async def check(self) -> None:
@@ -233,8 +233,8 @@ class ShardKeys(Use, MongoLoad):
         self._record_all(await persist(self._contents), began_ns, ended_ns)
 
     async def _contents(self) -> dict[Any, Document]:
-        await validate(self, _NAME)
-        return {document["_id"]: document for document in await self.read({"find": _NAME})}
+        await validate(self, NAME)
+        return {document["_id"]: document for document in await self.read({"find": NAME})}
 
     def _record_all(self, documents: dict[Any, Document], began_ns: int, ended_ns: int) -> None:
         for family in [*self.families, *self._bursts]:
@@ -243,7 +243,7 @@ class ShardKeys(Use, MongoLoad):
 
 
 def _watch(options: Document) -> Document:
-    return {"aggregate": _NAME, "pipeline": [{"$changeStream": options}], "cursor": {"batchSize": 0}}
+    return {"aggregate": NAME, "pipeline": [{"$changeStream": options}], "cursor": {"batchSize": 0}}
 
 
 def _matches(where: Document, state: State) -> bool:

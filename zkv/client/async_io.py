@@ -280,7 +280,7 @@ class AsyncIo:
         try:
             self._shortcuts.hand_over(now)
             if len(self._inbox) > 1:
-                self._shortcuts.note_batch(now)
+                self._shortcuts.note_submitted(self._inbox, now)
             self._submit_inbox()
             sockets.send(now)
             self._return_results(now)

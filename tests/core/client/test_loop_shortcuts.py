@@ -46,3 +46,13 @@ def test_reads_of_a_step_begin_in_their_order_or_not_at_all() -> None:
     calls.hand_over(now_ms)
     cluster.ask(ops.put(keys[0], "queued"))
     assert not sent_keys(*map(ops.get, keys))
+
+
+def test_reads_of_a_step_in_the_router_do_not_pause_the_shortcuts() -> None:
+    calls, reads = LoopShortcuts(FakeCluster().router), [ops.get("a"), ops.get("b")]
+    mark_reads(reads)
+    calls.note_submitted([(one, one, 5_000, 0) for one in reads], 0)
+    calls.router_finished([(one, None) for one in reads], 0)
+    assert calls.batching_until_ms == 0
+    calls.router_finished([(object(), None), (object(), None)], 0)
+    assert calls.batching_until_ms > 0

@@ -54,6 +54,7 @@ class LoopShortcuts:
         self.open: dict[int, _Call] = {}
         self.address = ""
         self.batching_until_ms = 0
+        self._step_reads = 1  # so many results of the router are no batch
         self._router = router
         self._free: list[Shortcut] = []
         self._adopted: dict[int, Shortcut] = {}  # by the identity of the token
@@ -130,6 +131,16 @@ class LoopShortcuts:
         """Pause the shortcuts, because several requests were submitted together or have ended together."""
         self.batching_until_ms = now_ms + BATCHING_MS
 
+    def note_submitted(self, several: Sequence[Submitted], now_ms: int) -> None:
+        """Count requests that go to the router together as a batch, unless they are a few marked reads.
+
+        Otherwise each step of a single caller would renew the pause, and it would never return to the shortcut.
+        """
+        if len(several) <= CALLS_MAX and all(one[0].token is WITH_OTHERS for one in [*several]):
+            self._step_reads = len(several)
+        else:
+            self.note_batch(now_ms)
+
     def receive(self, address: str, message: ToClient, now_ms: int, finished: list[Finished]) -> bool:
         """Add the results of the calls that this message ends to `finished`, and pass everything else to the router.
 
@@ -175,7 +186,9 @@ class LoopShortcuts:
         They were not free earlier, because a new write of a shortcut makes the shard refuse retries of its last one.
         """
         if len(finished) > 1:
-            self.note_batch(now_ms)
+            if len(finished) > self._step_reads:
+                self.note_batch(now_ms)
+            self._step_reads = 1
         for token, _ in finished if self._adopted else ():
             path = self._adopted.pop(id(token), None)
             if path is not None:

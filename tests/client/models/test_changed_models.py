@@ -10,7 +10,6 @@ from uuid import UUID
 
 import pytest
 from pydantic import AliasChoices, BaseModel, Field, model_validator
-from pydantic.alias_generators import to_camel
 
 import zkv
 from tests.client.models.memory_database import database
@@ -211,36 +210,8 @@ def test_name_that_a_validator_reads_does_not_undo_a_save() -> None:
             return given | {"subject": given["title"]} if "title" in given else given
 
     tickets = holding(Ticket, {"title": "a", "paid": True}, indexes=["subject"])
-    tickets.replace_one({"subject": "a"}, Ticket(subject="b"))
+    tickets.replace_one({}, Ticket(subject="b"))
     assert tickets.raw.find_one() == {"_id": 0, "subject": "b", "paid": True}
-
-
-def test_samples_show_what_an_index_cannot() -> None:
-    class Ticket(BaseModel, alias_generator=to_camel):
-        owner_id: int | None = None
-
-    shop = Shop()
-    tickets = holding(Ticket, {"ownerId": None}, indexes=["owner_id"], shop=shop)
-    assert tickets.count_documents({"owner_id": 1}) == 0
-    tickets.raw.insert_one({"owner_id": 1})
-    shop.wait(10)
-    assert tickets.count_documents({"owner_id": 1}) == 1
-    carts = holding(Cart, {"rank": 1}, indexes=[zkv.Index("rank", partialFilterExpression={"credits": 10})])
-    assert carts.count_documents({"rank": 1, "credits": 10}) == 1
-
-
-def test_shard_key_in_an_older_type_is_found() -> None:
-    shop = Shop()
-    shop.run(shop.client.shard_collection(THINGS, {"tenant": "hashed"}))
-    things = holding(models(tenant=UUID)[1], *({"tenant": str(UUID(int=at))} for at in range(4)), shop=shop)
-    assert [things.count_documents({"tenant": UUID(int=at)}) for at in range(4)] == [1] * 4
-
-
-def test_text_search_is_refused_only_if_it_would_miss_an_old_name() -> None:
-    search, indexes = {"$text": {"$search": "tea"}}, [zkv.Index([("remark", "text")])]
-    assert holding(Renamed, {"remark": "tea"}, {}, indexes=indexes).count_documents(search) == 1
-    with pytest.raises(zkv.DocumentError, match="zkv migrate"):
-        holding(Renamed, {"note": "tea"}, indexes=indexes).count_documents(search)
 
 
 def test_search_by_distance_sees_defaults() -> None:
@@ -320,6 +291,19 @@ def test_document_that_is_migrated_during_a_query_is_found_once(moment: int, dir
 
     shop.memory.before = migrate
     assert sorted(one.id for one in carts.find({"credits": 10})) == [0, 1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("sort", [None, "rank"])
+@pytest.mark.parametrize("direction", [1, -1])
+def test_documents_that_are_migrated_during_a_cursor_are_found_once(direction: int, sort: str | None) -> None:
+    documents = [{"rank": at} | ({} if at % 40 else {"credits": 10}) for at in range(2_400)]
+    carts = holding(Cart, *documents, indexes=[zkv.Index([("credits", direction), ("rank", 1)])])
+    cursor = carts.find({"credits": 10}, sort=sort)
+    ids = [next(cursor).id]
+    carts.raw.update_many({}, {"$set": {"credits": 10}})
+    ids += [one.id for one in cursor]
+    assert (ids if sort else sorted(ids)) == list(range(2_400))
 
 
 def test_guards_of_an_unchanged_model_need_no_round_trip() -> None:

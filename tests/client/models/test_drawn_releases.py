@@ -144,9 +144,9 @@ def check_pair(seed: int) -> None:
     shop.run(shop.client.create_collection(Namespace("shop", "things"), is_sharded=seed % 8 == 7))
     for _ in range(draw.randrange(5)):
         place = draw.choice(["", "", "", "part.", "lines."])
-        new.things.raw.create_index(
-            {place + one: draw.choice([1, -1]) for one in draw.sample("abc", draw.randint(1, 3))}
-        )
+        key = {place + one: draw.choice([1, -1]) for one in draw.sample("abc", draw.randint(1, 3))}
+        partial = {"partialFilterExpression": {next(iter(key)): {"$exists": True}}}
+        new.things.raw.create_index(key, **[{}, {}, {}, {"sparse": True}, partial][seed % 5])
     for id in range(10):
         draw.choice([old, new]).insert(id)
         if id == 3 and seed % 8 == 6:

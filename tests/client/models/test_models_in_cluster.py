@@ -130,6 +130,23 @@ def test_concurrent_tasks_of_two_releases_lose_nothing(app: zkv.App) -> None:
     asyncio.run(main())
 
 
+def test_transactions_get_a_guard_index_without_a_conflict(app: zkv.App) -> None:
+    users = app.collection("guarded", User, indexes=[zkv.Index("credit", sparse=True)])
+    users.insert_one(User(1, "a", 99))
+    users.raw.insert_one({"_id": 2, "email": "b"})
+    filter, indexes = {"credit": User(2, "b").credit}, []
+
+    def rename(txn: zkv.Transaction) -> None:
+        indexes.append(None)
+        assert users.within(txn).count_documents(filter) == 1
+        assert users.within(txn).update_one(filter, {"$set": {"email": f"b{len(indexes)}"}}).modified_count == 1
+        indexes[-1] = len(users._scope.client_store().cached(users._declared.namespace).indexes)
+
+    app.transact(rename)
+    app.transact(rename)
+    assert indexes == [1, 2]
+
+
 def test_a_transaction_repairs_duplicates(app: zkv.App) -> None:
     users = app.collection("repaired", User, indexes=UNIQUE)
     users.raw.insert_many([{"_id": 1, "email": "a"}, {"_id": 2, "email": "a"}])

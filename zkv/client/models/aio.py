@@ -90,7 +90,7 @@ class AsyncFoundModels(QueryBuilder, Generic[M]):
     def __init__(self, scope: Scope[AsyncAsk], declared: Declaration[M], filter: Spec | None, **options: Any) -> None:
         super().__init__(ModelMethods(scope, declared).find, [filter], options)
         self._documents = AsyncDocumentCursor(scope, CursorReader(self._query.begin))
-        self._form = declared.form
+        self._mapping = declared.mapping
 
     async def to_list(self) -> list[M]:
         return [model async for model in self]
@@ -107,7 +107,7 @@ class AsyncFoundModels(QueryBuilder, Generic[M]):
         return self
 
     async def __anext__(self) -> M:
-        return self._form.read(await anext(self._documents))
+        return self._mapping.read(await anext(self._documents))
 
 
 class AsyncCollectionOpener(AsyncCollection):

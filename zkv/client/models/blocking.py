@@ -78,7 +78,7 @@ class FoundModels(QueryBuilder, Generic[M]):
     def __init__(self, scope: Scope[Ask], declared: Declaration[M], filter: Spec | None, **options: Any) -> None:
         super().__init__(ModelMethods(scope, declared).find, [filter], options)
         self._documents = DocumentCursor(scope, CursorReader(self._query.begin))
-        self._form = declared.form
+        self._mapping = declared.mapping
 
     def to_list(self) -> list[M]:
         """Return all models that were not returned yet."""
@@ -96,7 +96,7 @@ class FoundModels(QueryBuilder, Generic[M]):
         return self
 
     def __next__(self) -> M:
-        return self._form.read(next(self._documents))
+        return self._mapping.read(next(self._documents))
 
 
 class CollectionOpener(Collection):

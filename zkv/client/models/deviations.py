@@ -12,7 +12,8 @@ from zkv.client.models.form_checks import stored_types
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import Field, Shape, fields_in, has_hooks, is_pydantic
 from zkv.client.models.values import Values
-from zkv.documents.store.catalogue.forms import Cause, Deviation
+from zkv.documents.store.catalogue.forms import TYPE_NAMES, Cause, Deviation
+from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.values.index_entries import index_values
 from zkv.documents.values.order import BINARY, BOOLEAN, DATE, NUMBER, OBJECT, OBJECT_ID, STRING
 
@@ -43,10 +44,29 @@ class _Step(NamedTuple):
 
 def deviations(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, ...]:
     """List the deviations that are possible at a stored path."""
-    values, (first, *rest) = Values(mapping.times), path.split(".")
-    steps = [_Step(mapping.model, field, rest) for field in mapping.fields if field.stored == first]
+    base, steps, shape = _follow(mapping, path)
     if not steps:
         return ()
+    values = Values(mapping.times)
+    of_missing = () if path == "_id" else _of_missing_field(base, steps, values)
+    return (*of_missing, *_of_types(base, steps, shape, values))
+
+
+def selector(mapping: ModelMapping[Any], path: str, place: int) -> bytes:
+    """Encode a filter for the documents with the deviation at this place of `deviations`, or return b"" if none can."""
+    tests = list(_tests(mapping, deviations(mapping, path)[place]))
+    if not tests:
+        return b""
+    deviates = tests[0] if len(tests) == 1 else {"$or": tests}
+    return encode({"$and": [deviates, *_required(mapping.model, mapping.fields, "")]})
+
+
+def _follow(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, list[_Step], Shape]:
+    """Return what all deviations at a path share, the fields on the path, and the shape of its index values."""
+    first, *rest = path.split(".")
+    steps = [_Step(mapping.model, field, rest) for field in mapping.fields if field.stored == first]
+    if not steps:
+        return Deviation(path, Cause.NESTED), [], Shape()
     shape, has_nulls, has_arrays = steps[0].field.shape, False, False
     for at, name in enumerate(rest):
         has_arrays = has_arrays or bool(shape.items.options)
@@ -56,29 +76,32 @@ def deviations(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, ...]:
         steps += found
         inner = [one.field.shape for one in found] or [shape.entries, shape.items]
         shape = Shape(*(annotation for one in inner for annotation in one.annotations))
-    base = Deviation(path, Cause.OTHER, has_nulls=has_nulls or shape.allows_none, has_arrays=has_arrays)
-    of_missing = () if path == "_id" else _of_missing_field(base, steps, values)
+    base = Deviation(path, Cause.NESTED, has_nulls=has_nulls or shape.allows_none, has_arrays=has_arrays)
     if shape.items.options and len(shape.options) == 1:
         shape = shape.items
-    return (*of_missing, *_of_types(base, steps, shape, values))
+    return base, steps, shape
 
 
 def _of_missing_field(base: Deviation, steps: Sequence[_Step], values: Values) -> Iterator[Deviation]:
-    defaults = []
-    for _, field, rest in steps:
-        if field.is_constant and field.default is not None:
-            try:
-                default = values.store(field.default(), field.shape, field.name)
-            except ValueError:  # only the model can convert this default
-                yield base._replace(cause=Cause.NAME)
-                continue
-            defaults += [one for one in index_values({"value": default}, ".".join(["value", *rest])) if one is not None]
-    if defaults:
-        yield base._replace(cause=Cause.DEFAULT, values=tuple(defaults))
+    found = [_default_values(step, values) for step in steps]
+    if None in found:
+        yield base._replace(cause=Cause.NAME)
+    if defaults := tuple(value for some in found for value in some or ()):
+        yield base._replace(cause=Cause.DEFAULT, values=defaults)
     if names := tuple(name for step in steps for name in step.field.other_names):
-        is_declared = any(name != step.field.name for step in steps for name in step.field.other_names)
-        # An index has the same entry for None and a missing field. An alias alone must not make queries read all Nones.
-        yield base._replace(cause=Cause.NAME, values=names, is_sampled=base.has_nulls and not is_declared)
+        yield base._replace(cause=Cause.NAME, values=names)
+
+
+def _default_values(step: _Step, values: Values) -> list[Any] | None:
+    """List the index values of a constant default, apart from null. Returns None if only the model can convert it."""
+    field = step.field
+    if not field.is_constant or field.default is None:
+        return []
+    try:
+        default = values.store(field.default(), field.shape, field.name)
+    except ValueError:
+        return None
+    return [one for one in index_values({"value": default}, ".".join(["value", *step.rest])) if one is not None]
 
 
 def _of_types(base: Deviation, steps: Sequence[_Step], shape: Shape, values: Values) -> Iterator[Deviation]:
@@ -96,5 +119,68 @@ def _of_types(base: Deviation, steps: Sequence[_Step], shape: Shape, values: Val
         yield base._replace(cause=Cause.TYPE, values=tuple(run))
     if shape.only in (float, Decimal):
         yield base._replace(cause=Cause.ROUNDING, values=(shape.only,))
-    if is_lax or shape.models or shape.allows(UUID) or any(has_hooks(step.kind) for step in steps):
-        yield base._replace(is_sampled=True)
+    if shape.models and base.path != "_id":
+        yield base
+
+
+def _tests(mapping: ModelMapping[Any], deviation: Deviation) -> Iterator[Document]:
+    """Yield filters on stored documents. Each document with the deviation matches one of them."""
+    path, cause = deviation.path, deviation.cause
+    _, steps, shape = _follow(mapping, path)
+    if cause is Cause.TYPE:
+        yield {path: {"$type": [TYPE_NAMES[rank] for rank in deviation.values]}}
+    elif cause is Cause.ROUNDING:
+        yield {path: {"$type": "double" if deviation.values[0] is Decimal else "decimal"}}
+    elif cause is Cause.NESTED:
+        for kind in shape.models:
+            yield from _nested_tests(mapping, path, kind, steps)
+    else:
+        names = cause is Cause.NAME and bool(deviation.values)
+        for step in steps:
+            if step.field.other_names if names else _default_values(step, Values(mapping.times)) != []:
+                yield _missing(step, path.split(".")[: -1 - len(step.rest)], "", has_other_name=names)
+
+
+def _nested_tests(mapping: ModelMapping[Any], path: str, kind: Any, steps: Sequence[_Step]) -> Iterator[Document]:
+    if any(step.kind is kind for step in steps):  # no filter reaches each depth of a model that contains itself
+        yield {path: {"$type": "object"}}
+        return
+    for field in fields_in(kind):
+        yield _missing(_Step(kind, field, ()), path.split("."), "", has_other_name=False)
+        for inner in deviations(mapping, f"{path}.{field.stored}"):
+            if inner.cause not in (Cause.DEFAULT, Cause.NAME):
+                yield from _tests(mapping, inner)
+
+
+def _missing(step: _Step, parents: Sequence[str], prefix: str, *, has_other_name: bool) -> Document:
+    """Build the filter for an object at the path `parents` that lacks the field. Each parent can be an array."""
+    if parents:
+        parent = prefix + parents[0]
+        in_item = _missing(step, parents[1:], "", has_other_name=has_other_name)
+        in_object = _missing(step, parents[1:], f"{parent}.", has_other_name=has_other_name)
+        return {"$or": [{parent: {"$elemMatch": in_item}}, in_object]}
+    tests: list[Document] = [{prefix + step.field.stored: {"$exists": False}}]
+    if prefix:
+        tests.append({prefix[:-1]: {"$type": "object"}})
+    if has_other_name:
+        tests.append(_has_one_of(step.field.other_names, prefix))
+    others = [one for one in fields_in(step.kind) if one.name != "id"]  # at the top, that has another stored name
+    return {"$and": [*tests, *_required(step.kind, others, prefix)]}
+
+
+def _required(kind: Any, fields: Sequence[Field], prefix: str) -> Iterator[Document]:
+    """Yield conditions that each valid object of the model meets. They leave out the objects of most other models."""
+    if is_pydantic(kind) and has_hooks(kind):
+        return
+    for field in fields:
+        if field.stored == "_id" or any("." in name or name.startswith("$") for name in field.names):
+            continue
+        if field.is_required:
+            yield _has_one_of(field.names, prefix)
+        tags = list(field.shape.choices)
+        if len(tags) == len(field.shape.options) == 1 and type(tags[0]) is str and not field.converts:
+            yield {prefix + field.stored: {"$in": [*tags, None]}}
+
+
+def _has_one_of(names: Sequence[str], prefix: str) -> Document:
+    return {"$or": [{prefix + name: {"$exists": True}} for name in names]}

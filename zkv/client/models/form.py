@@ -12,7 +12,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from bson import Binary, Decimal128, Int64, ObjectId
 
-from zkv.client.models.deviations import deviations
+from zkv.client.models.deviations import deviations, selector
 from zkv.client.models.form_checks import FieldChecks
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.old_names import unused_marks
@@ -24,8 +24,9 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths, filter_paths
-from zkv.documents.store.catalogue.forms import Cause, Deviation, Sightings
+from zkv.documents.store.catalogue.forms import Cause, Deviation
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
+from zkv.documents.store.layout.collection import Index
 from zkv.documents.updates.update import Targets, Update
 from zkv.documents.values.order import STRING
 from zkv.errors import CodecError
@@ -42,15 +43,13 @@ class ModelForm(Generic[M]):
         self.mapping = mapping
         self.deviations: Callable[[str], Sequence[Deviation]] = lru_cache(_CACHED)(partial(deviations, mapping))
         self.lens: Callable[[Paths, bool], ModelLens] = lru_cache(_CACHED)(partial(ModelLens, self))
-        self.sightings = Sightings(self.deviations)
+        self.postponed: dict[tuple[bytes, str], Index] = {}
+        self.unbuildable: set[tuple[bytes, str]] = set()
+        self._selector = lru_cache(_CACHED)(partial(selector, mapping))
 
-    def read(self, document: Document) -> M:
-        """Return the model of a document. If it lacks a field, later queries learn of that. Raises CodecError."""
-        model = self.mapping.read(document)
-        if not document.keys() >= self.names and (paths := self.sightings.paths):
-            with suppress(DocumentError):  # only a query on that value is refused
-                self.lens(paths, True).shown(document)
-        return model
+    def selector(self, deviation: Deviation) -> bytes:
+        """Return the encoded filter for the stored documents with this deviation."""
+        return self._selector(deviation.path, self.deviations(deviation.path).index(deviation))
 
     def migrated(self, document: Document) -> Document:
         """Return a document in the model's form, with its `_id` and its undeclared fields.
@@ -150,11 +149,7 @@ class ModelLens(FieldChecks):
         """Return the document with the values that the model reads at the paths."""
         fields = [one for one in self.failing(document) if not _is_generated(one, document)]
         read = self._read(document, fields) if fields else None
-        if not read:
-            return document
-        shown = document | read
-        self._form.sightings.compare(document, shown)
-        return shown
+        return document | read if read else document
 
     def shown_to_write(self, document: Document) -> Document:
         """Return what an update works on. It has no undeclared fields, and can repair an invalid document."""

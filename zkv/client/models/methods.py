@@ -26,10 +26,12 @@ from zkv.documents.methods import (
     UpdateResult,
 )
 from zkv.documents.python_types import PythonTypes
+from zkv.documents.store.joined_documents import join
 from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.reading.id_cursor import IdRead
+from zkv.documents.store.reading.unchecked_requests import outside_transaction
 from zkv.errors import InvalidRequest
 
 A = TypeVar("A", bound=Callable[..., Any])  # the `ask` of a client
@@ -84,14 +86,14 @@ class TypedAttributes(TakesMigrations[A], Generic[A, M]):
         )
 
     def _found(self, content: bytes) -> M:
-        return self._declared.form.read(decode(content))
+        return self._declared.mapping.read(decode(content))
 
 
 class ModelMethods(Generic[M]):
     """The methods of one typed collection. The clients take the signatures and docstrings from here."""
 
     def __init__(self, scope: Scope[Any], declared: Declaration[M]) -> None:
-        self._store = scope.store()
+        self._scope, self._store = scope, scope.store()
         self._namespace, self._mapping, self._form = declared.namespace, declared.mapping, declared.form
         self._upkeep = IndexUpkeep(scope, self._store, declared.namespace, declared.indexes)
 
@@ -184,7 +186,7 @@ class ModelMethods(Generic[M]):
         """Return the model of the first document that matches, in the order `sort`, or None."""
         plain = yield from self._plain()
         found = yield from plain.find_one(self._filter({} if filter is None else filter), sort=self._order(sort))
-        return None if found is None else self._form.read(found)
+        return None if found is None else self._mapping.read(found)
 
     def count_documents(self, filter: Spec, *, skip: int = 0, limit: int = 0) -> Steps[int]:
         """Return the number of documents that match, after `skip` and up to `limit`."""
@@ -217,7 +219,8 @@ class ModelMethods(Generic[M]):
 
     def _plain(self) -> Steps[CollectionMethods]:
         """Return the methods for a read or delete."""
-        yield from self._upkeep.before_read()
+        steps = self._upkeep.before_read()
+        yield from self._after_postponed(steps) if self._form.postponed else steps
         return CollectionMethods(self._store.in_form(self._form), self._namespace, _AS_SENT)
 
     def _write(self, write: Callable[[CollectionMethods], Steps[T]], *, is_checked: bool = False) -> Steps[T]:
@@ -229,7 +232,18 @@ class ModelMethods(Generic[M]):
                 self._mapping.check_update(before, after)
 
         plain = CollectionMethods(self._store.checking(check, self._form), self._namespace, _AS_SENT)
-        return self._upkeep.write(lambda: write(plain))
+        steps = self._upkeep.write(lambda: write(plain))
+        return self._after_postponed(steps) if self._form.postponed else steps
+
+    def _after_postponed(self, steps: Steps[T]) -> Steps[T]:
+        """Build the postponed guard indexes, unless that would make the caller's transaction fail. Run the steps."""
+        buffer, store = self._scope.buffer, self._scope.client_store()
+        if buffer is None:
+            yield from store.build_postponed(self._namespace, self._form)
+        elif not any(join(buffer, store).depends_on(id) for id, _ in list(self._form.postponed)):
+            yield from outside_transaction(store.build_postponed(self._namespace, self._form))
+            self._store.forget(self._namespace)
+        return (yield from steps)
 
     def _with_id(self, result: UpdateResult) -> UpdateResult:
         if result.upserted_id is None:

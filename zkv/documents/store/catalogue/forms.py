@@ -9,14 +9,19 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths
-from zkv.documents.store.catalogue.eviction import trim
+from zkv.documents.store.layout.collection import Index
 from zkv.documents.updates.update import Update
-from zkv.documents.values import encode_key, sort_key
-from zkv.documents.values.index_entries import index_values
-from zkv.documents.values.order import NULL, NUMBER, SortKey
+from zkv.documents.values import encode_key, order
 
-_SAMPLE_INTERVAL_MS: Final = 10_000
-_SAMPLED_PATHS_MAX: Final = 256
+TYPE_NAMES: Final = {
+    order.NUMBER: "number",
+    order.STRING: "string",
+    order.OBJECT: "object",
+    order.BINARY: "binData",
+    order.OBJECT_ID: "objectId",
+    order.BOOLEAN: "bool",
+    order.DATE: "date",
+}
 
 
 class Cause(Enum):
@@ -26,13 +31,12 @@ class Cause(Enum):
     NAME = 2  # the field is missing; the other names that it can have
     TYPE = 3  # the ranks of the stored types, between which the field has no type of its own
     ROUNDING = 4  # a double stands for a decimal, or the reverse; the class that the caller sees
-    OTHER = 5  # anything else, such as the work of a validator
+    NESTED = 5  # the value is an object, one of whose fields deviates
 
 
 class Deviation(NamedTuple):
     """One way in which documents can differ from the caller's form at a path.
 
-    - `is_sampled`: no range of an index has only such documents, so `Sightings` says whether there are any.
     - `has_nulls`: documents in the caller's form can have null as their index value.
     - `has_arrays`: the path leads through an array.
     """
@@ -40,74 +44,8 @@ class Deviation(NamedTuple):
     path: str
     cause: Cause
     values: tuple[Any, ...] = ()
-    is_sampled: bool = False
     has_nulls: bool = False
     has_arrays: bool = False
-
-    def explains(self, stored: set[SortKey], shown: set[SortKey]) -> bool:
-        """Whether it can be the reason that these stored index values are seen as those."""
-        ranks = {rank for rank, _ in stored}
-        if self.cause is Cause.DEFAULT:
-            return ranks <= {NULL} and shown <= set(map(sort_key, self.values))
-        if self.cause is Cause.NAME:
-            return ranks <= {NULL}
-        if self.cause is Cause.TYPE:
-            return ranks <= set(self.values)
-        return self.cause is Cause.OTHER or ranks == {NUMBER}
-
-
-class _Seen(NamedTuple):
-    """The deviations at one path that documents have shown since its last sample, and in the interval before."""
-
-    sampled_ms: int
-    latest: list[Deviation]
-    earlier: list[Deviation]
-
-
-class Sightings:
-    """The deviations that this process has met lately, in the documents of its queries and in samples."""
-
-    def __init__(self, deviations: Callable[[str], Sequence[Deviation]]) -> None:
-        self._deviations = deviations
-        self._paths: dict[str, _Seen] = {}
-
-    @property
-    def paths(self) -> frozenset[str]:
-        """The paths that have had a sample."""
-        return frozenset(self._paths)
-
-    def at(self, path: str) -> list[Deviation]:
-        """List those at a path."""
-        seen = self._paths.get(path)
-        return [] if seen is None else seen.latest + seen.earlier
-
-    def needs_sample(self, path: str, now_ms: int) -> bool:
-        """Whether the path has had no sample lately."""
-        seen = self._paths.get(path)
-        return seen is None or abs(now_ms - seen.sampled_ms) >= _SAMPLE_INTERVAL_MS
-
-    def add_sample(self, path: str, now_ms: int, sample: Sequence[tuple[Any, Any]]) -> None:
-        """Begin a new interval with pairs of a stored and a shown document."""
-        before = self._paths.get(path)
-        seen = _Seen(now_ms, [], [] if before is None else before.latest)
-        for stored, shown in sample:
-            self._compare_at(path, seen, stored, shown)
-        self._paths[path] = seen
-        trim(self._paths, _SAMPLED_PATHS_MAX)
-
-    def compare(self, stored: Mapping[str, Any], shown: Mapping[str, Any]) -> None:
-        """Note how a document deviates at the sampled paths."""
-        for path, seen in self._paths.copy().items():
-            self._compare_at(path, seen, stored, shown)
-
-    def _compare_at(self, path: str, seen: _Seen, stored: Mapping[str, Any], shown: Mapping[str, Any]) -> None:
-        name = path.partition(".")[0]
-        if stored.get(name) is shown.get(name):
-            return
-        old, new = set(map(sort_key, index_values(stored, path))), set(map(sort_key, index_values(shown, path)))
-        causes = [one for one in self._deviations(path) if old != new and one.explains(old - new, new - old)]
-        if causes and causes[0] not in seen.latest:
-            seen.latest.append(causes[0])
 
 
 class Lens(Protocol):
@@ -123,9 +61,14 @@ class Lens(Protocol):
 
 
 class Form(Protocol):
-    """The form in which a caller sees the documents of one collection."""
+    """The form in which a caller sees the documents of one collection.
 
-    sightings: Sightings
+    `postponed` has the guard indexes that transactions have lacked, which the caller builds later. `unbuildable` has
+    those that it could not build. The keys of both are a collection's id and the name of the index.
+    """
+
+    postponed: dict[tuple[bytes, str], Index]
+    unbuildable: set[tuple[bytes, str]]
 
     @property
     def deviations(self) -> Callable[[str], Sequence[Deviation]]:
@@ -135,6 +78,10 @@ class Form(Protocol):
     @property
     def lens(self) -> Callable[[Paths, bool], Lens]:
         """Returns the lens for some paths. Its second argument says that a missing field can stand for null."""
+        ...
+
+    def selector(self, deviation: Deviation) -> bytes:
+        """Return an encoded filter that each stored document with the deviation matches. It is empty if none can."""
         ...
 
     def filter(self, spec: Mapping[str, Any], compile: Callable[[Mapping[str, Any]], Filter]) -> Filter:

@@ -20,8 +20,9 @@ from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
 from zkv.documents.store.catalogue.validators import WriteCheck
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.collection import Collection, Index, Namespace
 from zkv.documents.store.layout.parallel import RunAll
+from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Sessions
 
 _DECLARATIONS_MAX: Final = 10_000  # collections; a gateway adds each one in which it drops an index
@@ -56,6 +57,7 @@ class StoreState(NamedTuple):
     duplicates: RecentDuplicates
     garbage: deque[bytes]  # the latest prefixes that this client has dropped
     declarations: dict[Namespace, KnownDeclarations]
+    build_guard_index: Callable[["StoreState", Namespace, Index], Steps[bool]]  # builds are in a layer above queries
     validates: bool | WriteCheck = True
     collation: Collation | None = None
     is_in_transaction: bool = False

@@ -15,6 +15,7 @@ from zkv.documents.store.layout.keys import INDEXES, ROOT, index_prefix
 from zkv.documents.values.order import OBJECT, STRING
 
 ID_INDEX = "_id_"
+GUARD_FIELDS = (("zkv:guard", False), ("_id", False))  # those of each guard index: see `indexes.guard_indexes`
 HASHED_ID: Mapping[str, Any] = {"_id": "hashed"}
 # The condition of a partial index that leaves out null. An index sees the three deprecated types as other ones.
 NOT_NULL: Final = {"$type": [name for name in TYPE_NUMBERS if name not in ("null", "undefined", "dbPointer", "symbol")]}
@@ -229,17 +230,17 @@ class Collection(NamedTuple):
 
     @property
     def ready_indexes(self) -> list[Index]:
-        """The indexes that clients see, without the index of `_id` and without companions.
+        """The indexes that clients see, without the index of `_id`, companions and guard indexes.
 
         The index of `_id` is among `indexes` only if the collection has a default collation. Otherwise the keys of the
         documents serve as that index.
         """
-        return [one for one in self.indexes if one.is_ready and one.name != ID_INDEX and COMPANION not in one.name]
+        return [one for one in self.usable_indexes if COMPANION not in one.name]
 
     @property
     def usable_indexes(self) -> list[Index]:
         """The `ready_indexes` with their companions."""
-        return [index for index in self.indexes if index.is_ready and index.name != ID_INDEX]
+        return [one for one in self.indexes if one.is_ready and one.name != ID_INDEX and one.fields != GUARD_FIELDS]
 
     @property
     def listed_id_index(self) -> Document:

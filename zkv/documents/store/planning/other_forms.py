@@ -2,7 +2,8 @@
 
 A query begins with its ordinary plan, and with guards. A guard is a range of the plan's index in which only deviating
 documents have entries, such as the strings in an index of dates. If a guard has an entry, the query is planned again
-with a widened filter, which also selects that range.
+with a widened filter, which also selects that range. Where the plan's index has no such range, the guard reads a
+guard index: see `indexes.guard_indexes`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -10,32 +11,28 @@ from decimal import Decimal
 from math import inf, isfinite, nextafter
 from typing import Any, Final, NamedTuple
 
+from zkv.documents.collation.folding import has_string
 from zkv.documents.geo.near import with_near
 from zkv.documents.query import Interval, intervals, is_plain
 from zkv.documents.query.intervals import OF_TYPE, has_value, point
 from zkv.documents.query.used_paths import filter_paths
-from zkv.documents.store.catalogue.forms import Cause, Deviation, Form
+from zkv.documents.store.catalogue.forms import TYPE_NAMES, Cause, Deviation, Form
+from zkv.documents.store.indexes.guard_indexes import guard_index
 from zkv.documents.store.indexes.text import TERM
+from zkv.documents.store.indexes.wildcard import WILDCARD
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.layout.collection import NOT_NULL, Collection, Index
 from zkv.documents.store.planning.index_ranges import WHOLE_LENGTH_MAX
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.special_indexes import Spec
 from zkv.documents.store.sources.bson_prefilters import RawTest, raw_test
 from zkv.documents.store.sources.sources import KeyRange, Scan
+from zkv.documents.text.fields import TextFields
+from zkv.documents.text.search import search_of
 from zkv.documents.values import encode_key, order, sort_key
 
 _OF_MISSING: Final = (Cause.DEFAULT, Cause.NAME)
 _AFTER: Final = b"\xff"  # more than any byte that follows an encoded value in a key
-_TYPE_NAMES: Final = {
-    order.NUMBER: "number",
-    order.STRING: "string",
-    order.OBJECT: "object",
-    order.BINARY: "binData",
-    order.OBJECT_ID: "objectId",
-    order.BOOLEAN: "bool",
-    order.DATE: "date",
-}
 _TYPE_RANGES: Final = {  # by the first rank, the last rank, and whether the index is descending
     (low, high, descending): whole._replace(low=first.low).key_range(descending=descending)
     for low, first in OF_TYPE.items()
@@ -57,9 +54,9 @@ class Guard(NamedTuple):
 class Risks:
     """The deviations that would make one plan wrong, by how the query learns of them.
 
-    - `guards`: by a read of the index.
+    - `guards`: by a read of the plan's index, or of a guard index.
     - `assumed`: not at all, because their entries lie among those that the plan reads anyway. It must allow for them.
-    - `sampled`: by `Sightings`, because no range of the index has only them.
+    - `lacking`: by a guard index that is not ready.
 
     `spec` is the filter of the plan. `ordered` has the paths whose order or distinct values the plan supplies.
     """
@@ -67,26 +64,25 @@ class Risks:
     def __init__(self, form: Form, collection: Collection, plan: Plan, spec: Spec, ordered: Sequence[str]) -> None:
         self.guards: list[Guard] = []
         self.assumed: list[Deviation] = []
-        self.sampled: list[Deviation] = []
+        self.lacking: list[tuple[Deviation, Index]] = []
+        self.old_ranges: list[Guard] = []  # further ranges in which deviating documents lie; no guard reads them
         self.searched: list[str] = []  # the paths at which a search cannot be widened
-        self._form, self._spec, self._ordered = form, spec, ordered
+        self._form, self._spec, self._ordered, self._collection = form, spec, ordered, collection
         self._is_plain = is_plain(spec)
         self._paths = list(spec) if self._is_plain else list(tested_paths(spec))
         self._ranges: Mapping[str, Sequence[Interval]] | None = None
         for path in () if self._is_plain else _paths_tested_as_stored(spec):
-            self.assumed += [one for one in self._at(path) if not one.is_sampled]
+            self.assumed += [one for one in self._at(path) if one.cause is not Cause.NESTED]
         for index in plan.indexes:
             self._add_index(index)
         if "_id" in self._paths or "_id" in ordered:
             self._add_field(None, "_id", [b""], descending=False)
         if collection.placement:
-            self._add_sampled([path for path in collection.placement if path in self._paths])
-        if plan.raw_test is not None:
-            self.sampled += [one for one in self._at_paths() if one.cause is Cause.OTHER]
+            self._add_paths([path for path in collection.placement if path in self._paths])
 
     def raw_test(self) -> RawTest | None:
         """Build a prefilter for a scan that also passes the deviating documents."""
-        possible = [one for one in self._at_paths() if one.cause is not Cause.OTHER]
+        possible = [one for one in self._at_paths() if one.cause is not Cause.NESTED]
         renamed = [one for one in possible if one.cause is Cause.NAME and one.values]
         test = raw_test(widened(self._form, self._spec, [one for one in possible if one not in renamed]))
         names = [name.encode() + b"\0" for one in renamed for name in one.values]
@@ -99,18 +95,9 @@ class Risks:
 
     def _add_index(self, index: Index) -> None:
         if index.partial_filter:
-            self._add_sampled(list(tested_paths(index.partial_filter)))
+            self._add_partial_filter(index.partial_filter)
         if index.kind or index.collation is not None:
-            own = [path for path, _ in index.fields]
-            is_wildcard = "$**" in "".join(index.key_pattern)
-            self._add_sampled([path for path in (*self._paths, *self._ordered) if is_wildcard or path in own])
-            if TERM in own:
-                texts = list(index.options.get("weights", ()))
-                self.searched += own[: own.index(TERM)] + texts
-                self.sampled += [one for path in texts for one in self._at(path) if one.cause is Cause.NAME]
-            elif (near := with_near(self._spec)[1]) is not None:
-                self.searched.append(near[0])
-                self.sampled = [one for one in self.sampled if one.path != near[0] or one.cause in _OF_MISSING]
+            self._add_special_index(index)
             return
         prefixes, done = [b""], 0
         for place, (path, descending) in enumerate(index.fields):
@@ -120,26 +107,79 @@ class Risks:
                 done = place
                 self._add_field(index, path, prefixes, descending=descending)
 
+    def _add_partial_filter(self, conditions: Spec) -> None:
+        for path in tested_paths(conditions):
+            has_each_type = conditions.get(path) in (NOT_NULL, {"$exists": True})
+            for one in self._at(path):
+                if one.cause in _OF_MISSING or not has_each_type:
+                    self._add_guard_index(one)
+
+    def _add_special_index(self, index: Index) -> None:
+        own = [path for path, _ in index.fields]
+        paths = [path for path in (*self._paths, *self._ordered) if index.kind == WILDCARD.name or path in own]
+        if TERM in own:
+            texts = list(index.options.get("weights", ()))
+            self.searched += [*own[: own.index(TERM)], *texts, *tested_paths(index.partial_filter or {})]
+            for one in [one for path in texts for one in self._at(path)]:
+                if one.cause is Cause.NAME or (one.cause is Cause.DEFAULT and self._is_searched_for(index, one)):
+                    self._add_guard_index(one)
+        elif (near := with_near(self._spec)[1]) is not None:
+            self.searched += [near[0], *tested_paths(index.partial_filter or {})]
+            paths = [path for path in paths if path != near[0]]
+            for one in self._at(near[0]):
+                if one.cause in _OF_MISSING:
+                    self._add_guard_index(one)
+        self._add_paths(paths)
+
+    def _is_searched_for(self, index: Index, default: Deviation) -> bool:
+        """Whether the default has a term of the filter's `$text`."""
+        search = search_of(self._spec)
+        document: Any = list(default.values)
+        for name in reversed(default.path.split(".")):
+            document = {name: document}
+        return search is not None and not set(TextFields(index.options).scores(document)).isdisjoint(search.terms)
+
     def _add_field(self, index: Index | None, path: str, prefixes: list[bytes], *, descending: bool) -> None:
         """Add the risks of a field. `prefixes` has the values of the fields before it, if these are a few."""
         for one in self._at(path):
-            if one.is_sampled or (index is not None and one.cause in _OF_MISSING and index.is_sparse):
-                self.sampled.append(one)
+            is_missing = one.cause in _OF_MISSING
+            if one.cause is Cause.NESTED or (is_missing and index is not None and index.is_sparse):
+                self._add_guard_index(one)
             elif prefixes:
+                found = self.guards
+                if is_missing and one.has_nulls:  # an index has the same entry for None and a missing field
+                    self._add_guard_index(one)
+                    found = self.old_ranges
                 for low, high in self._key_ranges(one, descending):
-                    self.guards += [Guard(one, index, prefix + low, prefix + high) for prefix in prefixes]
+                    found += [Guard(one, index, prefix + low, prefix + high) for prefix in prefixes]
+            elif path in self._ordered or (is_missing and one.has_nulls) or (index and index.partial_filter):
+                self._add_guard_index(one)  # to assume it would cost the order, all Nones, or the partial index
             else:
-                self.assumed += [one] if path in self._paths else []
-                self.sampled += [one] if path in self._ordered else []
+                self.assumed.append(one)
 
-    def _add_sampled(self, paths: Sequence[str]) -> None:
-        self.sampled += [one for path in paths for one in self._at(path)]
+    def _add_paths(self, paths: Sequence[str]) -> None:
+        for path in paths:
+            for one in self._at(path):
+                self._add_guard_index(one)
+
+    def _add_guard_index(self, deviation: Deviation) -> None:
+        is_harmless = deviation.cause is Cause.ROUNDING and not any(_rounded(deviation, self._spec))
+        if is_harmless or not (selector := self._form.selector(deviation)):
+            return
+        wanted = guard_index(selector, is_global=deviation.path in self._collection.placement)
+        index = next((one for one in self._collection.indexes if one.name == wanted.name and one.is_ready), None)
+        if index is None:
+            self.lacking.append((deviation, wanted))
+        elif (guard := Guard(deviation, index, b"", _AFTER)) not in self.guards:
+            self.guards.append(guard)
 
     def _at(self, path: str) -> list[Deviation]:
         return [one for one in self._form.deviations(path) if one.cause is not Cause.DEFAULT or self._can_match(one)]
 
     def _can_match(self, default: Deviation) -> bool:
         """Whether the filter may accept the default, or its ranges include the entries of a missing field."""
+        if "collation" in self._collection.options and has_string(list(default.values)):
+            return True
         found = None if default.has_arrays else self._intervals(default.path)
         return found is None or any(has_value(found, one) for one in (*default.values, None))
 
@@ -200,7 +240,7 @@ def widened(form: Form, spec: Spec, deviations: Sequence[Deviation]) -> Spec:
             wide[name] = condition
         elif name in ("$and", "$or"):
             wide[name] = [widened(form, part, own) for part in condition]
-        elif name == "$expr" or any(one.cause is Cause.OTHER for one in own):
+        elif name == "$expr" or any(one.cause is Cause.NESTED for one in own):
             continue
         elif name == "_id" and (ids := _points(intervals({name: condition}).get(name))):
             wide[name] = {"$in": [*ids, *[other for one in ids for other in form.other_ids(one)]]}
@@ -230,6 +270,23 @@ def with_defaults_in_order(plan: Plan, guards: Sequence[Guard], deviation: Devia
     return plan._replace(scans=tuple(scans))
 
 
+def with_old_forms_first(plan: Plan, guards: Sequence[Guard]) -> Plan:
+    """Make an unsorted plan begin with the ranges of these guards.
+
+    A migration moves a document out of such a range. Its new entry is then still ahead of the cursor.
+    """
+    old, new = [], []
+    for scan in plan.scans:
+        rest = scan.ranges
+        for _, index, low, high in guards:
+            if index == scan.by and (inside := _within(rest, low, high)):
+                old.append(scan._replace(ranges=inside))
+                rest = _within(rest, b"", low) + _within(rest, high, _AFTER)
+        if rest:
+            new.append(scan._replace(ranges=rest))
+    return Plan(parts=(Plan(scans=tuple(old)), Plan(scans=tuple(new)))) if old and new else plan
+
+
 def _within(ranges: Sequence[KeyRange], low: bytes, high: bytes) -> tuple[KeyRange, ...]:
     parts = [KeyRange(max(one.low, low), min(one.high or _AFTER, high)) for one in ranges]
     return tuple([one for one in parts if one.low < one.high])
@@ -243,7 +300,7 @@ def _points(found: Sequence[Interval] | None) -> list[Any]:
 
 def _stored_tests(deviation: Deviation, spec: Spec) -> list[Any]:
     if deviation.cause is Cause.TYPE:
-        return [{"$type": [_TYPE_NAMES[rank] for rank in deviation.values]}]
+        return [{"$type": [TYPE_NAMES[rank] for rank in deviation.values]}]
     if deviation.cause is Cause.ROUNDING:  # one range in each condition, also for an index with arrays
         return [{"$elemMatch": {"$gte": one.low, "$lte": one.high}} for one in _rounded(deviation, spec)]
     return [None]

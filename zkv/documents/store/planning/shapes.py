@@ -15,7 +15,7 @@ from bson import Binary, Int64, ObjectId
 from zkv.documents.query import intervals, is_plain
 from zkv.documents.query.normal_form import conjuncts
 from zkv.documents.store.catalogue.plan_cache import RecentPlans
-from zkv.documents.store.layout.collection import NOT_NULL, Collection, Index
+from zkv.documents.store.layout.collection import GUARD_FIELDS, NOT_NULL, Collection, Index
 from zkv.documents.store.planning.candidate_plans import make_plans
 from zkv.documents.store.planning.index_ranges import COMPARISONS, WHOLE_LENGTH_MAX, key_ranges_for, point_range
 from zkv.documents.store.planning.plan import Plan
@@ -93,7 +93,7 @@ def _is_one_scan(plan: Plan) -> bool:
 
 def _values_choose_indexes(collection: Collection, spec: Spec) -> bool:
     """Whether a partial index may serve some values of this shape and not others."""
-    partials = [index.partial_filter for index in collection.indexes if index.partial_filter]
+    partials = [one.partial_filter for one in collection.indexes if one.partial_filter and one.fields != GUARD_FIELDS]
     # The types in a shape decide whether it implies NOT_NULL.
     paths = [path for one in partials for path, condition in conjuncts(one) if condition != NOT_NULL]
     return any(path in spec or path.startswith("$") for path in paths)

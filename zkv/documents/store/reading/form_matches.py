@@ -2,11 +2,10 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 from zkv.core.client.request import Request
 from zkv.core.client.scan import ScanPage
-from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query.used_paths import sort_paths
@@ -14,22 +13,19 @@ from zkv.documents.store.catalogue.forms import Deviation, Form, encoded_other_i
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import Document, decode
-from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.collection import Collection, Index, Namespace
 from zkv.documents.store.layout.keys import DOCUMENT
 from zkv.documents.store.layout.page_decoding import decoded_page, exact_page
-from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.planning.other_forms import Risks, widened, with_defaults_in_order
+from zkv.documents.store.planning.other_forms import Risks, widened, with_defaults_in_order, with_old_forms_first
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.reading.added_requests import with_first_request
 from zkv.documents.store.reading.query import Query
 from zkv.documents.store.reading.query_execution import Matches
-from zkv.documents.store.reading.unchecked_requests import Probing
 from zkv.documents.store.sources.dropped_collection_checks import NeedsOtherPlan, OpenCollection
 
 T = TypeVar("T")
-_SAMPLE_ROWS: Final = 16  # at each end of the `_id`s
 _Range = tuple[Deviation, bytes, bytes]  # the keys of a guard in one bucket
 
 
@@ -46,6 +42,9 @@ class FormMatches(Matches):
     Invariant: a plan returns no page before its guards were empty, apart from those of the deviations in `_present`.
     All plans allow for these, and for those in `_assumed`.
     """
+
+    _absent: Sequence[Deviation] = ()  # a scan has shown that no document has these
+    _empty: Sequence[_Range] = ()  # guards that were read to their end before this attempt
 
     def __init__(self, state: StoreState, namespace: Namespace, query: Query, form: Form) -> None:
         super().__init__(state, namespace, query._replace(form=form))
@@ -93,13 +92,6 @@ class FormMatches(Matches):
         for one in risks.assumed:
             if one not in self._assumed:
                 self._assumed.append(one)
-        if risks.sampled:
-            self._present += self._newly_sighted(risks)
-        for one in self._present:
-            if one.path in risks.searched and one in risks.sampled:
-                self._present = []  # so a repetition of the query gets the same error
-                what = f"documents of {self._namespace} have `{one.path}` in an older form, which the search would miss"
-                raise DocumentError(f"{what}; run `zkv migrate`", Code.IllegalOperation)
         if plan.raw_test is not None:
             plan = plan._replace(raw_test=risks.raw_test() if self.collation is None else None)
         if known:
@@ -107,33 +99,79 @@ class FormMatches(Matches):
             for one in self._present:
                 if plan.is_sorted and one.path in query.sort:
                     plan = with_defaults_in_order(plan, risks.guards, one) or plan._replace(is_sorted=False)
+            risks.old_ranges = [guard for guard in risks.guards + risks.old_ranges if guard.deviation in self._present]
+            if not (query.sort and plan.is_sorted) and not plan.is_bounded:
+                plan = with_old_forms_first(plan, risks.old_ranges)
             risks.guards = [guard for guard in risks.guards if guard.deviation not in self._present]
         self._risks[id(plan)] = risks
         return plan
-
-    def _newly_sighted(self, risks: Risks) -> list[Deviation]:
-        return [one for one in risks.sampled if one in self._form.sightings.at(one.path) and one not in self._present]
 
     def _begin(self, opened: OpenCollection) -> None:
         super()._begin(opened)
         if self._query.limit and (self._present or self._assumed):  # usually all that a widened plan reads matches
             self._page_rows = min(self._page_rows, self._query.limit)
 
+    def _page(self, wanted: int) -> Steps[Sequence[Stored]]:
+        """Stop merging old and new ranges after the first batch, and sort the remaining matches instead.
+
+        Otherwise a migration could move a document into a part of a new range that the merge has already read.
+        """
+        may_meet_migration = self._present and not self._is_repeatable and not self._state.is_at_one_moment
+        if may_meet_migration and self.plan is not None and self.plan.is_sorted and not self.plan.is_bounded:
+            plan = with_old_forms_first(self.plan, self._risks[id(self.plan)].old_ranges)
+            if plan is not self.plan:
+                assert self._opened is not None
+                self.plan, self._contest = plan, None
+                self._begin_plan(self._opened)
+                if self._progress is not None:
+                    self._progress.resume()
+        return super()._page(wanted)
+
     def _guarded(self, collection: Collection, risks: Sequence[Risks], steps: Steps[T]) -> Steps[T]:
-        """Send the guards with the first request of the steps, and a sample if one is due. Raises NeedsOtherPlan."""
+        """Send the guards with the first request of the steps. Raises NeedsOtherPlan."""
         ranges: list[_Range] = []
-        due: set[str] = set()
         for one in risks:
+            for deviation, index in one.lacking:
+                if deviation not in self._present and deviation not in self._absent:
+                    self._planned_for = None
+                    raise NeedsOtherPlan(self._make_up_for(collection, one, deviation, index))
             if one.guards:
                 ranges += self._ranges_of(collection, one)
-            if one.sampled:
-                now_ms = self._state.environment().now_ms
-                due |= {risk.path for risk in one.sampled if self._form.sightings.needs_sample(risk.path, now_ms)}
-        if not ranges and not due:
+        if self._empty:
+            ranges = [one for one in ranges if one not in self._empty]
+        if not ranges:
             return steps
         added: list[Request[Any]] = [requests.scan_page(start, end, limit=1) for _, start, end in ranges]
-        added += self._sample_requests(collection) if due else []
-        return with_first_request(steps, added, partial(self._judge, risks, ranges, due))
+        return with_first_request(steps, added, partial(self._judge, risks, ranges))
+
+    def _make_up_for(self, collection: Collection, risks: Risks, deviation: Deviation, index: Index) -> Steps[None]:
+        """Build a guard index, or else assume its deviation. That would refuse a search, which scans for it instead."""
+        state, form, key = self._state, self._form, (collection.id, index.name)
+        if key not in form.unbuildable:
+            if state.is_at_one_moment:
+                form.postponed[key] = index
+            elif (yield from state.build_guard_index(state, self._namespace, index)):
+                return
+            else:
+                form.unbuildable.add(key)
+        if deviation.path in risks.searched and not (yield from self._has_match(decode(form.selector(deviation)))):
+            self._absent = [*self._absent, deviation]
+        else:
+            self._add_present([risks], deviation)
+
+    def _has_match(self, spec: Mapping[str, Any]) -> Steps[bool]:
+        scan = Matches(self._state, self._namespace, Query(spec, limit=1))
+        while not scan.is_finished:
+            if (yield from scan.next_page()):
+                return True
+        return False
+
+    def _add_present(self, risks: Sequence[Risks], deviation: Deviation) -> None:
+        """Make the next plans allow for the deviation. Raises DocumentError if a search cannot."""
+        if any(deviation.path in one.searched for one in risks):
+            what = f"documents of {self._namespace} have `{deviation.path}` in an older form"
+            raise DocumentError(f"{what}, which the search would miss; run `zkv migrate`", Code.IllegalOperation)
+        self._present.append(deviation)
 
     def _ranges_of(self, collection: Collection, risks: Risks) -> list[_Range]:
         ranges = []
@@ -150,32 +188,21 @@ class FormMatches(Matches):
                 ranges.append((deviation, prefix + low, prefix + high))
         return ranges
 
-    def _sample_requests(self, collection: Collection) -> list[Request[Any]]:
-        rows = max(2, _SAMPLE_ROWS // len(collection.prefixes))
-        scans: list[Request[Any]] = [
-            requests.scan_page(prefix + DOCUMENT, after_prefix(prefix + DOCUMENT), limit=rows, reverse=reverse)
-            for prefix in collection.prefixes
-            for reverse in (False, True)
-        ]
-        return [Probing(scan) for scan in scans] if self._state.is_in_transaction else scans
+    def _judge(self, risks: Sequence[Risks], ranges: list[_Range], pages: list[ScanPage]) -> Steps[None]:
+        """Raise NeedsOtherPlan if the pages of the guards show a new deviation.
 
-    def _judge(self, risks: Sequence[Risks], ranges: list[_Range], due: set[str], pages: list[ScanPage]) -> Steps[None]:
-        """Raise NeedsOtherPlan if the pages of the guards, or those of the sample after them, show a new deviation."""
-        before = len(self._present)
-        for (deviation, start, end), first in zip(ranges, pages, strict=False):
+        It is also raised if a guard has needed a further page, because that was read after the plan's first request.
+        """
+        before, is_late = len(self._present), False
+        for (deviation, start, end), first in zip(ranges, pages, strict=True):
             page = first
             while not page.rows and page.position is not None:
                 page = yield requests.scan_page(start, end, limit=1, position=page.position)
             if page.rows and deviation not in self._present:
-                self._present.append(deviation)
-        if due:
-            sample = [decode(row[2]) for page in pages[len(ranges) :] for row in page.rows if not is_header(row[2])]
-            for path in sorted(due):
-                lens = self._form.lens(frozenset((path,)), True)
-                pairs = [] if lens.passes(sample) else [(one, lens.shown(one)) for one in each(sample)]
-                self._form.sightings.add_sample(path, self._state.environment().now_ms, pairs)
-        is_sighted = due and any(map(self._newly_sighted, risks))
-        if is_sighted or len(self._present) > before:
+                self._add_present(risks, deviation)
+            elif not page.rows and page is not first and not self._state.is_at_one_moment:
+                self._empty, is_late = [*self._empty, (deviation, start, end)], True
+        if is_late or len(self._present) > before:
             self._planned_for = None
             raise NeedsOtherPlan
 

@@ -35,7 +35,13 @@ class DroppedIndex(ChangedCollection):
 
 
 class NeedsOtherPlan(ChangedCollection):
-    """The collection has documents that the plan would miss, so the read must begin again: see `form_matches`."""
+    """The collection has documents that the plan would miss, so the read must begin again: see `form_matches`.
+
+    The steps of `preparation` run before that.
+    """
+
+    def __init__(self, preparation: Steps[None] | None = None) -> None:
+        self.preparation = preparation
 
 
 class OpenCollection:
@@ -174,8 +180,9 @@ def read_checked(
             break
         try:
             return (yield from _confirmed(OpenCollection(collection, catalogue), read))
-        except NeedsOtherPlan:
-            continue
+        except NeedsOtherPlan as need:
+            if need.preparation is not None:
+                yield from need.preparation
         except (ChangedCollection, NoSuchTable):
             catalogue.forget(namespace)
     return nothing

@@ -1,0 +1,147 @@
+"""Typed queries whose own index cannot show that one document among many is in an older form."""
+
+from decimal import Decimal
+from typing import Any, NamedTuple
+from uuid import UUID
+
+import pytest
+from pydantic import BaseModel, Field
+
+import zkv
+from tests.client.models.memory_database import database
+from tests.documents.store.shop import Shop
+from zkv.core.client.request import READ, SCAN
+from zkv.documents.store.layout.collection import Namespace
+from zkv.errors import AccessDeniedError
+
+THINGS = Namespace("shop", "things")
+OLD = 50
+TENANT = UUID(int=7)
+TEA = {"$text": {"$search": "tea"}}
+TEXT = zkv.Index([("title", "text")])
+PARTIAL = zkv.Index("rank", partialFilterExpression={"state": "open"})
+
+
+class Line(BaseModel):
+    sku: str
+    count: int = 1
+
+
+class Ticket(BaseModel):
+    id: int
+    rank: int
+    state: str = "open"
+    title: str = Field("untitled", alias="Title")
+    owner: UUID | None = Field(None, alias="Owner")
+    tenant: UUID = UUID(int=0)
+    price: Decimal = Decimal(0)
+    part: Line | None = None
+    lines: list[Line] = []
+
+
+class Case(NamedTuple):
+    """An index or a shard key, the fields of the old document, and a filter that only this document matches."""
+
+    by: zkv.Index | str
+    old: dict[str, Any]
+    filter: dict[str, Any]
+
+
+CASES = {
+    "partial": Case(PARTIAL, {}, {"rank": 1, "state": "open"}),
+    "sparse": Case(zkv.Index("state", sparse=True), {}, {"state": "open"}),
+    "nested": Case(zkv.Index("part.count", sparse=True), {"part": {"sku": "a"}}, {"part.count": 1}),
+    "items": Case(zkv.Index("lines.count"), {"lines": [{"sku": "a", "count": 2}, {"sku": "b"}]}, {"lines.count": 1}),
+    "whole model": Case(zkv.Index("part"), {"part": {"sku": "a"}}, {"part": Line(sku="a")}),
+    "alias": Case(zkv.Index("owner"), {"owner": TENANT}, {"owner": TENANT}),
+    "unique alias": Case(zkv.Index("owner", unique=True), {"owner": TENANT}, {"owner": TENANT}),
+    "unique type": Case(zkv.Index("owner", unique=True), {"Owner": str(TENANT)}, {"owner": TENANT}),
+    "collated": Case(zkv.Index("tenant", collation={"locale": "en"}), {"tenant": str(TENANT)}, {"tenant": TENANT}),
+    "wildcard": Case(zkv.Index("$**"), {}, {"state": "open"}),
+    "wildcard rounding": Case(zkv.Index("$**"), {"price": 0.1}, {"price": Decimal("0.1")}),
+    "shard key type": Case("tenant", {"tenant": TENANT.urn}, {"tenant": TENANT}),
+    "shard key default": Case("state", {}, {"state": "open"}),
+    "shard key rounding": Case("price", {"price": 0.1}, {"price": Decimal("0.1")}),
+}
+
+
+def tickets_of(shop: Shop, by: zkv.Index | str) -> Any:
+    if isinstance(by, str):
+        shop.run(shop.client.shard_collection(THINGS, {by: "hashed"}))
+    tickets = database(shop).collection("things", Ticket, indexes=[] if isinstance(by, str) else [by])
+    tickets.insert_many(Ticket(id=id, rank=1, state="done", Title="coffee") for id in range(101) if id != OLD)
+    return tickets
+
+
+def add_old(shop: Shop, **fields: Any) -> None:
+    database(shop).collection("things", Ticket).raw.insert_one({"_id": OLD, "rank": 1, **fields})
+
+
+def examined(cursor: Any) -> int:
+    return cursor.explain()["executionStats"]["totalDocsExamined"]
+
+
+@pytest.mark.parametrize("is_later", [pytest.param(False, marks=pytest.mark.slow), True])
+@pytest.mark.parametrize("name", CASES)
+def test_one_old_document_is_found(name: str, is_later: bool) -> None:
+    shop, (by, old, filter) = Shop(), CASES[name]
+    tickets = tickets_of(shop, by)
+    if is_later:
+        assert examined(tickets.find(filter)) == 0
+    add_old(shop, **old)
+    if not is_later:
+        assert tickets.update_one(filter, {"$set": {"rank": 1}}).matched_count == 1
+    assert ([one.id for one in tickets.find(filter)], tickets.count_documents(filter)) == ([OLD], 1)
+    assert len(shop.run(shop.client.list_indexes(THINGS))) == 2
+    assert tickets.delete_many(filter).deleted_count == 1
+    assert examined(tickets.find(filter)) == 0
+
+
+def test_second_sort_field_places_an_old_document() -> None:
+    shop, sort = Shop(), [("rank", 1), ("state", -1)]
+    tickets = tickets_of(shop, zkv.Index(sort))
+    assert examined(tickets.find(sort=sort, limit=1)) == 1
+    add_old(shop)
+    assert tickets.find_one(sort=sort).id == OLD
+
+
+def test_text_search_is_refused_only_if_it_could_miss_a_document() -> None:
+    shop = Shop()
+    tickets = tickets_of(shop, TEXT)
+    add_old(shop)
+    assert tickets.count_documents(TEA) == 0
+    with pytest.raises(zkv.DocumentError, match="zkv migrate"):
+        tickets.count_documents({"$text": {"$search": "untitled"}})
+    tickets.raw.update_one({"_id": OLD}, {"$set": {"title": "tea"}})
+    with pytest.raises(zkv.DocumentError, match="zkv migrate"):
+        tickets.count_documents(TEA)
+
+
+def test_documents_of_another_model_cause_no_scan() -> None:
+    tickets = tickets_of(Shop(), PARTIAL)
+    tickets.raw.insert_one({"days": 3})
+    assert examined(tickets.find(CASES["partial"].filter)) == 0
+
+
+def test_query_by_shard_key_scans_at_most_two_buckets() -> None:
+    shop, sent = Shop(), []
+    tickets = tickets_of(shop, "tenant")
+    tickets.find_one({"tenant": TENANT})
+    shop.memory.before = sent.append
+    tickets.find_one({"tenant": TENANT})
+    assert 1 <= len({one.items[0].start.partition(b"/")[0] for one in sent if one.kind == SCAN}) <= 2
+
+
+def test_reader_that_cannot_build_an_index_misses_nothing() -> None:
+    def refuse(request: Any) -> None:
+        if request.kind not in (READ, SCAN):
+            raise AccessDeniedError("the user may only read")
+
+    shop = Shop()
+    tickets = tickets_of(shop, PARTIAL)
+    tickets.raw.create_index([("Title", "text")])
+    add_old(shop)
+    shop.memory.before = refuse
+    assert (tickets.count_documents(CASES["partial"].filter), tickets.count_documents(TEA)) == (1, 0)
+    with pytest.raises(zkv.DocumentError, match="zkv migrate"):
+        tickets.count_documents({"$text": {"$search": "untitled"}})

@@ -1,0 +1,24 @@
+"""Defines guard indexes. Each is a hidden partial index of the documents with one deviation: see `catalogue.forms`.
+
+It is empty as long as all documents are in their model's form. Every writer maintains it as any other partial index.
+"""
+
+from functools import lru_cache
+from hashlib import blake2b
+from typing import Final
+
+from zkv.documents.store.layout.bson_codec import decode
+from zkv.documents.store.layout.collection import GUARD_FIELDS, Index
+
+GUARD_INDEXES_MAX: Final = 16  # of one collection, because each write tests their filters
+
+
+@lru_cache(256)
+def guard_index(selector: bytes, *, is_global: bool) -> Index:
+    """Define the index of the documents that match the encoded filter. It has no number yet.
+
+    A global index has the entries of all buckets in the first one. The option `unique` has that effect.
+    """
+    name = "zkv_guard_" + blake2b(selector + bytes([is_global]), digest_size=8).hexdigest()
+    options = {"hidden": True, "unique": is_global, "partialFilterExpression": decode(selector)}
+    return Index(0, name, GUARD_FIELDS, options, is_ready=False)

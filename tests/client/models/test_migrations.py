@@ -3,13 +3,13 @@
 from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime
 from decimal import Decimal
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 from uuid import UUID, uuid4
 
 import pytest
 from bson import Binary, CodecOptions, Decimal128, Int64, encode
 from bson.binary import JAVA_LEGACY
-from pydantic import Field, create_model
+from pydantic import AfterValidator, BeforeValidator, Field, Json, create_model
 
 import zkv
 from zkv.client.migrations.forms import in_form
@@ -118,6 +118,23 @@ def test_form_of_one_model_does_not_change_what_another_reads(app: zkv.App, othe
     stored = {"_id": 1, "born": "2030-01-02"}
     for order in (models, models[::-1]):
         assert in_form(order, stored) == in_form(order, stored | changes) == stored | changes
+
+
+@pytest.mark.parametrize(
+    ("field", "stored"),
+    [
+        ((int, None), {}),
+        ((Json[list[int]], ...), {"value": "[1]"}),
+        ((Annotated[list[str], BeforeValidator(lambda text: text.split(","))], ...), {"value": "a,b"}),
+        ((Annotated[Decimal, AfterValidator(lambda cents: cents / 100)], ...), {"value": "450"}),
+    ],
+)
+def test_form_that_the_model_would_read_differently_is_not_stored(app: zkv.App, field: Any, stored: Any) -> None:
+    models: Any = [app.collection("pets", one)._declared for one in (create_model("Pet", value=field), Cat)]
+    for some in (models[:1], models):
+        with pytest.raises(Rejected) as raised:
+            in_form(some, {"_id": 1, "born": MIDNIGHT, **stored})
+        assert raised.value.problem == "cannot be stored in the form of Pet"
 
 
 def test_generated_defaults_and_adjusted_times_are_stored(app: zkv.App) -> None:

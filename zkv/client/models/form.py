@@ -54,16 +54,21 @@ class ModelForm(Generic[M]):
     def migrated(self, document: Document) -> Document:
         """Return a document in the model's form, with its `_id` and its undeclared fields.
 
-        Returns the same object if nothing changes. Raises CodecError if it is no valid model.
+        Returns the same object if nothing changes. Raises CodecError if it is no valid model, or if the result would
+        not be read as the same one.
         """
         model = self.mapping.read(document)
         fields = [one for one in self.lens(None, False).failing(document) if one.stored != "_id"]
         if not fields and not unused_marks(document):
             return document
+        values, name = Values(self.mapping.times), type(model).__name__
         with self.mapping.refusing("a document cannot be stored in its model's form"):
-            shown = document | Values(self.mapping.times).store_fields(model, fields, type(model).__name__)
+            shown = document | values.store_fields(model, fields, name)
             content = encode(self.merged(document, shown, shown, {one.stored: SAVED for one in fields}))
-        return document if content == encode(document) else decode(content)
+            if content == encode(document):
+                return document
+            values.require_equal(model, self.mapping.load(decode(content)), name)
+        return decode(content)
 
     def filter(self, spec: Mapping[str, Any], compile: Callable[[Mapping[str, Any]], Filter]) -> Filter:
         """Compile a filter that tests what the model reads. Only `$exists` and `$type` test what is stored."""

@@ -25,6 +25,7 @@ SMALL = {
     "large_value": ("--mib 8", r"\d ms\b"),
     "life": ("DIRECTORY --rows 20000 --scale 0.05", ""),
     "many_collections": ("--collections 100", "growth"),
+    "migration": ("--documents 5000", ""),
     "million_documents": ("mongod . --documents 2500 --baseline 1250", " over "),
     "mongodb_import": ("mongod --documents 20000", ""),
     "pipelines": ("--mb 5", ""),

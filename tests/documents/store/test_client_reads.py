@@ -56,7 +56,7 @@ def test_a_page_is_not_decoded_again_after_its_filter(monkeypatch: pytest.Monkey
 
 def test_a_caller_cannot_change_the_position_of_its_query(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(methods, "BATCH_DOCUMENTS", 5)
-    shop = shop_with([{"_id": n, "a": 1, "b": 1, "at": n} for n in range(200)], {"a": 1, "at": 1}, {"b": 1, "at": 1})
+    shop = shop_with([{"_id": n, "a": 1, "b": 1, "at": n} for n in range(800)], {"a": 1, "at": 1}, {"b": 1, "at": 1})
     positions: list[Any] = []
     add = Progress.add
 

@@ -45,7 +45,8 @@ HOT_IN_REDIS: Final = (
 )
 # Parts of these that do not run for each request.
 _COLD: Final = re.compile(
-    r"node/merge/|/(changefeeds|users|read_views)/|^zkv/client/async_(?!io)"
+    r"node/merge/|/(changefeeds|users|read_views|migrations)/|^zkv/client/async_(?!io)"
+    r"|/(default_address|tasks/inventory|unserved_ttl)\.py"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|probes|readiness|reloads)\.py"
     r"|/(machine_nodes|memory_limit|process_group)\.py"
     r"|/(replica_lifecycle|restart|settings|snapshot_requests)\.py"
@@ -70,6 +71,7 @@ _MODELS: Final = "zkv/client/models"  # it takes any values from callers, and ha
 _CALLED: Final = (
     "client/aio.py",
     "client/arguments.py",
+    "client/slow_query_log.py",  # it reads the frames of its callers
     "client/unawaited_writes.py",  # it makes methods
     "client/async_metering.py",  # inherits from a class that is not compiled
     *("core/client/calls.py", "client/client.py", "client/documents.py"),  # they make methods
@@ -91,6 +93,7 @@ _CALLED: Final = (
     *("client/lazy.py", "client/memoized.py", "client/memo_keys.py", "client/memo_entry.py"),
     *("client/memo_groups.py", "client/group_keys.py", "client/memo_labels.py"),
     "client/files.py",
+    "client/tasks/dropped_fields.py",  # it has an heir of `str`
     *(f"large_values/{name}.py" for name in ("files", "reads", "whole_reads")),
     "client/large_values/uploads.py",
     # A value that they have as bytes can be a LargeValue.

@@ -1,6 +1,6 @@
 """A worker leaves a job to others if it would drop a field of its arguments."""
 
-import json
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 from uuid import UUID, uuid4
@@ -92,6 +92,13 @@ class Lowering(BaseModel):
         return {name.lower(): value for name, value in data.items()}
 
 
+class AddingLower(Model):
+    @model_validator(mode="before")
+    @classmethod
+    def convert(cls, data):
+        return data | {name.lower(): value for name, value in data.items()}
+
+
 def renamed(kind: Any) -> Any:
     return create_model("Renamed", new=(kind, Field(None, validation_alias="old")))
 
@@ -103,7 +110,7 @@ def signature_of(kind: Any, *may_drop: str) -> TaskSignature:
 
 
 def read(kind: Any, stored: object, *may_drop: str) -> Any:
-    return signature_of(kind, *may_drop).decode(json.dumps({"args": {"a": stored}}).encode()).args[0]
+    return signature_of(kind, *may_drop).decode(msgspec.json.encode({"args": {"a": stored}})).args[0]
 
 
 @pytest.mark.parametrize("kind", [Refund, WithId, Validated, Attrs, Struct, Typed, Model, Computed, Converting])
@@ -127,6 +134,12 @@ def test_unknown_field_is_found_at_any_depth(kind: Any, cents: object) -> None:
         (Converting, {"number": 2, "cents": 5}, "cents"),
         (Lowering, {"ORDER": 2, "CENTS": 5}, "CENTS"),
         (Computed, {"order": 1, "double": 3}, "double"),
+        (AddingLower, {"order": 1, "cents": 5}, "cents"),
+        (create_model("Hook", body=dict), {"body": {"$oid": "x"}, "cents": 5}, "cents"),
+        (msgspec.defstruct("Raw", [("body", msgspec.Raw)]), {"body": {"a": 1}, "cents": 5}, "cents"),
+        (create_model("Text", body=pydantic.Json[list[Model]]), {"body": '[{"order": 1, "cents": 5}]'}, "cents"),
+        (tuple[renamed(int), create_model("Plain", new=(int, 0))], [{"old": 1}, {"old": 2}], "old"),
+        (renamed(tuple[PartRefund, Refund]), {"old": [{"order": 1, "cents": 5}] * 2}, "cents"),
     ],
 )
 def test_conversion_hides_no_dropped_field(kind: Any, stored: object, name: str) -> None:
@@ -144,11 +157,22 @@ def test_conversion_hides_no_dropped_field(kind: Any, stored: object, name: str)
         (renamed(int | None), {"old": None}),
         (renamed(dict[str, list[Model]]), {"old": {"k": [{"order": 1}]}}),
         (create_model("Excluding", note=(str, Field("", exclude=True))), {"note": ""}),
+        (create_model("Text", body=pydantic.Json[renamed(int)]), {"body": '{"old": 1}'}),
         (set[int], [1, 1, 2]),
     ],
 )
 def test_field_that_is_read_is_not_dropped(kind: Any, stored: object) -> None:
     assert read(kind, stored) == pydantic.TypeAdapter(kind).validate_python(stored)
+
+
+def test_may_drop_covers_only_the_named_item_of_an_array() -> None:
+    with pytest.raises(WouldDrop, match="the field 1"):
+        read(Row, [1, 2, 3], "2")
+    assert read(Row, [1, 2, 3], "1", "2") == Row(1)
+
+
+def test_check_does_not_consume_an_iterable() -> None:
+    assert list(read(create_model("Lazy", ids=Iterable[int]), {"ids": [1, 2]}).ids) == [1, 2]
 
 
 def test_field_beside_an_object_id_is_found() -> None:

@@ -9,8 +9,7 @@ import json
 import sys
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
-from functools import cached_property, partial, reduce
-from operator import getitem, methodcaller
+from functools import cached_property, partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from zkv.client.tasks.unset_fields import as_json, parts_of
@@ -25,6 +24,8 @@ from zkv.errors import CodecError
 _Path: TypeAlias = tuple[Any, ...]  # keys and indexes
 _Edit: TypeAlias = Callable[[Any], object]  # changes an object or an array of JSON in place
 _UNKNOWN_NAME: Final = "zkv_unknown_field"
+_PARSED_ID_MARK: Final = b'{"zkv_object_id":'  # a parser cannot tell ID_MARK from a user's key "$oid"
+_ALONE_MAX: Final = 8  # more similar objects than this share one test, because each test decodes the whole argument
 
 
 class _Functions(NamedTuple):
@@ -49,19 +50,18 @@ class DroppedFields:
 
     def first(self, data: bytes, value: object) -> str | None:
         """Return the name of a field that was dropped when `data` was decoded to `value`, or None."""
+        if self._has_iterators:  # encoding consumes them
+            value = self._codec.decode(b"", data)
         try:
             again = self._codec.encode(b"", value)
         except CodecError:  # a default or the result of a validator need not be storable
             again = b"null"
         if again == data:
             return None
-        stored = json.loads(data)
-        alike: dict[_Gap, list[_Path]] = {}  # the items of a long list are tested together
-        for path, gap in _gaps(stored, json.loads(again), ()):
-            alike.setdefault(gap, []).append(path)
+        stored = _parsed(data)
         discarded: set[_Path] = set()  # on purpose, with all that they contain
-        for gap in sorted(alike, key=lambda gap: gap.depth):
-            paths = [path for path in alike[gap] if discarded.isdisjoint(path[: n + 1] for n in range(gap.depth))]
+        for gap, group in _grouped_gaps(stored, _parsed(again), value):
+            paths = [path for path in group if discarded.isdisjoint(path[: n + 1] for n in range(gap.depth))]
             for name in self._unread(data, paths, gap.missing):
                 is_computed = all(_is_computed(stored, value, path, name) for path in paths)
                 if not (is_computed or str(name) in self._may_drop or self._is_looked_up(data, paths, name)):
@@ -79,20 +79,28 @@ class DroppedFields:
     def _adapter(self) -> Any:
         return open_adapter(self._kind) if needs_pydantic(self._kind) else None
 
+    @cached_property
+    def _has_iterators(self) -> bool:
+        return self._adapter is not None and "'type': 'generator'" in repr(self._adapter.core_schema)
+
     def _unread(self, data: bytes, paths: list[_Path], names: _Path) -> Iterator[str | int]:
         """Yield those of the names whose fields have no effect on the decoded value."""
         if not paths or self._has_effect(data, paths, _add_unknown):  # as in a dict, which takes any name
             return
         for name in names:
-            edits: list[_Edit] = [methodcaller("pop", name), partial(_alter, name)]
+            edits: list[_Edit] = [partial(_remove, name), partial(_alter, name)]
             if not any(self._has_effect(data, paths, edit) for edit in edits):
                 yield name
 
     def _is_looked_up(self, data: bytes, paths: list[_Path], name: str | int) -> bool:
-        """Whether a validator asks for the field, if only to discard it."""
+        """Whether a validator asks for the field, if only to discard it, and does not ask for every name."""
         if self._adapter is None or isinstance(name, int):
             return False
-        key = _WatchedKey(name)
+        is_looked_up_as = partial(self._is_looked_up_as, data, paths, name)
+        return is_looked_up_as(name) and not is_looked_up_as(f"{name}zkv")
+
+    def _is_looked_up_as(self, data: bytes, paths: list[_Path], name: str, new_name: str) -> bool:
+        key = _WatchedKey(new_name)
         watched = _edited(data, paths, lambda owner: owner.update({key: owner.pop(name)}))
         with suppress(Exception):  # validators are the user's code, and only their lookups count here
             self._adapter.validate_python(watched, strict=False, by_name=True)
@@ -100,9 +108,10 @@ class DroppedFields:
 
     def _has_effect(self, data: bytes, paths: list[_Path], edit: _Edit) -> bool:
         """Whether an edit changes the decoded value, apart from defaults that differ each time, such as a new id."""
-        edited = json.dumps(_edited(data, paths, edit)).encode().replace(b'{"$oid":', ID_MARK)
+        same = _written(_edited(data, paths, lambda _: None))  # a type that keeps raw JSON also sees its spacing
+        edited = _written(_edited(data, paths, edit))
         try:
-            before, changed, after = (dict(_leaves(self._codec.decode(b"", one))) for one in (data, edited, data))
+            before, changed, after = (dict(_leaves(self._codec.decode(b"", one))) for one in (same, edited, same))
         except CodecError:
             return True
         stable = (path for path in before if not changed_part(before[path], after.get(path, ...)))
@@ -128,25 +137,48 @@ class _WatchedKey(str):
         return is_equal
 
 
+def _grouped_gaps(stored: Any, again: Any, value: object) -> Iterator[tuple[_Gap, list[_Path]]]:
+    """Yield each gap with the paths that one test covers, the outer ones first."""
+    alike: dict[tuple[_Gap, type], list[_Path]] = {}
+    for path, gap in _gaps(stored, again, ()):
+        alike.setdefault((gap, type(_decoded_part(value, path))), []).append(path)
+    for (gap, _), paths in sorted(alike.items(), key=lambda item: item[0][0].depth):
+        groups = [paths] if len(paths) > _ALONE_MAX else [[path] for path in paths]
+        for group in groups:
+            yield gap, group
+
+
 def _gaps(stored: Any, again: Any, path: _Path) -> Iterator[tuple[_Path, _Gap]]:
     """Yield each part of `stored` that has names which `again` lacks."""
-    if not isinstance(stored, dict | list) or stored == again:
+    if stored == again:
+        return
+    if isinstance(again, str):
+        stored, again = _opened(stored), _opened(again)
+    if not isinstance(stored, dict | list):
         return
     own, kept = dict(parts_of(stored)), dict(parts_of(again))
     if names := tuple(name for name in own if name not in kept):
-        # A Struct that is stored as an array drops its last items.
-        yield path, _Gap(len(path), names if isinstance(stored, dict) else names[-1:], tuple(kept))
+        yield path, _Gap(len(path), names, tuple(kept))
     for name, part in own.items():
         yield from _gaps(part, kept.get(name), (*path, name))
 
 
 def _is_computed(stored: Any, value: Any, path: _Path, name: Any) -> bool:
     """Whether the model at this path computes the value that the job has stored."""
+    model = _decoded_part(value, path)
+    if name not in getattr(type(model), "model_computed_fields", ()):
+        return False
+    for step in (*path, name):
+        stored = _opened(stored)[step]
+    return bool(as_json(getattr(model, name)) == stored)
+
+
+def _decoded_part(value: Any, path: _Path) -> Any:
+    """Return None if the part has got another name or place."""
     for step in path:
         is_item = isinstance(value, list | tuple) and step in range(len(value))
-        stored = stored[step]
         value = value[step] if is_item else (value if isinstance(value, dict) else dict(parts_of(value))).get(step)
-    return name in getattr(type(value), "model_computed_fields", ()) and as_json(getattr(value, name)) == stored[name]
+    return value
 
 
 def _leaves(value: object, path: _Path = (), owners: tuple[int, ...] = ()) -> Iterator[tuple[_Path, object]]:
@@ -157,11 +189,41 @@ def _leaves(value: object, path: _Path = (), owners: tuple[int, ...] = ()) -> It
             yield from _leaves(part, (*path, step), (*owners, id(value)))
 
 
+def _parsed(data: bytes) -> Any:
+    return json.loads(data.replace(ID_MARK, _PARSED_ID_MARK))
+
+
+def _written(stored: Any) -> bytes:
+    return json.dumps(stored).encode().replace(_PARSED_ID_MARK, ID_MARK)
+
+
+def _opened(part: Any) -> Any:
+    """Parse a text that holds an object or an array, as a field of the type `pydantic.Json` does."""
+    if isinstance(part, str) and part.startswith(("{", "[")):
+        with suppress(ValueError, RecursionError):
+            return json.loads(part)
+    return part
+
+
 def _edited(data: bytes, paths: list[_Path], edit: _Edit) -> Any:
-    stored = json.loads(data)
+    return _edited_part(_parsed(data), paths, edit)
+
+
+def _edited_part(part: Any, paths: list[_Path], edit: _Edit) -> Any:
+    owner, inner = _opened(part), dict[Any, list[_Path]]()
     for path in paths:
-        edit(reduce(getitem, path, stored))
-    return stored
+        if path:
+            inner.setdefault(path[0], []).append(path[1:])
+        else:
+            edit(owner)
+    for step, rests in inner.items():
+        owner[step] = _edited_part(owner[step], rests, edit)
+    return owner if owner is part else json.dumps(owner)
+
+
+def _remove(name: str | int, owner: Any) -> None:
+    """A Struct that is stored as an array drops all items from one on."""
+    del owner[name if isinstance(name, str) else slice(name, None)]
 
 
 def _add_unknown(owner: Any) -> None:

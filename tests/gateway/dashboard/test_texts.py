@@ -117,6 +117,14 @@ def test_values_that_only_look_like_calls_are_kept() -> None:
     assert edited(content, to_shell(text)) == content
 
 
+@pytest.mark.parametrize(
+    "date", ['"2030-01-02"', '"2030-01-02T00:00Z"', "'2030-01-02 01:00:00+01:00'", '"2030-1-2T0:00:00Z"']
+)
+def test_dates_and_integers_can_be_typed_in_short_forms(date: str) -> None:
+    typed = parsed(f"{{at: ISODate({date}), n: NumberLong(-5)}}")
+    assert bson.encode(typed) == bson.encode({"at": datetime.datetime(2030, 1, 2), "n": Int64(-5)})
+
+
 def test_an_id_from_an_error_message_is_a_filter() -> None:
     for value in (ObjectId(), Binary.from_uuid(UUID(int=7))):
         assert parsed(shown({"_id": value})) == {"_id": value}

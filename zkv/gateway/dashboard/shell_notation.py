@@ -22,7 +22,8 @@ _KEYS: Final = {"ObjectId": "$oid", "ISODate": "$date", "NumberLong": "$numberLo
 _FUNCTIONS: Final = {key: function for function, key in _KEYS.items()}
 _STRING: Final = r'"(?:[^"\\]|\\.)*+"'  # both patterns match strings, also unfinished ones, to skip their content
 _IN_SHELL: Final = re.compile(
-    rf"(?P<function>UUID|{'|'.join(_KEYS)})\(\s*+(?:(?P<string>{_STRING})|'(?P<single_quoted>[\w.:+-]++)')\s*+\)"
+    rf"(?P<function>UUID|{'|'.join(_KEYS)})"
+    rf"\(\s*+(?:(?P<string>{_STRING})|'(?P<single_quoted>[\w .:+-]++)'|(?P<number>-?[\d.]++))\s*+\)"
     rf"|{_STRING}?"
     r"|(?<![\w$.])(?P<name>[A-Za-z_$][\w$.]*+)(?=\s*+:)"
 )
@@ -63,7 +64,10 @@ def _as_call(found: re.Match[str]) -> str:
 
 def _as_json(found: re.Match[str]) -> str:
     if found["function"]:
-        return _json_of_call(found["function"], found["single_quoted"] or json.loads(found["string"]))
+        if found["number"] and not found["function"].startswith("Number"):
+            raise ValueError(f"{found['function']} takes a text in quotes")
+        argument = found["single_quoted"] or found["number"] or json.loads(found["string"])
+        return _json_of_call(found["function"], argument)
     return f'"{found["name"]}"' if found["name"] else found[0]
 
 
@@ -72,5 +76,7 @@ def _json_of_call(function: str, argument: str) -> str:
     if function == "UUID":
         return json_util.dumps(Binary.from_uuid(UUID(argument)), json_options=OPTIONS)
     if function == "ISODate":
+        with suppress(ValueError):  # the parser of Extended JSON needs a time with seconds
+            argument = datetime.fromisoformat(argument).isoformat()
         return json_util.dumps(json_util.object_hook({"$date": argument}, OPTIONS), json_options=OPTIONS)
     return json.dumps({_KEYS[function]: argument})

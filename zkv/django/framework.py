@@ -10,12 +10,14 @@ try:
         from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
         from django.utils.json import normalize_json
     else:
-        from django_tasks import signals, task_backends
+        from django_tasks import exceptions, signals, task_backends
         from django_tasks.backends.base import BaseTaskBackend
         from django_tasks.base import Task, TaskContext, TaskError, TaskResult, TaskResultStatus
-        from django_tasks.exceptions import InvalidTaskError as InvalidTask
         from django_tasks.exceptions import TaskResultDoesNotExist
         from django_tasks.utils import normalize_json
+
+        # Up to release 0.12, django-tasks has only the second name.
+        InvalidTask = getattr(exceptions, "InvalidTask", None) or exceptions.InvalidTaskError
 except ModuleNotFoundError as error:
     if error.name not in ("django", "django_tasks"):
         raise

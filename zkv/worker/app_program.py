@@ -87,6 +87,7 @@ class _TaskCallee:
         self.name = task.name
         self.title = f"task {task.name}"
         self.is_async = task.signature.transaction is AsyncTransaction or inspect.iscoroutinefunction(task.function)
+        self.acknowledges = task.signature.transaction is not None
         self.time_limit_s = min(filter(None, (task.time_limit_s, time_limit_s)), default=None)
         self.left = LeftJobs()
 

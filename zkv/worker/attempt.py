@@ -25,6 +25,7 @@ class Attempt(ABC):
 
     def __init__(self, function: Callable[..., Any], title: str, number: int, time_limit_s: float | None) -> None:
         self.error: BaseException | None = None
+        self.is_revoked = False  # another worker has taken the job, so its cancellation is no failure
         self._function = function
         self._title = title
         self._number = number
@@ -55,7 +56,7 @@ class Attempt(ABC):
         """Return the ending after this error, and log a failure."""
         self._exit_if_forked(error)
         ending = self._ending(error)
-        if ending.way is Way.POSTPONED or (error is None and not ending.error):
+        if self.is_revoked or ending.way is Way.POSTPONED or (error is None and not ending.error):
             return ending
         self.error = error
         log_failure(self._title, self._number, ending.error if error is None else error_text(error), error)

@@ -12,6 +12,7 @@ import msgspec
 from zkv.core.client.queues.endings import Ending
 
 T = TypeVar("T")
+REVOKED: Final = b""  # in place of a claim: the runner must cancel the coroutine that it got with this number
 _LENGTH_BYTES: Final = 8
 _READ_BYTES: Final = 64 * 1024
 

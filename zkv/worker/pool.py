@@ -18,6 +18,7 @@ from zkv.worker.runner_process import RunnerProcess, Work
 from zkv.worker.settings import Settings
 
 _PATIENCE_S: Final = 0.05  # a job waits this long for a busy runner, before a further one is started
+_REPORT_S: Final = 2.0  # for a job that has acknowledged itself to leave its hooks
 _IDLE_S: Final = 60.0
 _FAILED_STARTS_MAX: Final = 3  # in a row; a single one can come from a kill or a brief lack of memory
 _SUSPECTS_MAX: Final = 8  # coroutines that run alone at a time
@@ -109,6 +110,22 @@ class Pool:
             if runner.running:
                 runner.interrupt()
 
+    def revoke(self, job: Any) -> None:
+        """End a job that another worker has taken, unless it has ended.
+
+        A job that its own transaction has just acknowledged looks the same, so such a job gets time for its report.
+        """
+        self._loop.call_later(_REPORT_S if self._program.callee_of(job).acknowledges else 0, self._revoke, job)
+
+    def _revoke(self, job: Any) -> None:
+        for kind in self._kinds:
+            for work in [work for work in kind.waiting if work.job is job]:
+                kind.waiting.remove(work)
+                self._end_revoked(work)
+            for runner in kind.runners:
+                runner.revoke(job)
+        self._changed()
+
     def reap(self) -> None:
         """Handle the exits of child processes."""
         for kind in self._kinds:
@@ -178,7 +195,10 @@ class Pool:
         if not reports:
             kind.failed_starts = 0
         for work, ending in reports:
-            self._end(work, ending)
+            if work.is_revoked:
+                self._end_revoked(work)
+            else:
+                self._end(work, ending)
         self._changed()
 
     def _on_exit(self, kind: _Kind, runner: RunnerProcess) -> None:
@@ -193,10 +213,17 @@ class Pool:
                 "%d jobs run again, each alone, because one of them has ended their process: %s", len(left), cause
             )
         for work in left:
-            if ending is None:
+            if work.is_revoked:
+                self._end_revoked(work)
+            elif ending is None:
                 self._suspects.waiting.append(work)
             else:
                 self._end_without_report(work, ending)
+
+    def _end_revoked(self, work: Work) -> None:
+        cause = "this worker has lost its lease, and another one has taken the job"
+        LOG.warning("job %s of %s was ended: %s", work.job.record.id, work.callee.title, cause)
+        self._end(work, Ending(Way.COMMITTED))
 
     def _end_without_report(self, work: Work, ending: Ending) -> None:
         record = work.job.record

@@ -9,11 +9,15 @@ from zkv.worker.attempt import Attempt
 
 
 class Callee(Protocol):
-    """A function that runs jobs. `name` is the same in all processes, and `title` names it in the log."""
+    """A function that runs jobs. `name` is the same in all processes, and `title` names it in the log.
+
+    If it `acknowledges`, the runner can finish a job in the cluster before it reports the ending.
+    """
 
     name: str
     title: str
     is_async: bool
+    acknowledges: bool
     time_limit_s: float | None
 
     def lend(self, job: Any) -> bytes:

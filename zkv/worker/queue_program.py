@@ -78,6 +78,7 @@ class _QueueCallee:
         self.name = name
         self.title = f"queue {name}"
         self.is_async = program.function.is_async
+        self.acknowledges = program.function.takes_job
         self.time_limit_s = settings.time_limit_s
 
     def lend(self, job: HeldJob) -> bytes:

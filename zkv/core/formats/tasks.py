@@ -14,6 +14,7 @@ a worker did not know. Workers read a subqueue only while it has a *wakeup*.
     value/ID             an Outcome; it has a TTL
     wakeup/SUBQUEUE      an empty row: a job of the subqueue may be able to start
     when/ID              the key of a delayed job below `timed/`, as a hint; its TTL is the delay
+    when/dead/TAG        the ID of the task's last dead letter, as a hint; its TTL is NEW_LETTER_MS
     window/SUBQUEUE      a Window; its TTL is the period of the rate
     worker/WORKER        a Worker; it has a TTL, and is the lease of all jobs that this worker holds
 
@@ -38,6 +39,7 @@ CRON: Final = b"cron/"
 WAKEUP: Final = b"wakeup/"
 VALUE: Final = b"value/"
 WHEN: Final = b"when/"
+LAST_DEAD: Final = WHEN + b"dead/"  # below WHEN, so that a node of release 0.6.0 accepts it in a full table
 WINDOW: Final = b"window/"
 WORKER: Final = b"worker/"
 BOOKKEEPING: Final = (CANCEL, CANCELLED, COUNT, CRON, WAKEUP, WHEN, WINDOW, WORKER)  # a full table accepts these rows
@@ -46,6 +48,8 @@ DIGEST_BYTES: Final = 12
 _UNIQUE_DIGITS: Final = 20  # at the beginning of an ID
 SUBQUEUE_DIGITS: Final = TAG_DIGITS + 2 * DIGEST_BYTES
 NONCE_BYTES: Final = 8
+NEW_LETTER_MS: Final = 86_400_000  # `zkv health` warns of a dead letter for this time
+_PACKED_TAGS_MAX: Final = 1_000  # a full table refuses a long row of a worker
 
 
 class Outcome(msgspec.Struct, frozen=True, array_like=True):
@@ -67,13 +71,21 @@ class Window(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Worker(msgspec.Struct, frozen=True, array_like=True):
-    """A worker of the queue. `schedules` has the digest of each schedule in its code."""
+    """A worker of the queue. `schedules` has the digest of each schedule in its code.
+
+    `tags` has the TAG of each of its tasks. It is None for a worker of release 0.6.0, or with very many tasks.
+    """
 
     host: str
     pid: int
     slots: int
     started_ms: int
     schedules: list[str]
+    tags: bytes | None = None
+
+    def may_have(self, tag: str) -> bool:
+        """Whether its code has the task with this TAG, or that is unknown."""
+        return self.tags is None or tag in self.tags.hex(" ", TAG_DIGITS // 2)
 
 
 class Schedule(msgspec.Struct, frozen=True, array_like=True):
@@ -102,6 +114,11 @@ def digest_of(text: str) -> str:
 def tag_of(task: str) -> str:
     """The TAG of the task with this name."""
     return digest_of(task)[:TAG_DIGITS]
+
+
+def packed_tags(tags: list[str]) -> bytes | None:
+    """The value of `Worker.tags`."""
+    return bytes.fromhex("".join(tags)) if len(tags) <= _PACKED_TAGS_MAX else None
 
 
 def job_id(unique: str, queue: str, tag: str) -> str:

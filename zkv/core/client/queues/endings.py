@@ -21,7 +21,7 @@ class Way(IntEnum):
     DEAD = 2  # it becomes a dead letter, even with attempts left
     POSTPONED = 3  # it runs again after `delay_ms`, and the attempt does not count
     RELEASED = 4  # it is free at once, and the attempt does not count
-    COMMITTED = 5  # its own code has finished it, so nothing is left to write
+    COMMITTED = 5  # its own code has finished it, or another worker has taken it, so nothing is left to write
 
 
 class Ending(NamedTuple):

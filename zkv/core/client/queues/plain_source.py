@@ -1,6 +1,7 @@
 """A plain queue as the source of a worker's jobs. Each job has a lease of its own, as all releases expect."""
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.queues.claims import Claims
@@ -12,6 +13,7 @@ from zkv.core.client.queues.source import Exchanged, Plan, Report, Source
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Pause, Steps
 from zkv.core.shard.atomic_batch import AtomicOperation
+from zkv.errors import ZkvError
 
 
 class PlainSource(Source[HeldJob]):
@@ -40,7 +42,13 @@ class PlainSource(Source[HeldJob]):
         while True:
             yield Pause(self._renewal_s)
             due = [job for job in self._held if not job.is_lent and job.pause_s <= max(self._renewal_s, 0.001)]
-            yield from concurrently([job.keep_alive() for job in due])
+            yield from concurrently([self._keep(job) for job in due])
+
+    def _keep(self, job: HeldJob) -> Steps[None]:
+        yield from job.keep_alive()
+        with suppress(ZkvError):  # the next renewal asks again
+            if not job.left_ms and (yield from job.was_taken()):
+                self.on_taken(job)
 
     def _look(self, wanted: int) -> Steps[None]:
         yield from self._require_table()

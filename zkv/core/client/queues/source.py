@@ -58,6 +58,7 @@ class Source(ABC, Generic[J]):
     """What plain queues and queues of tasks share. Only `watch` and `upkeep` run beside an exchange.
 
     While the source `is_drained`, its last look has found no job, and the worker reads nothing until `watch` returns.
+    The upkeep calls `on_taken` for a job that another worker has taken, and repeats that until the job has ended.
     """
 
     def __init__(self, rows: QueueRows, around: Surroundings, line: bytes) -> None:
@@ -65,6 +66,7 @@ class Source(ABC, Generic[J]):
         self.is_drained = False
         self.is_watched = False
         self.ended: list[Ended[J]] = []
+        self.on_taken: Callable[[J], None] = lambda job: None
         self._around = around
         self._ahead = ReadAhead(around)
         self._place = Place(rows.table, line, around.token_bytes(8))

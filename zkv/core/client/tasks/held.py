@@ -3,7 +3,7 @@
 Each ending requires the version of the held record. Another worker changes that record only when the lease is gone.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from typing import Final, cast
 
@@ -65,12 +65,22 @@ def completion(
     return operations
 
 
+def _note_of_letter(rows: TaskRows, record: Record) -> PutWithTtl:
+    """Dead letters are stored by their ids, so `zkv health` needs this hint to find a new one among many."""
+    key = rows.key(tasks.LAST_DEAD, tasks.tag_of(record.task))
+    return PutWithTtl(key, record.id.encode(), tasks.NEW_LETTER_MS)
+
+
 class WorkerLease:
-    """The row of a worker in one queue. If it expires, the worker writes it again, and keeps the jobs that are left."""
+    """The row of a worker in one queue. If it expires, the worker writes it again, and keeps the jobs that are left.
+
+    `version` is that of the row at the last renewal. While it stays the same, the lease has had no gap.
+    """
 
     def __init__(self, rows: TaskRows, around: Surroundings, name: str, worker: tasks.Worker, ttl_ms: int) -> None:
         self.name = name
         self.ttl_ms = ttl_ms
+        self.version = 0
         self._rows = rows
         self._now_ms = around.now_ms
         self._put = PutWithTtl(rows.key(tasks.WORKER, name), msgspec.msgpack.encode(worker), ttl_ms)
@@ -80,14 +90,16 @@ class WorkerLease:
         """Return what a claim must write, so that its jobs begin with at least half of the lease."""
         return [] if self._now_ms() < self._renewed_ms + self.ttl_ms / 2 else [self._put]
 
-    def keep_alive(self, report: Report) -> Steps[None]:
+    def keep_alive(self, report: Report, after_renewal: Callable[[], Steps[None]]) -> Steps[None]:
         """Renew the lease without an end. An extension keeps the row's version, so it wakes no idle worker."""
         while True:
             began_ms, pause_s = self._now_ms(), self.ttl_ms / 3_000
             try:
-                if (yield self._rows.batch(ExtendTtl(self._put.key, self.ttl_ms))) is None:
-                    yield self._rows.batch(self._put)
+                extension = ExtendTtl(self._put.key, self.ttl_ms, self.version)
+                if not self.version or (yield self._rows.batch(extension)) is None:
+                    self.version = (yield self._rows.batch(self._put))[0]
                 self._renewed_ms = began_ms
+                yield from after_renewal()
             except ZkvError as error:
                 report(self._rows.name, error)
                 pause_s = min(pause_s, OUTAGE_PAUSE_S)
@@ -100,12 +112,12 @@ class WorkerLease:
 
 
 class HeldTasks:
-    """`known` has the worker's tasks by their names. `tokens` has those of the jobs that it holds."""
+    """`known` has the worker's tasks by their names."""
 
     def __init__(
         self, rows: TaskRows, known: Mapping[str, TaskOptions], around: Surroundings, lease: WorkerLease
     ) -> None:
-        self.tokens: set[int] = set()
+        self._jobs: dict[int, tuple[TaskJob, int]] = {}  # by token, with the last version of the lease that held each
         self._rows = rows
         self._known = known
         self._around = around
@@ -131,8 +143,8 @@ class HeldTasks:
                 claims.append((len(operations), held, record.data))
                 operations.append(Put(rows.held_key(held.id), held.encode()))
             else:
-                operations.append(dead_letter(rows, record, LEASE_EXPIRED, wall_ms))
-        sent_ms = self._around.now_ms()
+                operations += [dead_letter(rows, record, LEASE_EXPIRED, wall_ms), _note_of_letter(rows, record)]
+        sent_ms, lease_version = self._around.now_ms(), self._lease.version
         try:
             results, bodies = yield from rows.claim(operations, [held.id for _, held, data in claims if data is None])
         except ZkvError as error:
@@ -146,8 +158,30 @@ class HeldTasks:
             body = bodies[held.id] if data is None else held.nonce + data
             if body is not None and body.startswith(held.nonce):  # otherwise another worker has finished it meanwhile
                 jobs.append(TaskJob(held, cast(int, results[place]), rows.data_in(body), rows.queue, sent_ms, now_ms))
-        self.tokens.update([job.token for job in jobs])
+        self._jobs.update({job.token: (job, lease_version) for job in jobs})
         return jobs
+
+    def forget(self, job: TaskJob) -> None:
+        """Stop holding a job."""
+        self._jobs.pop(job.token, None)
+
+    def find_taken(self, on_taken: Callable[[TaskJob], None]) -> Steps[None]:
+        """Report the jobs whose held records are gone. This reads only if the lease can have had a gap.
+
+        It runs after a renewal, so no worker can take the other jobs until the next gap.
+        """
+        lease_version = self._lease.version
+        uncertain = [job for job, version in self._jobs.values() if version != lease_version]
+        if not uncertain:
+            return
+        tokens = {key: version for key, version, _ in (yield from self._rows.all_rows(self._rows.held))}
+        for job in uncertain:
+            if job.token not in self._jobs:
+                continue
+            if tokens.get(self._rows.held_key(job.record.id)) == job.token:
+                self._jobs[job.token] = job, lease_version
+            else:
+                on_taken(job)
 
     def _held(self, record: Record, wall_ms: int) -> Record:
         is_counted = self._known[record.task].concurrency is not None
@@ -200,7 +234,7 @@ class HeldTasks:
             factor = 1 + _JITTER * (2 * self._around.random() - 1)
             return (yield from self._again(record, options, round(factor * options.policy.retry_ms(record.attempts))))
         letter = dead_letter(rows, record, ending.error, self._around.wall_ms(), ending.traceback)
-        return [letter, *rows.uncount(record)]
+        return [letter, _note_of_letter(rows, record), *rows.uncount(record)]
 
     def _again(self, record: Record, options: TaskOptions, delay_ms: int) -> Steps[Sequence[AtomicOperation]]:
         """With a concurrency of 1, a delayed job stays counted, so that no later job of its subqueue overtakes it."""
@@ -232,6 +266,6 @@ class HeldTasks:
         lease_key, unheld = rows.key(tasks.WORKER, record.worker), Delete(row[0], row[1])
         if record.worker != self._lease.name:
             return [] if lease_key in workers else [unheld, CheckVersion(lease_key, 0), *rows.to_front(record)]
-        if row[1] in self.tokens:
+        if row[1] in self._jobs:
             return []
         return [unheld, *rows.to_front(record.uncharged() if record in self._unanswered else record)]

@@ -69,7 +69,7 @@ class TaskSource(Source[TaskJob]):
         return Plan([*commits, self.commit(ready, out)], wanted if has_more else of_subqueues + len(ready))
 
     def upkeep(self, report: Report) -> list[Steps[None]]:
-        loops = [self._lease.keep_alive(report)]
+        loops = [self._lease.keep_alive(report, lambda: self._held.find_taken(self.on_taken))]
         if self._schedules.own:
             loops.append(self._schedules.keep_ticking(report))
         return loops
@@ -128,7 +128,7 @@ class TaskSource(Source[TaskJob]):
         return self._held.end(job, ending)
 
     def _forget(self, job: TaskJob) -> None:
-        self._held.tokens.discard(job.token)
+        self._held.forget(job)
 
 
 def task_sources(  # noqa: PLR0913 - most of them describe the worker
@@ -156,7 +156,7 @@ def task_sources(  # noqa: PLR0913 - most of them describe the worker
     for queue in dict.fromkeys(queues):
         rows = TaskRows(app, queue)
         schedules = [one.schedule.digest for one in known if one.schedule is not None and one.queue == queue]
-        worker = tasks.Worker(host, pid, slots, around.wall_ms(), schedules)
+        worker = tasks.Worker(host, pid, slots, around.wall_ms(), schedules, tasks.packed_tags(list(by_tag)))
         lease = WorkerLease(rows, around, name, worker, lease_ms(lease_s))
         sources.append(TaskSource(rows, known, around, lease, machine or host))
     return sources

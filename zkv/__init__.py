@@ -86,7 +86,7 @@ if TYPE_CHECKING:
     from zkv.core.client.scan import VersionedRow
     from zkv.core.client.spread import spread, spread_splits
     from zkv.core.client.tables import TableChange, TableEntry
-    from zkv.core.client.tasks.jobs import JobStatus
+    from zkv.core.client.tasks.stored_job import JobStatus
     from zkv.core.client.transactions.snapshot_requests import SnapshotEntry
     from zkv.core.client.transactions.transaction import Appended
     from zkv.core.shardmap.messages import MapSnapshot
@@ -261,7 +261,7 @@ _NAMES: Final = {
     "zkv.core.client.scan": ("VersionedRow",),
     "zkv.core.client.spread": ("spread", "spread_splits"),
     "zkv.core.client.tables": ("TableChange", "TableEntry"),
-    "zkv.core.client.tasks.jobs": ("JobStatus",),
+    "zkv.core.client.tasks.stored_job": ("JobStatus",),
     "zkv.core.client.transactions.snapshot_requests": ("SnapshotEntry",),
     "zkv.core.client.transactions.transaction": ("Appended",),
     "zkv.core.shardmap.messages": ("MapSnapshot",),

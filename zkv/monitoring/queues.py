@@ -16,6 +16,7 @@ from zkv.core.client.queues.rows import QueueRows, Record, Span, name_of
 from zkv.core.client.queues.task_rows import TaskRows, rows_of
 from zkv.core.client.scan import Scan, ScanPage, ScanRow, encode_cursor
 from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.tasks.pauses import is_paused
 from zkv.core.formats import apps
 from zkv.core.formats.queues import BODY, DELIMITER, LEASE, OF_QUEUE, OF_QUEUE_IF_EMPTY, prefix_of
 from zkv.core.formats.tasks import NONCE_BYTES
@@ -53,6 +54,7 @@ class QueueStatus(NamedTuple):
     counts: QueueCounts
     at_least: list[str]
     app: str = ""
+    is_paused: bool = False
 
 
 class _FirstRows(NamedTuple):
@@ -93,7 +95,7 @@ def count_jobs(rows: QueueRows, most: int) -> Steps[Counted]:
         subqueues = yield from _first_rows(rows.table, rows.subqueues, most)
         cancels = yield from _first_rows(rows.table, rows.cancels, 2 * most)
         ready, cancelled = _FirstRows(ready.rows + subqueues.rows, ready.is_cut or subqueues.is_cut), len(cancels.rows)
-        due, later = _without_timers(due), _without_timers(later)
+        due, later = _only_jobs(rows, due), _only_jobs(rows, later)
     counts = counts_of(
         ready=len(ready.rows) - cancelled,
         timed=len(due.rows) + len(later.rows),
@@ -121,7 +123,8 @@ def read_status(table: str, name: str, wall_ms: int, app: str = "") -> Steps[Que
     oldest_s = None if counts.ready else 0.0
     if ready_ms is not None:
         oldest_s = max(wall_ms - ready_ms, 0) / 1_000
-    return QueueStatus(name, length, is_estimated, oldest_s, counts, at_least, app)
+    paused = isinstance(rows, TaskRows) and (yield from is_paused(rows))
+    return QueueStatus(name, length, is_estimated, oldest_s, counts, at_least, app, paused)
 
 
 def dead_records(rows: QueueRows, after: str | None) -> Steps[list[Record]]:
@@ -180,8 +183,8 @@ def _first_rows(table: str, span: Span, most: int) -> Steps[_FirstRows]:
     return _FirstRows(found[: most - 1 if is_cut and found[most][0].endswith(LEASE) else most], is_cut)
 
 
-def _without_timers(timed: _FirstRows) -> _FirstRows:
-    return _FirstRows([row for row in timed.rows if row[2] != b""], timed.is_cut)
+def _only_jobs(rows: QueueRows, timed: _FirstRows) -> _FirstRows:
+    return _FirstRows([row for row in timed.rows if rows.has_job(row)], timed.is_cut)
 
 
 def _earliest_ms(rows: QueueRows, records: list[ScanRow]) -> int | None:

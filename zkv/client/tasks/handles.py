@@ -7,7 +7,7 @@ from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.definitions import TaskDefinition
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
-from zkv.core.client.tasks.jobs import JobStatus
+from zkv.core.client.tasks.stored_job import JobStatus
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import JobFailed, ResultGone, Timeout
 

@@ -33,6 +33,10 @@ HELD: Final = b"held/"
 LEASE: Final = b"/lease"
 READY: Final = b"ready/"
 TIMED: Final = b"timed/"
+# The row of a paused queue of tasks precedes the delayed jobs, and a worker reads it before its first claim. Its value
+# is no record. So a worker of release 0.6.0, which knows no pause, exits there.
+PAUSE: Final = TIMED + bytes(12) + b"-paused"
+PAUSED: Final = b"paused"
 VERSION: Final = b"version"
 WAITERS: Final = b"waiters"
 SECTIONS: Final = (DEAD, HELD, READY, TIMED)  # they have the records, and are in the order of their keys
@@ -57,6 +61,7 @@ OF_QUEUE: Final = _after_name(
     BODY + _ID,
     WAITERS,
     _WAITER,
+    PAUSE,
     tasks.CRON + rb"[0-9a-f]{8}",
     tasks.VALUE + _ID,
     tasks.CANCELLED + _ID,

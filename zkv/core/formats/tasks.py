@@ -10,6 +10,7 @@ a worker did not know. Workers read a subqueue only while it has a *wakeup*.
     cancelled/ID         tells waiters that the job was cancelled or discarded; it has a TTL
     count/SUBQUEUE       the number of the subqueue's records with `is_counted`
     cron/TAG             a Schedule
+    timed/ZEROS -paused  the queue is paused; see `queues.PAUSE`
     timed/TIME SUBQUEUE  an empty row, which becomes a wakeup when the rate allows a job again
     value/ID             an Outcome; it has a TTL
     wakeup/SUBQUEUE      an empty row: a job of the subqueue may be able to start
@@ -82,6 +83,7 @@ class Worker(msgspec.Struct, frozen=True, array_like=True):
     started_ms: int
     schedules: list[str]
     tags: bytes | None = None
+    obeys_pause: bool = False
 
     def may_have(self, tag: str) -> bool:
         """Whether its code has the task with this TAG, or that is unknown."""

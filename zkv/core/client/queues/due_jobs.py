@@ -44,6 +44,8 @@ class DueJobs:
         page = yield from result_of(rows.page(due, self._around.moved_jobs))
         moves: list[AtomicOperation] = []
         for row in page.rows:
+            if row[0] == rows.pause_key:
+                return -inf
             moves += [Delete(row[0], row[1]), *rows.after_delay(row)]
         self.has_more = (not moves or (yield rows.batch(*moves)) is not None) and page.position is not None
         return -inf

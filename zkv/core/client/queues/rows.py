@@ -18,7 +18,7 @@ from zkv.core.client.steps import Steps, Together, result_of
 from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import apps
-from zkv.core.formats.queues import BODY, CLOCK, DEAD, DELIMITER, HELD, LEASE, READY, TIMED, WAITERS, prefix_of
+from zkv.core.formats.queues import BODY, CLOCK, DEAD, DELIMITER, HELD, LEASE, PAUSE, READY, TIMED, WAITERS, prefix_of
 from zkv.core.formats.redis import is_redis_database
 from zkv.core.formats.tasks import SUBQUEUE_DIGITS, SUBQUEUES
 from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, PutWithTtl
@@ -114,6 +114,7 @@ class QueueRows:
             self._prefix = apps.queue_prefix(app, ops.key_bytes(name))
         self.dead, self.held, self.ready, self.timed = map(self._span, (DEAD, HELD, READY, TIMED))
         self.waiters = self._prefix + WAITERS
+        self.pause_key = self._prefix + PAUSE
         self._clock = self._prefix + CLOCK
 
     def body_key(self, job_id: str) -> bytes:
@@ -137,6 +138,10 @@ class QueueRows:
     def due_ms(self, key: bytes) -> int:
         """Return the time of the queue at which a delayed job is due, which is a part of its record's `key`."""
         return int.from_bytes(key[len(self.timed.start) :][:_TIME_BYTES])
+
+    def has_job(self, row: ScanRow) -> bool:
+        """Whether a row among the records is one of them, and neither the timer of a subqueue nor the pause."""
+        return row[2] != b"" and row[0] != self.pause_key
 
     def record(self, row: ScanRow) -> Record:
         """Decode the job record in a scanned row. Raises CodecError if another program has written the row."""
@@ -303,7 +308,7 @@ def shifted_key(key: bytes, by_ms: int) -> bytes:
     """Return the key of a delayed job with its due time moved by `by_ms`. Other keys are returned unchanged."""
     start = prefix_of(key) + TIMED
     time, job_id = key[len(start) :][:_TIME_BYTES], key[len(start) + _TIME_BYTES :]
-    if not key.startswith(start) or not job_id:
+    if not key.startswith(start) or not job_id or key.endswith(PAUSE):
         return key
     due_ms = min(max(int.from_bytes(time) + by_ms, 0), 256**_TIME_BYTES - 1)
     return start + due_ms.to_bytes(_TIME_BYTES) + job_id

@@ -3,4 +3,5 @@
 Begin with `zkv.core.formats.tasks`, which describes what is stored. `options` checks what a task declares, and `jobs`
 has the operations of producers and waiters. A worker has a `source` for each queue, which claims and ends jobs by
 `held`, keeps the limits by `subqueues`, and serves the `schedules`. `overview` reads what operators see.
+`listing` finds jobs by task and state, `stored_job` changes one, `bulk` changes many, and `pauses` stops the claims.
 """

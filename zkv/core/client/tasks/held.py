@@ -133,7 +133,9 @@ class HeldTasks:
     def claim(self, waiting: Sequence[ScanRow], further: Sequence[AtomicOperation]) -> Steps[list[TaskJob] | None]:
         """Claim the jobs of waiting records in one batch with the further operations. None: a condition has failed."""
         rows, wall_ms = self._rows, self._around.wall_ms()
-        operations = [*further, *(self._lease.for_claim() if waiting else ())]
+        operations = [*further]
+        if waiting:
+            operations += [CheckVersion(rows.pause_key, 0), *self._lease.for_claim()]
         claims: list[tuple[int, Record, bytes | None]] = []  # the place of the put, the held record, and the data
         for row in waiting:
             record = rows.record(row)

@@ -8,6 +8,7 @@ from zkv.core.client.queues.rows import name_of
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.tasks.listing import STATES, find_records
 from zkv.core.formats import apps, tasks
 from zkv.core.formats.queues import DELIMITER
 from zkv.core.shardmap.partitioner import after_prefix
@@ -47,14 +48,15 @@ def visit_jobs(rows: TaskRows, visit: Callable[[str, bytes], None]) -> Steps[Non
 
 def task_names(rows: TaskRows) -> Steps[dict[str, str]]:
     """Return the names of the tasks of unfinished jobs, by their tags. That of a moving record can be missing."""
-    names = {}
-    for span in (rows.timed, rows.ready, rows.subqueues, rows.held):
-        scan = Scan(rows.table, start=span.start, end=span.end)
-        while (request := scan.next_request()) is not None:
-            scan.add_page(page := (yield from result_of(request)))
-            for record in [rows.record(row) for row in page.rows if row[2]]:
-                names[record.id[-tasks.TAG_DIGITS :]] = record.task
-    return names
+    names, cursor = {}, None
+    while True:
+        found, cursor = yield from find_records(
+            rows, None, [one for one in STATES if one != "dead"], cursor, _PAGE_ROWS
+        )
+        for one in found:
+            names[one.record.id[-tasks.TAG_DIGITS :]] = one.record.task
+        if cursor is None:
+            return names
 
 
 def stored_schedules(rows: TaskRows) -> Steps[list[tasks.Schedule]]:

@@ -3,36 +3,31 @@
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
-from typing import Final, Literal, NamedTuple
+from typing import Final, NamedTuple
 
 from zkv.core.client import operations as ops
-from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.durations import Duration, optional_seconds, seconds
-from zkv.core.client.large_values.reads import get_header
-from zkv.core.client.operations import VersionedValue
 from zkv.core.client.queues.rows import Record
 from zkv.core.client.queues.settings import Surroundings, delay_ms
 from zkv.core.client.queues.source import OUTAGE_PAUSE_S
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.retry_policy import is_temporary
-from zkv.core.client.scan import ScanRow
-from zkv.core.client.steps import Pause, Steps, TimeLimited, result_of
+from zkv.core.client.steps import Pause, Steps, TimeLimited
 from zkv.core.client.tasks.held import TaskJob, completion, end_of_hold
 from zkv.core.client.tasks.inventory import stored_queues
 from zkv.core.client.tasks.options import TaskOptions
 from zkv.core.client.tasks.rates import count_late_start
+from zkv.core.client.tasks.stored_job import JobStatus, StoredJob
 from zkv.core.client.transactions.change_waits import wait_for_any
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import tasks
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
+from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.commands import Delete, Put
 from zkv.errors import InvalidRequest, Timeout, Unavailable, ZkvError
 
-State = Literal["queued", "delayed", "running", "done", "dead", "cancelled", "absent"]
 _COPIED_BYTES_MAX: Final = 256  # a record has a copy of such data, so that the first claim reads no body
 _WAIT_S_MIN: Final = 0.1  # a leader answers a shorter wait almost at once, so the waiter pauses
 _WAIT_S_MAX: Final = 60.0
-_REFUSED: Final = "the job has finished, but a full table or disk has refused its result"
 
 
 class Enqueued(NamedTuple):
@@ -40,25 +35,6 @@ class Enqueued(NamedTuple):
 
     id: str
     is_new: bool
-
-
-class JobStatus(NamedTuple):
-    """What is stored of a job. It is "absent" without a result, after its result has expired, or if it never existed.
-
-    `attempts` is 0 for a job that is queued, cancelled or absent. A dead job has the `error` of its last attempt.
-    A job that is delayed for its retry has the beginning of that text.
-    """
-
-    state: State
-    result: bytes | None = None
-    error: str = ""
-    traceback: str = ""
-    attempts: int = 0
-
-    @property
-    def has_ended(self) -> bool:
-        """Whether no worker will run the job."""
-        return self.state not in ("queued", "delayed", "running")
 
 
 def new_job(
@@ -177,10 +153,13 @@ class TaskJobs:
                 return TaskJobs(app, options._replace(queue=queue), self._around)
         return self  # that queue has no rows, so the job is absent everywhere
 
+    def job(self, id: str, transaction: TransactionBuffer | None = None) -> StoredJob:
+        """Return the job with its own id, or with one of the caller's choice."""
+        return StoredJob(self._rows, self._options.job_id(id), transaction)
+
     def status(self, id: str) -> Steps[JobStatus]:
         """Read the state of a job."""
-        status, _ = yield from self._status(self._options.job_id(id))
-        return status
+        return self.job(id).status()
 
     def wait(
         self, id: str, timeout_s: Duration | None, on_found: Callable[[], None] = lambda: None
@@ -195,7 +174,7 @@ class TaskJobs:
         end_ms = inf if limit_s is None else self._around.now_ms() + limit_s * 1_000
         while True:
             try:
-                status, version = yield from self._status(job_id)
+                status, version = yield from self.job(job_id).status_and_version()
                 if version:
                     on_found()
                 if status.has_ended or self._around.now_ms() >= end_ms:
@@ -215,82 +194,9 @@ class TaskJobs:
                     return
             yield Pause(max(left_s, 0))
 
-    def cancel(self, id: str) -> Steps[bool]:
-        """Keep a queued or delayed job from running, and free its id. Returns False for a job in any other state."""
-        rows, job_id = self._rows, self._options.job_id(id)
-        while True:
-            (body,) = yield from self._read(rows.body_key(job_id))
-            state, row = yield from self._find(job_id)
-            if body is None or state in ("running", "dead"):
-                return False
-            removal = self._removal(job_id, body.value[: tasks.NONCE_BYTES], row)
-            same_job = CheckVersion(rows.body_key(job_id), body.version)
-            if (yield rows.batch(same_job, *removal, *rows.discard(job_id))) is not None:
-                return True
-
-    def _removal(self, job_id: str, nonce: bytes, row: ScanRow | None) -> list[AtomicOperation]:
-        """Delete the record of a job if it was found, and otherwise leave it to the worker that reaches it."""
-        rows = self._rows
-        if row is None or (record := rows.record(row)).nonce != nonce:
-            waits = CheckVersion(rows.held_key(job_id), 0), CheckVersion(rows.dead_key(job_id), 0)
-            return [*waits, Put(rows.cancel_key(job_id, nonce), b"")]
-        no_lease = CheckVersion(rows.key(tasks.WORKER, record.worker), 0)
-        return [Delete(row[0], row[1]), no_lease, Delete(rows.key(tasks.WHEN, job_id)), *rows.uncount(record)]
-
-    def _status(self, job_id: str) -> Steps[tuple[JobStatus, int]]:
-        """Return the status, and the version of the body.
-
-        "queued" and "absent" rest on missing rows, so they count only if the body has not changed during the reads.
-        """
-        version = yield from self._body_version(job_id)
-        while True:
-            status = yield from (self._unfinished(job_id) if version else self._finished(job_id))
-            earlier = version
-            if status.state in ("queued", "absent"):
-                version = yield from self._body_version(job_id)
-            if version == earlier:
-                return status, version
-
-    def _body_version(self, job_id: str) -> Steps[int]:
-        body = yield from result_of(get_header(self._rows.body_key(job_id), table=self._rows.table))
-        return 0 if body is None else body.version
-
-    def _finished(self, job_id: str) -> Steps[JobStatus]:
-        value_key = self._rows.key(tasks.VALUE, job_id)
-        value, cancelled = yield from self._read(value_key, self._rows.key(tasks.CANCELLED, job_id))
-        if value is None:
-            return JobStatus("absent" if cancelled is None else "cancelled")
-        outcome = self._rows.decode(value_key, value.value, tasks.Outcome)
-        return JobStatus("done", outcome.result, _REFUSED if outcome.result is None else "", attempts=outcome.attempts)
-
-    def _unfinished(self, job_id: str) -> Steps[JobStatus]:
-        state, row = yield from self._find(job_id)
-        if row is None or state == "queued":
-            return JobStatus(state)
-        record = self._rows.record(row)
-        error = record.note if state == "dead" else record.retry_error
-        return JobStatus(state, None, error, record.traceback, record.attempts)
-
-    def _find(self, job_id: str) -> Steps[tuple[State, ScanRow | None]]:
-        """Return the state of a job that has a body, and its record if the id leads to it."""
-        rows = self._rows
-        held_key, dead_key = rows.held_key(job_id), rows.dead_key(job_id)
-        held, dead, when = yield from self._read(held_key, dead_key, rows.key(tasks.WHEN, job_id))
-        if dead is not None:
-            return "dead", (dead_key, dead.version, dead.value)
-        if held is not None:
-            row = held_key, held.version, held.value
-            (lease,) = yield from self._read(rows.key(tasks.WORKER, rows.record(row).worker))
-            return "queued" if lease is None else "running", row
-        if when is not None:
-            timed_key = rows.timed.start + when.value
-            (timed,) = yield from self._read(timed_key)
-            if timed is not None:
-                return "delayed", (timed_key, timed.version, timed.value)
-        return "queued", None
-
-    def _read(self, *keys: bytes) -> Steps[list[VersionedValue | None]]:
-        return concurrently([result_of(ops.get_entry(key, table=self._rows.table)) for key in keys])
+    def cancel(self, id: str, transaction: TransactionBuffer | None = None) -> Steps[bool]:
+        """Cancel a job as `StoredJob.cancel` does."""
+        return self.job(id, transaction).cancel()
 
 
 def _wait_ms(delay_s: Duration, at_ms: int | None, wall_ms: int) -> int:

@@ -1,6 +1,7 @@
 """A queue of tasks as the source of a worker's jobs."""
 
 from collections.abc import Sequence
+from math import inf
 from typing import Any
 
 from msgspec.structs import replace
@@ -20,7 +21,7 @@ from zkv.core.client.tasks.options import LEASE_S, TaskOptions
 from zkv.core.client.tasks.schedules import Schedules
 from zkv.core.client.tasks.subqueues import Subqueues
 from zkv.core.formats import tasks
-from zkv.core.shard.atomic_batch import AtomicOperation
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange
 from zkv.core.shard.commands import Delete
 from zkv.core.shard.waiting.messages import CONDITIONS_MAX
 from zkv.errors import InvalidRequest
@@ -87,6 +88,9 @@ class TaskSource(Source[TaskJob]):
         reads: list[Steps[Any]] = [rows.front(rows.ready, self._ahead.choose(wanted)), rows.front(rows.timed, 1)]
         reads += [rows.all_rows(rows.workers), self._subqueues.look()]
         ready, timed, workers, wakeups = yield from concurrently(reads)
+        if timed.rows and timed.rows[0][0] == rows.pause_key:
+            self._rest_while(timed.condition)
+            return
         self._due_ms = yield from self._due_jobs.move(timed.rows)
         has_moved = yield from self._held.recover({key for key, _, _ in workers})
         has_moved |= self._due_ms <= self._around.now_ms()
@@ -98,6 +102,13 @@ class TaskSource(Source[TaskJob]):
             :CONDITIONS_MAX
         ]
         self.is_drained = not (ready.rows or self._expects_wakeups)
+
+    def _rest_while(self, is_paused: CheckRange) -> None:
+        """Forget the jobs that were read ahead, and let `watch` wait for the end of the pause."""
+        self._ahead.fill([])
+        self._subqueues.pending.clear()
+        self._conditions, self._due_ms = [is_paused], inf
+        self._has_more, self.is_drained = False, True
 
     def _move_to_subqueues(self) -> Steps[None]:
         """Move aside the ready jobs of unknown tasks, and those that were enqueued before their task had limits."""
@@ -156,7 +167,9 @@ def task_sources(  # noqa: PLR0913 - most of them describe the worker
     for queue in dict.fromkeys(queues):
         rows = TaskRows(app, queue)
         schedules = [one.schedule.digest for one in known if one.schedule is not None and one.queue == queue]
-        worker = tasks.Worker(host, pid, slots, around.wall_ms(), schedules, tasks.packed_tags(list(by_tag)))
+        worker = tasks.Worker(
+            host, pid, slots, around.wall_ms(), schedules, tasks.packed_tags(list(by_tag)), obeys_pause=True
+        )
         lease = WorkerLease(rows, around, name, worker, lease_ms(lease_s))
         sources.append(TaskSource(rows, known, around, lease, machine or host))
     return sources

@@ -1,0 +1,89 @@
+"""Cancels, starts, requeues or discards many jobs, one batch at a time.
+
+Each change requires the version of the record that was listed. So a job that a worker takes meanwhile is left alone.
+"""
+
+from collections.abc import Sequence
+from typing import Final, Literal, NamedTuple
+
+from zkv.core.client import operations as ops
+from zkv.core.client.concurrent_steps import concurrently
+from zkv.core.client.queues.rows import QueueRows
+from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.steps import Steps
+from zkv.core.client.tasks.listing import Found, JobFilter, ListedState, find_records
+from zkv.core.client.tasks.stored_job import cancellation, early_start
+from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckVersion, PutWithTtl
+from zkv.core.shard.commands import Delete, Put
+from zkv.errors import InvalidRequest, OutOfDiskSpace, QuotaExceeded
+
+Action = Literal["cancel", "run_now", "requeue", "discard"]
+STATES_OF: Final[dict[Action, tuple[ListedState, ...]]] = {
+    "cancel": ("queued", "delayed", "retrying"),
+    "run_now": ("delayed", "retrying"),
+    "requeue": ("dead",),
+    "discard": ("dead",),
+}
+_BATCH_JOBS: Final = 100  # a job needs up to 8 operations
+
+
+class Changed(NamedTuple):
+    """The `ids` of the jobs that one step has changed. The next step needs the `cursor`, which is None at the end."""
+
+    ids: list[str]
+    cursor: str | None
+
+
+def states_for(action: Action, chosen: JobFilter) -> list[ListedState]:
+    """Return the selected states to which the action applies. Raises InvalidRequest if there is none."""
+    states = [state for state in chosen.states() if state in STATES_OF[action]]
+    if not states:
+        raise InvalidRequest(f"{action} is for jobs that are {' or '.join(STATES_OF[action])}, not {chosen.state}")
+    return states
+
+
+def change_jobs(rows: QueueRows, action: Action, chosen: JobFilter, cursor: str | None, wall_ms: int) -> Steps[Changed]:
+    """Apply the action to the next of the selected jobs.
+
+    A job that "run_now" has started can fail, and be delayed again. So the cursor has the version of the first change,
+    and that action skips newer records.
+    """
+    position, _, digits = (cursor or "").partition(".")
+    first_version = int(digits[:20]) if digits.isdecimal() else 0
+    found, after = yield from find_records(rows, chosen.task, states_for(action, chosen), position, _BATCH_JOBS)
+    if action == "run_now" and first_version:
+        found = [one for one in found if one.row[1] < first_version]
+    versions = yield from _commit(rows, action, found, wall_ms)
+    first_version = first_version or min(versions.values(), default=0)
+    return Changed(list(versions), None if after is None else f"{after}.{first_version}")
+
+
+def _commit(rows: QueueRows, action: Action, found: Sequence[Found], wall_ms: int) -> Steps[dict[str, int]]:
+    """Change the jobs together, or else each alone. Returns a version of its commit for each changed id."""
+    if not found:
+        return {}
+    operations = [operation for one in found for operation in _change(rows, action, one, wall_ms)]
+    try:
+        results = yield rows.batch(*operations)
+    except (QuotaExceeded, OutOfDiskSpace):  # without its old record, a move looks like a new job
+        if None not in (yield ops.mget([one.row[0] for one in found], table=rows.table)).values():
+            raise
+        results = None
+    if results is not None:
+        puts = [place for place, one in enumerate(operations) if isinstance(one, Put | PutWithTtl | Append)]
+        return dict.fromkeys([one.record.id for one in found], results[puts[0]] if puts else 0)
+    if len(found) == 1:
+        return {}
+    parts = yield from concurrently([_commit(rows, action, [one], wall_ms) for one in found])
+    return {job_id: version for part in parts for job_id, version in part.items()}
+
+
+def _change(rows: QueueRows, action: Action, found: Found, wall_ms: int) -> list[AtomicOperation]:
+    row, record = found.row, found.record
+    if action == "requeue":
+        return [Delete(row[0], row[1]), *rows.to_end(record.restarted().ready_from(wall_ms))]
+    if action == "discard":
+        return [Delete(row[0], row[1]), *rows.discard(row[0].removeprefix(rows.dead.start).decode(errors="replace"))]
+    assert isinstance(rows, TaskRows)
+    same_job = CheckVersion(rows.cancel_key(record.id, record.nonce), 0)  # otherwise another job can have its id
+    return [same_job, *(cancellation(rows, row) if action == "cancel" else early_start(rows, row, wall_ms))]

@@ -1,0 +1,169 @@
+"""Lists the jobs of a queue by task and state. This needs no code of the tasks, and writes nothing.
+
+The sections are read in the order in which a waiting job passes them. So a list has each job that waits all the time,
+and can have it twice if it moves meanwhile.
+"""
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, Final, Literal, NamedTuple, get_args
+
+import msgspec
+
+from zkv import limits
+from zkv.core.client import operations as ops
+from zkv.core.client.concurrent_steps import concurrently
+from zkv.core.client.large_values.reads import get_header
+from zkv.core.client.queues.rows import QueueRows, Record, Span
+from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.scan import ScanRow
+from zkv.core.client.steps import Steps, result_of
+from zkv.core.formats import tasks
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.errors import InvalidRequest
+
+ListedState = Literal["running", "delayed", "retrying", "queued", "dead"]
+STATES: Final[tuple[ListedState, ...]] = get_args(ListedState)
+_SCANS_MAX: Final = 10  # for one page
+_CURSOR: Final = re.compile(r"([0-9])-((?:[0-9a-f]{2})*)")  # a section, and a key in it
+
+
+class JobFilter(NamedTuple):
+    """Selects the jobs with the name of a `task` and a `state`. None stands for any."""
+
+    task: str | None = None
+    state: str | None = None
+
+    def states(self) -> Sequence[ListedState]:
+        """Return the selected states. Raises InvalidRequest for an unknown one."""
+        if self.state not in (None, *STATES):
+            raise InvalidRequest(f"state must be one of {', '.join(STATES)}, not {self.state!r}")
+        return [state for state in STATES if self.state in (None, state)]
+
+
+class ListedJob(NamedTuple):
+    """A job that is unfinished, or a dead letter.
+
+    `due_at` is the time from which a waiting job can run, in seconds since 1970. `error` is that of the last attempt.
+    `arguments` has JSON values by the names of the parameters, or is None if they are too long for a list.
+    """
+
+    id: str
+    task: str
+    queue: str
+    state: ListedState
+    attempts: int
+    due_at: float | None
+    error: str
+    arguments: dict[str, Any] | None
+
+
+class JobPage(NamedTuple):
+    """Further `jobs` can follow unless the `cursor` is None, even if this page is empty."""
+
+    jobs: list[ListedJob]
+    cursor: str | None
+
+
+class Found(NamedTuple):
+    """The `record` of a job, decoded from its `row`."""
+
+    row: ScanRow
+    record: Record
+    state: ListedState
+
+
+class _Call(msgspec.Struct):
+    args: dict[str, Any] = {}
+
+
+def list_jobs(rows: TaskRows, chosen: JobFilter, cursor: str | None = None, limit: int = 100) -> Steps[JobPage]:
+    """Read one page of up to `limit` jobs with their arguments."""
+    found, cursor = yield from find_records(rows, chosen.task, chosen.states(), cursor, limit)
+    jobs = yield from concurrently([_listed(rows, one) for one in found])
+    return JobPage([job for job in jobs if job is not None], cursor)
+
+
+def find_records(
+    rows: QueueRows, task: str | None, states: Sequence[ListedState], cursor: str | None, limit: int
+) -> Steps[tuple[list[Found], str | None]]:
+    """Return up to `limit` records, and the cursor for further ones. Of a plain queue, this finds only dead letters."""
+    assert limit > 0
+    sections = yield from _sections(rows, task)
+    place, position = _decode_cursor(cursor)
+    found: list[Found] = []
+    scans = 0
+    while place < len(sections) and len(found) < limit and scans < _SCANS_MAX:
+        span, possible = sections[place]
+        start, after = max(span.start, position), None
+        if start < span.end and not set(possible).isdisjoint(states):
+            scans += 1
+            rows_max = limit if task is None else limits.SCAN_PAGE_ROWS_MAX
+            page = yield from result_of(rows.page(Span(start, span.end), rows_max))
+            found += [one for one in (yield from _jobs_in(rows, page.rows, task, possible)) if one.state in states]
+            after = found[limit].row[0] if len(found) > limit else page.position
+        place, position = (place + 1, b"") if after is None else (place, after)
+    return found[:limit], f"{place}-{position.hex()}" if place < len(sections) else None
+
+
+def _sections(rows: QueueRows, task: str | None) -> Steps[list[tuple[Span, Sequence[ListedState]]]]:
+    """Return the spans with records, each with the states that its jobs can have."""
+    if not isinstance(rows, TaskRows):
+        return [(rows.dead, ["dead"])]
+    first_later = rows.timed_key((yield from rows.read_now_ms()) + 1)
+    subqueues = rows.key(tasks.SUBQUEUES, "" if task is None else tasks.tag_of(task))
+    return [
+        (rows.held, ["running", "queued"]),
+        (Span(first_later, rows.timed.end), ["delayed", "retrying"]),
+        (Span(rows.timed.start, first_later), ["queued"]),
+        (rows.ready, ["queued"]),
+        (Span(subqueues, after_prefix(subqueues)), ["queued"]),
+        (rows.dead, ["dead"]),
+    ]
+
+
+def _jobs_in(
+    rows: QueueRows, page: Sequence[ScanRow], task: str | None, possible: Sequence[ListedState]
+) -> Steps[list[Found]]:
+    """Return the task's jobs among the rows of one section, without the cancelled ones."""
+    leased = (yield from rows.leased(page)) if "running" in possible else set()
+    found = []
+    for row in filter(rows.has_job, page):
+        record, state = rows.record(row), possible[0]
+        if state == "running" and row[0] not in leased:
+            state = "queued"
+        elif state == "delayed" and record.attempts:
+            state = "retrying"
+        if task in (None, record.task):
+            found.append(Found(row, record, state))
+    if not found or "dead" in possible:
+        return found
+    assert isinstance(rows, TaskRows)
+    by_key = {rows.cancel_key(one.record.id, one.record.nonce): one for one in found}
+    cancelled = yield from result_of(ops.mget(by_key, table=rows.table))
+    return [one for key, one in by_key.items() if cancelled[key] is None]
+
+
+def _listed(rows: TaskRows, found: Found) -> Steps[ListedJob | None]:
+    """Add the arguments to a record. Returns None if its job has ended meanwhile."""
+    record, state, data = found.record, found.state, found.record.data
+    if data is None:
+        body = yield from result_of(get_header(rows.body_key(record.id), table=rows.table))
+        if body is None or (isinstance(body.value, bytes) and not body.value.startswith(record.nonce)):
+            return None
+        data = rows.data_in(body.value) if isinstance(body.value, bytes) else None
+    arguments = None
+    if data is not None and len(data) <= limits.LISTED_ARGUMENTS_BYTES_MAX:
+        with suppress(ValueError, RecursionError):
+            arguments = msgspec.json.decode(data or b"{}", type=_Call).args
+    due_at = None if state in ("running", "dead") or record.ready_ms is None else record.ready_ms / 1_000
+    error = record.note if state == "dead" else record.retry_error
+    return ListedJob(record.id, record.task, rows.queue, state, record.attempts, due_at, error, arguments)
+
+
+def _decode_cursor(cursor: str | None) -> tuple[int, bytes]:
+    found = _CURSOR.fullmatch(cursor or "0-")
+    if found is None:
+        raise InvalidRequest("the cursor is invalid: use one that the last page of jobs has returned")
+    return int(found[1]), bytes.fromhex(found[2])

@@ -25,11 +25,11 @@ from zkv.core.access.rules import Right
 from zkv.core.access.scram import make_verifier
 from zkv.core.client import operations
 from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.tasks.cluster_time import ClusterTime
 from zkv.core.client.tasks.inventory import stored_schedules
 from zkv.core.client.tasks.schedules import Schedules
 from zkv.core.client.users import requests as users
 from zkv.documents.store.layout.collection import Namespace
-from zkv.server.metrics import machine_id
 from zkv.testing import Cluster, run_jobs
 
 pytestmark = pytest.mark.cluster
@@ -268,7 +268,7 @@ def test_only_prune_drops_undeclared_schedules(release: NewRelease) -> None:
     new.task(name="moved", cron="0 3 1 7 *", queue="other")(lambda: None)
     new.task(name="unscheduled")(lambda: None)
     rows, options = TaskRows(old.name, "default"), [one.options for one in old._tasks.by_name.values()]
-    run(old._connection.ask, Schedules(rows, options, surroundings(), machine_id()).tick())
+    run(old._connection.ask, Schedules(rows, options, surroundings(), ClusterTime(surroundings())).tick())
     for found in (new.migrate().undeclared, new.migrate(check=True, prune=True).steps, new.migrate(prune=True).steps):
         assert sorted(one.subject for one in found) == ["gone", "moved", "unscheduled"]
     assert [one.task for one in run(old.client.ask, stored_schedules(rows))] == ["kept"]

@@ -88,8 +88,8 @@ FAULTS = (
         "schedule follows the clock of its worker",
         "82",
         "a wrong clock doubles or blocks ticks",
-        "schedules",
-        "round(self._clock.offset_s * 1_000)",
+        "cluster_time",
+        "round((self._clock.offset_s - self._doubt_s) * 1_000)",
         "round(self._own_offset_s() * 1_000)",
     ),
     _fault(

@@ -80,7 +80,8 @@ class RestoredQueues:
             if shift_ms is None:
                 found.append(row)
             elif not queues.is_clock(row.key):
-                found.append(replace(row, key=queues.shifted_key(row.key, shift_ms)))
+                key, value = queues.shifted_row(row.key, row.value, shift_ms)
+                found.append(replace(row, key=key, value=value))
         return found
 
     def _keep_present_clock(self, table: str, saved: ArchivedRow) -> None:

@@ -228,7 +228,14 @@ def work_queue(
 
 def surroundings(connection: Callable[[], int] = lambda: 0) -> Surroundings:
     """Return the clocks and random numbers of this machine."""
-    return Surroundings(now_ms, machine.random, machine.token_bytes, wall_ms=wall_ms, connection=connection)
+    return Surroundings(
+        now_ms,
+        machine.random,
+        machine.token_bytes,
+        wall_ms=wall_ms,
+        connection=connection,
+        machine=machine.machine_id(),
+    )
 
 
 def wall_ms() -> int:

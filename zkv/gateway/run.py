@@ -34,7 +34,6 @@ from zkv.net import machine
 from zkv.net.dns import RESOLVER
 from zkv.net.listen_errors import listen_error
 from zkv.net.sockets import KEEPALIVE_S
-from zkv.server.metrics import machine_id
 from zkv.server.metrics_endpoint import metrics_endpoint
 from zkv.server.process_tuning import raise_open_files_limit, tune_gc, tune_malloc
 
@@ -167,7 +166,7 @@ async def _connect(
     PROGRAM.is_gateway = True
     client = await stack.enter_async_context(await _answered(connect))
     count_in_budget(client)
-    clock = GatewayClock(client, machine_id(), machine.wall_s)
+    clock = GatewayClock(client, machine.machine_id(), machine.wall_s)
     stack.callback(setattr, machine, "wall_s", machine.wall_s)
     machine.wall_s = clock.wall_s  # before the users are read, because their rules keep this function
     access = Access(client.access_rules, access_options, workers)

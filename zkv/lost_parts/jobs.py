@@ -79,8 +79,14 @@ def _delay_anew(rows: QueueRows, wall_ms: Callable[[], int]) -> Steps[None]:
             record = rows.record((key, version, first_bytes(value)))
             ready_ms = max(record.ready_ms or 0, wall_ms())
             if record.ready_ms is not None and began_ms + rows.due_ms(key) > ready_ms + _LATE_MS:
-                delayed = yield from rows.enqueue(record, max(ready_ms - wall_ms(), 1))
+                delayed = yield from _delayed(rows, key, record, max(ready_ms - wall_ms(), 1))
                 yield rows.batch(Delete(key, version), *delayed)
+
+
+def _delayed(rows: QueueRows, key: bytes, record: Record, delay_ms: int) -> Steps[Sequence[AtomicOperation]]:
+    if isinstance(rows, TaskRows) and (dated := rows.dated(key)):
+        return rows.to_date(record, dated, (yield from rows.now_ms()), delay_ms)
+    return (yield from rows.enqueue(record, delay_ms))
 
 
 def _repair_queue(rows: QueueRows, prefix: bytes, wall_ms: Callable[[], int], report: Report) -> Steps[None]:
@@ -120,6 +126,7 @@ class _Survey:
         self._nonce_bytes = tasks.NONCE_BYTES if isinstance(rows, TaskRows) else 0
         self._lone_bodies: dict[tuple[str, bytes], int] = {}  # their versions, by id and nonce
         self._lone_records: list[tuple[Delete, Record]] = []
+        self._unindexed: dict[bytes, int] = {}  # the versions of dated records that have no index row
         self._leases: dict[bytes, int] = {}
         self._cancels: dict[bytes, int] = {}
         self._uncounted: Counter[str] = Counter()  # what the stored count of each subqueue lacks
@@ -137,6 +144,10 @@ class _Survey:
             self._uncounted[record.subqueue] += record.is_counted
             if rest.startswith(tasks.SUBQUEUES):
                 self.waiting.add(record.subqueue)
+            if isinstance(self._rows, TaskRows) and self._rows.dated(key):
+                self._unindexed[key] = version
+        elif rest.startswith(tasks.DATES):
+            self._unindexed.pop(self._rows.timed.start + value, None)
         elif rest.endswith(queues.LEASE):
             self._leases[key] = version
         elif rest.startswith(tasks.CANCEL):
@@ -165,6 +176,8 @@ class _Survey:
             yield _Repair([Delete(key, version)])
         for (job, _), version in self._lone_bodies.items():
             yield _Repair([CheckVersion(rows.body_key(job), version), *rows.discard(job)], self._deleted(job, "state"))
+        for key, version in self._unindexed.items():
+            yield _Repair([CheckVersion(key, version), rows.index_date(key)])
         for subqueue, lacking in self._uncounted.items():
             if lacking:
                 yield _Repair([Increment(rows.key(tasks.COUNT, subqueue), lacking), *rows.wakeup(subqueue)])

@@ -6,10 +6,13 @@ not import the functions, so that `replaced` reaches each call.
 
 import random as _random
 import secrets
+import socket
 import time
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
+from hashlib import blake2b
 from io import BytesIO
+from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from zkv.net.clock import CLOCK
@@ -39,6 +42,16 @@ class Machine(NamedTuple):
     random: Callable[[], float]
     token_bytes: Callable[[int], bytes]
     temporary_file: Callable[[], BinaryIO] = BytesIO
+
+
+@cache
+def machine_id() -> str:
+    """Return an id that all processes and containers of one kernel share, as they share its time of day."""
+    try:
+        name = Path("/proc/sys/kernel/random/boot_id").read_text()
+    except OSError:
+        name = socket.gethostname()
+    return blake2b(name.encode(), digest_size=6).hexdigest()
 
 
 def random_id() -> int:

@@ -2,17 +2,15 @@
 
 import os
 import resource
-import socket
 import sys
 import time
-from functools import cache
-from hashlib import blake2b
 from pathlib import Path
 
 from zkv import __version__
 from zkv.core.cluster_clock import Reading
 from zkv.net.clock import now_ms
 from zkv.net.keys import PROCESS_KEYS
+from zkv.net.machine import machine_id
 from zkv.net.send_buffer import ClientSendBuffers
 from zkv.server.logs import dropped_log_lines
 from zkv.server.store import Store
@@ -115,16 +113,6 @@ def process_gauges(store: Store, began_s: float, restarts: int) -> dict[str, int
 def clock_metric(process: str) -> dict[str, object]:
     """Return the metric `clock` of this process, which has this name."""
     return {"clock": Reading(process, machine_id(), time.time())._asdict()}
-
-
-@cache
-def machine_id() -> str:
-    """Return an id that all processes and containers of one kernel share, as they share its time of day."""
-    try:
-        name = Path("/proc/sys/kernel/random/boot_id").read_text()
-    except OSError:
-        name = socket.gethostname()
-    return blake2b(name.encode(), digest_size=6).hexdigest()
 
 
 def memory_bytes() -> int:

@@ -54,8 +54,6 @@ class AppProgram:
         self.callees = {task.name: _TaskCallee(task, settings.time_limit_s) for task in self._tasks}
 
     def sources(self) -> Sequence[Source[Any]]:
-        from zkv.server.metrics import machine_id  # runners do without this import
-
         for queue in set(self.queues) - {task.options.queue for task in self._tasks}:
             LOG.warning("no task has the queue %s, so it can have only jobs from earlier versions of the app", queue)
         return task_sources(
@@ -67,7 +65,6 @@ class AppProgram:
             pid=os.getpid(),
             slots=self.concurrency,
             lease_s=self._lease_s,
-            machine=machine_id(),
         )
 
     def callee_of(self, job: TaskJob) -> "_TaskCallee":

@@ -12,16 +12,20 @@ a worker did not know. Workers read a subqueue only while it has a *wakeup*.
     cron/TAG             a Schedule
     timed/ZEROS -paused  the queue is paused; see `queues.PAUSE`
     timed/TIME SUBQUEUE  an empty row, which becomes a wakeup when the rate allows a job again
+    timed/TIME @ DATED   the record of a job with a date, of which TIME is an estimate
     value/ID             an Outcome; it has a TTL
     wakeup/SUBQUEUE      an empty row: a job of the subqueue may be able to start
     when/ID              the key of a delayed job below `timed/`, as a hint; its TTL is the delay
     when/dead/TAG        the ID of the task's last dead letter, as a hint; its TTL is NEW_LETTER_MS
+    when/at/DATED        the key of a dated job below `timed/`; these rows are the index of dates
+    when/order           an empty row that expires at once; producers write it to get the version for a DATED
     window/SUBQUEUE      a Window; its TTL is the period of the rate
     worker/WORKER        a Worker; it has a TTL, and is the lease of all jobs that this worker holds
 
 TAG is a hash of a task's name. An ID ends with a hash of its queue's name and the TAG, and a SUBQUEUE begins with the
-TAG. A body begins with the NONCE of its record, which tells apart the jobs that have had the same id. No value contains
-a version.
+TAG. A body begins with the NONCE of its record, which tells apart the jobs that have had the same id.
+A DATED has a date, then a version and a place in a transaction, which order equal dates, and then the ID. No value
+refers to the version of a row.
 """
 
 from hashlib import blake2b
@@ -41,6 +45,8 @@ WAKEUP: Final = b"wakeup/"
 VALUE: Final = b"value/"
 WHEN: Final = b"when/"
 LAST_DEAD: Final = WHEN + b"dead/"  # below WHEN, so that a node of release 0.6.0 accepts it in a full table
+DATES: Final = WHEN + b"at/"
+ORDER: Final = WHEN + b"order"
 WINDOW: Final = b"window/"
 WORKER: Final = b"worker/"
 BOOKKEEPING: Final = (CANCEL, CANCELLED, COUNT, CRON, WAKEUP, WHEN, WINDOW, WORKER)  # a full table accepts these rows
@@ -49,6 +55,8 @@ DIGEST_BYTES: Final = 12
 _UNIQUE_DIGITS: Final = 20  # at the beginning of an ID
 SUBQUEUE_DIGITS: Final = TAG_DIGITS + 2 * DIGEST_BYTES
 NONCE_BYTES: Final = 8
+DATE_MARK: Final = b"@"
+DATE_BYTES: Final = 8
 NEW_LETTER_MS: Final = 86_400_000  # `zkv health` warns of a dead letter for this time
 _PACKED_TAGS_MAX: Final = 1_000  # a full table refuses a long row of a worker
 
@@ -126,6 +134,11 @@ def packed_tags(tags: list[str]) -> bytes | None:
 def job_id(unique: str, queue: str, tag: str) -> str:
     """The ID that begins as the hexadecimal digits `unique` do, for a job in this queue."""
     return unique[:_UNIQUE_DIGITS] + digest_of(queue)[_UNIQUE_DIGITS:] + tag
+
+
+def dated(date_ms: int, version: int, place: bytes, job: str) -> bytes:
+    """The DATED of the job with this ID."""
+    return date_ms.to_bytes(DATE_BYTES) + version.to_bytes(8) + place + job.encode()
 
 
 def last_tick_key(app: str, tag: str) -> bytes:

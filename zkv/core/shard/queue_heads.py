@@ -11,7 +11,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.formats.queues import APP_MARK, DELIMITER, SECTIONS
-from zkv.core.formats.tasks import SUBQUEUES, WAKEUP
+from zkv.core.formats.tasks import DATES, SUBQUEUES, WAKEUP, WHEN
 from zkv.core.shard.key_layout import SPACE_BYTES, KvReader
 
 _BOUNDS: Final = (*SECTIONS, SECTIONS[-1].replace(DELIMITER, b"0"))  # of the sections, after a queue's "NAME/"
@@ -134,8 +134,8 @@ def _section(key: bytes) -> tuple[bytes, bytes]:
     name_end = key.find(DELIMITER, SPACE_BYTES) + 1
     if name_end and key.startswith(APP_MARK, name_end):
         name_end += len(APP_MARK)
-        if key.startswith((SUBQUEUES, WAKEUP), name_end):  # each subqueue is a section, and the wakeups are one
-            last = key.find(DELIMITER, name_end + len(SUBQUEUES))
+        if key.startswith((SUBQUEUES, WAKEUP, DATES), name_end):  # each subqueue is a section; the others are one each
+            last = key.find(DELIMITER, name_end + len(WHEN if key.startswith(DATES, name_end) else SUBQUEUES))
             return (key[: last + 1], key[:last] + b"0") if last > 0 else (b"", b"")
     place = bisect_left(_BOUNDS, key[name_end:] + b"\0")
     if not name_end or not 0 < place < len(_BOUNDS):

@@ -46,6 +46,9 @@ class DueJobs:
         for row in page.rows:
             if row[0] == rows.pause_key:
                 return -inf
-            moves += [Delete(row[0], row[1]), *rows.after_delay(row)]
+            moves += [Delete(row[0], row[1]), *self._after_delay(row, queue_ms)]
         self.has_more = (not moves or (yield rows.batch(*moves)) is not None) and page.position is not None
         return -inf
+
+    def _after_delay(self, row: ScanRow, queue_ms: int) -> Sequence[AtomicOperation]:
+        return self._rows.after_delay(row)

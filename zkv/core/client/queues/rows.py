@@ -18,9 +18,22 @@ from zkv.core.client.steps import Steps, Together, result_of
 from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import apps
-from zkv.core.formats.queues import BODY, CLOCK, DEAD, DELIMITER, HELD, LEASE, PAUSE, READY, TIMED, WAITERS, prefix_of
+from zkv.core.formats.queues import (
+    BODY,
+    CLOCK,
+    DEAD,
+    DELIMITER,
+    HELD,
+    LEASE,
+    PAUSE,
+    READY,
+    TIMED,
+    WAITERS,
+    is_task_bookkeeping,
+    prefix_of,
+)
 from zkv.core.formats.redis import is_redis_database
-from zkv.core.formats.tasks import SUBQUEUE_DIGITS, SUBQUEUES
+from zkv.core.formats.tasks import LAST_DEAD, SUBQUEUE_DIGITS, SUBQUEUES, WHEN
 from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, PutWithTtl
 from zkv.core.shard.commands import MAJORITY, Delete, Failed, Put
 from zkv.core.shardmap.partitioner import after_prefix
@@ -163,7 +176,10 @@ class QueueRows:
         """
         if not delay_ms:
             return self.to_end(record)
-        key = self.timed_key((yield from self._start_ms()) + delay_ms + 1, record.id)
+        return [*self._delayed(record, delay_ms, (yield from self._start_ms()), b"")]
+
+    def _delayed(self, record: Record, delay_ms: int, now_ms: int, place: bytes) -> list[Put | PutWithTtl]:
+        key = self.timed_key(now_ms + delay_ms + 1) + place + record.id.encode()
         return [Put(key, record.encode()), *self._beside_delayed(record, delay_ms, key)]
 
     def to_end(self, record: Record) -> list[AtomicOperation]:
@@ -184,14 +200,12 @@ class QueueRows:
 
     def enqueue_in(self, transaction: TransactionBuffer, record: Record, delay_ms: int) -> None:
         """Enqueue a record at the commit of a transaction. A delay counts from the beginning of that commit."""
-        suffix, value = record.id.encode(), record.encode()
         if delay_ms:
-            beside = partial(self._beside_delayed, record, delay_ms)
-            transaction.put_timed(
-                self.table, self.timed.start, suffix, value, clock=self._start_ms, delay_ms=delay_ms + 1, beside=beside
+            transaction.write_timed(
+                self.table, self.timed.start, self._start_ms, partial(self._delayed, record, delay_ms)
             )
         else:
-            transaction.append_unique(self.table, self.ready.start, suffix, value)
+            transaction.append_unique(self.table, self.ready.start, record.id.encode(), record.encode())
 
     def now_ms(self) -> Steps[int]:
         """Read the time of the queue from its clock row, and create that row if it is missing.
@@ -304,14 +318,22 @@ def key_with_id(key: bytes, value: bytes) -> bytes:
         return key
 
 
-def shifted_key(key: bytes, by_ms: int) -> bytes:
-    """Return the key of a delayed job with its due time moved by `by_ms`. Other keys are returned unchanged."""
-    start = prefix_of(key) + TIMED
-    time, job_id = key[len(start) :][:_TIME_BYTES], key[len(start) + _TIME_BYTES :]
-    if not key.startswith(start) or not job_id or key.endswith(PAUSE):
-        return key
+def shifted_row(key: bytes, value: bytes, by_ms: int) -> tuple[bytes, bytes]:
+    """Move the due time by `by_ms` in the row of a delayed job, and in those that point to it. Others stay."""
+    prefix = prefix_of(key)
+    if key.startswith(prefix + TIMED) and key != prefix + PAUSE:
+        return prefix + TIMED + _shifted(key.removeprefix(prefix + TIMED), by_ms), value
+    if key.startswith(prefix + WHEN) and not key.startswith(prefix + LAST_DEAD) and is_task_bookkeeping(key):
+        return key, _shifted(value, by_ms)
+    return key, value
+
+
+def _shifted(timed: bytes, by_ms: int) -> bytes:
+    time, job_id = timed[:_TIME_BYTES], timed[_TIME_BYTES:]
+    if not job_id:
+        return timed
     due_ms = min(max(int.from_bytes(time) + by_ms, 0), 256**_TIME_BYTES - 1)
-    return start + due_ms.to_bytes(_TIME_BYTES) + job_id
+    return due_ms.to_bytes(_TIME_BYTES) + job_id
 
 
 def _clock_time_ms(ttl_s: float) -> int:

@@ -43,6 +43,7 @@ class Surroundings(NamedTuple):
     survey_ms: int = 1_000  # while jobs are ready, a worker looks this often for due jobs and expired leases
     wall_ms: Callable[[], int] = _start_of_1970  # the time of day, for the age of jobs in statistics
     connection: Callable[[], int] = int  # its result changes when the client may have reached another cluster
+    machine: str = ""  # identifies the clock of `wall_ms`, as in `ClusterClock`
 
 
 def policy_of(lease_s: Duration, max_attempts: int, backoff_s: Duration) -> Policy:

@@ -33,6 +33,7 @@ class TaskRows(QueueRows):
         self.queue = queue
         self.subqueues, self.wakeups, self.cancels = map(self._span, (tasks.SUBQUEUES, tasks.WAKEUP, tasks.CANCEL))
         self.workers, self.schedules = map(self._span, (tasks.WORKER, tasks.CRON))
+        self.dates, self.order_key = self._span(tasks.DATES), self._prefix + tasks.ORDER
 
     def key(self, kind: bytes, name: str) -> bytes:
         """The key of a row of one of the kinds in `formats.tasks`."""
@@ -87,6 +88,37 @@ class TaskRows(QueueRows):
 
     def _beside_delayed(self, record: Record, delay_ms: int, key: bytes) -> list[PutWithTtl]:
         return [PutWithTtl(self.key(tasks.WHEN, record.id), key.removeprefix(self.timed.start), delay_ms)]
+
+    def to_date(self, record: Record, dated: bytes, queue_ms: int, left_ms: int) -> list[Put | PutWithTtl]:
+        """Store a dated job with its index row. Its date is estimated to be `left_ms` after this time of the queue."""
+        left_ms = min(max(left_ms, 1), limits.QUEUE_DELAY_MS_MAX)
+        key = self.timed_key(queue_ms + left_ms + 1) + tasks.DATE_MARK + dated
+        return [Put(key, record.encode()), self.index_date(key), *self._beside_delayed(record, left_ms, key)]
+
+    def index_date(self, key: bytes) -> Put:
+        """Write the index row of the dated job whose record has this key."""
+        return Put(self.dates.start + self.dated(key), key.removeprefix(self.timed.start))
+
+    def undate(self, key: bytes) -> list[Delete]:
+        """Delete the index row of the record with this key, if its job is dated."""
+        return [Delete(self.dates.start + dated)] if (dated := self.dated(key)) else []
+
+    def dated(self, key: bytes) -> bytes:
+        """The DATED in the key of a record, or b"" unless its job waits for a date."""
+        rest = key[len(self.timed_key(0)) :] if key.startswith(self.timed.start) else b""
+        return rest.removeprefix(tasks.DATE_MARK) if rest.startswith(tasks.DATE_MARK) else b""
+
+    def date_ms(self, key: bytes) -> int | None:
+        """The date for which the record with this key waits, if any."""
+        return int.from_bytes(dated[: tasks.DATE_BYTES]) if (dated := self.dated(key)) else None
+
+    def indexed_ms(self, key: bytes) -> int:
+        """The date in the key of an index row."""
+        return int.from_bytes(key.removeprefix(self.dates.start)[: tasks.DATE_BYTES])
+
+    def dates_until(self, wall_ms: int) -> Span:
+        """The index rows of the jobs that are due at this time of day."""
+        return Span(self.dates.start, self.dates.start + (wall_ms + 1).to_bytes(tasks.DATE_BYTES))
 
     def after_delay(self, row: ScanRow) -> list[AtomicOperation]:
         if not row[2]:

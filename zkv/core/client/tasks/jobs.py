@@ -13,6 +13,7 @@ from zkv.core.client.queues.source import OUTAGE_PAUSE_S
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.steps import Pause, Steps, TimeLimited
+from zkv.core.client.tasks.dates import NewDates
 from zkv.core.client.tasks.held import TaskJob, completion, end_of_hold
 from zkv.core.client.tasks.inventory import stored_queues
 from zkv.core.client.tasks.options import TaskOptions
@@ -66,6 +67,7 @@ class TaskJobs:
         self._rows = TaskRows(app, options.queue)
         self._options = options
         self._around = around
+        self._dates = NewDates(self._rows, around)
 
     def enqueue(
         self,
@@ -81,20 +83,24 @@ class TaskJobs:
 
         With an `id`, nothing is added while a job with that id is unfinished, is a dead letter, or has its result.
         """
-        rows, wall_ms = self._rows, self._around.wall_ms()
-        wait_ms = _wait_ms(delay_s, at_ms, wall_ms)
+        rows, wait_ms = self._rows, delay_ms(max(seconds(delay_s, "delay_s"), 0))
+        if wait_ms and at_ms is not None:
+            raise InvalidRequest("at and delay_s cannot be combined")
         if not isinstance(key, str):
             raise InvalidRequest(f"the key of a job is a str, not {type(key).__name__}")
         job_id = "" if id is None else self._options.job_id(id)
-        record, body = new_job(
-            rows, self._options, self._around, data, ready_ms=wall_ms + wait_ms, job_id=job_id, key=key
-        )
+        ready_ms = self._around.wall_ms() + wait_ms
+        if at_ms is not None:
+            has_passed = yield from self._dates.has_passed(max(at_ms, 0), transaction)
+            ready_ms = max(at_ms, self._dates.time.now_ms())
+            at_ms = None if has_passed else max(at_ms, 0)
+        record, body = new_job(rows, self._options, self._around, data, ready_ms=ready_ms, job_id=job_id, key=key)
         unused = [body.key, rows.key(tasks.VALUE, record.id)] if job_id else []
         writes: list[Put | Delete] = [body, Delete(rows.key(tasks.CANCELLED, record.id))] if job_id else [body]
         try:
             if transaction is not None:
-                return Enqueued(record.id, (yield from self._join(transaction, record, wait_ms, unused, writes)))
-            entry = yield from rows.enqueue(record, wait_ms)
+                return Enqueued(record.id, (yield from self._join(transaction, record, wait_ms, at_ms, unused, writes)))
+            entry = yield from (rows.enqueue(record, wait_ms) if at_ms is None else self._dates.enqueue(record, at_ms))
         except ZkvError as error:
             raise error.with_effect("none") from None  # no job was put
         results = yield rows.batch(*[CheckVersion(one, 0) for one in unused], *writes, *entry)
@@ -105,6 +111,7 @@ class TaskJobs:
         transaction: TransactionBuffer,
         record: Record,
         wait_ms: int,
+        at_ms: int | None,
         unused: list[bytes],
         writes: list[Put | Delete],
     ) -> Steps[bool]:
@@ -114,7 +121,10 @@ class TaskJobs:
         if any((yield from transaction.mget(table, unused, check=True)).values()):
             return False
         transaction.begin_operation()
-        self._rows.enqueue_in(transaction, record, wait_ms)
+        if at_ms is None:
+            self._rows.enqueue_in(transaction, record, wait_ms)
+        else:
+            self._dates.enqueue_in(transaction, record, at_ms)
         for write in writes:
             transaction.write(table, write)
         transaction.end_operation()
@@ -197,13 +207,3 @@ class TaskJobs:
     def cancel(self, id: str, transaction: TransactionBuffer | None = None) -> Steps[bool]:
         """Cancel a job as `StoredJob.cancel` does."""
         return self.job(id, transaction).cancel()
-
-
-def _wait_ms(delay_s: Duration, at_ms: int | None, wall_ms: int) -> int:
-    """A time in the past means now."""
-    wait_s = seconds(delay_s, "delay_s")
-    if at_ms is None:
-        return delay_ms(max(wait_s, 0))
-    if wait_s:
-        raise InvalidRequest("at and delay_s cannot be combined")
-    return delay_ms(max(at_ms - wall_ms, 0) / 1_000, "the time until `at`")

@@ -7,17 +7,16 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from zkv.core.client import admin
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.queues.settings import Surroundings
 from zkv.core.client.queues.source import OUTAGE_PAUSE_S, Report
 from zkv.core.client.queues.task_rows import TaskRows
-from zkv.core.client.steps import Pause, Steps, result_of
+from zkv.core.client.steps import Pause, Steps
+from zkv.core.client.tasks.cluster_time import ClusterTime
 from zkv.core.client.tasks.cron import next_tick_ms
 from zkv.core.client.tasks.jobs import new_job
 from zkv.core.client.tasks.options import TaskOptions
 from zkv.core.client.transactions.transaction import TransactionBuffer
-from zkv.core.cluster_clock import ClusterClock
 from zkv.core.formats import tasks
 from zkv.core.shard.commands import Put
 from zkv.errors import Conflict, Unavailable, ZkvError
@@ -35,19 +34,19 @@ class Schedules:
     when no worker has the stored one any more, so old workers do not undo a deployment.
     """
 
-    def __init__(self, rows: TaskRows, known: Sequence[TaskOptions], around: Surroundings, machine: str) -> None:
+    def __init__(self, rows: TaskRows, known: Sequence[TaskOptions], around: Surroundings, time: ClusterTime) -> None:
         here = [one for one in known if one.queue == rows.queue]
         self.own = [(one, one.schedule) for one in here if one.schedule is not None]
         self._rows = rows
         self._around = around
-        self._clock = ClusterClock(machine, self._own_offset_s())
+        self._time = time
 
     def keep_ticking(self, report: Report) -> Steps[None]:
         """Serve the schedules without an end."""
         while True:
             try:
                 next_ms = yield from self.tick()
-                pause_s = min(max(next_ms - self._wall_ms(), 1), _PAUSE_MS_MAX) / 1_000
+                pause_s = min(max(next_ms - self._time.now_ms(), 1), _PAUSE_MS_MAX) / 1_000
             except ZkvError as error:
                 report(self._rows.name, error)
                 pause_s = OUTAGE_PAUSE_S
@@ -55,12 +54,8 @@ class Schedules:
 
     def tick(self) -> Steps[float]:
         """Enqueue one job for each schedule that has ticked since its last one. Return the time of the next tick."""
-        began_s = self._around.now_ms() / 1_000
-        if self._clock.is_due(began_s, self._own_offset_s()):
-            with suppress(ZkvError):  # the time continues by the monotonic clock
-                answers = yield from result_of(admin.clocks())
-                self._clock.compare(answers, began_s, self._around.now_ms() / 1_000, self._own_offset_s())
-        if not self._clock.is_set:
+        yield from self._time.compare()
+        if not self._time.is_known:
             what = "schedules wait for the cluster's time: too few hosts answer with clocks that agree"
             raise Unavailable(what, advice="start the other hosts, or synchronize the clocks")
         return min((yield from concurrently([self._serve(options, own) for options, own in self.own])))
@@ -71,7 +66,7 @@ class Schedules:
         while True:
             transaction = TransactionBuffer()
             found = yield from transaction.mget(rows.table, [key, last_key], check=True)
-            now_ms = self._wall_ms()
+            now_ms = self._time.now_ms()
             stored, last = self._decode(key, found[key]), self._decode(last_key, found[last_key])
             if last is None or last.served_ms > now_ms + _AHEAD_MS_MAX:
                 last = _NO_TICK
@@ -102,12 +97,6 @@ class Schedules:
         workers = [self._rows.decode(key, value, tasks.Worker) for key, _, value in rows]
         declared = {digest for worker in workers for digest in worker.schedules}
         return own.digest in declared and stored.digest not in declared
-
-    def _wall_ms(self) -> int:
-        return self._around.now_ms() + round(self._clock.offset_s * 1_000)
-
-    def _own_offset_s(self) -> float:
-        return (self._around.wall_ms() - self._around.now_ms()) / 1_000
 
 
 def _next_ms(stored: tasks.Schedule, last: tasks.Schedule) -> float:

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.durations import Duration
-from zkv.core.client.queues.due_jobs import DueJobs
 from zkv.core.client.queues.endings import Ending
 from zkv.core.client.queues.rows import unchanged
 from zkv.core.client.queues.settings import Surroundings, lease_ms
@@ -16,6 +15,8 @@ from zkv.core.client.queues.source import Exchanged, Plan, Report, Source
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps
+from zkv.core.client.tasks.cluster_time import ClusterTime
+from zkv.core.client.tasks.dates import DueTasks
 from zkv.core.client.tasks.held import HeldTasks, TaskJob, WorkerLease, completion, end_of_hold
 from zkv.core.client.tasks.options import LEASE_S, TaskOptions
 from zkv.core.client.tasks.schedules import Schedules
@@ -33,17 +34,16 @@ class TaskSource(Source[TaskJob]):
     Idle workers share a line only if they know the same tasks, because the first one watches for all of them.
     """
 
-    def __init__(
-        self, rows: TaskRows, known: Sequence[TaskOptions], around: Surroundings, lease: WorkerLease, machine: str
-    ) -> None:
+    def __init__(self, rows: TaskRows, known: Sequence[TaskOptions], around: Surroundings, lease: WorkerLease) -> None:
         self._known = {options.name: options for options in known}
         super().__init__(rows, around, rows.waiters + tasks.digest_of(repr(sorted(self._known))).encode())
         self._rows = rows
         self._lease = lease
         self._held = HeldTasks(rows, self._known, around, lease)
         self._subqueues = Subqueues(rows, known, around, self._held)
-        self._due_jobs = DueJobs(rows, around)
-        self._schedules = Schedules(rows, known, around, machine)
+        time = ClusterTime(around)
+        self._due_jobs = DueTasks(rows, around, time)
+        self._schedules = Schedules(rows, known, around, time)
         self._has_more = False  # the queue can have ready jobs beyond those that were read ahead
         self._expects_wakeups = False
 
@@ -98,9 +98,8 @@ class TaskSource(Source[TaskJob]):
         self._has_more = has_moved or ready.position is not None or len(ready.rows) > len(self._ahead.rows)
         self._expects_wakeups = has_moved or bool(self._subqueues.pending)
         yield from self._move_to_subqueues()
-        self._conditions = [ready.condition, timed.condition, unchanged(rows.workers, workers), *wakeups][
-            :CONDITIONS_MAX
-        ]
+        conditions = [ready.condition, timed.condition, *self._due_jobs.conditions, unchanged(rows.workers, workers)]
+        self._conditions = [*conditions, *wakeups][:CONDITIONS_MAX]
         self.is_drained = not (ready.rows or self._expects_wakeups)
 
     def _rest_while(self, is_paused: CheckRange) -> None:
@@ -142,7 +141,7 @@ class TaskSource(Source[TaskJob]):
         self._held.forget(job)
 
 
-def task_sources(  # noqa: PLR0913 - most of them describe the worker
+def task_sources(
     app: str,
     known: Sequence[TaskOptions],
     queues: Sequence[str],
@@ -152,11 +151,10 @@ def task_sources(  # noqa: PLR0913 - most of them describe the worker
     pid: int,
     slots: int,
     lease_s: Duration = LEASE_S,
-    machine: str = "",
 ) -> list[TaskSource]:
     """Return the sources of one worker. It runs each known task in each queue, because a deployment can move a task.
 
-    `host`, `pid` and `slots` are for operators. `machine` identifies the worker's clock, as in `ClusterClock`.
+    `host`, `pid` and `slots` are for operators.
     """
     by_tag: dict[str, TaskOptions] = {}
     for options in known:
@@ -171,5 +169,5 @@ def task_sources(  # noqa: PLR0913 - most of them describe the worker
             host, pid, slots, around.wall_ms(), schedules, tasks.packed_tags(list(by_tag)), obeys_pause=True
         )
         lease = WorkerLease(rows, around, name, worker, lease_ms(lease_s))
-        sources.append(TaskSource(rows, known, around, lease, machine or host))
+        sources.append(TaskSource(rows, known, around, lease))
     return sources

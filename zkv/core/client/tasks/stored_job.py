@@ -45,14 +45,14 @@ def cancellation(rows: TaskRows, row: ScanRow) -> list[AtomicOperation]:
     operations: list[AtomicOperation] = [Delete(row[0], row[1]), Delete(rows.key(tasks.WHEN, record.id))]
     if row[0] == rows.held_key(record.id):
         operations.append(CheckVersion(rows.key(tasks.WORKER, record.worker), 0))
-    return [*operations, *rows.uncount(record), *rows.discard(record.id)]
+    return [*operations, *rows.undate(row[0]), *rows.uncount(record), *rows.discard(record.id)]
 
 
 def early_start(rows: TaskRows, row: ScanRow, wall_ms: int) -> list[AtomicOperation]:
     """The operations that end the delay of the job with this record."""
     record = rows.record(row).ready_from(wall_ms)
     moved = rows.after_delay((row[0], row[1], record.encode()))
-    return [Delete(row[0], row[1]), Delete(rows.key(tasks.WHEN, record.id)), *moved]
+    return [Delete(row[0], row[1]), Delete(rows.key(tasks.WHEN, record.id)), *rows.undate(row[0]), *moved]
 
 
 class StoredJob:

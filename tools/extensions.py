@@ -89,7 +89,7 @@ _CALLED: Final = (
         f"client/tasks/{name}.py"
         for name in ("cron", "jobs", "subqueues", "options", "overview", "rates", "schedules", "source")
     ),
-    *(f"core/client/tasks/{name}.py" for name in ("cluster_time", "dates")),
+    *(f"core/client/tasks/{name}.py" for name in ("changed_limits", "cluster_time", "dates")),
     *("client/concurrent_steps.py", "client/queues/read_ahead.py"),
     *("client/app.py", "client/app_connections.py", "client/app_start.py"),
     *("client/lazy.py", "client/memoized.py", "client/memo_keys.py", "client/memo_entry.py"),

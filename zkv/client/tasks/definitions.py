@@ -123,8 +123,16 @@ class TaskDefinition:
             raise InvalidRequest(what, advice="import its type outside of `if TYPE_CHECKING`") from error
 
     def worker_options(self) -> TaskOptions:
-        """Return the options with the key of scheduled jobs. That needs the signature, and so the whole module."""
-        return self.options._replace(tick_key=self.key_of(Call((), {}, {}))) if self._has_schedule else self.options
+        """Return the options with the keys that a worker computes. They need the signature, and so the whole module."""
+        if self._key is None:
+            return self.options
+        tick_key = self.key_of(Call((), {}, {})) if self._has_schedule else ""
+        return self.options._replace(tick_key=tick_key, key_in=self._key_in)
+
+    def _key_in(self, data: bytes) -> str:
+        with suppress(Exception):  # the user's code can refuse the arguments of another release
+            return self.key_of(self.signature.decode(data, checks_fields=False))
+        return ""
 
     def key_of(self, call: Call) -> str:
         """Return the key whose limits apply to a call."""

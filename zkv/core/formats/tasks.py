@@ -92,6 +92,7 @@ class Worker(msgspec.Struct, frozen=True, array_like=True):
     schedules: list[str]
     tags: bytes | None = None
     obeys_pause: bool = False
+    limits: str = ""  # a digest of the names of its tasks without limits
 
     def may_have(self, tag: str) -> bool:
         """Whether its code has the task with this TAG, or that is unknown."""

@@ -47,6 +47,10 @@ class TaskRows(QueueRows):
         """The records of a subqueue. The jobs without a subqueue are the ready ones."""
         return self._span(tasks.SUBQUEUES + subqueue.encode() + DELIMITER) if subqueue else self.ready
 
+    def subqueues_of(self, tag: str) -> Span:
+        """The records of all subqueues of a task."""
+        return self._span(tasks.SUBQUEUES + tag.encode())
+
     def decode(self, key: bytes, value: bytes, kind: type[T]) -> T:
         """Decode a row that is no record. Raises CodecError if another program has written it."""
         try:

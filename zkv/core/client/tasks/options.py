@@ -1,6 +1,7 @@
 """The options that a task declares. Each worker applies those of its own code; only schedules are stored."""
 
 import re
+from collections.abc import Callable
 from math import inf
 from typing import Final, NamedTuple
 
@@ -36,6 +37,7 @@ class TaskOptions(NamedTuple):
     schedule: tasks.Schedule | None
     result_ttl_ms: int
     tick_key: str = ""  # the key of the jobs of its schedule
+    key_in: Callable[[bytes], str] | None = None  # finds the key in the data of a job that was queued without limits
 
     @property
     def has_limits(self) -> bool:

@@ -4,8 +4,6 @@ from collections.abc import Sequence
 from math import inf
 from typing import Any
 
-from msgspec.structs import replace
-
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.durations import Duration
 from zkv.core.client.queues.endings import Ending
@@ -15,6 +13,7 @@ from zkv.core.client.queues.source import Exchanged, Plan, Report, Source
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps
+from zkv.core.client.tasks.changed_limits import ChangedLimits, limits_digest
 from zkv.core.client.tasks.cluster_time import ClusterTime
 from zkv.core.client.tasks.dates import DueTasks
 from zkv.core.client.tasks.held import HeldTasks, TaskJob, WorkerLease, completion, end_of_hold
@@ -23,7 +22,6 @@ from zkv.core.client.tasks.schedules import Schedules
 from zkv.core.client.tasks.subqueues import Subqueues
 from zkv.core.formats import tasks
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange
-from zkv.core.shard.commands import Delete
 from zkv.core.shard.waiting.messages import CONDITIONS_MAX
 from zkv.errors import InvalidRequest
 
@@ -40,7 +38,8 @@ class TaskSource(Source[TaskJob]):
         self._rows = rows
         self._lease = lease
         self._held = HeldTasks(rows, self._known, around, lease)
-        self._subqueues = Subqueues(rows, known, around, self._held)
+        self._changes = ChangedLimits(rows, self._known, around)
+        self._subqueues = Subqueues(rows, known, around, self._held, self._changes)
         time = ClusterTime(around)
         self._due_jobs = DueTasks(rows, around, time)
         self._schedules = Schedules(rows, known, around, time)
@@ -58,9 +57,7 @@ class TaskSource(Source[TaskJob]):
             yield from self._look(wanted)
         slots = max(int(wanted / 2 + self._around.random()), wanted - len(self._ahead.rows))
         subqueues, self._subqueues.pending = self._subqueues.pending[:slots], self._subqueues.pending[slots:]
-        visits = yield from concurrently(
-            [self._subqueues.visit(subqueue, slots // len(subqueues)) for subqueue in subqueues]
-        )
+        visits = yield from self._subqueues.visit_all(subqueues, slots)
         of_subqueues = sum([len(visit.waiting) for visit in visits])
         ready = self._ahead.take(wanted - of_subqueues)
         commits = [
@@ -94,10 +91,12 @@ class TaskSource(Source[TaskJob]):
         self._due_ms = yield from self._due_jobs.move(timed.rows)
         has_moved = yield from self._held.recover({key for key, _, _ in workers})
         has_moved |= self._due_ms <= self._around.now_ms()
+        if (yield from self._changes.to_ready(workers, self._subqueues.pending)):
+            ready, has_moved = (yield from rows.front(rows.ready, self._ahead.choose(wanted))), True
         self._ahead.fill(ready.rows)
         self._has_more = has_moved or ready.position is not None or len(ready.rows) > len(self._ahead.rows)
         self._expects_wakeups = has_moved or bool(self._subqueues.pending)
-        yield from self._move_to_subqueues()
+        self._ahead.rows = yield from self._changes.without_misplaced(self._ahead.take(len(self._ahead.rows)))
         conditions = [ready.condition, timed.condition, *self._due_jobs.conditions, unchanged(rows.workers, workers)]
         self._conditions = [*conditions, *wakeups][:CONDITIONS_MAX]
         self.is_drained = not (ready.rows or self._expects_wakeups)
@@ -108,20 +107,6 @@ class TaskSource(Source[TaskJob]):
         self._subqueues.pending.clear()
         self._conditions, self._due_ms = [is_paused], inf
         self._has_more, self.is_drained = False, True
-
-    def _move_to_subqueues(self) -> Steps[None]:
-        """Move aside the ready jobs of unknown tasks, and those that were enqueued before their task had limits."""
-        moves: list[AtomicOperation] = []
-        for row in self._ahead.take(len(self._ahead.rows)):
-            record = self._rows.record(row)
-            options = self._known.get(record.task)
-            if options is None or options.has_limits:
-                in_subqueue = replace(record, subqueue=tasks.subqueue_of(record.task, ""))
-                moves += [Delete(row[0], row[1]), *self._rows.to_end(in_subqueue)]
-            else:
-                self._ahead.rows.append(row)
-        if moves:
-            yield self._rows.batch(*moves)
 
     def _acknowledgement(self, job: TaskJob, result: bytes | None) -> Sequence[AtomicOperation]:
         return [end_of_hold(self._rows, job), *completion(self._rows, self._known[job.record.task], job.record, result)]
@@ -166,7 +151,14 @@ def task_sources(
         rows = TaskRows(app, queue)
         schedules = [one.schedule.digest for one in known if one.schedule is not None and one.queue == queue]
         worker = tasks.Worker(
-            host, pid, slots, around.wall_ms(), schedules, tasks.packed_tags(list(by_tag)), obeys_pause=True
+            host,
+            pid,
+            slots,
+            around.wall_ms(),
+            schedules,
+            tasks.packed_tags(list(by_tag)),
+            obeys_pause=True,
+            limits=limits_digest(known),
         )
         lease = WorkerLease(rows, around, name, worker, lease_ms(lease_s))
         sources.append(TaskSource(rows, known, around, lease))

@@ -15,6 +15,7 @@ from zkv.core.client.queues.settings import Surroundings
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.tasks.changed_limits import ChangedLimits
 from zkv.core.client.tasks.held import HeldTasks, TaskJob
 from zkv.core.client.tasks.options import TaskOptions
 from zkv.core.client.tasks.rates import put_window, recent_starts
@@ -39,12 +40,21 @@ class Visit(NamedTuple):
 class Subqueues:
     """Visits the subqueues of the known tasks in a cycle. `pending` has the next ones, in a random order."""
 
-    def __init__(self, rows: TaskRows, known: Iterable[TaskOptions], around: Surroundings, held: HeldTasks) -> None:
+    def __init__(
+        self,
+        rows: TaskRows,
+        known: Iterable[TaskOptions],
+        around: Surroundings,
+        held: HeldTasks,
+        changes: ChangedLimits,
+    ) -> None:
         self.pending: list[str] = []
         self._rows = rows
         self._by_tag = {options.tag: options for options in known}
         self._around = around
         self._held = held
+        self._changes = changes
+        self._newest = -1  # the highest version that was seen in a subqueue with a concurrency of 1
         self._position = rows.wakeups.start
         self._contended: set[str] = set()  # subqueues whose last claim has failed
 
@@ -64,6 +74,8 @@ class Subqueues:
             conditions.append(front.condition)
             subqueues = [key[len(wakeups.start) :].decode(errors="replace") for key, _, _ in front.rows]
             self.pending = [subqueue for subqueue in subqueues if subqueue[: tasks.TAG_DIGITS] in self._by_tag]
+            for subqueue, (_, version, _) in zip(subqueues, front.rows, strict=True):
+                self._note_version(subqueue, version)
             start = None if front.position is None else self._next_known(front.position)
         self.pending.sort(key=lambda _: self._around.random())
         self._position = start or wakeups.start
@@ -75,6 +87,18 @@ class Subqueues:
         """Skip the wakeups of unknown tasks, of which there can be many."""
         prefixes = [self._rows.key(tasks.WAKEUP, tag) for tag in self._by_tag]
         return min([max(one, position) for one in prefixes if one >= position[: len(one)]], default=None)
+
+    def _note_version(self, subqueue: str, version: int) -> None:
+        options = self._by_tag.get(subqueue[: tasks.TAG_DIGITS])
+        if options is not None and options.concurrency == 1:
+            self._newest = max(self._newest, version)
+
+    def visit_all(self, subqueues: Sequence[str], slots: int) -> Steps[list[Visit]]:
+        """Share the slots among these subqueues. Older jobs that still wait among the ready ones join them first."""
+        if not subqueues:
+            return []
+        yield from self._changes.search(self._newest)
+        return (yield from concurrently([self.visit(subqueue, slots // len(subqueues)) for subqueue in subqueues]))
 
     def visit(self, subqueue: str, slots: int) -> Steps[Visit]:
         """Read a subqueue, and plan the claim of up to `slots` jobs.
@@ -104,6 +128,9 @@ class Subqueues:
                 return Visit((), [timer, Delete(wakeup_key)])
         front = yield from rows.front(rows.subqueue(subqueue), slots + 1)
         waiting = front.rows[:slots]
+        if options.concurrency == 1 and waiting and waiting[0][1] > self._changes.searched:
+            self._note_version(subqueue, waiting[0][1])
+            return Visit((), [], has_more=True)
         started = sum([self._held.has_attempts(rows.record(row)) for row in waiting])
         if started and options.rate is not None:
             operations.append(put_window(window_key, window, tasks.Window(options.rate.period_ms, started, starts)))

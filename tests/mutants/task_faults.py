@@ -97,8 +97,8 @@ FAULTS = (
         "82",
         "a deployment is undone",
         "schedules",
-        "own.digest in declared and stored.digest not in declared",
-        "own.digest in declared",
+        "own.digest in stored.former and",
+        "False and",
     ),
     _fault(
         "id is free while its result is kept",

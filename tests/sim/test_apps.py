@@ -3,14 +3,22 @@
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 
 import pytest
 
 from tests.growth.cluster import CountedCluster, pass_time
+from zkv.client.queues import surroundings
+from zkv.client.runners import run_async
 from zkv.core.client import admin
+from zkv.core.client.queues.dispatcher import Dispatcher
+from zkv.core.client.queues.endings import Ending, Way
+from zkv.core.client.tasks.options import task_options
+from zkv.core.client.tasks.source import task_sources
 from zkv.core.formats import apps
 from zkv.core.protocol.quotas import WhenFull
 from zkv.errors import InvalidRequest, OutOfDiskSpace, QuotaExceeded, ZkvError
+from zkv.net import machine
 
 pytestmark = pytest.mark.slow
 
@@ -107,6 +115,32 @@ def test_a_full_app_takes_no_jobs_or_results_but_can_be_emptied(shop: Shop, refu
         assert not sum(await shop.mail.counts())
 
     shop.cluster.run(fill())
+    shop.cluster.run(use())
+
+
+@pytest.mark.parametrize("is_disk", [False, True])
+@pytest.mark.parametrize("concurrency", [None, 1])
+def test_a_full_app_takes_one_job_of_each_schedule(shop: Shop, *, is_disk: bool, concurrency: int | None) -> None:
+    run = partial(run_async, shop.cluster.client.ask)
+
+    async def use() -> None:
+        await shop.mail.put("x" * 30_000)
+        await shop.cluster.client.ask(admin.set_quota([apps.TABLE], 0 if is_disk else 20_000, WhenFull.REFUSE))
+        for node in shop.cluster.nodes:
+            node.machine.data_dir.is_below_reserve = is_disk
+        await pass_time(4)
+        purge = task_options("purge", cron="* * * * * *", concurrency=concurrency)
+        around = surroundings()._replace(now_ms=lambda: int(machine.monotonic_s() * 1_000))
+        worker = Dispatcher(task_sources("shop", [purge], ["default"], around, host="h", pid=1, slots=1))
+        for way in (Way.POSTPONED, Way.DONE, Way.DEAD, Way.DONE):
+            for _ in range(3):
+                await run(worker.tick())
+                await pass_time(1)
+            assert (await shop.app.queue("tasks:default").counts()).ready == 1
+            (job,) = (await run(worker.exchange(1))).jobs
+            worker.finish(job, Ending(way))
+            assert await run(worker.exchange(0)) == ([], [], [])
+
     shop.cluster.run(use())
 
 

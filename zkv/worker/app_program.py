@@ -27,6 +27,7 @@ from zkv.core.client.tasks.held import TaskJob
 from zkv.core.client.tasks.source import task_sources
 from zkv.core.client.transactions.hot_rows import of_kind
 from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.core.formats.tasks import tick_in
 from zkv.errors import InvalidRequest
 from zkv.worker.attempt import Attempt
 from zkv.worker.left_jobs import LeftJobs
@@ -168,6 +169,7 @@ class _TaskAttempt(Attempt):
             call.args,
             call.kwargs,
             record.ready_ms or 0,
+            None if self._job.data else tick_in(record.nonce) or record.ready_ms,  # release 0.6.0 stores no tick
         )
         RUNNING.set(job)
         if not task.app.hooks and not tracing.is_in_use():

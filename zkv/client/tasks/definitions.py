@@ -38,6 +38,7 @@ class TaskArguments(TypedDict, total=False):
     rate: str | None
     cron: str | None
     timezone: str
+    skip_if_unfinished: bool
     may_drop: Collection[str]
 
 

@@ -23,11 +23,17 @@ class RunningJob:
     args: tuple[Any, ...]
     kwargs: dict[str, Any]
     _due_ms: int = field(repr=False)
+    _tick_ms: int | None = field(default=None, repr=False)
 
     @property
     def due(self) -> datetime:
         """The time from which this attempt has waited for a worker."""
         return datetime.fromtimestamp(self._due_ms / 1_000, UTC)
+
+    @property
+    def tick(self) -> datetime | None:
+        """The tick for which a schedule has queued this job, in UTC, or None for any other job. A retry keeps it."""
+        return None if self._tick_ms is None else datetime.fromtimestamp(self._tick_ms / 1_000, UTC)
 
 
 RUNNING: Final = ContextVar[RunningJob | None]("zkv.job", default=None)

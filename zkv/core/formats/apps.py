@@ -24,6 +24,7 @@ DIGITS: Final = 4
 NAME_PATTERN: Final = r"[A-Za-z0-9_-]{1,63}"  # what both a MongoDB database and the pattern of a right can contain
 QUEUE: Final = b"q"
 RESULT: Final = b"r"
+LAST_TICK: Final = b"s"
 ATTEMPTS: Final = b"a"
 _KEY: Final = re.compile(rb"[0-9a-f]{%d}\.(%b)\.([a-z])\." % (DIGITS, NAME_PATTERN.encode()))
 

@@ -35,7 +35,7 @@ class DocumentLayout(Layout):
     def of_group(self, key: bytes) -> Layout:
         if not key.startswith(b".", apps.DIGITS):
             return self
-        return _OF_APP_QUEUES if apps.kind_of(key) == apps.QUEUE else _OF_OTHER_APP_ROWS
+        return _OF_APP_QUEUES if apps.kind_of(key) in (apps.QUEUE, apps.LAST_TICK) else _OF_OTHER_APP_ROWS
 
     def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
         return _DATA.match(key) is None

@@ -56,6 +56,12 @@ _IN_SECTION: Final = _after_name(*SECTIONS, tasks.SUBQUEUES, tasks.WAKEUP)
 _BOOKKEEPING: Final = _after_name(CLOCK, VERSION, WAITERS, _WAITER, HELD + _ID + LEASE)
 _OF_TASKS: Final = rb"[^/]+\.%b[^/]+/\." % tasks.QUEUE_PREFIX.encode()
 _TASK_BOOKKEEPING: Final = re.compile(_OF_TASKS + b"(?:%b)" % b"|".join((*tasks.BOOKKEEPING, TIMED)))
+_EXEMPT_ID: Final = tasks.EXEMPT_ID.encode()
+_EXEMPT_RECORD: Final = b"\xd9\x20" + _EXEMPT_ID  # after the first byte
+# The body of an exempt job, and the row of a last tick.
+_OF_TICKS: Final = re.compile(
+    _OF_TASKS + BODY + _EXEMPT_ID + rb"|[0-9a-f]{4}\.[^./]+\.%b\.[0-9a-f]{8}/$" % apps.LAST_TICK
+)
 # These rows show that a key group is a queue. Each job has a body, which is the first row of its queue.
 OF_QUEUE: Final = _after_name(
     BODY + _ID,
@@ -93,11 +99,13 @@ class QueueLayout(Layout):
         super().__init__(has_queues=True)
 
     def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
-        if _TASK_BOOKKEEPING.match(key):
+        if _TASK_BOOKKEEPING.match(key) or _OF_TICKS.match(key):
             return len(value) <= RECORD_BYTES and not self.is_record(key, value)
         return len(value) <= _COUNTER_BYTES and _BOOKKEEPING.fullmatch(key) is not None
 
     def precedes_deletion(self, key: bytes, value: bytes) -> bool:
+        if self.is_record(key, value):
+            return value.startswith(_EXEMPT_RECORD, 1)
         return _TASK_BOOKKEEPING.match(key) is not None and self.is_bookkeeping(key, value)
 
     def is_record(self, key: bytes, value: bytes) -> bool:
@@ -107,9 +115,10 @@ class QueueLayout(Layout):
     def weight(self, key: bytes, value: bytes) -> Weight:
         """Weigh a queue row.
 
-        All job records weigh the same, so in a full table jobs can change state but not be added.
+        All job records weigh the same, so in a full table jobs can change state but not be added. The exempt job
+        of a schedule is bookkeeping, because it can be the one that makes room (rule 92).
         """
         if self.is_record(key, value):
-            return Weight(RECORD_BYTES)
+            return Weight(bookkeeping=RECORD_BYTES) if value.startswith(_EXEMPT_RECORD, 1) else Weight(RECORD_BYTES)
         size = len(key) + len(value)
         return Weight(bookkeeping=size) if self.is_bookkeeping(key, value) else Weight(size)

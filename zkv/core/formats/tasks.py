@@ -55,6 +55,8 @@ DIGEST_BYTES: Final = 12
 _UNIQUE_DIGITS: Final = 20  # at the beginning of an ID
 SUBQUEUE_DIGITS: Final = TAG_DIGITS + 2 * DIGEST_BYTES
 NONCE_BYTES: Final = 8
+EXEMPT_ID: Final = "00000000"  # begins the ID of the one job that a schedule adds to a full table
+_TICK_MARK: Final = b"tic"
 DATE_MARK: Final = b"@"
 DATE_BYTES: Final = 8
 NEW_LETTER_MS: Final = 86_400_000  # `zkv health` warns of a dead letter for this time
@@ -102,7 +104,8 @@ class Worker(msgspec.Struct, frozen=True, array_like=True):
 class Schedule(msgspec.Struct, frozen=True, array_like=True):
     """The schedule that all workers follow for a task. No tick up to the time of day `served_ms` gets a further job.
 
-    `former` has the digests of the last schedules that were replaced.
+    `former` has the digests of the last schedules that were replaced. The row of the last tick also has the
+    `queue` and the ID of the last `job`.
     """
 
     task: str
@@ -110,6 +113,8 @@ class Schedule(msgspec.Struct, frozen=True, array_like=True):
     timezone: str
     served_ms: Annotated[int, msgspec.Meta(ge=0, lt=2**47)] = 0  # a date can express it
     former: tuple[str, ...] = ()
+    queue: str = ""
+    job: str = ""
 
     @property
     def digest(self) -> str:
@@ -142,9 +147,19 @@ def dated(date_ms: int, version: int, place: bytes, job: str) -> bytes:
     return date_ms.to_bytes(DATE_BYTES) + version.to_bytes(8) + place + job.encode()
 
 
+def tick_nonce(tick_ms: int) -> bytes:
+    """The NONCE of a tick's job. It has the time, because release 0.6.0 would drop a further field of the record."""
+    return _TICK_MARK + (tick_ms // 1_000).to_bytes(NONCE_BYTES - len(_TICK_MARK))
+
+
+def tick_in(nonce: bytes) -> int | None:
+    """The time in the NONCE of a tick's job, if it has one."""
+    return 1_000 * int.from_bytes(nonce.removeprefix(_TICK_MARK)) if nonce.startswith(_TICK_MARK) else None
+
+
 def last_tick_key(app: str, tag: str) -> bytes:
     """The key of a task's Schedule as of its last tick. It is outside the queues, between which a task can move."""
-    return b"%bs.%b/" % (apps.app_prefix(app), tag.encode())
+    return b"%b%b.%b/" % (apps.app_prefix(app), apps.LAST_TICK, tag.encode())
 
 
 def subqueue_of(task: str, key: str) -> str:

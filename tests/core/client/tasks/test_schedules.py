@@ -6,12 +6,16 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from tests.core.client.tasks.task_site import TaskSite
-from zkv.core.client.tasks.cron import next_tick_ms
+from zkv.core.client.queues.endings import Ending, Way
+from zkv.core.client.tasks.cron import last_tick_ms, next_tick_ms
 from zkv.core.client.tasks.options import task_options
+from zkv.core.formats.tasks import tick_in
 
 EACH = task_options("purge", cron="* * * * * *")
 EVEN = task_options("purge", cron="*/2 * * * * *")
 ODD = task_options("purge", cron="1-59/2 * * * * *")
+NEVER = task_options("purge")
+LEAP_DAY = task_options("purge", cron="0 3 29 2 *")
 
 
 def seconds_during(site: TaskSite, time_ms: int) -> list[int]:
@@ -34,7 +38,51 @@ def test_missed_ticks_make_one_job(site: TaskSite) -> None:
     site.do(dispatcher.tick())
     site.pass_ms(7_000 - site.wall_ms() % 2_000)
     site.finish(*[site.start(site.dispatcher(EVEN).tick()) for _ in range(3)])
-    assert [job.data for job in site.claim(dispatcher)] == [b""]
+    (job,) = site.claim(dispatcher)
+    assert (job.data, tick_in(job.record.nonce)) == (b"", site.wall_ms() // 2_000 * 2_000)
+
+
+@pytest.mark.parametrize("releases", [(EACH, LEAP_DAY), (LEAP_DAY, EACH, LEAP_DAY), (EACH, NEVER, EACH)])
+def test_changed_or_removed_expression_does_not_fire_later(site: TaskSite, releases: tuple) -> None:
+    for task in releases:
+        site.pass_ms(1_100 - site.wall_ms() % 1_000)
+        site.do(site.dispatcher(task).tick())
+    assert not site.claim(site.dispatcher(NEVER))
+
+
+def test_schedule_stays_while_a_worker_has_it_or_its_task_is_unknown(site: TaskSite) -> None:
+    worker = site.work(old := site.dispatcher(LEAP_DAY))
+    site.pass_ms(200)
+    site.do(site.dispatcher(NEVER).tick())
+    worker.kill()
+    site.do(old.close())
+    site.do(site.dispatcher(task_options("other")).tick())
+    assert site.kinds() == {"cron"}
+    site.do(site.dispatcher(NEVER).tick())
+    assert not site.kinds()
+
+
+@pytest.mark.parametrize("way", [Way.DONE, Way.DEAD])
+def test_ticks_are_skipped_until_the_last_job_has_ended(site: TaskSite, way: Way) -> None:
+    dispatcher = site.dispatcher(EACH._replace(skip_if_unfinished=True))
+
+    def jobs_after(ticks: int) -> list:
+        for _ in range(ticks):
+            site.pass_ms(1_100 - site.wall_ms() % 1_000)
+            site.do(dispatcher.tick())
+        return site.claim(dispatcher)
+
+    (job,) = jobs_after(3)
+    assert not jobs_after(1)
+    dispatcher.finish(job, Ending(way))
+    assert not jobs_after(0)
+    site.do(dispatcher.tick())
+    assert (len(jobs_after(0)), len(jobs_after(1))) == (0, 1)
+
+
+@pytest.mark.parametrize("until_ms", [0, 59_999, 60_000, 10**12 + 7])
+def test_last_tick_of_an_outage(until_ms: int) -> None:
+    assert last_tick_ms("* * * * *", "UTC", 0, until_ms) == until_ms // 60_000 * 60_000
 
 
 def test_task_that_moves_to_another_queue_has_one_job_for_each_tick(site: TaskSite) -> None:

@@ -44,3 +44,14 @@ def next_tick_ms(cron: str, timezone: str, after_ms: int) -> float:
         if tick_ms > after_ms:  # in a repeated hour, cronsim begins with the ticks of its first pass
             return tick_ms
     return inf
+
+
+def last_tick_ms(cron: str, timezone: str, tick_ms: int, until_ms: int) -> int:
+    """Return the last tick up to `until_ms`. It bisects from the earlier `tick_ms`, so a long outage costs little."""
+    while next_tick_ms(cron, timezone, tick_ms) <= until_ms:
+        middle_ms = (tick_ms + until_ms) // 2
+        if (later_ms := next_tick_ms(cron, timezone, middle_ms)) <= until_ms:
+            tick_ms = int(later_ms)
+        else:
+            until_ms = middle_ms
+    return tick_ms

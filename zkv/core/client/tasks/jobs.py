@@ -47,13 +47,14 @@ def new_job(
     ready_ms: int,
     job_id: str = "",
     key: str = "",
+    nonce: bytes = b"",
 ) -> tuple[Record, Put]:
     """Return the record of a new job, and the put of its body."""
     record = Record(
         tasks.job_id(job_id or around.token_bytes(tasks.DIGEST_BYTES).hex(), rows.queue, options.tag),
         note=str(ready_ms),
         task=options.name,
-        nonce=around.token_bytes(tasks.NONCE_BYTES),
+        nonce=nonce or around.token_bytes(tasks.NONCE_BYTES),
         subqueue=tasks.subqueue_of(options.name, key) if options.has_limits else "",
         data=data if len(data) <= _COPIED_BYTES_MAX else None,
     )

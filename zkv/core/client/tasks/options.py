@@ -38,6 +38,7 @@ class TaskOptions(NamedTuple):
     result_ttl_ms: int
     tick_key: str = ""  # the key of the jobs of its schedule
     key_in: Callable[[bytes], str] | None = None  # finds the key in the data of a job that was queued without limits
+    skip_if_unfinished: bool = False
 
     @property
     def has_limits(self) -> bool:
@@ -66,6 +67,7 @@ def task_options(  # noqa: PLR0913 - they are the options of the decorator
     has_key: bool = False,
     cron: str | None = None,
     timezone: str = "UTC",
+    skip_if_unfinished: bool = False,
     result_ttl_s: Duration = 86_400,
 ) -> TaskOptions:
     """Check the options of a task. Raises InvalidRequest."""
@@ -79,8 +81,13 @@ def task_options(  # noqa: PLR0913 - they are the options of the decorator
         raise InvalidRequest("key has no effect without a limit", advice="add concurrency or rate")
     if not (result_ttl_ms := delay_ms(result_ttl_s, "result_ttl_s")):
         raise InvalidRequest("result_ttl_s must be above 0")
+    if type(skip_if_unfinished) is not bool:
+        raise InvalidRequest(f"skip_if_unfinished must be True or False, not {skip_if_unfinished!r}")
+    if skip_if_unfinished and cron is None:
+        raise InvalidRequest("skip_if_unfinished has no effect without cron")
     policy, schedule = policy_of(LEASE_S, max_attempts, backoff_s), _schedule(name, cron, timezone)
-    return TaskOptions(name, tasks.tag_of(name), queue, policy, concurrency, _rate(rate), schedule, result_ttl_ms)
+    options = TaskOptions(name, tasks.tag_of(name), queue, policy, concurrency, _rate(rate), schedule, result_ttl_ms)
+    return options._replace(skip_if_unfinished=skip_if_unfinished)
 
 
 def _rate(rate: str | None) -> Rate | None:

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
+from math import inf
 from typing import Final
 
 import msgspec
@@ -13,16 +14,19 @@ from zkv.core.client.queues.source import OUTAGE_PAUSE_S, Report
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.steps import Pause, Steps
 from zkv.core.client.tasks.cluster_time import ClusterTime
-from zkv.core.client.tasks.cron import next_tick_ms
+from zkv.core.client.tasks.cron import last_tick_ms, next_tick_ms
+from zkv.core.client.tasks.inventory import drop_schedule, stored_schedules
 from zkv.core.client.tasks.jobs import new_job
 from zkv.core.client.tasks.options import TaskOptions
+from zkv.core.client.tasks.stored_job import StoredJob
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import tasks
 from zkv.core.shard.commands import Put
-from zkv.errors import Conflict, Unavailable, ZkvError
+from zkv.errors import Conflict, OutOfDiskSpace, QuotaExceeded, Unavailable, ZkvError
 
 _PAUSE_MS_MAX: Final = 30_000  # a worker notices within this time that a schedule or a clock has changed
 _AHEAD_MS_MAX: Final = 3_600_000  # if a schedule is served further into the future, the cluster had a wrong date
+_FULL_PAUSE_MS: Final = 1_000
 _FORMER_MAX: Final = 8
 _NO_TICK: Final = tasks.Schedule("", "", "")
 
@@ -30,13 +34,14 @@ _NO_TICK: Final = tasks.Schedule("", "", "")
 class Schedules:
     """The schedules of one worker in one queue. They tick by the cluster's time of day (rule 75).
 
-    All workers follow the stored schedule. A new one replaces it at once. One that was replaced before returns only
-    when no worker has the stored one any more, so old workers do not undo a deployment.
+    A worker serves the stored schedule only if its own code has it (rule 92). A new one replaces the stored one at
+    once. One that was replaced before returns only when no worker has the stored one any more, and only then is a
+    removed one deleted. So old workers do not undo a deployment.
     """
 
     def __init__(self, rows: TaskRows, known: Sequence[TaskOptions], around: Surroundings, time: ClusterTime) -> None:
-        here = [one for one in known if one.queue == rows.queue]
-        self.own = [(one, one.schedule) for one in here if one.schedule is not None]
+        self._own = [(one, one.schedule) for one in known if one.schedule is not None and one.queue == rows.queue]
+        self._unscheduled = {one.name: one for one in known if one.schedule is None or one.queue != rows.queue}
         self._rows = rows
         self._around = around
         self._time = time
@@ -54,13 +59,29 @@ class Schedules:
 
     def tick(self) -> Steps[float]:
         """Enqueue one job for each schedule that has ticked since its last one. Return the time of the next tick."""
+        if self._unscheduled:
+            yield from self._drop_removed()
+        if not self._own and not self._time.is_needed:  # this loop also keeps the time for dated jobs
+            return inf
         yield from self._time.compare()
         if not self._time.is_known:
-            what = "schedules wait for the cluster's time: too few hosts answer with clocks that agree"
+            what = "dated jobs and schedules wait for the cluster's time: too few hosts answer with clocks that agree"
             raise Unavailable(what, advice="start the other hosts, or synchronize the clocks")
-        return min((yield from concurrently([self._serve(options, own) for options, own in self.own])))
+        return min((yield from concurrently([self._serve(options, own) for options, own in self._own])), default=inf)
+
+    def _drop_removed(self) -> Steps[None]:
+        """The schedule of an unknown task stays, because it can belong to workers of another module."""
+        for stored in (yield from stored_schedules(self._rows)):
+            options = self._unscheduled.get(stored.task)
+            if options is not None and not (yield from self._has_worker(stored)):
+                yield from drop_schedule(self._rows, stored.task, has_moved=options.schedule is not None)
 
     def _serve(self, options: TaskOptions, own: tasks.Schedule) -> Steps[float]:
+        with suppress(QuotaExceeded, OutOfDiskSpace):
+            return (yield from self._advance(options, own, is_full=False))
+        return (yield from self._advance(options, own, is_full=True))
+
+    def _advance(self, options: TaskOptions, own: tasks.Schedule, *, is_full: bool) -> Steps[float]:
         rows, key = self._rows, self._rows.key(tasks.CRON, options.tag)
         last_key = tasks.last_tick_key(rows.app, options.tag)
         while True:
@@ -72,31 +93,48 @@ class Schedules:
                 last = _NO_TICK
             if stored is None or stored.served_ms > now_ms + _AHEAD_MS_MAX:
                 new = replace(stored or own, served_ms=last.served_ms if last.digest == own.digest else now_ms)
-            elif (next_ms := _next_ms(stored, last)) <= now_ms:
-                new = replace(stored, served_ms=now_ms)
-                record, body = new_job(rows, options, self._around, b"", ready_ms=now_ms, key=options.tick_key)
-                rows.enqueue_in(transaction, record, 0)
-                transaction.write(rows.table, body)
-                transaction.write(rows.table, Put(last_key, msgspec.msgpack.encode(new)))
-            elif (yield from self._replaces(own, stored)):
+            elif stored.digest != own.digest:
+                if own.digest in stored.former and (yield from self._has_worker(stored)):
+                    return next_tick_ms(own.cron, own.timezone, now_ms)
                 former = (*[one for one in stored.former if one != own.digest], stored.digest)
                 new = replace(own, served_ms=max(stored.served_ms, now_ms), former=former[-_FORMER_MAX:])
-            else:
+            elif (next_ms := _next_ms(stored, last)) > now_ms:
                 return next_ms
+            else:
+                new, queue, job = replace(stored, served_ms=now_ms), last.queue, last.job
+                if not ((options.skip_if_unfinished or is_full) and (yield from self._is_unfinished(last))):
+                    tick_ms = last_tick_ms(own.cron, own.timezone, int(next_ms), now_ms)
+                    queue, job = rows.queue, self._enqueue(transaction, options, tick_ms, now_ms, is_exempt=is_full)
+                elif not options.skip_if_unfinished:
+                    return now_ms + _FULL_PAUSE_MS  # the tick gets its job later, as after an outage
+                transaction.write(rows.table, Put(last_key, msgspec.msgpack.encode(replace(new, queue=queue, job=job))))
             transaction.write(rows.table, Put(key, msgspec.msgpack.encode(new)))
             with suppress(Conflict):
                 yield transaction.commit()
 
+    def _enqueue(
+        self, transaction: TransactionBuffer, options: TaskOptions, tick_ms: int, now_ms: int, *, is_exempt: bool
+    ) -> str:
+        rows, around, nonce = self._rows, self._around, tasks.tick_nonce(tick_ms)
+        job_id = tasks.EXEMPT_ID + around.token_bytes(tasks.DIGEST_BYTES).hex() if is_exempt else ""
+        record, body = new_job(
+            rows, options, around, b"", ready_ms=now_ms, job_id=job_id, key=options.tick_key, nonce=nonce
+        )
+        rows.enqueue_in(transaction, record, 0)
+        transaction.write(rows.table, body)
+        return record.id
+
+    def _is_unfinished(self, last: tasks.Schedule) -> Steps[bool]:
+        if not last.job:
+            return False
+        return not (yield from StoredJob(TaskRows(self._rows.app, last.queue), last.job).status()).has_ended
+
     def _decode(self, key: bytes, value: bytes | None) -> tasks.Schedule | None:
         return None if value is None else self._rows.decode(key, value, tasks.Schedule)
 
-    def _replaces(self, own: tasks.Schedule, stored: tasks.Schedule) -> Steps[bool]:
-        if own.digest not in stored.former:
-            return own.digest != stored.digest
+    def _has_worker(self, stored: tasks.Schedule) -> Steps[bool]:
         rows = yield from self._rows.all_rows(self._rows.workers)
-        workers = [self._rows.decode(key, value, tasks.Worker) for key, _, value in rows]
-        declared = {digest for worker in workers for digest in worker.schedules}
-        return own.digest in declared and stored.digest not in declared
+        return any(stored.digest in self._rows.decode(key, value, tasks.Worker).schedules for key, _, value in rows)
 
 
 def _next_ms(stored: tasks.Schedule, last: tasks.Schedule) -> float:

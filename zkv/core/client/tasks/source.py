@@ -67,14 +67,11 @@ class TaskSource(Source[TaskJob]):
         return Plan([*commits, self.commit(ready, out)], wanted if has_more else of_subqueues + len(ready))
 
     def upkeep(self, report: Report) -> list[Steps[None]]:
-        loops = [self._lease.keep_alive(report, lambda: self._held.find_taken(self.on_taken))]
-        if self._schedules.own:
-            loops.append(self._schedules.keep_ticking(report))
-        return loops
+        renewals = self._lease.keep_alive(report, lambda: self._held.find_taken(self.on_taken))
+        return [renewals, self._schedules.keep_ticking(report)]
 
     def tick(self) -> Steps[None]:
-        if self._schedules.own:
-            yield from self._schedules.tick()
+        yield from self._schedules.tick()
 
     def close(self) -> Steps[None]:
         yield from super().close()

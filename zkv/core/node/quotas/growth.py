@@ -92,8 +92,7 @@ class Growth:
         elif isinstance(one, ExtendTtl):
             self._renew(one.key)
         elif isinstance(one, Append | AppendUnique):
-            self.data += sum(layout.weight(appended_key(one.key, 0), one.value))
-            self.unnamed += _space(one.key, len(one.value))
+            self._append(layout, one)
         elif isinstance(one, PutPiece):
             self._add_piece(layout, one)
         elif isinstance(one, PutLarge):
@@ -102,6 +101,15 @@ class Growth:
             self._priorities.add(Priority.OVERWRITE)
         else:
             assert_never(one)
+
+    def _append(self, layout: Layout, append: Append | AppendUnique) -> None:
+        """Count an appended row. Its key is not known yet, so it is data unless it is the record of a job."""
+        key = appended_key(append.key, 0)
+        weight = layout.weight(key, append.value)
+        bookkeeping = weight.bookkeeping if layout.is_record(key, append.value) else 0
+        self.data += sum(weight) - bookkeeping
+        self.bookkeeping += bookkeeping
+        self.unnamed += _space(append.key, len(append.value))
 
     def _add_piece(self, layout: Layout, piece: PutPiece) -> None:
         """Count a piece of a large value. Under a temporary key, the whole value counts at its PutLarge instead."""

@@ -2,7 +2,15 @@
 
 from tests.mutants.mutant import Edit, Mutant
 
-_TESTS = {"80": "dispatcher", "81": "subqueues", "82": "schedules", "83": "jobs"}
+_TESTS = {
+    "80": "dispatcher",
+    "81": "subqueues",
+    "82": "schedules",
+    "83": "jobs",
+    "90": "dates",
+    "91": "changed_limits",
+    "92": "schedules",
+}
 
 
 def _fault(name: str, rule: str, breaks: str, module: str, old: str, new: str) -> Mutant:
@@ -94,11 +102,35 @@ FAULTS = (
     ),
     _fault(
         "old worker restores its schedule",
-        "82",
+        "92",
         "a deployment is undone",
         "schedules",
         "own.digest in stored.former and",
         "False and",
+    ),
+    _fault(
+        "equal dates are ordered by their ids",
+        "90",
+        "jobs of a key run out of order",
+        "dates",
+        "moment.version, place,",
+        '0, b"",',
+    ),
+    _fault(
+        "serial job is claimed before older ready ones",
+        "91",
+        "a new limit reorders jobs",
+        "changed_limits",
+        "if rows.record(row).task in self._serial",
+        "if False",
+    ),
+    _fault(
+        "worker serves an expression that its code lacks",
+        "92",
+        "a changed schedule fires again",
+        "schedules",
+        "elif stored.digest != own.digest:",
+        "elif stored.digest != own.digest and _next_ms(stored, last) > now_ms:",
     ),
     _fault(
         "id is free while its result is kept",

@@ -65,4 +65,4 @@ def test_new_worker_drains_a_queue_that_is_full(full: str, monkeypatch: pytest.M
     for _ in range(2):
         site.pass_ms(1_000)
         site.do(burst.tick())
-    assert site.kinds() == {"value", "cancelled", "cron"}
+    assert site.do(site.as_queue().counts()) == (1, 0, 0, 0)  # the job of the schedule

@@ -223,3 +223,19 @@ def test_a_cursor_outlives_the_migration_of_its_index(
         found += [next(cursor) for _ in range(4)]
         migrate(shop, process(shop, index))
     assert [*found, *cursor] == expected
+
+
+@pytest.mark.parametrize("command", ["$out", "shardCollection", "renameCollection"])
+def test_a_pruned_index_stays_absent_after_a_command_that_keeps_the_indexes(shop: Shop, command: str) -> None:
+    process(shop, UNIQUE).ensure_indexes()
+    migrate(shop, process(shop))
+    if command == "$out":
+        process(shop).raw.aggregate([{"$out": "users"}]).to_list()
+    elif command == "shardCollection":
+        shop.run(shop.client.shard_collection(USERS, {"_id": "hashed"}))
+    else:
+        other = USERS._replace(collection="other")
+        shop.run(shop.client.rename_collection(USERS, other))
+        shop.run(shop.client.rename_collection(other, USERS))
+    process(shop, UNIQUE).insert_one(User("a"))
+    assert "email_1" not in process(shop).raw.index_information()

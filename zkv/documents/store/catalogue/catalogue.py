@@ -220,10 +220,10 @@ class Catalogue:
             return None
         return CheckVersion(keys[0], (rows[keys[0]] or (0, b""))[0])
 
-    def add_buckets(self, collection: Collection, empty: CheckVersion) -> Steps[bool]:
+    def add_buckets(self, collection: Collection, empty: CheckVersion, rows: Mapping[bytes, bytes]) -> Steps[bool]:
         """Replace an empty collection by a sharded one, on the condition `empty` from `empty_count`.
 
-        Returns False if the collection has changed meanwhile.
+        Its first bucket gets `rows`. Returns False if the collection has changed meanwhile.
         """
         sharded, stamp = self._new_like(collection.namespace, collection), self.stamp()
         gate = collection_event_notes.Gate(sharded.roots, collection.roots, [collection.namespace], stamp, 0)
@@ -236,6 +236,7 @@ class Catalogue:
             *_root_marks(sharded),
             *collection_event_notes.gated_notes(sharded, collection_event_notes.sharding_note(sharded), gate),
             *index_rows(sharded),
+            *[Put(sharded.prefixes[0] + key, value) for key, value in rows.items()],
         ]
         return (yield from self._change(collection, operations, losers=[collection]))
 

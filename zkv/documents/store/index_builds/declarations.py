@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from zkv.core.shard.commands import Put
 from zkv.documents.errors import Code, DocumentError, WriteConflict
-from zkv.documents.store.catalogue.catalogue import check, read_rows
+from zkv.documents.store.catalogue.catalogue import check, read_rows, rows_with_prefix
 from zkv.documents.store.catalogue.known_declarations import Declared, FailedBuild, KnownDeclarations, Status
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import try_build
@@ -23,6 +23,7 @@ from zkv.documents.store.indexes.specs import is_related, new_indexes, numbered
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import encode
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
+from zkv.documents.store.layout.keys import DECLARED
 from zkv.documents.store.layout.requests import Steps
 
 Specs = Sequence[Mapping[str, Any]]
@@ -34,6 +35,12 @@ def definitions(collection: Collection, specs: Specs) -> list[Index]:
     """Return the indexes that the specifications mean in this collection, existing or not. Raises DocumentError."""
     named = collection.ready_indexes
     return new_indexes(collection._replace(indexes=tuple(one for one in collection.indexes if one not in named)), specs)
+
+
+def records_of(collection: Collection) -> Steps[dict[bytes, bytes]]:
+    """Read all records, by their keys within the bucket. A collection that takes over the indexes must get them too."""
+    prefix = collection.prefixes[0]
+    return {key.removeprefix(prefix): value for key, _, value in (yield from rows_with_prefix(prefix + DECLARED))}
 
 
 class Declarations:

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from zkv.core.access.rules import Right
+from zkv.core.shard.commands import Put
 from zkv.documents.aggregation.output import Output
 from zkv.documents.aggregation.stage import Batch
 from zkv.documents.collation import Collation, effective
@@ -20,17 +21,18 @@ from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
 from zkv.documents.meter import ordered
 from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.catalogue.access_rights import StandIn
-from zkv.documents.store.catalogue.catalogue import random_bytes
+from zkv.documents.store.catalogue.catalogue import Catalogue, check, random_bytes
 from zkv.documents.store.catalogue.garbage import delete_some
 from zkv.documents.store.catalogue.leases import Lease
 from zkv.documents.store.catalogue.name_rules import TEMPORARY, is_temporary
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.index_builds.declarations import records_of
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.exact_bson import as_decoded
 from zkv.documents.store.layout.parallel import each
-from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.requests import Steps, written
 from zkv.documents.store.layout.retryable_writes import Answer
 from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.spreading.cut_requests import spread_at_once
@@ -68,6 +70,8 @@ def replace_collection(state: StoreState, target: Namespace, results: Iterator[D
     yield from state.catalogue.create_temporary(new, before)
     catalogue = state.catalogue.requiring(new, _require_temporary).requiring(target, partial(_require_like, before))
     try:
+        if before is not None:
+            yield from _copy_records(catalogue, before, new)
         while batch:
             yield from lease.renew()
             _, errors = yield from insert(state._replace(catalogue=catalogue), new, batch, ordered=True, retry=None)
@@ -115,6 +119,15 @@ def merge(state: StoreState, target: Namespace, output: Output, results: Iterato
     except FAILURES as error:
         after_writes(error, has_written)
         raise
+
+
+def _copy_records(catalogue: Catalogue, target: Collection, temporary: Namespace) -> Steps[None]:
+    """Give the temporary collection the target's records of declared indexes."""
+    records = yield from records_of(target)
+    while records and (new := (yield from catalogue.current(temporary))) is not None:
+        puts = [Put(new.prefixes[0] + key, value) for key, value in records.items()]
+        if (yield from written([check(new, 0), *puts])).failed is None:
+            return
 
 
 def _spread(state: StoreState, target: Namespace) -> Steps[None]:

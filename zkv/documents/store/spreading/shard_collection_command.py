@@ -6,6 +6,7 @@ from typing import Any, Final, NamedTuple
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import create_indexes
+from zkv.documents.store.index_builds.declarations import records_of
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import COMPANION, ID_INDEX, Collection, Index, Namespace
 from zkv.documents.store.layout.requests import Steps
@@ -73,7 +74,8 @@ def _shard(state: StoreState, collection: Collection, key: ShardKey) -> Steps[No
     if empty is None:
         yield from state.catalogue.add_roots(keyed)
     else:
-        yield from state.catalogue.add_buckets(keyed._replace(placement=key.placement), empty)
+        records = yield from records_of(collection)
+        yield from state.catalogue.add_buckets(keyed._replace(placement=key.placement), empty, records)
 
 
 def _check_key(key: ShardKey) -> None:

@@ -21,6 +21,7 @@ from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.document_size import require_size
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.writing.second_nulls import without_optional_nulls
 from zkv.documents.store.writing.update_delete_many import modify_all
 
 PAGE_DOCUMENTS = 200  # they share a commit, which another write to any of them delays
@@ -152,8 +153,14 @@ def migrate_documents(
 def finders_of_existing(store: DocumentStore, namespace: Namespace) -> Steps[list[DuplicateFinder]]:
     """Return a finder for each unique index of the collection. Each can refuse a result, even if it is undeclared."""
     collection = yield from store._state.catalogue.without_view(namespace)
-    indexes = () if collection is None else collection.ready_indexes
-    return [DuplicateFinder(index, store._state.required_disk) for index in indexes if index.is_unique]
+    if collection is None:
+        return []
+    finders = []
+    for index in collection.ready_indexes:
+        if index.is_unique:
+            rule = yield from without_optional_nulls(collection, index)
+            finders.append(DuplicateFinder(rule, store._state.required_disk))
+    return finders
 
 
 def _store(state: StoreState, namespace: Namespace, update: _PageUpdate, changed: list[bytes]) -> Steps[None]:

@@ -1,44 +1,22 @@
 """The declared indexes of an older and a newer release on one collection."""
 
-from dataclasses import dataclass
 from functools import partial
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 import zkv
+from tests.client.models.indexed_users import User, migrate, process
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import at_each_step, expire_leases
 from zkv import Index
-from zkv.client.documents import Scope
 
 UNIQUE = Index("email", unique=True)
-
-
-@dataclass
-class User:
-    email: str
-    phone: str | None = None
 
 
 @pytest.fixture
 def shop() -> Shop:
     return Shop()
-
-
-def process(shop: Shop, *indexes: Index | str) -> Any:
-    def ask(request: Any, timeout_s: object = None) -> Any:
-        return SimpleNamespace(result=partial(shop.memory.ask, request), error=lambda: None)
-
-    store = shop.new_client()
-    return zkv.Database(Scope(ask, lambda: store), "shop").collection("users", User, indexes=indexes)
-
-
-def migrate(shop: Shop, users: Any) -> None:
-    migration = shop.client.index_migration(USERS, users._declared.indexes.specs)
-    shop.run(migration.apply())
-    shop.run(migration.prune())
 
 
 def test_only_ensure_indexes_undoes_the_drop_by_another_process(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:

@@ -161,3 +161,42 @@ def test_a_ttl_index_without_a_gateway_is_a_problem() -> None:
         with closing(app.client):
             app.collection("expiring", User, indexes=[zkv.Index("email", expireAfterSeconds=5)]).ensure_indexes()
             assert "TTL indexes of collection shop.expiring;" in str(warnings(load_whole_state(app.client)))
+
+
+@dataclass
+class Contact:
+    id: int
+    phone: str | None = None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stored", [4, 150])
+@pytest.mark.parametrize("updates", [False, True])
+def test_transactions_store_the_second_none(app: zkv.App, stored: int, updates: bool) -> None:
+    contacts = app.aio.collection(f"contacts{stored}{updates}", Contact, indexes=[zkv.Index("phone", unique=True)])
+
+    async def write(id: int) -> None:
+        if updates:
+            await app.aio.transact(lambda txn: contacts.within(txn).replace_one({"id": id}, Contact(id)))
+        else:
+            await app.aio.transact(lambda txn: contacts.within(txn).insert_one(Contact(stored + id)))
+
+    async def main() -> None:
+        async with app.aio.client:
+            await contacts.insert_many([Contact(id, str(id)) for id in range(stored)])
+            await asyncio.gather(*map(write, range(4)))
+            assert await contacts.count_documents({"phone": None}) == 4
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_migration_stores_the_second_none(cluster: Cluster) -> None:
+    app = zkv.App("phones", cluster.address, timeout_s=60)
+    with closing(app.client):
+        contacts = app.collection("contacts", Contact, indexes=[zkv.Index("phone", unique=True)])
+        contacts.insert_many([Contact(id, str(id)) for id in range(4)])
+        contacts.migration({"phone": {"$gt": "0"}})(lambda contact: contact.update(phone=None))
+        assert not app.migrate(check=True).problems
+        assert not app.migrate().problems
+        assert contacts.count_documents({"phone": None}) == 3

@@ -58,6 +58,7 @@ class StoreState(NamedTuple):
     garbage: deque[bytes]  # the latest prefixes that this client has dropped
     declarations: dict[Namespace, KnownDeclarations]
     build_guard_index: Callable[["StoreState", Namespace, Index], Steps[bool]]  # builds are in a layer above queries
+    allow_nulls: Callable[["StoreState", Collection, Index], Steps[None]]  # see `index_builds.optional_fields`
     validates: bool | WriteCheck = True
     collation: Collation | None = None
     is_in_transaction: bool = False

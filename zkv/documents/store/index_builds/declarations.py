@@ -18,13 +18,24 @@ from zkv.documents.store.catalogue.catalogue import check, read_rows, rows_with_
 from zkv.documents.store.catalogue.known_declarations import Declared, FailedBuild, KnownDeclarations, Status
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import try_build
-from zkv.documents.store.indexes.declared import fingerprint, is_enforced, is_same, is_same_declaration, record_key
+from zkv.documents.store.indexes.declared import (
+    fingerprint,
+    is_enforced,
+    is_same,
+    is_same_declaration,
+    optional_fingerprint,
+    optional_key,
+    optional_paths,
+    record_key,
+)
 from zkv.documents.store.indexes.specs import is_related, new_indexes, numbered
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import encode
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
 from zkv.documents.store.layout.keys import DECLARED
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.writing.second_nulls import null_paths
 
 Specs = Sequence[Mapping[str, Any]]
 RETIRED: Final = b"retired"  # the value of a record after a migration has dropped or replaced its index
@@ -43,6 +54,14 @@ def records_of(collection: Collection) -> Steps[dict[bytes, bytes]]:
     return {key.removeprefix(prefix): value for key, _, value in (yield from rows_with_prefix(prefix + DECLARED))}
 
 
+def has_documents(state: StoreState, collection: Collection, filter: Mapping[str, Any], count: int) -> Steps[bool]:
+    """Whether at least `count` stored documents match."""
+    matches = Matches(state, collection.namespace, Query(filter, limit=count))
+    while count > 0 and not matches.is_finished:
+        count -= len((yield from matches.next_page(count)))
+    return count <= 0
+
+
 class Declarations:
     """The indexes that one model declares for a collection. The state is that of a client, not of a transaction."""
 
@@ -51,6 +70,7 @@ class Declarations:
         self._namespace = namespace
         self._specs = specs
         self._key = encode({"specs": specs})
+        self._failed_by_nulls: set[str] = set()  # the names of indexes
 
     def find(self) -> Steps[Collection | None]:
         """Return the cached or else the current collection."""
@@ -115,7 +135,7 @@ class Declarations:
         failures = self.known(collection).failures
         failures.pop(declared.fingerprint, None)
         try:
-            yield from try_build(self._state, collection, [numbered(collection, declared.definition)], first)
+            yield from self._build_one(collection, declared.definition, first)
         except WriteConflict:
             raise
         except DocumentError as error:
@@ -125,9 +145,29 @@ class Declarations:
             return False
         return True
 
+    def _build_one(self, collection: Collection, index: Index, first: Collection) -> Steps[None]:
+        """Build the index with its nulls, unless they are known to be duplicates: see `optional_fields`."""
+        if not index.allows_many_nulls or (yield from self._has_two_nulls(collection, index)):
+            yield from try_build(self._state, collection, [numbered(collection, index)], first)
+            return
+        try:
+            yield from try_build(self._state, collection, [numbered(collection, index.with_nulls())], first)
+        except DocumentError as error:
+            if null_paths(error).isdisjoint(optional_paths(index)):
+                raise
+            self._failed_by_nulls.add(index.name)
+
+    def _has_two_nulls(self, collection: Collection, index: Index) -> Steps[bool]:
+        """Look before the build. On a new field, even one that fails soon would refuse writes of release 0.6.0."""
+        if index.name in self._failed_by_nulls:
+            return True
+        filter = {**(index.partial_filter or {}), **dict.fromkeys(optional_paths(index))}
+        return not index.is_sparse and (yield from has_documents(self._state, collection, filter, 2))
+
     def _read_records(self, collection: Collection) -> Steps[set[bytes]]:
         """Learn which of the indexes have records, and return the retired ones."""
         keys = {record_key(collection, one): fingerprint(one) for one in definitions(collection, self._specs)}
+        keys |= self._optional_records(collection)
         rows = (yield from read_rows(list(keys))) if keys else {}
         values = {keys[key]: row.value for key, row in rows.items() if row is not None}
         retired = {key for key, value in values.items() if value == RETIRED}
@@ -136,25 +176,36 @@ class Declarations:
         known.recorded.update(values.keys() - known.dropped)
         return retired
 
+    def _optional_records(self, collection: Collection) -> dict[bytes, bytes]:
+        """Return the key and the fingerprint of the record of each optional field."""
+        fields = [(index, path) for index in definitions(collection, self._specs) for path in optional_paths(index)]
+        return {optional_key(collection, *field): optional_fingerprint(*field) for field in fields}
+
     def _record(self, collection: Collection) -> Steps[bool]:
-        """Write the missing records of the ready indexes. Returns False if the collection has changed."""
-        new = [one for one in self.compare(collection) if one.status is Status.UNRECORDED]
-        puts = [Put(record_key(collection, one.definition), b"") for one in new]
+        """Write the missing records of ready indexes and optional fields. Returns False after a concurrent change."""
+        ready = [one for one in self.compare(collection) if one.status is Status.UNRECORDED]
+        records = {record_key(collection, one.definition): one.fingerprint for one in ready}
+        records |= self._optional_records(collection)
+        recorded = self.known(collection).recorded
+        puts = [Put(key, b"") for key, one in records.items() if one not in recorded]
         if any(index.allows_many_nulls for index in collection.indexes) and puts:
             # If a client of release 0.6.0 has finished the build, the index row still lacks the decoy.
             yield from self._state.catalogue.change_indexes(collection, collection.indexes, also=puts)
             return False
         if puts and (yield from requests.written([check(collection, 0), *puts])).failed is not None:
             return False
-        self.known(collection).recorded.update(one.fingerprint for one in new)
+        recorded.update(records.values())
         return True
 
 
 def _compared(index: Index, collection: Collection, recorded: set[bytes]) -> Declared:
     key = fingerprint(index)
     if any(is_same_declaration(index, other) for other in collection.ready_indexes):
-        status = Status.PRESENT if key in recorded else Status.UNRECORDED
-        is_exact = any(is_same(index, other) for other in collection.ready_indexes)
+        records = {key, *[optional_fingerprint(index, path) for path in optional_paths(index)]}
+        status = Status.PRESENT if records <= recorded else Status.UNRECORDED
+        is_exact = any(
+            is_same(index, other) or is_same(index.with_nulls(), other) for other in collection.ready_indexes
+        )
         return Declared(index, key, status, blocks=False, is_exact=is_exact)
     if key in recorded:
         return Declared(index, key, Status.REMOVED, blocks=False)

@@ -10,14 +10,22 @@ repeated, or run twice at once.
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from zkv.core.shard.commands import Put
+from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.catalogue import check
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import await_build, remove, try_build
 from zkv.documents.store.index_builds.declarations import RETIRED, Specs, definitions
 from zkv.documents.store.index_builds.duplicates import DuplicateFinder
-from zkv.documents.store.indexes.declared import REPLACEMENT, can_become, is_same, is_same_declaration, record_key
+from zkv.documents.store.indexes.declared import (
+    REPLACEMENT,
+    can_become,
+    is_same,
+    is_same_declaration,
+    optional_key,
+    record_key,
+    required_paths,
+)
 from zkv.documents.store.indexes.specs import is_related, numbered
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
@@ -95,7 +103,10 @@ class IndexMigration:
         """Return the current collection, which has no id if it is absent, and the indexes that it should have."""
         found = yield from self._state.catalogue.current(self._namespace)
         collection = found or Collection(self._namespace, b"", b"", {}, ())
-        return collection, _wanted(collection, self._specs)
+        return collection, self._wanted_in(collection)
+
+    def _wanted_in(self, collection: Collection) -> list[Index]:
+        return _wanted(collection, self._specs)
 
     def _switch(self, collection: Collection, wanted: Sequence[Index]) -> Steps[bool]:
         """Put the built indexes in their places by one commit. Returns False if the collection has changed."""
@@ -156,7 +167,8 @@ def _undeclared(collection: Collection, wanted: Sequence[Index]) -> list[Index]:
     return [one for one in others if one.key_pattern != collection.declared_key]
 
 
-def _records(collection: Collection, retired: Sequence[Index], declared: Sequence[Index]) -> list[Put]:
+def _records(collection: Collection, retired: Sequence[Index], declared: Sequence[Index]) -> list[Put | Delete]:
     values = {record_key(collection, index): RETIRED for index in retired if REPLACEMENT not in index.name}
     values |= {record_key(collection, index): b"" for index in declared}
-    return [Put(key, value) for key, value in values.items()]
+    required = {optional_key(collection, index, path) for index in declared for path in required_paths(index)}
+    return [*[Put(key, value) for key, value in values.items()], *map(Delete, sorted(required))]

@@ -34,6 +34,15 @@ def unneeded_companions(indexes: Sequence[Index]) -> list[Index]:
     return [one for one in indexes if COMPANION in one.name and one not in needed]
 
 
+def without_hidden(indexes: Sequence[Index]) -> list[Index]:
+    """Return the ready ones of `indexes`, except the hidden ones and their companions."""
+    shown = [one for one in indexes if one.is_ready and not one.options.get("hidden")]
+    if len(shown) == len(indexes):
+        return shown
+    unneeded = unneeded_companions(shown)
+    return [one for one in shown if one not in unneeded]
+
+
 def _without_rule(index: Index) -> Index:
     options = index.with_nulls().options
     kept = ("key", "sparse", "partialFilterExpression", "collation")

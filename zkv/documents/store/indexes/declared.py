@@ -5,11 +5,12 @@ from hashlib import blake2b
 from typing import Any, Final
 
 from zkv.documents.store.indexes.specs import meaning
-from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.layout.collection import NOT_NULL, Collection, Index
 from zkv.documents.store.layout.keys import DECLARED
 from zkv.documents.values import encode_key
 
 REPLACEMENT: Final = ".replacement-"  # between the final name and the number, in a temporary name
+_NEUTRAL: Final = {"expireAfterSeconds": None, "hidden": False}  # the options that do not change the entries
 
 
 def fingerprint(index: Index) -> bytes:
@@ -25,6 +26,26 @@ def record_key(collection: Collection, index: Index) -> bytes:
     return collection.prefixes[0] + DECLARED + fingerprint(index)
 
 
+def optional_key(collection: Collection, index: Index, path: str) -> bytes:
+    """The key of the record that a model has declared this field of a unique index as optional."""
+    return collection.prefixes[0] + DECLARED + optional_fingerprint(index, path)
+
+
+def optional_fingerprint(index: Index, path: str) -> bytes:
+    """The end of an `optional_key`. It stays the same if the index gets another name or expiry, or is hidden."""
+    return fingerprint(index._replace(name=path, options={**index.options, **_NEUTRAL, "optional": True}))
+
+
+def optional_paths(index: Index) -> list[str]:
+    """The fields whose nulls the index leaves out."""
+    return [path for path, condition in (index.partial_filter or {}).items() if condition == NOT_NULL]
+
+
+def required_paths(index: Index) -> list[str]:
+    """The fields in which a unique rule takes null as a value."""
+    return [path for path, _ in index.fields if index.is_unique and path not in optional_paths(index)]
+
+
 def is_same(index: Index, other: Index) -> bool:
     """Whether both have the same name and definition."""
     return index.name == other.name and meaning(index) == meaning(other)
@@ -37,8 +58,7 @@ def is_same_declaration(index: Index, other: Index) -> bool:
 
 def can_become(index: Index, other: Index) -> bool:
     """Whether both have the same entries, so that one can take the other's name and options without a build."""
-    neutral = {"expireAfterSeconds": None, "hidden": False}
-    first, second = (meaning(one._replace(options={**one.options, **neutral})) for one in (index, other))
+    first, second = (meaning(one._replace(options={**one.options, **_NEUTRAL})) for one in (index, other))
     return first == second
 
 

@@ -7,9 +7,8 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.types import shown
 from zkv.documents.store.indexes.specs import check_options
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.layout.collection import CHANGEABLE, Collection, Index
 
-_CHANGEABLE: Final = ("expireAfterSeconds", "hidden")
 _NAMES: Final = ("name", "keyPattern")
 
 
@@ -20,10 +19,10 @@ def modified_indexes(collection: Collection, given: Any) -> tuple[list[Index], D
     """
     if not isinstance(given, Mapping) or not any(name in given for name in _NAMES):
         raise DocumentError("the field 'collMod.index' needs a name or a keyPattern", Code.InvalidOptions)
-    refused = [name for name in given if name not in (*_CHANGEABLE, *_NAMES)]
+    refused = [name for name in given if name not in (*CHANGEABLE, *_NAMES)]
     if refused:
         raise DocumentError(f"collMod cannot change {refused[0]} of an index", Code.NotImplemented)
-    changes = {name: given[name] for name in _CHANGEABLE if name in given}
+    changes = {name: given[name] for name in CHANGEABLE if name in given}
     if not changes:
         raise DocumentError("no expireAfterSeconds or hidden field", Code.InvalidOptions)
     wanted = given.get("name", given.get("keyPattern"))

@@ -21,6 +21,7 @@ HASHED_ID: Mapping[str, Any] = {"_id": "hashed"}
 NOT_NULL: Final = {"$type": [name for name in TYPE_NUMBERS if name not in ("null", "undefined", "dbPointer", "symbol")]}
 COMPANION: Final = ".with-nulls-"  # in the name of an index: see `indexes.companions`
 _DECOY_NUMBER: Final = 0  # no index has it
+CHANGEABLE: Final = ("expireAfterSeconds", "hidden")  # the options of an index that `collMod` can set
 _NO_RENEWAL: Final = ("ICU 9999", "it needs a gateway of zkv 0.7.0")
 _EARLIER_MAX = 100  # a cursor survives so many changes of the options between two of its pages
 
@@ -385,6 +386,19 @@ def _with_decoys(indexes: Sequence[Index]) -> list[Index]:
     return stored
 
 
+def _without_decoys(stored: Sequence[Index]) -> tuple[Index, ...]:
+    """Undo `_with_decoys`. An index takes the options of its decoy, which `collMod` of release 0.6.0 changes."""
+    decoys = {one.name: one.options for one in stored if one.number == _DECOY_NUMBER}
+    indexes = []
+    for index in stored:
+        if index.name not in decoys:
+            indexes.append(index)
+        elif index.number != _DECOY_NUMBER:
+            changed = {name: value for name, value in decoys[index.name].items() if name in CHANGEABLE}
+            indexes.append(index._replace(options={**index.options, **changed}))
+    return tuple(indexes)
+
+
 def _stored_options(index: Index) -> Document:
     """The options of an index as the index row stores them.
 
@@ -422,10 +436,9 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
             tuple(row["failed"]) if "failed" in row and row["failed"] != list(_NO_RENEWAL) else (),
         )
         for row in content["indexes"]
-        if row["number"] != _DECOY_NUMBER
     )
     return collection._replace(
-        indexes=indexes,
+        indexes=_without_decoys(indexes),
         next_index=content["next"],
         cleared_at=content.get("cleared", 0),
         versions=tuple(versions),

@@ -15,7 +15,7 @@ from zkv.documents.query.filter import PLAIN_TYPES
 from zkv.documents.query.normal_form import conjuncts
 from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.catalogue.index_library_versions import is_readable
-from zkv.documents.store.indexes.companions import companions_of
+from zkv.documents.store.indexes.companions import companions_of, without_hidden
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.planning.index_collation import collated_bounds, collated_use
@@ -135,7 +135,7 @@ def _prescribed_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint,
 def _free_plans(
     collection: Collection, spec: Spec, sort: Spec, collation: Collation | None, *, has_limit: bool
 ) -> list[Plan]:
-    indexes = [index for index in collection.indexes if index.is_ready and not index.options.get("hidden")]
+    indexes = without_hidden(collection.indexes)
     choices = _choices(indexes, spec, sort, collation)
     if "$or" in spec and not _is_small(choices[0]):
         for union in _unions(indexes, spec, sort, collation, [choice.plan for choice in choices]):

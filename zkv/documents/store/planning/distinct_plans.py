@@ -8,6 +8,7 @@ from zkv.documents.aggregation.group_firsts import Firsts
 from zkv.documents.collation import Collation
 from zkv.documents.query.index_ranges import names_place
 from zkv.documents.store.catalogue.index_library_versions import is_readable
+from zkv.documents.store.indexes.companions import without_hidden
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.parallel import RunAll
@@ -53,7 +54,7 @@ def distinct_plan(
     The index must then have no arrays, whose other elements would be outside the ranges.
     """
     paths = (wanted,) if isinstance(wanted, str) else wanted.paths
-    usable = [one for one in collection.usable_indexes if not one.options.get("hidden") and is_readable(one)]
+    usable = [one for one in without_hidden(collection.usable_indexes) if is_readable(one)]
     whole = [one for one in usable if one.partial_filter is None and not one.kind]
     if spec and isinstance(wanted, Firsts) and plans[0].is_covered:  # the best index for the filter can lack the order
         plans = [

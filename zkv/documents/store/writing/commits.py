@@ -54,6 +54,7 @@ from zkv.documents.store.writing.row_operations import (
     record,
     shared_entries,
 )
+from zkv.documents.store.writing.second_nulls import SecondNull
 from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.errors import NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
 
@@ -168,6 +169,9 @@ def until_done(
             except NewMultikey as found:
                 assert collection is not None
                 yield from mark_multikey(state, collection, found)
+            except SecondNull as found:
+                assert collection is not None
+                yield from state.allow_nulls(state, collection, found.index)
             except (ChangedCollection, NoSuchTable):
                 state.catalogue.forget(namespace)
     except DocumentError as error:

@@ -41,6 +41,7 @@ from zkv.documents.store.writing.commits import (
 )
 from zkv.documents.store.writing.retries_after_drop import require_first_attempt
 from zkv.documents.store.writing.row_operations import Change, change_of
+from zkv.documents.store.writing.second_nulls import check_nulls
 from zkv.documents.store.writing.shared_commits import Sharing, commit_shared
 from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
@@ -265,6 +266,8 @@ class _Batch:
             raise _OtherBuckets
         key = retry.key(collection.roots[collection.bucket(self._first)]) if retry is not None else b""
         entry = self._decide(collection, key)
+        if entry.errors:
+            yield from check_nulls(collection, entry.new.values())
         recorded = [Recorded(retry, key, entry.new)] if retry is not None and entry.new else []
         conditions = [CheckVersion(taken, ANY_VERSION) for taken in entry.duplicates]
         if not entry.changes and not recorded and len(entry.duplicates) < len(entry.new):

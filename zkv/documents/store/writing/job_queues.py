@@ -47,6 +47,7 @@ from zkv.documents.store.writing.job_documents import DocumentsById, FirstMatche
 from zkv.documents.store.writing.jobs import NEEDS_QUERY, Job
 from zkv.documents.store.writing.reservation_after_conflicts import Contention
 from zkv.documents.store.writing.row_operations import Change, NewMultikey
+from zkv.documents.store.writing.second_nulls import check_nulls
 from zkv.documents.store.writing.shared_commits import Sharing, commit_shared
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
 from zkv.errors import Conflict, NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
@@ -216,6 +217,7 @@ class _Runner:
                 and self._duplicates <= _UPSERTS_MAX
             ):
                 raise Interfered from None  # the other document may match
+            yield from check_nulls(collection, [refused.error])
             key = first.session_key(collection)
             return [(yield from refuse(state, collection, refused.error, first.retry, key, first.statement))]
         return outcomes
@@ -336,6 +338,8 @@ class _BatchRunner(_Runner):
         outcomes, changes = self._compute(jobs, documents)
         if not outcomes:
             return []
+        if len(changes) < len(outcomes):
+            yield from check_nulls(collection, outcomes)
         self._most, conditions = len(outcomes), documents.conditions(changes)
         if changes or retry is not None:
             yield from _commit(state, collection, jobs, outcomes, changes, conditions)

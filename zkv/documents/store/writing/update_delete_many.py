@@ -20,6 +20,7 @@ from zkv.documents.store.sources.large_documents import read_documents
 from zkv.documents.store.writing.commit_room import CommitRoom
 from zkv.documents.store.writing.commits import Interfered, Refused, commit_changes, confirm, until_done
 from zkv.documents.store.writing.row_operations import Change, change_of
+from zkv.documents.store.writing.second_nulls import check_nulls
 from zkv.documents.store.writing.update_and_upsert_effects import Effect, Updating, updated
 from zkv.errors import TooLarge
 
@@ -91,6 +92,7 @@ class _Writer:
         except Refused as refused:
             if len(changes) == 1:
                 yield from confirm(collection)
+                yield from check_nulls(collection, [refused.error])
                 raise refused.error from None
             self._most = matched // 2
             raise Interfered from None

@@ -1,0 +1,61 @@
+"""Replaces the unique index of an optional field when the second null arrives.
+
+Until then it is an ordinary index, which has half as many entries, and which release 0.6.0 can use in every way. A
+record says that the field is optional, so a writer needs no model to know that. The replacement leaves out null.
+"""
+
+from typing import Final
+
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.index_builds.builds import await_build
+from zkv.documents.store.index_builds.declarations import has_documents
+from zkv.documents.store.index_builds.migration import IndexMigration
+from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.reading.unchecked_requests import outside_transaction
+
+_MANY_DOCUMENTS: Final = 100  # a transaction does not index so many as a part of its own commit
+
+
+class IndexReplaced(Exception):
+    """Ends an operation of a transaction that has seen the old index. The transaction reports a WriteConflict."""
+
+
+def allow_nulls(state: StoreState, collection: Collection, index: Index) -> Steps[None]:
+    """Replace the index that has the number of `index`. If it is not ready, only wait for the end of its build."""
+    if not index.is_ready:
+        yield from await_build(state, collection, index)
+        return
+    try:
+        yield from _Replacement(state, collection, index).apply()
+    except DocumentError as error:
+        if error.code != Code.IndexBuildAborted:  # after a drop, the write's next attempt decides again
+            raise
+
+
+def allow_nulls_in_transaction(
+    client: StoreState, state: StoreState, collection: Collection, index: Index
+) -> Steps[None]:
+    """As `allow_nulls`. In a large collection, this builds outside the transaction, and raises IndexReplaced."""
+    is_large = yield from outside_transaction(has_documents(client, collection, {}, _MANY_DOCUMENTS))
+    if is_large or not all(one.is_ready for one in collection.indexes):
+        yield from outside_transaction(allow_nulls(client, collection, index))
+        raise IndexReplaced(f"the index {index.name} was replaced to allow many nulls")
+    yield from allow_nulls(state, collection, index)
+
+
+class _Replacement(IndexMigration):
+    """The migration of one index. It ends when the old index is gone, so it undoes no other migration."""
+
+    def __init__(self, state: StoreState, collection: Collection, index: Index) -> None:
+        super().__init__(state, collection.namespace, ())
+        self._id = collection.id
+        self._index = index
+
+    def _wanted_in(self, collection: Collection) -> list[Index]:
+        old = collection.index_numbered(self._index.number)
+        if old is None or collection.id != self._id:
+            return []
+        options = {**old.options, "partialFilterExpression": self._index.partial_filter}
+        return [old._replace(options=options, is_ready=False, is_multikey=False)]

@@ -22,6 +22,7 @@ class Sample(NamedTuple):
     body: Any = b""
 
 
+_TASKS = {"source": "documents.shop.*", "queue": "tasks:default"}
 _KEYS, _LOCK = "/v1/tables/shop/keys", "/v1/locks/l"
 _OPERATIONS = [
     {"op": "get", "table": "shop", "key": "k"},
@@ -82,7 +83,11 @@ _SAMPLES = (
         body={"action": "retry", "name": "a", "seen": ""},
     ),
     Sample("GET", "/v1/console/dead-counts"),
-    Sample("GET", "/v1/console/tasks", {"source": "documents.shop.*", "queue": "tasks:default"}),
+    Sample("GET", "/v1/console/tasks", _TASKS),
+    Sample("GET", "/v1/console/jobs", {**_TASKS, "task": "send", "state": "queued", "cursor": "0-"}),
+    Sample("POST", "/v1/console/jobs", _TASKS, body={"action": "cancel"}),
+    Sample("POST", "/v1/console/job", _TASKS, body={"action": "run_now", "name": "a"}),
+    Sample("POST", "/v1/console/pause", _TASKS, body={"is_paused": False}),
     Sample("GET", "/v1/cluster/key", {"table": "shop", "key": "k"}),
     *[Sample("GET", path) for path in ("/v1/cluster/events", "/", "/healthz", "/metrics", "/openapi.json")],
 )

@@ -21,6 +21,7 @@ from zkv.gateway.background import keep_running
 from zkv.gateway.dashboard import hot_keys
 from zkv.gateway.dashboard.documents import Documents
 from zkv.gateway.dashboard.history import History
+from zkv.gateway.dashboard.jobs import BulkChange, JobChange, Jobs, PauseChange
 from zkv.gateway.dashboard.mongo_commands import MongoCommands
 from zkv.gateway.dashboard.overview_stream import event
 from zkv.gateway.dashboard.queues import LetterChange, Queues, app_in, source_of
@@ -52,10 +53,15 @@ from zkv.net import machine
 
 _HEADERS: Final = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"}
 _SOURCE: Final = ("kind", "source")
+_QUEUE: Final = ("source", "queue")
+_JOBS: Final = (*_QUEUE, "task", "state")
 _LOOK_AGE_S: Final = 2.0  # requests for events or dead letters within this time share one look at the cluster
 _OWNERS_SHOWN: Final = 15
 _edit = a.decoder(Edit)
 _letter_change = a.decoder(LetterChange)
+_job_change = a.decoder(JobChange)
+_bulk_change = a.decoder(BulkChange)
+_pause_change = a.decoder(PauseChange)
 
 
 class Console:
@@ -116,6 +122,7 @@ class Console:
                 help="The workers, running jobs and schedules of a queue of tasks.",
                 query=("source", "queue"),
             ),
+            *self._job_routes(),
             read(
                 "/v1/console/collection", self.collection, help="A collection's count and indexes.", query=("source",)
             ),
@@ -128,6 +135,15 @@ class Console:
                 query=(*_SOURCE, "name", "element", "search", "cursor"),
             ),
             Route("POST", item, self.edit, Right.WRITE, "Change it, unless it has changed since.", query=_SOURCE),
+        ]
+
+    def _job_routes(self) -> list[Route]:
+        read, write = partial(Route, "GET", right=Right.READ), partial(Route, "POST", right=Right.WRITE)
+        return [
+            read("/v1/console/jobs", self.jobs, help="A page of jobs, by task and state.", query=(*_JOBS, "cursor")),
+            write("/v1/console/jobs", self.change_jobs, help="Change the next batch of those jobs.", query=_JOBS),
+            write("/v1/console/job", self.change_job, help="Cancel a job, or end its delay.", query=_QUEUE),
+            write("/v1/console/pause", self.change_pause, help="Pause or resume a queue of tasks.", query=_QUEUE),
         ]
 
     def start(self) -> None:
@@ -245,6 +261,27 @@ class Console:
     async def tasks(self, call: Call) -> Response:
         """List the workers, running jobs and schedules of a queue of tasks."""
         return _json(await _open_queues(call).activity(call.query.get("queue", "")))
+
+    async def jobs(self, call: Call) -> Response:
+        """List the next jobs of a queue of tasks, and say whether the user may change them."""
+        page = await _open_jobs(call).page(call.query.get("cursor"))
+        return _json({**page, "may_write": _may_use_queues(call, Right.WRITE, call.query["source"])})
+
+    async def change_jobs(self, call: Call) -> Response:
+        """Apply the BulkChange in the request's body to one batch of jobs."""
+        return _json(await _open_jobs(call).change_batch(a.from_json(call.request.body, _bulk_change)))
+
+    async def change_job(self, call: Call) -> Response:
+        """Apply the JobChange in the request's body, and return the job's name. Raises ConditionFailed."""
+        jobs, change = _open_jobs(call), a.from_json(call.request.body, _job_change)
+        await jobs.change_one(change)
+        return _json({"name": change.name})
+
+    async def change_pause(self, call: Call) -> Response:
+        """Apply the PauseChange in the request's body."""
+        jobs, change = _open_jobs(call), a.from_json(call.request.body, _pause_change)
+        await jobs.change_pause(change)
+        return _json({"is_paused": change.is_paused})
 
     async def collection(self, call: Call) -> Response:
         """Return the number of documents and the indexes of a collection."""
@@ -364,6 +401,10 @@ def _open_queues(call: Call) -> Queues:
     client = call.open(DOCUMENTS_TABLE if call.may(call.route.right, DOCUMENTS_TABLE) else source)
     call.open_own(DOCUMENTS_TABLE)
     return Queues(client, DOCUMENTS_TABLE, app)
+
+
+def _open_jobs(call: Call) -> Jobs:
+    return _open_queues(call).jobs(call.query.get("queue", ""), call.query.get("task"), call.query.get("state"))
 
 
 def _open_table(call: Call, table: str) -> AsyncClient:

@@ -37,10 +37,10 @@ function closeDialog(dialog) {
   dialog.remove();
 }
 
-function confirmed(title, text, action) {
+function confirmed(title, text, action, refusal = "Cancel") {
   return new Promise(resolve => {
     const end = answer => () => { resolve(answer); closeDialog(dialog); };
-    const buttons = element("div", [element("span"), button("Cancel", end(false)), button(action, end(true), "primary danger")], "bar foot");
+    const buttons = element("div", [element("span"), button(refusal, end(false)), button(action, end(true), "primary danger")], "bar foot");
     const dialog = openDialog(title, [typeof text === "string" ? element("p", text) : text, buttons], "question");
     dialog.addEventListener("close", () => resolve(false));
   });

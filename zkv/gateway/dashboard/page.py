@@ -9,7 +9,7 @@ from typing import Final
 from zkv.gateway.http.messages import Response
 
 # The scripts run as one, in this order.
-_FILES: Final = ("html", "css", "js", "overview.js", "json.js", "item.js", "queues.js", "data.js")
+_FILES: Final = ("html", "css", "js", "overview.js", "json.js", "item.js", "queues.js", "jobs.js", "data.js")
 
 
 @cache

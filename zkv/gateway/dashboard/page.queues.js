@@ -7,13 +7,14 @@ const DEAD_COUNTS_EVERY_MS = 30_000;
 
 let queueTables = []; // the tables that can have queues, and that the user may read
 let selectedQueue = null; // `source` is its table or app, and `queue` its name
+let queueQuery = null; // of the page's address; it also has the `view`, and the `task` and `state` of the listed jobs
 
 const appIn = source => /^documents\.(.+)\.\*$/.exec(source)?.[1];
 const ownerLabel = source => appIn(source) ? `app ${appIn(source)}` : source;
 const isOfTasks = ({source, queue}) => Boolean(appIn(source)) && queue.startsWith("tasks:");
 const countText = (item, state) => number(item[state]) + (item.at_least.includes(state) ? "+" : "");
 const dateText = seconds => seconds == null ? "–" : new Date(seconds * 1_000).toLocaleString("sv"); // local time, as 2030-12-31 23:59:59
-const queueLink = ({source, queue}) => `#queues?${queryOf({source, queue})}`;
+const queueLink = ({source, queue}, more) => `#queues?${queryOf({source, queue, ...more})}`;
 const queuePager = new Pager($("queue-list"), $("queue-progress"), $("more-queues"), "queue", undefined, queueRow, "No work queue has jobs or workers.");
 
 /** The sources of the apps that the user may read. The gateway's first search can take several requests. */
@@ -42,7 +43,7 @@ function queueRow(item) {
   const href = queueLink(item);
   const counts = JOB_STATES.map(state => element(
     "td", countText(item, state), `number ${!item[state] ? "quiet" : state === "dead" ? "bad" : ""}`));
-  const name = element("td", Object.assign(stored("a", item.queue), {href}), "", {title: item.queue});
+  const name = element("td", [Object.assign(stored("a", item.queue), {href}), item.is_paused && badge("paused")], "", {title: item.queue});
   const row = element("tr", [name, element("td", ownerLabel(item.source)), ...counts], "opens", {onclick: () => { location.hash = href; }});
   markSelectedQueue(row);
   return row;
@@ -79,7 +80,7 @@ async function showDeadCounts() {
   const {items, is_complete} = await ask("console/dead-counts");
   if (!items) return;
   const lines = items.sort((one, other) => other.dead - one.dead).slice(0, DEAD_COUNTS_SHOWN).map(item => [
-    `${countText(item, "dead")} in `, Object.assign(stored("a", item.queue), {href: queueLink(item)}), ` (${ownerLabel(item.source)})`]);
+    `${countText(item, "dead")} in `, Object.assign(stored("a", item.queue), {href: queueLink(item, {view: "letters"})}), ` (${ownerLabel(item.source)})`]);
   const further = items.length - lines.length;
   if (further || !is_complete) lines.push(element("a", further ? `More in ${counted(further, "other queue")}` : "Other queues can have more", "", {href: "#queues"}));
   $("dead-counts").querySelector("ul").replaceChildren(...lines.map(line => element("li", line)));
@@ -87,14 +88,15 @@ async function showDeadCounts() {
 }
 
 function listDeadLetters() {
-  if (!selectedQueue) return $("letters").replaceChildren(element("p", "Select a queue to see its dead letters.", "empty"));
+  if (!selectedQueue) return $("letters").replaceChildren(element("p", "Select a queue to see its details.", "empty"));
   const queue = selectedQueue;
   const body = element("tbody"), status = element("span", "", "quiet", {role: "status"}), more = button("");
   const unread = element("span", "Those that are not listed yet can be newer.", "quiet", {hidden: true});
   const titles = ["id", "failed", isOfTasks(queue) && "task", "attempts", "error", ""].filter(title => title !== false);
   const head = element("thead", element("tr", titles.map(title => element("th", title, title === "attempts" ? "number" : ""))));
+  const toJobs = isOfTasks(queue) && element("a", "All jobs", "", {href: queueLink(queue)});
   $("letters").replaceChildren(
-    element("div", element("h2", ["Dead letters of ", stored("span", queue.queue)]), "bar"),
+    element("div", [element("h2", ["Dead letters of ", stored("span", queue.queue)]), toJobs], "bar"),
     element("div", element("table", [head, body]), "scroll"), element("div", [status, unread, more], "bar foot"));
   let mayWrite = false;
   const row = letter => letterRow(queue, letter, mayWrite, () => letters.describe());
@@ -131,21 +133,28 @@ function letterRow(queue, letter, mayWrite, removed) {
 async function changeDeadLetter(queue, {name, seen}, action) {
   if (action === "discard" && !await confirmed("Discard this job?", stored("p", name), "Discard")) return false;
   const answer = await ask("console/dead-letters", queue, {action, name, seen});
-  if (answer.detail) {
-    const close = button("Close", () => { closeDialog(dialog); reloadQueues(); });
-    const dialog = openDialog("The request has failed", [element("p", problemText(answer)), close], "question");
-  } else notify(action === "retry" ? "Queued again." : "Discarded.");
+  if (answer.detail) showFailure(answer); else notify(action === "retry" ? "Queued again." : "Discarded.");
   return !answer.detail;
 }
 
-async function openDeadLetter(source, letter) {
-  const {item, ...problem} = await readItem({kind: "rows", source}, letter.body);
-  if (!item) return notify(problem.detail ? problemText(problem) : "This job does not exist any more.");
+function openDeadLetter(source, letter) {
   const when = letter.failed_at == null ? "" : ` at ${dateText(letter.failed_at)}`;
-  const attempts = letter.attempts != null && element("p", `It failed${when} after ${counted(letter.attempts, "attempt")}.`, "quiet");
-  const traceback = letter.traceback && element("pre", letter.traceback, "traceback");
-  const title = ["Job ", stored("span", letter.name), letter.task && ` of task ${letter.task}`];
-  editInDialog(title, {item, fields: [attempts, letter.error && element("pre", letter.error, "error"), traceback]});
+  openJob(source, letter, letter.attempts != null && `It failed${when} after ${counted(letter.attempts, "attempt")}.`);
+}
+
+// The selected queue --------------------------------------------------------------------------------------------------
+
+function showFailure(answer) {
+  const close = button("Close", () => { closeDialog(dialog); reloadQueues(); });
+  const dialog = openDialog("The request has failed", [element("p", problemText(answer)), close], "question");
+}
+
+async function openJob(source, job, summary) {
+  const {item, ...problem} = await readItem({kind: "rows", source}, job.body);
+  if (!item) return notify(problem.detail ? problemText(problem) : "This job does not exist any more.");
+  const traceback = job.traceback && element("pre", job.traceback, "traceback");
+  const title = ["Job ", stored("span", job.name), job.task && ` of task ${job.task}`];
+  editInDialog(title, {item, fields: [summary && element("p", summary, "quiet"), job.error && element("pre", job.error, "error"), traceback]});
   if (traceback) traceback.scrollTop = traceback.scrollHeight;
 }
 
@@ -153,14 +162,24 @@ async function openDeadLetter(source, letter) {
 function showQueues(query, isEntered) {
   selectedQueue = query.has("queue") ? {source: query.get("source"), queue: query.get("queue")} : null;
   if (isEntered) listQueues(); else [...$("queue-list").rows].forEach(markSelectedQueue);
+  queueQuery = query;
+  showSelectedQueue();
+}
+
+function showSelectedQueue() {
+  const showsJobs = Boolean(selectedQueue) && isOfTasks(selectedQueue) && queueQuery.get("view") !== "letters";
+  $("jobs").hidden = !showsJobs;
+  $("letters").hidden = showsJobs;
+  $("letters").replaceChildren();
+  jobPager.end();
   showActivity();
-  listDeadLetters();
+  if (showsJobs) listJobs(selectedQueue, {task: queueQuery.get("task") || null, state: queueQuery.get("state") || null});
+  else listDeadLetters();
 }
 
 function reloadQueues() {
   listQueues();
-  showActivity();
-  listDeadLetters();
+  showSelectedQueue();
 }
 
 $("reload-queues").addEventListener("click", reloadQueues);

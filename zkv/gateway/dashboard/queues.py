@@ -14,9 +14,11 @@ from zkv.core.client.queues.rows import QueueRows, name_of
 from zkv.core.client.queues.settings import policy_of
 from zkv.core.client.queues.task_rows import TaskRows, rows_of
 from zkv.core.client.scan import Scan
+from zkv.core.client.tasks.pauses import is_paused
 from zkv.core.formats import apps
 from zkv.core.shard.large_values.messages import StoredValue
 from zkv.errors import CodecError, InvalidRequest
+from zkv.gateway.dashboard.jobs import Jobs
 from zkv.gateway.dashboard.rows import Rows
 from zkv.gateway.dashboard.sources import SearchTime, Shown, changed, scanned_page
 from zkv.gateway.dashboard.texts import bytes_of, digest_of, line_of, text_of
@@ -95,10 +97,11 @@ class Queues:
 
     async def activity(self, queue: str) -> Shown:
         """Return the fields of the Activity of a queue of tasks."""
-        rows = self._rows(bytes_of(queue))
-        if not isinstance(rows, TaskRows):
-            raise InvalidRequest(f"queue {rows.name} is no queue of the tasks of an app")
-        return (await run_async(self._client.ask, read_activity(rows)))._asdict()
+        return (await run_async(self._client.ask, read_activity(self._task_rows(queue))))._asdict()
+
+    def jobs(self, queue: str, task: str | None, state: str | None) -> Jobs:
+        """Open the jobs of a queue of tasks."""
+        return Jobs(self._client, self._task_rows(queue), task, state)
 
     async def row_of_app(self, name: str) -> Shown | None:
         """Return a row of the app's queues as `Rows.item` does. Of the `body` of a job, it has only the job's value."""
@@ -114,14 +117,23 @@ class Queues:
     def _rows(self, queue: bytes) -> QueueRows:
         return rows_of(self._table, queue.decode(errors="replace"), app=self._app)
 
+    def _task_rows(self, queue: str) -> TaskRows:
+        rows = self._rows(bytes_of(queue))
+        if not isinstance(rows, TaskRows):
+            raise InvalidRequest(f"queue {rows.name} is no queue of the tasks of an app")
+        return rows
+
     async def _counted(self, name: str) -> Shown:
         """Return a queue's name and its numbers of ready, delayed, claimed and dead jobs, as `Queue.counts` has them.
 
-        `at_least` names the counts that have stopped at the console's limit.
+        `at_least` names the counts that have stopped at the console's limit. A queue of tasks also has `is_paused`.
         """
         rows = rows_of(self._table, name, app=self._app)
         counts, at_least, _ = await run_async(self._client.ask, count_jobs(rows, limits.CONSOLE_COUNTED_JOBS_MAX))
-        return {"queue": line_of(name.encode()), **counts._asdict(), "at_least": at_least}
+        shown: Shown = {"queue": line_of(name.encode()), **counts._asdict(), "at_least": at_least}
+        if isinstance(rows, TaskRows):
+            shown["is_paused"] = await run_async(self._client.ask, is_paused(rows))
+        return shown
 
 
 def _letter(rows: QueueRows, key: bytes, value: StoredValue) -> Shown:

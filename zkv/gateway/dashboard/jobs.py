@@ -1,0 +1,93 @@
+"""Lists and changes the jobs of a queue of tasks for the console, and pauses that queue."""
+
+from typing import Literal
+
+import msgspec
+
+from zkv.client.aio import AsyncClient
+from zkv.client.runners import run_async
+from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.tasks import pauses
+from zkv.core.client.tasks.bulk import STATES_OF, Action, change_jobs
+from zkv.core.client.tasks.listing import JobFilter, ListedJob, list_jobs
+from zkv.core.client.tasks.stored_job import StoredJob
+from zkv.errors import ConditionFailed
+from zkv.gateway.dashboard.sources import Shown
+from zkv.gateway.dashboard.texts import bytes_of, line_of, preview_of, text_of
+from zkv.gateway.http import limits
+from zkv.net import machine
+
+
+class JobChange(msgspec.Struct, forbid_unknown_fields=True):
+    """What the user does with the job whose id is `name`."""
+
+    action: Literal["cancel", "run_now"]
+    name: str
+
+
+class BulkChange(msgspec.Struct, forbid_unknown_fields=True):
+    """What the user does with all jobs of a filter. `cursor` is from the answer to the last batch."""
+
+    action: Action
+    cursor: str | None = None
+
+
+class PauseChange(msgspec.Struct, forbid_unknown_fields=True):
+    """Whether the queue shall be paused."""
+
+    is_paused: bool
+
+
+class Jobs:
+    """The jobs of one queue, opened for one request. A `task` or `state` of None stands for any."""
+
+    def __init__(self, client: AsyncClient, rows: TaskRows, task: str | None, state: str | None) -> None:
+        self._ask = client.ask
+        self._rows = rows
+        self._chosen = JobFilter(None if task is None else _name_in(task), state)
+
+    async def page(self, cursor: str | None) -> Shown:
+        """Return the next jobs, and the states to which each action applies. A page with a cursor can be empty."""
+        page = await run_async(self._ask, list_jobs(self._rows, self._chosen, cursor, limits.CONSOLE_PAGE_ITEMS))
+        is_paused = await run_async(self._ask, pauses.is_paused(self._rows))
+        items = [self._listed(job) for job in page.jobs]
+        return {"items": items, "cursor": page.cursor, "is_paused": is_paused, "states_of": STATES_OF}
+
+    async def change_one(self, change: JobChange) -> None:
+        """Cancel a job or end its delay. Raises ConditionFailed if its state does not allow that."""
+        job = StoredJob(self._rows, _name_in(change.name))
+        steps = job.cancel() if change.action == "cancel" else job.run_now(_wall_ms())
+        if not await run_async(self._ask, steps):
+            needed = "waiting" if change.action == "cancel" else "delayed"
+            raise ConditionFailed(f"the job is not {needed} any more")
+
+    async def change_batch(self, change: BulkChange) -> Shown:
+        """Change the next jobs of the filter, and return their `count` and the `cursor` for further ones."""
+        steps = change_jobs(self._rows, change.action, self._chosen, change.cursor, _wall_ms())
+        changed = await run_async(self._ask, steps)
+        return {"count": len(changed.ids), "cursor": changed.cursor}
+
+    async def change_pause(self, change: PauseChange) -> None:
+        """Pause or resume the queue. Raises NotPossible if one of its workers would ignore the pause."""
+        await run_async(self._ask, pauses.pause(self._rows) if change.is_paused else pauses.resume(self._rows))
+
+    def _listed(self, job: ListedJob) -> Shown:
+        """An entry has only the beginning of the arguments. The page reads them from the row `body` on demand."""
+        return {
+            "name": line_of(job.id.encode()),
+            "task": line_of(job.task.encode()),
+            "state": job.state,
+            "attempts": job.attempts,
+            "due_at": job.due_at,
+            "error": text_of(job.error.encode()),
+            "preview": None if job.arguments is None else preview_of(msgspec.json.encode(job.arguments)),
+            "body": line_of(self._rows.body_key(job.id)),
+        }
+
+
+def _name_in(text: str) -> str:
+    return bytes_of(text).decode(errors="replace")
+
+
+def _wall_ms() -> int:
+    return int(machine.wall_s() * 1_000)

@@ -19,6 +19,7 @@ from tests.worker.busy_app import fill_app
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import ITERATIONS_MIN, make_verifier
 from zkv.core.client.users import requests
+from zkv.gateway.http import limits
 from zkv.testing import Cluster, run_jobs
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -122,7 +123,7 @@ def test_the_arguments_of_a_page_stay_within_the_memory_of_a_request(cluster: Cl
     task = client.app("mail").task(queue="attachments")(remind)
     ids = [task.enqueue("x" * 1_000_000).id for _ in range(18)]
     page = sender(cluster, "mail")("jobs", queue="tasks:attachments")
-    assert page["status"] == 200
+    assert len(page["items"]) * 1_000_000 <= limits.REPLY_BYTES_MAX
     assert page["items"][0]["name"] == ids[0]
 
 

@@ -1,6 +1,6 @@
 """Lists and changes the jobs of a queue of tasks for the console, and pauses that queue."""
 
-from typing import Literal
+from typing import Final, Literal
 
 import msgspec
 
@@ -14,8 +14,9 @@ from zkv.core.client.tasks.stored_job import StoredJob
 from zkv.errors import ConditionFailed
 from zkv.gateway.dashboard.sources import Shown
 from zkv.gateway.dashboard.texts import bytes_of, line_of, preview_of, text_of
-from zkv.gateway.http import limits
 from zkv.net import machine
+
+_PAGE_JOBS: Final = 10  # their bodies, of up to VALUE_BYTES_MAX each, must fit into REPLY_BYTES_MAX together
 
 
 class JobChange(msgspec.Struct, forbid_unknown_fields=True):
@@ -48,7 +49,7 @@ class Jobs:
 
     async def page(self, cursor: str | None) -> Shown:
         """Return the next jobs, and the states to which each action applies. A page with a cursor can be empty."""
-        page = await run_async(self._ask, list_jobs(self._rows, self._chosen, cursor, limits.CONSOLE_PAGE_ITEMS))
+        page = await run_async(self._ask, list_jobs(self._rows, self._chosen, cursor, _PAGE_JOBS))
         is_paused = await run_async(self._ask, pauses.is_paused(self._rows))
         items = [self._listed(job) for job in page.jobs]
         return {"items": items, "cursor": page.cursor, "is_paused": is_paused, "states_of": STATES_OF}

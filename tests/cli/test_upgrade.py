@@ -30,7 +30,7 @@ class Scene:
         self._capsys = capsys
         monkeypatch.setattr(options, "connected", lambda *_: nullcontext(self))
         for module in (status, upgrade_command):
-            monkeypatch.setattr(module, "load_whole_state", lambda _: self.state())
+            monkeypatch.setattr(module, "load_whole_state", lambda *_: self.state())
 
     def state(self) -> ClusterState:
         answers = answers_of(self.fake, *self.dead)

@@ -11,6 +11,7 @@ from tests.monitoring.clusters import NODES, answers_of, gateway, samples, state
 from zkv.core.shardmap.messages import NodeInfo, NodeState
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.problem_kinds import Kind
+from zkv.monitoring.task_problems import TaskProblem
 
 DAY_S = 86_400
 LEADER = "c1:7400"
@@ -88,6 +89,10 @@ def placed(layout: str, *, replicas: int = 3, balance: bool = True, down: str = 
     return change
 
 
+def _task_has(kind: Kind) -> Change:
+    return lambda reports: reports.fields.update(tasks=[TaskProblem(kind, "shop", "tasks:default", "ship")])
+
+
 def _mix_releases(reports: Reports) -> None:
     reports.answers[LEADER].update(uptime_s=DAY_S, version="0.4.0")
     reports.answers["c2:7400"].update(uptime_s=DAY_S)
@@ -161,5 +166,7 @@ FAULTS = [
     Fault(Kind.BACKUP_OVERDUE, says(LEADER, backups={"partial": 0}, uptime_s=27 * 3_600), "ZkvNoBackup", 27 * 60),
     Fault(Kind.DROP_WAITS, says(LEADER, waiting_drops={"old": "shard 9 has no leader"})),
     Fault(Kind.TTL_UNSERVED, lambda reports: reports.fields.update(unserved_ttl=["shop.carts"])),
+    Fault(Kind.JOBS_UNSERVED, _task_has(Kind.JOBS_UNSERVED), "ZkvJobsUnserved"),
+    Fault(Kind.DEAD_LETTERS, _task_has(Kind.DEAD_LETTERS), "ZkvNewDeadLetters"),
     Fault(Kind.MIXED_RELEASES, _mix_releases, "ZkvMixedVersions", 361),
 ]

@@ -32,7 +32,7 @@ def test_health_console_and_gauge_agree(
     reports = fault.reports()
     state = reports.state()
     monkeypatch.setattr(health.o, "connected", lambda *_: nullcontext())
-    monkeypatch.setattr(health, "load_whole_state", lambda _: state)
+    monkeypatch.setattr(health, "load_whole_state", lambda *_: state)
     for strict in (False, True):
         with pytest.raises(typer.Exit) if strict or fault.kind.fails else nullcontext():
             health.health(as_json=True, strict=strict)

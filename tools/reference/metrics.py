@@ -14,8 +14,10 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import TableId
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.metrics import add_cluster, add_queues
+from zkv.monitoring.problem_kinds import Kind
 from zkv.monitoring.process_status import CoordinatorStatus, NodeStatus
 from zkv.monitoring.queues import QueueStatus
+from zkv.monitoring.task_problems import TaskProblem
 
 _HISTOGRAM: dict[str, Any] = {"buckets": [], "sum_s": 0.0}
 _NODE = {field.key: 0 for field in prometheus.FIELDS} | {
@@ -46,7 +48,8 @@ def _state() -> ClusterState:
     default = TableInfo(TableId(1), "default", Partitioner.HASH, 1)
     shard_map = ShardMap(MapSnapshot(1, 1, 1, (), (), (default,), (), ()))
     quotas: dict[str, dict[str, int | str]] = {"default": {"max_bytes": 1, "when_full": "refuse", "used_bytes": 0}}
-    return ClusterState(shard_map, {"node1": NodeStatus()}, [], [], CoordinatorStatus(quotas=quotas))
+    tasks = [TaskProblem(Kind.DEAD_LETTERS, "shop", "tasks:default", "ship")]
+    return ClusterState(shard_map, {"node1": NodeStatus()}, [], [], CoordinatorStatus(quotas=quotas), tasks=tasks)
 
 
 def paragraphs() -> Iterator[str]:

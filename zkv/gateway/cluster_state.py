@@ -1,19 +1,51 @@
 """The state of the cluster, for the metrics and the dashboard of a gateway."""
 
+import asyncio
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
+from typing import Final
 from weakref import WeakKeyDictionary
 
 from zkv.client.aio import AsyncClient
-from zkv.client.runners import run_async
+from zkv.client.runners import run_async, start
 from zkv.client.unserved_ttl import UnservedTtl
 from zkv.core.client.admin import Statistics
+from zkv.errors import ZkvError
 from zkv.gateway.status_reports import REPORTERS
 from zkv.monitoring.cluster_state import GATEWAYS_S, ClusterState, state_of, with_gateways
 from zkv.monitoring.gateways import Gateway
 from zkv.monitoring.lagging_copies import RecentCommits
+from zkv.monitoring.task_problems import TaskProblem
+from zkv.monitoring.task_search import find_task_problems
 from zkv.net import machine
 
+_TASKS_KEPT_S: Final = 10.0
+_TASKS_WAIT_S: Final = 1.0
+
+
+class _TaskSearch:
+    """Searches the tasks of all apps. A long search goes on in the background, and meanwhile the last result counts."""
+
+    def __init__(self) -> None:
+        self._found: list[TaskProblem] = []
+        self._next_s = float("-inf")
+
+    async def problems(self, client: AsyncClient, state: ClusterState) -> list[TaskProblem]:
+        if machine.monotonic_s() >= self._next_s:
+            self._next_s = float("inf")
+            await asyncio.wait([start(self._search(client, state))], timeout=_TASKS_WAIT_S)
+        return self._found
+
+    async def _search(self, client: AsyncClient, state: ClusterState) -> None:
+        try:
+            with suppress(ZkvError):
+                self._found = await run_async(client.ask, find_task_problems(state), GATEWAYS_S)
+        finally:
+            self._next_s = machine.monotonic_s() + _TASKS_KEPT_S
+
+
+_TASK_SEARCHES: WeakKeyDictionary[AsyncClient, _TaskSearch] = WeakKeyDictionary()
 _UNSERVED_TTL: WeakKeyDictionary[AsyncClient, UnservedTtl] = WeakKeyDictionary()
 
 
@@ -28,6 +60,7 @@ async def read_cluster_state(
     state = await run_async(client.ask, with_gateways(state), GATEWAYS_S)
     unserved = _UNSERVED_TTL.setdefault(client, UnservedTtl())
     state = await run_async(client.ask, unserved.added_to(state, machine.monotonic_s()), GATEWAYS_S)
+    state = replace(state, tasks=await _TASK_SEARCHES.setdefault(client, _TaskSearch()).problems(client, state))
     reporter = REPORTERS.get(client)
     if reporter is None:
         return state

@@ -133,3 +133,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster has no record of a backup of all tables. Schedule `zkv backup`."
+      - alert: ZkvJobsUnserved
+        expr: max by (job, app, queue, task) (zkv_task_problem{kind="jobs_unserved"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "App {{ $labels.app }} has no worker for the due jobs of task {{ $labels.task }}. Start one, or cancel the jobs."
+      - alert: ZkvNewDeadLetters
+        expr: max by (job, app, queue, task) (zkv_task_problem{kind="dead_letters"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "App {{ $labels.app }} has new dead letters of task {{ $labels.task }}. See `zkv queues show`."

@@ -22,6 +22,7 @@ from zkv.monitoring.coordinators import Coordinator, coordinators_of
 from zkv.monitoring.gateways import TABLE, Gateway, read_gateways
 from zkv.monitoring.live_nodes import LiveNodes
 from zkv.monitoring.process_status import CoordinatorStatus, NodeLoad, NodeStatus, Operator, ReplicaStatus, ShardLoad
+from zkv.monitoring.task_problems import TaskProblem
 
 Row = dict[str, object]
 GATEWAYS_S: Final = 2.0  # the timeout of the steps of `with_gateways`
@@ -47,6 +48,7 @@ class ClusterState:
     clocks: list[Reading] = field(default_factory=list)  # of the nodes and coordinators
     goals: Mapping[ShardId, int] = field(default_factory=dict)  # see `lagging_copies`
     unserved_ttl: list[str] = field(default_factory=list)  # names of collections: see `ttl_problems`
+    tasks: list[TaskProblem] = field(default_factory=list)  # see `task_search`
 
     @cached_property
     def live(self) -> LiveNodes:

@@ -30,6 +30,9 @@ def add_cluster(metrics: Metrics, statuses: Mapping[str, Status | None], state: 
     counts = Counter(problem.kind for problem in find_problems(state))
     for kind in Kind:  # also those with 0, so that a missing metric means that the problems are unknown
         metrics.add("zkv_problems", "gauge", "Problems that `zkv health` lists.", counts[kind], kind=kind.label)
+    for kind, app, queue, task in state.tasks:
+        meaning = "1 for a task that has due jobs and no worker, or new dead letters. Other tasks are absent."
+        metrics.add("zkv_task_problem", "gauge", meaning, 1, kind=kind.label, app=app, queue=queue, task=task)
     for node, entries in sorted(state.lag_entries.items()):
         meaning = "Log entries by which the slowest replica on this node lags behind the others of its shard."
         metrics.add("zkv_replica_lag_entries", "gauge", meaning, entries, process=node)

@@ -49,6 +49,8 @@ class Kind(Enum):
     BACKUP_OVERDUE = "backup_overdue", _WARNING, "schedule `zkv backup`, or see its log"
     DROP_WAITS = "drop_waits", _WARNING, "start its nodes; after a loss for good, see `zkv recover drop`"
     TTL_UNSERVED = "ttl_unserved", _WARNING, "start a MongoDB gateway, which deletes the expired documents"
+    JOBS_UNSERVED = "jobs_unserved", _WARNING, "start a worker that has the task, or see `zkv queues cancel`"
+    DEAD_LETTERS = "dead_letters", _WARNING, "read their errors with `zkv queues show`, then requeue or discard them"
     MIXED_RELEASES = "mixed_releases", _WARNING, "upgrade the older ones, which `zkv status` shows"
 
     def __init__(self, label: str, fails: bool, remedy: str) -> None:

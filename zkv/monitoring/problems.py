@@ -12,6 +12,7 @@ from zkv.monitoring.majorities import majority_problems
 from zkv.monitoring.problem_kinds import Kind, Problem
 from zkv.monitoring.process_problems import process_problems
 from zkv.monitoring.shard_problems import shard_problems
+from zkv.monitoring.task_problems import task_problems
 from zkv.monitoring.ttl_problems import ttl_problems
 from zkv.monitoring.upgrade_release_checks import mixed_for_s
 
@@ -28,6 +29,7 @@ def find_problems(state: ClusterState) -> list[Problem]:
     """Return all problems, in the order of their kinds."""
     sources = (shard_problems, majority_problems, process_problems, _quotas, _backups, _releases, ttl_problems)
     found = [problem for source in sources for problem in source(state)]
+    found += task_problems(state.tasks)
     return sorted(found, key=lambda problem: _ORDER[problem.kind])
 
 

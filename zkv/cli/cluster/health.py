@@ -11,6 +11,7 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.status import load_whole_state
 from zkv.cli.render import print_json
+from zkv.core.client.app_start import require_app_name
 from zkv.errors import Timeout, Unavailable
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.problems import all_missing, find_problems, problems, warnings
@@ -32,6 +33,7 @@ def health(
     timeout: o.TimeoutOption = o.TIMEOUT_S,
     as_json: o.JsonOption = False,
     strict: Annotated[bool, typer.Option("--strict", help="Fail for warnings too, as the alerts do.")] = False,
+    app: Annotated[str | None, typer.Option("--app", metavar="NAME", help="Check the tasks of only this app.")] = None,
 ) -> None:
     """Check that any one node may stop now.
 
@@ -44,8 +46,10 @@ def health(
 
     Example: zkv health --wait 60
     """
+    if app is not None:
+        require_app_name(app)
     failures = problems if strict else all_missing
-    state = _wait_until_complete(address, timeout, wait, failures)
+    state = _wait_until_complete(address, timeout, wait, failures, app)
     missing = failures(state)
     others = [] if strict else warnings(state)
     if as_json:
@@ -59,20 +63,22 @@ def health(
         raise typer.Exit(o.FAILED)
 
 
-def _wait_until_complete(address: str, timeout_s: float, wait_s: float, failures: _Failures) -> ClusterState:
+def _wait_until_complete(
+    address: str, timeout_s: float, wait_s: float, failures: _Failures, app: str | None
+) -> ClusterState:
     """Return the cluster's state as soon as nothing is missing, or after `wait_s`. Raises Timeout, Unavailable."""
     end = time.monotonic() + wait_s
     while True:
         try:
             with o.connected(address, timeout_s) as client:
-                return _state_by(client, end, failures)
+                return _state_by(client, end, failures, app)
         except (Timeout, Unavailable):
             if time.monotonic() >= end:
                 raise
         time.sleep(_POLL_S)
 
 
-def _state_by(client: zkv.Client, end_s: float, failures: _Failures) -> ClusterState:
-    while failures(state := load_whole_state(client)) and time.monotonic() < end_s:
+def _state_by(client: zkv.Client, end_s: float, failures: _Failures, app: str | None) -> ClusterState:
+    while failures(state := load_whole_state(client, app)) and time.monotonic() < end_s:
         time.sleep(_POLL_S)
     return state

@@ -1,6 +1,7 @@
 """`zkv status`, and its parts `zkv nodes` and `zkv shards`."""
 
 import time
+from dataclasses import replace
 from typing import Annotated
 
 import typer
@@ -14,13 +15,14 @@ from zkv.client.unserved_ttl import UnservedTtl
 from zkv.core.coordinator.nodes.reachability import describe_unreachable
 from zkv.core.shardmap.messages import TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.errors import NoSuchTable
+from zkv.errors import NoSuchTable, ZkvError
 from zkv.monitoring.cluster_state import GATEWAYS_S, ClusterState, Row, short_range, state_of, with_gateways
 from zkv.monitoring.durations import human_duration
 from zkv.monitoring.gateways import TABLE
 from zkv.monitoring.lagging_copies import read_until_caught_up
 from zkv.monitoring.problems import all_missing, problems
 from zkv.monitoring.shard_problems import absent_node_lines, shards_of_absent_nodes
+from zkv.monitoring.task_search import find_task_problems
 from zkv.monitoring.upgrade_release_checks import reminder
 
 # Columns that `show_table` drops on a narrow terminal, in this order.
@@ -288,11 +290,18 @@ def load_cluster_state(client: zkv.Client) -> ClusterState:
     return state_of(answers, client.shard_map())
 
 
-def load_whole_state(client: zkv.Client) -> ClusterState:
+def load_whole_state(client: zkv.Client, app: str | None = None) -> ClusterState:
     """Read the shard map, the status of every process, and the reports of the gateways. Find the voters that lag.
 
-    The result's `gateways` is None if their table cannot be read or accepts no writes.
+    The result's `gateways` is None if their table cannot be read or accepts no writes. Its `tasks` are those of `app`,
+    or else of all apps if they can be read.
     """
     state = read_until_caught_up(lambda: load_cluster_state(client), time.monotonic, time.sleep)
     state = run(client.ask, with_gateways(state), GATEWAYS_S)
-    return run(client.ask, UnservedTtl().added_to(state, time.monotonic()), GATEWAYS_S)
+    state = run(client.ask, UnservedTtl().added_to(state, time.monotonic()), GATEWAYS_S)
+    if app is not None:
+        return replace(state, tasks=run(client.ask, find_task_problems(state, app)))
+    try:
+        return replace(state, tasks=run(client.ask, find_task_problems(state), GATEWAYS_S))
+    except ZkvError:  # the user lacks the right, or a shard does not answer
+        return state

@@ -1,0 +1,106 @@
+"""Which tasks `zkv health` names, in a simulated cluster."""
+
+import pytest
+
+from tests.core.client.tasks.conftest import shared_site, site
+from tests.core.client.tasks.task_site import TaskSite
+from zkv.core.client.queues.endings import Ending, Way
+from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.steps import result_of
+from zkv.core.client.tasks.options import TaskOptions, task_options
+from zkv.core.client.tasks.pauses import pause, resume
+from zkv.core.formats import tasks
+from zkv.core.shard.commands import Delete, Put
+from zkv.monitoring import task_search
+
+__all__ = ["shared_site", "site"]
+MAIL, EXPORT = task_options("mail"), task_options("export", concurrency=1)
+DAY_MS = 86_400_000
+
+
+def rows_of(site: TaskSite) -> TaskRows:
+    return TaskRows(site.name, "default")
+
+
+def named(site: TaskSite, later_ms: int = 0) -> list[str]:
+    found = site.do(task_search.problems_of_queue(rows_of(site), site.wall_ms() + later_ms))
+    return [f"{one.kind.label} {one.task}" for one in found]
+
+
+def fail(site: TaskSite, task: TaskOptions, count: int) -> list[str]:
+    ids, worker = site.enqueue(task, count), site.dispatcher(task)
+    for job in site.claim(worker):
+        worker.finish(job, Ending(Way.DEAD, "no route"))
+    site.claim(worker)
+    return ids
+
+
+def test_jobs_are_unserved_until_a_worker_has_their_task(site: TaskSite) -> None:
+    site.enqueue(MAIL, 3)
+    site.enqueue(EXPORT, 3)
+    assert named(site) == ["jobs_unserved export", "jobs_unserved mail"]
+    assert len(site.claim(site.dispatcher(EXPORT))) == 1
+    assert named(site) == ["jobs_unserved mail"], "the exports wait only for their limit"
+    site.claim(site.dispatcher(MAIL), 1)
+    assert named(site) == [], "the mails wait only for a slot"
+
+
+def test_job_of_a_dead_worker_is_unserved(site: TaskSite) -> None:
+    site.enqueue(MAIL)
+    site.claim(site.dispatcher(MAIL, lease_s=0.5))
+    site.pass_ms(700)
+    assert named(site) == ["jobs_unserved mail"]
+
+
+def test_only_due_jobs_count(site: TaskSite) -> None:
+    assert site.do(site.jobs(MAIL).cancel(*site.enqueue(MAIL)))
+    site.enqueue(MAIL, delay_s=0.8)
+    site.enqueue(EXPORT, at_ms=site.wall_ms() + DAY_MS)
+    assert named(site) == []
+    site.pass_ms(1_000)
+    assert named(site) == ["jobs_unserved mail"]
+    assert named(site, DAY_MS) == ["jobs_unserved export", "jobs_unserved mail"], "as after a stop of the cluster"
+
+
+def test_tick_without_any_worker_is_unserved(site: TaskSite) -> None:
+    site.do(site.dispatcher(task_options("purge", cron="0 3 * * *")).tick())
+    assert (named(site), named(site, DAY_MS)) == ([], ["jobs_unserved purge"])
+
+
+def test_paused_queue_needs_no_worker(site: TaskSite) -> None:
+    site.enqueue(MAIL)
+    site.do(pause(rows_of(site)))
+    assert named(site) == []
+    site.do(resume(rows_of(site)))
+    assert named(site) == ["jobs_unserved mail"]
+
+
+def test_worker_that_lists_no_tasks_may_have_all(site: TaskSite) -> None:
+    rows, of_release_060 = rows_of(site), b"\x95\xa1h\x07\x03\x00\x90"
+    site.enqueue(MAIL)
+    site.do(result_of(rows.batch(Put(rows.key(tasks.WORKER, "0" * 16), of_release_060))))
+    assert named(site) == []
+
+
+def test_new_dead_letter_is_found_among_old_ones(site: TaskSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(task_search, "_PAGE_ROWS", 2)
+    rows = rows_of(site)
+    fail(site, MAIL, 20)
+    site.do(result_of(rows.batch(Delete(rows.key(tasks.LAST_DEAD, MAIL.tag)))))
+    assert (named(site), named(site, DAY_MS)) == (["dead_letters mail"], [])
+    (new,) = fail(site, EXPORT, 1)
+    assert named(site, DAY_MS) == ["dead_letters export"]
+    site.do(result_of(rows.batch(Delete(rows.dead_key(new)))))
+    assert named(site, DAY_MS) == []
+
+
+def test_requests_do_not_follow_the_jobs(site: TaskSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(task_search, "_PAGE_ROWS", 2)
+    requests = set()
+    for count in (3, 30):
+        site.enqueue(MAIL, count)
+        site.finish(*[site.start(site.jobs(EXPORT).enqueue(b"", key=str(key))) for key in range(count)])
+        site.finish(search := site.start(task_search.problems_of_queue(rows_of(site), site.wall_ms())))
+        assert len(search.result) == 2
+        requests.add(search.requests)
+    assert len(requests) == 1

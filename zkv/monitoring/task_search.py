@@ -1,0 +1,117 @@
+"""Finds the tasks that have due jobs and no worker, and those with new dead letters. Nothing here writes.
+
+A task is served if a live worker of its queue has it, however long its jobs wait for a slot or a limit. The search
+reads one page for each state of a queue and for each unserved task, so its cost does not follow the stored jobs.
+"""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from zkv.core.client import operations as ops
+from zkv.core.client.concurrent_steps import concurrently
+from zkv.core.client.queues.rows import Span
+from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.scan import ScanRow
+from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.tasks.inventory import stored_queues
+from zkv.core.client.tasks.overview import read_overview
+from zkv.core.client.tasks.pauses import is_paused
+from zkv.core.formats import apps, tasks
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.errors import CodecError, InvalidRequest
+from zkv.monitoring.apps import find_app
+from zkv.monitoring.cluster_state import ClusterState
+from zkv.monitoring.problem_kinds import Kind
+from zkv.monitoring.task_problems import TaskProblem
+
+_PAGE_ROWS: Final = 200
+
+
+def find_task_problems(state: ClusterState, app: str | None = None) -> Steps[list[TaskProblem]]:
+    """Search one app, or all, which needs the right to read their whole table. Raises ZkvError."""
+    if state.map.table(apps.TABLE) is None or state.wall_s is None:
+        return []
+    found: list[TaskProblem] = []
+    for name in (yield from _all_apps()) if app is None else [app]:
+        for queue in (yield from stored_queues(name)):
+            with suppress(CodecError, InvalidRequest):  # a foreign row must not hide the problems of other queues
+                found += yield from problems_of_queue(TaskRows(name, queue), int(state.wall_s * 1_000))
+    return found
+
+
+def problems_of_queue(rows: TaskRows, wall_ms: int) -> Steps[list[TaskProblem]]:
+    """Search one queue at this time of the cluster. Raises CodecError or InvalidRequest for a foreign row."""
+    unserved, failed = yield from concurrently([_unserved(rows, wall_ms), _with_new_letters(rows, wall_ms)])
+    found = [TaskProblem(Kind.JOBS_UNSERVED, rows.app, rows.name, task) for task in sorted(unserved)]
+    return found + [TaskProblem(Kind.DEAD_LETTERS, rows.app, rows.name, task) for task in sorted(failed)]
+
+
+def _all_apps() -> Steps[list[str]]:
+    names = []
+    start: bytes | None = b""
+    while start is not None:
+        name, start = yield from find_app(start)
+        if name:
+            names.append(name)
+    return sorted(names)
+
+
+def _unserved(rows: TaskRows, wall_ms: int) -> Steps[set[str]]:
+    if (yield from is_paused(rows)):
+        return set()
+    leases = yield from rows.all_rows(rows.workers)
+    workers = [rows.decode(key, value, tasks.Worker) for key, _, value in leases]
+
+    def is_served(tag: str) -> bool:
+        return any(worker.may_have(tag) for worker in workers)
+
+    due = yield from _first_due(rows, wall_ms)
+    due += yield from _first_in_subqueues(rows, is_served)
+    records = [rows.record(row) for row in due if rows.has_job(row)]
+    unserved = [one for one in records if not is_served(one.id[-tasks.TAG_DIGITS :])]
+    by_cancel_key = {rows.cancel_key(one.id, one.nonce): one.task for one in unserved}
+    cancelled = {key for key, _, _ in (yield from _existing(rows, list(by_cancel_key)))}
+    names = {task for key, task in by_cancel_key.items() if key not in cancelled}
+    if not workers:  # only a worker gives a tick its job
+        schedules = (yield from read_overview(rows, _PAGE_ROWS)).schedules
+        names |= {one.schedule.task for one in schedules if one.next_ms is not None and one.next_ms <= wall_ms}
+    return names
+
+
+def _first_due(rows: TaskRows, wall_ms: int) -> Steps[list[ScanRow]]:
+    """Read the first due records outside the subqueues. A held one is due if its worker has gone."""
+    passed = Span(rows.timed.start, rows.timed_key((yield from rows.read_now_ms()) + 1))
+    spans = rows.ready, rows.held, passed, rows.dates_until(wall_ms)
+    ready, held, timed, dates = yield from concurrently([rows.front(span, _PAGE_ROWS) for span in spans])
+    delayed = [row for row in timed.rows if not rows.dated(row[0])]  # the key of a dated job has only an estimate
+    dated = yield from _existing(rows, [rows.timed.start + value for _, _, value in dates.rows])
+    return [*ready.rows, *held.rows, *delayed, *dated]
+
+
+def _first_in_subqueues(rows: TaskRows, is_served: Callable[[str], bool]) -> Steps[list[ScanRow]]:
+    """Read the first records of each unserved task, and skip those of the others."""
+    found: list[ScanRow] = []
+    start, end = rows.subqueues
+    while start < end and (first := (yield from rows.front(Span(start, end), 1)).rows):
+        prefix = first[0][0][: len(rows.subqueues.start) + tasks.TAG_DIGITS]
+        start = after_prefix(prefix)
+        if not is_served(prefix[-tasks.TAG_DIGITS :].decode(errors="replace")):
+            found += (yield from rows.front(Span(prefix, start), _PAGE_ROWS)).rows
+    return found
+
+
+def _with_new_letters(rows: TaskRows, wall_ms: int) -> Steps[set[str]]:
+    """Read each task's last letter. Also read the first letters, since that one can be gone or have no hint."""
+    prefix = rows.key(tasks.LAST_DEAD, "")
+    hints = yield from rows.front(Span(prefix, after_prefix(prefix)), _PAGE_ROWS)
+    last = yield from _existing(rows, [rows.dead.start + value for _, _, value in hints.rows])
+    first = [rows.record(row) for row in (yield from rows.front(rows.dead, _PAGE_ROWS)).rows]
+    recent = {one.task for one in first if abs(wall_ms - one.time_ms) < tasks.NEW_LETTER_MS}
+    return recent | {rows.record(row).task for row in last}
+
+
+def _existing(rows: TaskRows, keys: Sequence[bytes]) -> Steps[list[ScanRow]]:
+    """Read those of the rows that exist, without their versions."""
+    values = (yield from result_of(ops.mget(keys, table=rows.table))) if keys else {}
+    return [(key, 0, value) for key in keys if (value := values[key]) is not None]

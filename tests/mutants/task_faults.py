@@ -36,6 +36,15 @@ FAULTS = (
         "[] if lease_key in workers else [unheld, CheckVersion(lease_key, 0),",
         "[unheld,",
     ),
+    Mutant(
+        "worker overlooks a gap in its lease",
+        "80",
+        "a job goes on beside its repetition",
+        (Edit("zkv/core/client/tasks/held.py", "self.ttl_ms, self.version)", "self.ttl_ms)"),),
+        seeds=0,
+        tests=("tests/core/client/tasks/test_lost_leases.py",),
+        why="few seeds have tasks; a test forces the case",
+    ),
     _fault(
         "claim does not require the count of its subqueue",
         "81",

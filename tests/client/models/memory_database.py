@@ -17,3 +17,11 @@ def database(shop: Shop) -> zkv.Database:
 
     store = shop.new_client()
     return zkv.Database(Scope(ask, lambda: store), "shop")
+
+
+def holding(model: Any, *documents: dict[str, Any], indexes: Any = (), shop: Shop | None = None) -> Any:
+    """Return the typed collection `things` with these stored documents, whose ids count from 0."""
+    things = database(shop or Shop()).collection("things", model, indexes=indexes)
+    things.ensure_indexes()
+    things.raw.insert_many([{"_id": id, **one} for id, one in enumerate(documents)])
+    return things

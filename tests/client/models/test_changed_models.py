@@ -12,7 +12,7 @@ import pytest
 from pydantic import AliasChoices, BaseModel, Field, model_validator
 
 import zkv
-from tests.client.models.memory_database import database
+from tests.client.models.memory_database import database, holding
 from tests.client.models.orders import AT, DAY, DOCUMENT, ID, ORDERS, VALUES, models
 from tests.documents.store.shop import Shop
 from zkv.documents.store.layout.collection import Namespace
@@ -50,13 +50,6 @@ class Bill(BaseModel):
 class Renamed(BaseModel):
     id: int
     remark: str = Field("", validation_alias=AliasChoices("remark", "note"))
-
-
-def holding(model: Any, *documents: dict[str, Any], indexes: Any = (), shop: Shop | None = None) -> Any:
-    things = database(shop or Shop()).collection("things", model, indexes=indexes)
-    things.ensure_indexes()
-    things.raw.insert_many([{"_id": id, **one} for id, one in enumerate(documents)])
-    return things
 
 
 def gifts(carts: Any) -> list[Any]:
@@ -210,7 +203,7 @@ def test_name_that_a_validator_reads_does_not_undo_a_save() -> None:
             return given | {"subject": given["title"]} if "title" in given else given
 
     tickets = holding(Ticket, {"title": "a", "paid": True}, indexes=["subject"])
-    tickets.replace_one({}, Ticket(subject="b"))
+    tickets.replace_one({"subject": "a"}, Ticket(subject="b"))
     assert tickets.raw.find_one() == {"_id": 0, "subject": "b", "paid": True}
 
 

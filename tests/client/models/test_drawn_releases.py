@@ -5,7 +5,7 @@ import operator
 import random
 from datetime import date
 from decimal import Decimal
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 from uuid import UUID
 
 import msgspec
@@ -32,6 +32,7 @@ class Version(NamedTuple):
     alias: Any = None  # the arguments of pydantic's `Field` that give it other names
 
 
+COUNTED = pydantic.BeforeValidator(lambda one: len(one) if type(one) is str else one)
 NUMBERS = Version(int, [1, 2, 3])
 CHANGES: list[tuple[Version | None, Version | None]] = [
     (NUMBERS, NUMBERS),
@@ -41,6 +42,11 @@ CHANGES: list[tuple[Version | None, Version | None]] = [
     (Version(float, [0.1, 0.3, 4.5]), Version(Decimal, [Decimal("0.1"), Decimal("0.3"), Decimal("4.5")])),
 ]
 ONE_WAY = [(Version(str, list(map(str, values))), Version(type(values[0]), values)) for values in (DAYS, UUIDS)]
+ONE_WAY += [  # an `alias` makes the model one of pydantic
+    (Version(bytes, [b"a", b"b", b"c"]), Version(str, ["a", "b", "c"], alias={"alias": None})),
+    (Version(bytes, [one.bytes for one in UUIDS]), Version(UUID, UUIDS)),
+    (Version(str, ["i", "ii", "iii"]), Version(Annotated[int, COUNTED], [1, 2, 3], alias={"alias": None})),
+]
 
 
 def model_of(library: str, fields: dict[str, Version]) -> Any:
@@ -147,6 +153,8 @@ def check_pair(seed: int) -> None:
         key = {place + one: draw.choice([1, -1]) for one in draw.sample("abc", draw.randint(1, 3))}
         partial = {"partialFilterExpression": {next(iter(key)): {"$exists": True}}}
         new.things.raw.create_index(key, **[{}, {}, {}, {"sparse": True}, partial][seed % 5])
+    if seed % 2:
+        new.things.raw.create_index("part")
     for id in range(10):
         draw.choice([old, new]).insert(id)
         if id == 3 and seed % 8 == 6:

@@ -140,8 +140,35 @@ def test_reader_that_cannot_build_an_index_misses_nothing() -> None:
     shop = Shop()
     tickets = tickets_of(shop, PARTIAL)
     tickets.raw.create_index([("Title", "text")])
+    shop.run(shop.client.renew_guard_indexes(THINGS, [], prune=True))
     add_old(shop)
     shop.memory.before = refuse
     assert (tickets.count_documents(CASES["partial"].filter), tickets.count_documents(TEA)) == (1, 0)
     with pytest.raises(zkv.DocumentError, match="zkv migrate"):
         tickets.count_documents({"$text": {"$search": "untitled"}})
+
+
+def test_reader_uses_the_guard_indexes_of_a_writer() -> None:
+    shop = Shop()
+    tickets = tickets_of(shop, PARTIAL)
+    writes = len(shop.memory.writes)
+    assert examined(tickets.find(CASES["partial"].filter)) == 0
+    assert len(shop.memory.writes) == writes
+
+
+def test_migration_builds_guard_indexes_and_prunes_those_of_other_models() -> None:
+    class Later(Ticket):
+        due: int
+
+    def names() -> set[str]:
+        collection = shop.run(shop.client._state.catalogue.current(THINGS))
+        return {one.name for one in collection.indexes if one not in collection.ready_indexes}
+
+    shop = Shop()
+    tickets_of(shop, PARTIAL)
+    old, forms = names(), [database(shop).collection("things", Later)._declared.form]
+    shop.run(shop.client.renew_guard_indexes(THINGS, forms, prune=False))
+    both = names()
+    assert set() < old < both
+    shop.run(shop.client.renew_guard_indexes(THINGS, forms, prune=True))
+    assert names() == both - old

@@ -121,6 +121,9 @@ class _CollectionRun:
         report.steps += self._of_indexes("build", found.missing) + self._of_indexes("replace", found.changed)
         undeclared = (yield from self._indexes.prune()) if prune and not report.is_check else found.undeclared
         (report.steps if prune else report.undeclared).extend(self._of_indexes("drop", undeclared))
+        if not report.is_check:
+            forms = [one.form for one in self._declared.models]
+            yield from self._store.renew_guard_indexes(self._namespace, forms, prune=prune)
 
     def _add_to(self, finder: DuplicateFinder, document: Document) -> None:
         try:

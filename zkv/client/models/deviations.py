@@ -3,17 +3,28 @@
 from collections.abc import Iterator, Sequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
+from types import NoneType
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
-from bson import Binary, Decimal128, ObjectId
+from bson import Binary, Decimal128, Int64, ObjectId
 
 from zkv.client.models.form_checks import stored_types
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.shapes import Field, Shape, fields_in, has_hooks, is_pydantic
+from zkv.client.models.shapes import (
+    Field,
+    Shape,
+    converts_objects,
+    extra_of,
+    fields_in,
+    has_hooks,
+    is_model,
+    is_pydantic,
+)
 from zkv.client.models.values import Values
-from zkv.documents.store.catalogue.forms import TYPE_NAMES, Cause, Deviation
+from zkv.documents.store.catalogue.forms import NO_UUID_TESTS, TYPE_NAMES, Cause, Deviation
 from zkv.documents.store.layout.bson_codec import Document, encode
+from zkv.documents.text.fields import ALL_FIELDS
 from zkv.documents.values.index_entries import index_values
 from zkv.documents.values.order import BINARY, BOOLEAN, DATE, NUMBER, OBJECT, OBJECT_ID, STRING
 
@@ -28,9 +39,19 @@ _RANKS: Final[dict[type, int]] = {
 }
 _FROM_TEXT: Final = (UUID, date, datetime, timedelta, Decimal, bytes)  # both libraries parse these
 _BY_PYDANTIC: Final[dict[type, tuple[int, ...]]] = {  # what it also accepts, by the stored class
-    int: (STRING, BOOLEAN),
-    bool: (NUMBER, STRING),
-    datetime: (NUMBER,),
+    str: (BINARY,),
+    int: (STRING, BINARY, BOOLEAN),
+    bool: (NUMBER, STRING, BINARY),
+    datetime: (NUMBER, BINARY),
+}
+_BSON_TYPES: Final[dict[type, str]] = {
+    **{kind: TYPE_NAMES[rank] for kind, rank in _RANKS.items()},
+    int: "int",
+    Int64: "long",
+    float: "double",
+    Decimal128: "decimal",
+    list: "array",
+    NoneType: "null",
 }
 
 
@@ -44,12 +65,19 @@ class _Step(NamedTuple):
 
 def deviations(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, ...]:
     """List the deviations that are possible at a stored path."""
+    if path == ALL_FIELDS:  # a default matters only to a search for its words; all other deviations share one guard
+        defaults = [one for one in _of_texts(mapping, mapping.fields, "") if one.cause is Cause.DEFAULT]
+        return (*defaults, Deviation(path, Cause.NESTED))
     base, steps, shape = _follow(mapping, path)
     if not steps:
         return ()
     values = Values(mapping.times)
     of_missing = () if path == "_id" else _of_missing_field(base, steps, values)
-    return (*of_missing, *_of_types(base, steps, shape, values))
+    of_objects = [base] if _indexed(shape).models and path != "_id" else []
+    has_validator = any(step.field.converts or converts_objects(step.kind) for step in steps)
+    if path != "_id" and (has_validator or any(map(converts_objects, _indexed(shape).models))):
+        return (*of_missing, base._replace(cause=Cause.VALIDATOR), *of_objects)
+    return (*of_missing, *_of_types(base, steps, _indexed(shape), values), *of_objects)
 
 
 def selector(mapping: ModelMapping[Any], path: str, place: int) -> bytes:
@@ -62,7 +90,7 @@ def selector(mapping: ModelMapping[Any], path: str, place: int) -> bytes:
 
 
 def _follow(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, list[_Step], Shape]:
-    """Return what all deviations at a path share, the fields on the path, and the shape of its index values."""
+    """Return what all deviations at a path share, the fields on the path, and the shape at its end."""
     first, *rest = path.split(".")
     steps = [_Step(mapping.model, field, rest) for field in mapping.fields if field.stored == first]
     if not steps:
@@ -77,13 +105,34 @@ def _follow(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, list[_Ste
         inner = [one.field.shape for one in found] or [shape.entries, shape.items]
         shape = Shape(*(annotation for one in inner for annotation in one.annotations))
     base = Deviation(path, Cause.NESTED, has_nulls=has_nulls or shape.allows_none, has_arrays=has_arrays)
-    if shape.items.options and len(shape.options) == 1:
-        shape = shape.items
     return base, steps, shape
 
 
+def _indexed(shape: Shape) -> Shape:
+    return shape.items if shape.items.options and len(shape.options) == 1 else shape
+
+
+def _of_texts(mapping: ModelMapping[Any], fields: Sequence[Field], prefix: str) -> Iterator[Deviation]:
+    """Yield the deviations of the fields that can hold text, at any depth."""
+    for path in dict.fromkeys(prefix + field.stored for field in fields):
+        base, steps, shape = _follow(mapping, path)
+        inner = _indexed(shape)
+        own = stored_types(inner, Values(mapping.times))
+        if own is None or own & {str, dict, list}:
+            yield from (one for one in deviations(mapping, path) if one.cause is not Cause.NESTED)
+        if _has_unreachable_models(inner, steps):
+            yield base
+        else:
+            yield from _of_texts(mapping, [one for kind in inner.models for one in fields_in(kind)], f"{path}.")
+
+
+def _has_unreachable_models(shape: Shape, steps: Sequence[_Step]) -> bool:
+    """No filter reaches each depth of a model that contains itself, or each key of a dict."""
+    return bool(_indexed(shape.entries).models) or any(step.kind in shape.models for step in steps)
+
+
 def _of_missing_field(base: Deviation, steps: Sequence[_Step], values: Values) -> Iterator[Deviation]:
-    found = [_default_values(step, values) for step in steps]
+    found = [_default_values(step, steps, values) for step in steps]
     if None in found:
         yield base._replace(cause=Cause.NAME)
     if defaults := tuple(value for some in found for value in some or ()):
@@ -92,9 +141,11 @@ def _of_missing_field(base: Deviation, steps: Sequence[_Step], values: Values) -
         yield base._replace(cause=Cause.NAME, values=names)
 
 
-def _default_values(step: _Step, values: Values) -> list[Any] | None:
-    """List the index values of a constant default, apart from null. Returns None if only the model can convert it."""
+def _default_values(step: _Step, steps: Sequence[_Step], values: Values) -> list[Any] | None:
+    """List the index values of a constant default, apart from null. Returns None if only the model can tell them."""
     field = step.field
+    if field.has_derived_default or (field.is_constant and any(has_hooks(one.kind) for one in steps)):
+        return None
     if not field.is_constant or field.default is None:
         return []
     try:
@@ -105,10 +156,15 @@ def _default_values(step: _Step, values: Values) -> list[Any] | None:
 
 
 def _of_types(base: Deviation, steps: Sequence[_Step], shape: Shape, values: Values) -> Iterator[Deviation]:
+    if shape.only is UUID and base.path != "_id":
+        yield base._replace(cause=Cause.NO_UUID)
+        return
     own = stored_types(shape, values) or set()
     is_lax = any(is_pydantic(step.kind) for step in steps)
     ranks = {STRING for kind, _ in shape.options if kind in _FROM_TEXT}
     ranks.update(rank for kind in own if is_lax for rank in _BY_PYDANTIC.get(kind, ()))
+    if base.path == "_id":  # see `Form.other_ids`
+        ranks.discard(BINARY)
     if own and steps[-1].field.converts:
         ranks.update(_RANKS.values())
     own_ranks = sorted({_RANKS[kind] for kind in own if kind in _RANKS})
@@ -119,37 +175,81 @@ def _of_types(base: Deviation, steps: Sequence[_Step], shape: Shape, values: Val
         yield base._replace(cause=Cause.TYPE, values=tuple(run))
     if shape.only in (float, Decimal):
         yield base._replace(cause=Cause.ROUNDING, values=(shape.only,))
-    if shape.models and base.path != "_id":
-        yield base
 
 
 def _tests(mapping: ModelMapping[Any], deviation: Deviation) -> Iterator[Document]:
     """Yield filters on stored documents. Each document with the deviation matches one of them."""
     path, cause = deviation.path, deviation.cause
     _, steps, shape = _follow(mapping, path)
-    if cause is Cause.TYPE:
+    if path == ALL_FIELDS:
+        for inner in _of_texts(mapping, mapping.fields, ""):
+            if inner.cause is not Cause.DEFAULT:
+                yield from _tests(mapping, inner)
+    elif cause is Cause.VALIDATOR:
+        yield from _validator_tests(mapping, path.split("."), steps)
+    elif cause is Cause.NO_UUID:
+        yield from ({path: test} for test in NO_UUID_TESTS)
+    elif cause is Cause.TYPE:
         yield {path: {"$type": [TYPE_NAMES[rank] for rank in deviation.values]}}
     elif cause is Cause.ROUNDING:
         yield {path: {"$type": "double" if deviation.values[0] is Decimal else "decimal"}}
     elif cause is Cause.NESTED:
-        for kind in shape.models:
-            yield from _nested_tests(mapping, path, kind, steps)
+        yield from _nested_tests(mapping, path, _indexed(shape), steps)
     else:
         names = cause is Cause.NAME and bool(deviation.values)
         for step in steps:
-            if step.field.other_names if names else _default_values(step, Values(mapping.times)) != []:
+            if step.field.other_names if names else _default_values(step, steps, Values(mapping.times)) != []:
                 yield _missing(step, path.split(".")[: -1 - len(step.rest)], "", has_other_name=names)
 
 
-def _nested_tests(mapping: ModelMapping[Any], path: str, kind: Any, steps: Sequence[_Step]) -> Iterator[Document]:
-    if any(step.kind is kind for step in steps):  # no filter reaches each depth of a model that contains itself
+def _validator_tests(mapping: ModelMapping[Any], names: list[str], steps: Sequence[_Step]) -> Iterator[Document]:
+    values = Values(mapping.times)
+    for end in range(1, len(names) + 1):
+        path = ".".join(names[:end])
+        shape = _follow(mapping, path)[2]
+        own, of_items = stored_types(shape, values), stored_types(shape.items, values)
+        if own and of_items is not None:
+            yield {path: {"$type": _other_types(own | of_items)}}
+        if own and list in own:  # `$type` also tests the items of an array
+            yield {path: {"$type": _other_types(own), "$not": {"$type": "array"}}}
+    is_supplied = False
+    for step in steps:
+        is_supplied = is_supplied or converts_objects(step.kind)
+        if is_supplied:
+            yield _missing(step._replace(kind=None), names[: -1 - len(step.rest)], "", has_other_name=False)
+        is_supplied = is_supplied or step.field.converts
+
+
+def _other_types(own: set[type]) -> list[str]:
+    return sorted({*_BSON_TYPES.values(), "timestamp", "regex"}.difference(map(_BSON_TYPES.get, own)))
+
+
+def _nested_tests(mapping: ModelMapping[Any], path: str, shape: Shape, steps: Sequence[_Step]) -> Iterator[Document]:
+    if _has_unreachable_models(shape, steps):
         yield {path: {"$type": "object"}}
         return
-    for field in fields_in(kind):
-        yield _missing(_Step(kind, field, ()), path.split("."), "", has_other_name=False)
-        for inner in deviations(mapping, f"{path}.{field.stored}"):
+    yield _has_other_names(path, shape)
+    for name in dict.fromkeys(field.stored for kind in shape.models for field in fields_in(kind)):
+        for inner in deviations(mapping, f"{path}.{name}"):
             if inner.cause not in (Cause.DEFAULT, Cause.NAME):
                 yield from _tests(mapping, inner)
+
+
+def _has_other_names(path: str, shape: Shape) -> Document:
+    """Build the filter for an object at the path that does not have exactly the fields of a model, in their order."""
+    parts = [name for name in path.split(".") if not name.isdecimal()]
+    found: Any = ["$" + ".".join(parts)]
+    for _ in parts:  # each can be an array
+        items = {"$cond": [{"$isArray": "$$this"}, "$$this", ["$$this"]]}
+        found = {"$reduce": {"input": found, "initialValue": [], "in": {"$concatArrays": ["$$value", items]}}}
+    names = {"$map": {"input": {"$objectToArray": "$$this"}, "in": "$$this.k"}}
+    differences = []
+    for kind in shape.models:
+        own = [one.stored for one in fields_in(kind)]
+        declared = {"$slice": [names, len(own)]} if extra_of(kind) == "allow" else names
+        differences.append({"$not": {"$eq" if is_model(kind) else "$setIsSubset": [declared, {"$literal": own}]}})
+    differs = {"$cond": [{"$eq": [{"$type": "$$this"}, "object"]}, {"$and": differences}, False]}
+    return {"$expr": {"$anyElementTrue": [{"$map": {"input": found, "in": differs}}]}}
 
 
 def _missing(step: _Step, parents: Sequence[str], prefix: str, *, has_other_name: bool) -> Document:
@@ -164,18 +264,18 @@ def _missing(step: _Step, parents: Sequence[str], prefix: str, *, has_other_name
         tests.append({prefix[:-1]: {"$type": "object"}})
     if has_other_name:
         tests.append(_has_one_of(step.field.other_names, prefix))
+    if step.kind is None:  # a validator can supply its required fields too
+        return {"$and": tests}
     others = [one for one in fields_in(step.kind) if one.name != "id"]  # at the top, that has another stored name
     return {"$and": [*tests, *_required(step.kind, others, prefix)]}
 
 
 def _required(kind: Any, fields: Sequence[Field], prefix: str) -> Iterator[Document]:
     """Yield conditions that each valid object of the model meets. They leave out the objects of most other models."""
-    if is_pydantic(kind) and has_hooks(kind):
-        return
     for field in fields:
         if field.stored == "_id" or any("." in name or name.startswith("$") for name in field.names):
             continue
-        if field.is_required:
+        if field.is_required and not converts_objects(kind):
             yield _has_one_of(field.names, prefix)
         tags = list(field.shape.choices)
         if len(tags) == len(field.shape.options) == 1 and type(tags[0]) is str and not field.converts:

@@ -16,7 +16,7 @@ from zkv.client.models.deviations import deviations, selector
 from zkv.client.models.form_checks import FieldChecks
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.old_names import unused_marks
-from zkv.client.models.shapes import Field, Refused
+from zkv.client.models.shapes import Field, Refused, converts_objects
 from zkv.client.models.stored_tests import LOGICAL, OF_STORED, both_versions, has_any, split, stored_paths, with_stored
 from zkv.client.models.undeclared import MOVED, RESIZED, SAVED, Merge
 from zkv.client.models.values import Values
@@ -26,7 +26,7 @@ from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths, filter_paths
 from zkv.documents.store.catalogue.forms import Cause, Deviation
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
-from zkv.documents.store.layout.collection import Index
+from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.updates.update import Targets, Update
 from zkv.documents.values.order import STRING
 from zkv.errors import CodecError
@@ -45,6 +45,7 @@ class ModelForm(Generic[M]):
         self.lens: Callable[[Paths, bool], ModelLens] = lru_cache(_CACHED)(partial(ModelLens, self))
         self.postponed: dict[tuple[bytes, str], Index] = {}
         self.unbuildable: set[tuple[bytes, str]] = set()
+        self.guarded: Collection | None = None  # a write has listed the usual guard indexes of this state
         self._selector = lru_cache(_CACHED)(partial(selector, mapping))
 
     def selector(self, deviation: Deviation) -> bytes:
@@ -58,11 +59,12 @@ class ModelForm(Generic[M]):
         not be read as the same one.
         """
         model = self.mapping.read(document)
-        fields = [one for one in self.lens(None, False).failing(document) if one.stored != "_id"]
-        if not fields and not unused_marks(document):
-            return document
         values, name = Values(self.mapping.times), type(model).__name__
         with self.mapping.refusing("a document cannot be stored in its model's form"):
+            changed = self.lens(None, False).failing(document) + self.mapping.changed_by_read(document, model)
+            fields = [one for one in self.mapping.fields if one in changed and one.stored != "_id"]
+            if not fields and not unused_marks(document):
+                return document
             shown = document | values.store_fields(model, fields, name)
             content = encode(self.merged(document, shown, shown, {one.stored: SAVED for one in fields}))
             if content == encode(document):
@@ -152,7 +154,7 @@ class ModelLens(FieldChecks):
 
     def shown(self, document: Any) -> Any:
         """Return the document with the values that the model reads at the paths."""
-        fields = [one for one in self.failing(document) if not _is_generated(one, document)]
+        fields = [one for one in self.failing(document) if not self._is_generated(one, document)]
         read = self._read(document, fields) if fields else None
         return document | read if read else document
 
@@ -167,6 +169,15 @@ class ModelLens(FieldChecks):
         if read is None:
             read = self._form.defaults([one for one in fields if one.stored not in declared])
         return declared | read
+
+    def _is_generated(self, field: Field, document: Document) -> bool:
+        """Whether no name and no validator supplies the field, and it can have another default at each read."""
+        if field.default is None or field.is_constant or not document.keys().isdisjoint(field.names):
+            return False
+        if converts_objects(self._form.mapping.model):
+            with suppress(CodecError):
+                return field.name not in getattr(self._form.mapping.read(document), "model_fields_set", ())
+        return True
 
     def _read(self, document: Document, fields: Sequence[Field]) -> Document | None:
         try:
@@ -288,8 +299,3 @@ def _keep_missing(stored: Any, shown: Any, path: Sequence[str]) -> None:
             _keep_missing(stored[path[0]], shown.get(path[0]), path[1:])
         elif shown.get(path[0]) is None:
             shown.pop(path[0], None)
-
-
-def _is_generated(field: Field, document: Document) -> bool:
-    """Whether the field is missing, and can have another default at each read."""
-    return field.default is not None and not field.is_constant and document.keys().isdisjoint(field.names)

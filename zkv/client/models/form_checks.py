@@ -10,17 +10,20 @@ from decimal import Decimal
 from enum import Enum
 from functools import cached_property
 from itertools import chain, compress, repeat
+from operator import attrgetter
 from types import NoneType
 from typing import Any, Final, Literal
 from uuid import UUID
 
 from bson import Binary, Decimal128, Int64, ObjectId
+from bson.binary import UUID_SUBTYPE
 
 from zkv.client.models.building import STORED_AS_TEXT
 from zkv.client.models.shapes import ANY, Field, Shape, fields_in, has_hooks, is_array, is_model
 from zkv.client.models.values import Values
 from zkv.documents.values import MISSING
 
+_SUBTYPE: Final = attrgetter("subtype")
 _STORED_TYPES: Final[dict[type, tuple[type, ...]]] = {
     **{kind: (kind,) for kind in (str, bool, bytes, ObjectId)},
     **dict.fromkeys((date, datetime), (datetime,)),
@@ -57,7 +60,7 @@ class FormCheck:
         types = stored_types(shape, values)
         self._is_free = types is None
         self._types = (types or set()) | ({type(MISSING)} if may_lack else set())
-        self._scalars = self._types - {list, dict}
+        self._scalars = self._types - {list, dict, Binary}
         self._objects: dict[Any, FieldChecks] = {}
 
     def passes(self, stored: list[Any]) -> bool:
@@ -69,6 +72,8 @@ class FormCheck:
             return False
         if self._shape.allows(object):
             return True
+        if Binary in types and not self._is_free and set(map(_SUBTYPE, _only(Binary, stored))) != {UUID_SUBTYPE}:
+            return False
         if list in types and not self._items.passes(list(chain.from_iterable(_only(list, stored)))):
             return False
         return dict not in types or self._pass_as_objects(_only(dict, stored))
@@ -89,7 +94,7 @@ class FormCheck:
             fields = fields_in(kind)
             if kind not in self._objects:
                 paths = [self._path] if self._path else [[one.stored] for one in fields]
-                self._objects[kind] = FieldChecks(self._values, kind, fields, paths)
+                self._objects[kind] = FieldChecks(self._values, kind, fields, paths, is_complete=is_model(kind))
             checks = self._objects[kind]
             if not (self._path or checks.have_own_names(alike)) or not checks.passes(alike):
                 return False
@@ -108,7 +113,11 @@ class FormCheck:
 
 
 class FieldChecks:
-    """Tests objects of one model at some paths. With `null_may_lack`, a field whose default is None can be missing."""
+    """Tests objects of one model at some paths. With `null_may_lack`, a field whose default is None can be missing.
+
+    So can a required one, as in an object of another model. `is_complete` forbids that for a nested object, in which a
+    validator of an outer model can supply the field.
+    """
 
     def __init__(
         self,
@@ -118,13 +127,14 @@ class FieldChecks:
         paths: Sequence[Sequence[str]],
         *,
         null_may_lack: bool = False,
+        is_complete: bool = False,
     ) -> None:
         self._names = tuple(one.stored for one in fields)
         self._has_order = is_model(kind)
         self.checks: list[tuple[Field, FormCheck]] = []
         for field in fields:
             is_null = null_may_lack and field.is_constant and field.default is not None and field.default() is None
-            may_lack = (is_null or field.is_required) and not field.other_names and not has_hooks(kind)
+            may_lack = (is_null or field.is_required) and not field.other_names and not (is_complete or has_hooks(kind))
             rests = [path[1:] for path in paths if path[0] == field.stored]
             self.checks += [(field, FormCheck(values, field.shape, rest, may_lack=may_lack)) for rest in rests]
 

@@ -196,6 +196,13 @@ class ModelMapping(Generic[M]):
         if place := _outdated(old, read_before, new, read, name):
             raise ValueError(f"the model derives {place} from a changed field, so the update must set it too")
 
+    def changed_by_read(self, document: Document, model: M) -> list[Field]:
+        """List the fields for which the document's model has another value than the stored one. Raises Refused."""
+        read = self._store(model, Values(self.read_times))
+        fields = [one for one in self.fields if not _is_same(document.get(one.stored), read.get(one.stored))]
+        stored = self.declared(document) if fields else document
+        return [one for one in fields if _not_kept(_MISSING, stored.get(one.stored), read.get(one.stored), one.name)]
+
     def _as_read(self, document: Document) -> Document:
         return {"_id": document["_id"]} | self._store(self.load(document), Values(self.read_times))
 

@@ -26,6 +26,7 @@ from zkv.documents.methods import (
     UpdateResult,
 )
 from zkv.documents.python_types import PythonTypes
+from zkv.documents.store.index_builds.guard_builds import postpone_usual
 from zkv.documents.store.joined_documents import join
 from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -232,7 +233,13 @@ class ModelMethods(Generic[M]):
                 self._mapping.check_update(before, after)
 
         plain = CollectionMethods(self._store.checking(check, self._form), self._namespace, _AS_SENT)
-        steps = self._upkeep.write(lambda: write(plain))
+        return self._upkeep.write(lambda: self._after_guard_indexes(write(plain)))
+
+    def _after_guard_indexes(self, steps: Steps[T]) -> Steps[T]:
+        collection = self._scope.client_store().cached(self._namespace)
+        if collection is not None and collection is not self._form.guarded:
+            self._form.guarded = collection
+            postpone_usual(self._form, collection)
         return self._after_postponed(steps) if self._form.postponed else steps
 
     def _after_postponed(self, steps: Steps[T]) -> Steps[T]:

@@ -188,7 +188,15 @@ def has_hooks(kind: Any) -> bool:
     """Whether a model has code that can set any of its fields at a read."""
     if is_pydantic(kind) and kind.__pydantic_decorators__.model_validators:
         return True
-    return hasattr(kind, "__post_init__") or bool(getattr(kind, "__pydantic_post_init__", None))
+    if getattr(kind, "__pydantic_post_init__", None):  # pydantic also sets it for private attributes
+        return bool(kind.model_post_init.__name__ != "init_private_attributes")
+    return hasattr(kind, "__post_init__")
+
+
+def converts_objects(kind: Any) -> bool:
+    """Whether a validator gets the whole stored object, so a read may accept any names and types."""
+    validators = kind.__pydantic_decorators__.model_validators.values() if is_pydantic(kind) else ()
+    return any(one.info.mode != "after" for one in validators)
 
 
 def _fields(kind: Any) -> list[Field]:
@@ -237,11 +245,15 @@ def _pydantic_field(kind: Any, name: str, info: Any) -> Field:
 
 def _converts(kind: Any, name: str, info: Any) -> bool:
     validators = [one.info for one in kind.__pydantic_decorators__.field_validators.values()]
-    if any(one.mode != "after" and name in one.fields for one in validators):
+    if any(one.mode != "after" and {name, "*"}.intersection(one.fields) for one in validators):
         return True
     if info.annotation is str and getattr(kind, "model_config", {}).get("coerce_numbers_to_str"):
         return True
-    return any(type(one).__name__ in _CONVERTERS for one in info.metadata)
+    return any(map(_has_converter, (*info.metadata, info.annotation)))
+
+
+def _has_converter(annotation: Any) -> bool:
+    return type(annotation).__name__ in _CONVERTERS or any(map(_has_converter, get_args(annotation)))
 
 
 def _default(field: Any, missing: object) -> tuple[Any, bool]:

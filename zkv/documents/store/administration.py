@@ -136,6 +136,10 @@ class Administration:
         """Build the guard indexes that transactions in this form have lacked."""
         return guard_builds.build_postponed(self._state, namespace, form)
 
+    def renew_guard_indexes(self, namespace: Namespace, forms: Sequence[Form], *, prune: bool) -> Steps[None]:
+        """Build the guard indexes that usual queries in these forms need. With `prune`, drop the others."""
+        return guard_builds.renew_guard_indexes(self._state, namespace, forms, prune=prune)
+
     def index_migration(self, namespace: Namespace, specs: Sequence[Mapping[str, Any]]) -> migration.IndexMigration:
         """Return the object whose steps make the indexes match `specs`. Nothing is written yet."""
         return migration.IndexMigration(self._writing(namespace), namespace, specs)

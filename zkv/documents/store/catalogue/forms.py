@@ -7,6 +7,9 @@ from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
 from typing import Any, Final, NamedTuple, Protocol
 
+from bson import Binary
+from bson.binary import UUID_SUBTYPE
+
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths
 from zkv.documents.store.layout.collection import Index
@@ -22,6 +25,9 @@ TYPE_NAMES: Final = {
     order.BOOLEAN: "bool",
     order.DATE: "date",
 }
+LEAST_UUID: Final = Binary(bytes(16), UUID_SUBTYPE)
+GREATEST_UUID: Final = Binary(b"\xff" * 16, UUID_SUBTYPE)
+NO_UUID_TESTS: Final = ({"$type": "string"}, {"$lt": LEAST_UUID}, {"$gt": GREATEST_UUID})
 
 
 class Cause(Enum):
@@ -31,7 +37,9 @@ class Cause(Enum):
     NAME = 2  # the field is missing; the other names that it can have
     TYPE = 3  # the ranks of the stored types, between which the field has no type of its own
     ROUNDING = 4  # a double stands for a decimal, or the reverse; the class that the caller sees
-    NESTED = 5  # the value is an object, one of whose fields deviates
+    NESTED = 5  # the value is an object, whose fields deviate, have another order, or are undeclared
+    VALIDATOR = 6  # a field on the path is missing or has another type, and a validator can make any value of that
+    NO_UUID = 7  # text or other binary data stands for a UUID
 
 
 class Deviation(NamedTuple):
@@ -63,8 +71,8 @@ class Lens(Protocol):
 class Form(Protocol):
     """The form in which a caller sees the documents of one collection.
 
-    `postponed` has the guard indexes that transactions have lacked, which the caller builds later. `unbuildable` has
-    those that it could not build. The keys of both are a collection's id and the name of the index.
+    `postponed` has the guard indexes that transactions or writes have lacked, which the caller builds later.
+    `unbuildable` has those that it could not build. The keys of both are a collection's id and the index's name.
     """
 
     postponed: dict[tuple[bytes, str], Index]
@@ -72,7 +80,7 @@ class Form(Protocol):
 
     @property
     def deviations(self) -> Callable[[str], Sequence[Deviation]]:
-        """Lists the deviations that are possible at a path."""
+        """Lists the deviations that are possible at a path. `$**` stands for all texts."""
         ...
 
     @property

@@ -16,7 +16,15 @@ from zkv.documents.geo.near import with_near
 from zkv.documents.query import Interval, intervals, is_plain
 from zkv.documents.query.intervals import OF_TYPE, has_value, point
 from zkv.documents.query.used_paths import filter_paths
-from zkv.documents.store.catalogue.forms import TYPE_NAMES, Cause, Deviation, Form
+from zkv.documents.store.catalogue.forms import (
+    GREATEST_UUID,
+    LEAST_UUID,
+    NO_UUID_TESTS,
+    TYPE_NAMES,
+    Cause,
+    Deviation,
+    Form,
+)
 from zkv.documents.store.indexes.guard_indexes import guard_index
 from zkv.documents.store.indexes.text import TERM
 from zkv.documents.store.indexes.wildcard import WILDCARD
@@ -26,17 +34,26 @@ from zkv.documents.store.planning.index_ranges import WHOLE_LENGTH_MAX
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.special_indexes import Spec
 from zkv.documents.store.sources.bson_prefilters import RawTest, raw_test
+from zkv.documents.store.sources.nearest import NearReader
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.text.fields import TextFields
 from zkv.documents.text.search import search_of
 from zkv.documents.values import encode_key, order, sort_key
 
 _OF_MISSING: Final = (Cause.DEFAULT, Cause.NAME)
+_WITHOUT_RANGE: Final = (Cause.NESTED, Cause.VALIDATOR)
 _AFTER: Final = b"\xff"  # more than any byte that follows an encoded value in a key
 _TYPE_RANGES: Final = {  # by the first rank, the last rank, and whether the index is descending
     (low, high, descending): whole._replace(low=first.low).key_range(descending=descending)
     for low, first in OF_TYPE.items()
     for high, whole in OF_TYPE.items()
+    for descending in (False, True)
+}
+_NO_UUID_RANGES: Final = {
+    descending: [
+        Interval("", LEAST_UUID, True, False).key_range(descending=descending),
+        OF_TYPE[order.BINARY]._replace(low=GREATEST_UUID, includes_low=False).key_range(descending=descending),
+    ]
     for descending in (False, True)
 }
 _NULL_RANGES: Final = {descending: point(None).key_range(descending=descending) for descending in (False, True)}
@@ -55,7 +72,7 @@ class Risks:
     """The deviations that would make one plan wrong, by how the query learns of them.
 
     - `guards`: by a read of the plan's index, or of a guard index.
-    - `assumed`: not at all, because their entries lie among those that the plan reads anyway. It must allow for them.
+    - `assumed`: not at all, because the filter tests what is stored there. The plan must allow for them.
     - `lacking`: by a guard index that is not ready.
 
     `spec` is the filter of the plan. `ordered` has the paths whose order or distinct values the plan supplies.
@@ -65,14 +82,14 @@ class Risks:
         self.guards: list[Guard] = []
         self.assumed: list[Deviation] = []
         self.lacking: list[tuple[Deviation, Index]] = []
-        self.old_ranges: list[Guard] = []  # further ranges in which deviating documents lie; no guard reads them
+        self.guard_indexes: list[Index] = []  # all that the plan needs
         self.searched: list[str] = []  # the paths at which a search cannot be widened
         self._form, self._spec, self._ordered, self._collection = form, spec, ordered, collection
         self._is_plain = is_plain(spec)
         self._paths = list(spec) if self._is_plain else list(tested_paths(spec))
         self._ranges: Mapping[str, Sequence[Interval]] | None = None
         for path in () if self._is_plain else _paths_tested_as_stored(spec):
-            self.assumed += [one for one in self._at(path) if one.cause is not Cause.NESTED]
+            self.assumed += [one for one in self._at(path) if one.cause not in _WITHOUT_RANGE]
         for index in plan.indexes:
             self._add_index(index)
         if "_id" in self._paths or "_id" in ordered:
@@ -84,7 +101,11 @@ class Risks:
         """Build a prefilter for a scan that also passes the deviating documents."""
         possible = [one for one in self._at_paths() if one.cause is not Cause.NESTED]
         renamed = [one for one in possible if one.cause is Cause.NAME and one.values]
-        test = raw_test(widened(self._form, self._spec, [one for one in possible if one not in renamed]))
+        binary = [one for one in possible if one.cause is Cause.TYPE and one.values == (order.BINARY,)]
+        uuids = {one.path for one in possible if one.cause is Cause.NO_UUID}  # no prefilter tests these
+        spec = {name: condition for name, condition in self._spec.items() if name not in uuids}
+        others = [one for one in possible if one not in renamed and one not in binary]
+        test = raw_test(widened(self._form, spec, others), takes_bytes=bool(binary)) if spec else None
         names = [name.encode() + b"\0" for one in renamed for name in one.values]
         if test is None or not names:
             return test
@@ -118,16 +139,17 @@ class Risks:
         own = [path for path, _ in index.fields]
         paths = [path for path in (*self._paths, *self._ordered) if index.kind == WILDCARD.name or path in own]
         if TERM in own:
-            texts = list(index.options.get("weights", ()))
-            self.searched += [*own[: own.index(TERM)], *texts, *tested_paths(index.partial_filter or {})]
-            for one in [one for path in texts for one in self._at(path)]:
-                if one.cause is Cause.NAME or (one.cause is Cause.DEFAULT and self._is_searched_for(index, one)):
+            texts = [one for path in index.options.get("weights", ()) for one in self._form.deviations(path)]
+            self.searched += [*own[: own.index(TERM)], *tested_paths(index.partial_filter or {})]
+            for one in texts:
+                if one.cause is not Cause.DEFAULT or self._is_searched_for(index, one):
+                    self.searched.append(one.path)
                     self._add_guard_index(one)
         elif (near := with_near(self._spec)[1]) is not None:
             self.searched += [near[0], *tested_paths(index.partial_filter or {})]
             paths = [path for path in paths if path != near[0]]
             for one in self._at(near[0]):
-                if one.cause in _OF_MISSING:
+                if one.cause in (*_OF_MISSING, Cause.VALIDATOR):
                     self._add_guard_index(one)
         self._add_paths(paths)
 
@@ -143,19 +165,13 @@ class Risks:
         """Add the risks of a field. `prefixes` has the values of the fields before it, if these are a few."""
         for one in self._at(path):
             is_missing = one.cause in _OF_MISSING
-            if one.cause is Cause.NESTED or (is_missing and index is not None and index.is_sparse):
+            # An index has the same entry for None and a missing field, and a sparse one has none for the latter.
+            is_hidden = is_missing and (one.has_nulls or (index is not None and index.is_sparse))
+            if is_hidden or not prefixes or one.cause in _WITHOUT_RANGE:
                 self._add_guard_index(one)
-            elif prefixes:
-                found = self.guards
-                if is_missing and one.has_nulls:  # an index has the same entry for None and a missing field
-                    self._add_guard_index(one)
-                    found = self.old_ranges
-                for low, high in self._key_ranges(one, descending):
-                    found += [Guard(one, index, prefix + low, prefix + high) for prefix in prefixes]
-            elif path in self._ordered or (is_missing and one.has_nulls) or (index and index.partial_filter):
-                self._add_guard_index(one)  # to assume it would cost the order, all Nones, or the partial index
-            else:
-                self.assumed.append(one)
+                continue
+            for low, high in self._key_ranges(one, descending):
+                self.guards += [Guard(one, index, prefix + low, prefix + high) for prefix in prefixes]
 
     def _add_paths(self, paths: Sequence[str]) -> None:
         for path in paths:
@@ -167,6 +183,7 @@ class Risks:
         if is_harmless or not (selector := self._form.selector(deviation)):
             return
         wanted = guard_index(selector, is_global=deviation.path in self._collection.placement)
+        self.guard_indexes.append(wanted)
         index = next((one for one in self._collection.indexes if one.name == wanted.name and one.is_ready), None)
         if index is None:
             self.lacking.append((deviation, wanted))
@@ -199,6 +216,8 @@ class Risks:
         return longer if max(map(len, longer), default=0) < WHOLE_LENGTH_MAX else []
 
     def _key_ranges(self, deviation: Deviation, descending: bool) -> list[tuple[bytes, bytes]]:
+        if deviation.cause is Cause.NO_UUID:
+            return _NO_UUID_RANGES[descending]
         if deviation.cause is Cause.TYPE:
             return [_TYPE_RANGES[deviation.values[0], deviation.values[-1], descending]]
         if deviation.cause is Cause.ROUNDING:
@@ -240,7 +259,7 @@ def widened(form: Form, spec: Spec, deviations: Sequence[Deviation]) -> Spec:
             wide[name] = condition
         elif name in ("$and", "$or"):
             wide[name] = [widened(form, part, own) for part in condition]
-        elif name == "$expr" or any(one.cause is Cause.NESTED for one in own):
+        elif name == "$expr" or any(one.cause in _WITHOUT_RANGE for one in own):
             continue
         elif name == "_id" and (ids := _points(intervals({name: condition}).get(name))):
             wide[name] = {"$in": [*ids, *[other for one in ids for other in form.other_ids(one)]]}
@@ -270,21 +289,32 @@ def with_defaults_in_order(plan: Plan, guards: Sequence[Guard], deviation: Devia
     return plan._replace(scans=tuple(scans))
 
 
-def with_old_forms_first(plan: Plan, guards: Sequence[Guard]) -> Plan:
-    """Make an unsorted plan begin with the ranges of these guards.
+def safe_from_rewrites(plan: Plan, deviations: Sequence[Deviation]) -> Plan:
+    """Return a plan that meets each document, even if a write converts these deviations between two of its pages.
 
-    A migration moves a document out of such a range. Its new entry is then still ahead of the cursor.
+    Such a write can move an entry behind the cursor. That happens once for each path, so one pass more than there are
+    paths is enough. The plan loses its order. A search by distance must keep it, and reads its whole index at first.
     """
-    old, new = [], []
-    for scan in plan.scans:
-        rest = scan.ranges
-        for _, index, low, high in guards:
-            if index == scan.by and (inside := _within(rest, low, high)):
-                old.append(scan._replace(ranges=inside))
-                rest = _within(rest, b"", low) + _within(rest, high, _AFTER)
-        if rest:
-            new.append(scan._replace(ranges=rest))
-    return Plan(parts=(Plan(scans=tuple(old)), Plan(scans=tuple(new)))) if old and new else plan
+    paths = {one.path for one in deviations for index in plan.indexes if _has_path(index, one.path)} - {"_id"}
+    if not paths:
+        return plan
+    if isinstance(plan.reader, NearReader):
+        return plan._replace(reader=plan.reader._replace(prefixes=None))
+    return plan._replace(is_sorted=False, passes=len(paths) + 1)
+
+
+def _has_path(index: Index, path: str) -> bool:
+    return index.kind == WILDCARD.name or path in dict(index.fields)
+
+
+def usual_guard_indexes(form: Form, collection: Collection) -> list[Index]:
+    """List the guard indexes for equality on the shard key and on each index, and then those for an index's order."""
+    risks = [Risks(form, collection, Plan(), dict.fromkeys(collection.placement), ())]
+    for is_sorted in (False, True):
+        for index in collection.ready_indexes:
+            plan, paths = Plan(scans=(Scan(index, ()),)), [path for path, _ in index.fields if "$" not in path]
+            risks.append(Risks(form, collection, plan, {} if is_sorted else dict.fromkeys(paths), paths))
+    return list({index.name: index for one in risks for index in one.guard_indexes}.values())
 
 
 def _within(ranges: Sequence[KeyRange], low: bytes, high: bytes) -> tuple[KeyRange, ...]:
@@ -299,6 +329,8 @@ def _points(found: Sequence[Interval] | None) -> list[Any]:
 
 
 def _stored_tests(deviation: Deviation, spec: Spec) -> list[Any]:
+    if deviation.cause is Cause.NO_UUID:
+        return list(NO_UUID_TESTS)
     if deviation.cause is Cause.TYPE:
         return [{"$type": [TYPE_NAMES[rank] for rank in deviation.values]}]
     if deviation.cause is Cause.ROUNDING:  # one range in each condition, also for an index with arrays

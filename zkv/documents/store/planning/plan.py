@@ -58,6 +58,7 @@ class Plan(NamedTuple):
     - `needs_filter`: the caller must apply the filter, because some documents may not match.
     - `is_bounded`: the query has `min` or `max`.
     - `raw_test`: a prefilter for the scan of `of_ids`. Documents that fail it are not decoded.
+    - `passes`: how often an unsorted plan reads its index entries. Each document still comes once.
     """
 
     reader: Reader | None = None
@@ -71,6 +72,7 @@ class Plan(NamedTuple):
     needs_filter: bool = True
     is_bounded: bool = False
     raw_test: RawTest | None = None
+    passes: int = 1
 
     @property
     def indexes(self) -> Sequence[Index]:
@@ -113,6 +115,8 @@ class Plan(NamedTuple):
         """
         if self.reader is not None:
             return self.reader.source(opened, run_all)
+        if self.passes > 1:
+            return self._in_passes(opened, run_all)
         if self.parts:
             return ChainedSource([part.source(opened, None, run_all, None) for part in self.parts], overlap=True)
         if self.ids is not None:
@@ -157,6 +161,15 @@ class Plan(NamedTuple):
         if self.is_sorted and len(sources) > 1:
             return [MergedEntries(opened, opened.buckets[0], [(source, 0) for source in sources])]
         return sources
+
+    def _in_passes(self, opened: OpenCollection, run_all: RunAll) -> Source:
+        once = self._replace(passes=1)
+        passes = [[] if self.parts else once.entries(opened, run_all) for _ in range(self.passes)]
+        for entries in passes[1:]:
+            for source in entries:
+                source.share_documents(passes[0][0])
+        sources = [once.source(opened, None, run_all, None, entries) for entries in passes]
+        return ChainedSource(sources, overlap=bool(self.parts))
 
     def _by_entries(
         self, opened: OpenCollection, entries: IndexSource, order: SortKey | None, recent: RecentEntries | None

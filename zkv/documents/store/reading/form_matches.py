@@ -4,26 +4,28 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
-from zkv.core.client.request import Request
 from zkv.core.client.scan import ScanPage
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query.used_paths import sort_paths
 from zkv.documents.store.catalogue.forms import Deviation, Form, encoded_other_ids
 from zkv.documents.store.catalogue.state import StoreState
-from zkv.documents.store.layout import requests
+from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
 from zkv.documents.store.layout.keys import DOCUMENT
 from zkv.documents.store.layout.page_decoding import decoded_page, exact_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.planning.other_forms import Risks, widened, with_defaults_in_order, with_old_forms_first
+from zkv.documents.store.planning.other_forms import Risks, safe_from_rewrites, widened, with_defaults_in_order
 from zkv.documents.store.planning.plan import Plan
-from zkv.documents.store.reading.added_requests import with_first_request
+from zkv.documents.store.reading.added_requests import with_guards
 from zkv.documents.store.reading.query import Query
 from zkv.documents.store.reading.query_execution import Matches
+from zkv.documents.store.reading.read_consistency import Guarded
 from zkv.documents.store.sources.dropped_collection_checks import NeedsOtherPlan, OpenCollection
+from zkv.documents.store.sources.sources import KeyRange, Scan
+from zkv.documents.text.fields import ALL_FIELDS
 
 T = TypeVar("T")
 _Range = tuple[Deviation, bytes, bytes]  # the keys of a guard in one bucket
@@ -43,8 +45,8 @@ class FormMatches(Matches):
     All plans allow for these, and for those in `_assumed`.
     """
 
-    _absent: Sequence[Deviation] = ()  # a scan has shown that no document has these
-    _empty: Sequence[_Range] = ()  # guards that were read to their end before this attempt
+    _absent: Sequence[Deviation] = ()  # a scan has shown that the search misses no document with these
+    _earlier: Sequence[_Range] = ()  # guards that were read before this attempt, and so before all of its requests
 
     def __init__(self, state: StoreState, namespace: Namespace, query: Query, form: Form) -> None:
         super().__init__(state, namespace, query._replace(form=form))
@@ -59,9 +61,11 @@ class FormMatches(Matches):
         lens, documents = self._form.lens(frozenset((path,)), False), list(exact_page(page))
         return documents if lens.passes(documents) else list(map(lens.shown, each(documents)))
 
-    def guard(self, opened: OpenCollection) -> Callable[[Steps[Any]], Steps[Any]] | None:
+    def guard(self, opened: OpenCollection) -> Guarded | None:
         """Return the function that adds the guards of the current plan to a read."""
-        return lambda steps: self._guarded(opened.collection, [self._risks[id(self.plan)]], steps)
+        return lambda steps, is_checked: self._guarded(
+            opened.collection, [self._risks[id(self.plan)]], steps, is_checked
+        )
 
     def _plans_of(self, collection: Collection, spec: Mapping[str, Any]) -> Sequence[Plan]:
         """Plan until the plans allow for all deviations that they must. Each repetition knows of more."""
@@ -99,10 +103,12 @@ class FormMatches(Matches):
             for one in self._present:
                 if plan.is_sorted and one.path in query.sort:
                     plan = with_defaults_in_order(plan, risks.guards, one) or plan._replace(is_sorted=False)
-            risks.old_ranges = [guard for guard in risks.guards + risks.old_ranges if guard.deviation in self._present]
-            if not (query.sort and plan.is_sorted) and not plan.is_bounded:
-                plan = with_old_forms_first(plan, risks.old_ranges)
-            risks.guards = [guard for guard in risks.guards if guard.deviation not in self._present]
+            is_one_batch = plan.reader is not None and 0 < query.limit <= limits.FIRST_PAGE_ROWS
+            if not (query.sort and plan.is_sorted) and not is_one_batch and not self._state.is_at_one_moment:
+                plan = safe_from_rewrites(plan, self._present)
+        if settled := [*self._present, *self._absent]:
+            risks.guards = [guard for guard in risks.guards if guard.deviation not in settled]
+            risks.lacking = [one for one in risks.lacking if one[0] not in settled]
         self._risks[id(plan)] = risks
         return plan
 
@@ -111,14 +117,18 @@ class FormMatches(Matches):
         if self._query.limit and (self._present or self._assumed):  # usually all that a widened plan reads matches
             self._page_rows = min(self._page_rows, self._query.limit)
 
+    def _needs_moment(self, result: object) -> bool:
+        """A rewrite between the reads of an old and a new range could hide the first document of the order."""
+        return bool(self._present and self._query.sort) or super()._needs_moment(result)
+
     def _page(self, wanted: int) -> Steps[Sequence[Stored]]:
         """Stop merging old and new ranges after the first batch, and sort the remaining matches instead.
 
         Otherwise a migration could move a document into a part of a new range that the merge has already read.
         """
         may_meet_migration = self._present and not self._is_repeatable and not self._state.is_at_one_moment
-        if may_meet_migration and self.plan is not None and self.plan.is_sorted and not self.plan.is_bounded:
-            plan = with_old_forms_first(self.plan, self._risks[id(self.plan)].old_ranges)
+        if may_meet_migration and self.plan is not None and self.plan.is_sorted:
+            plan = safe_from_rewrites(self.plan, self._present)
             if plan is not self.plan:
                 assert self._opened is not None
                 self.plan, self._contest = plan, None
@@ -127,25 +137,36 @@ class FormMatches(Matches):
                     self._progress.resume()
         return super()._page(wanted)
 
-    def _guarded(self, collection: Collection, risks: Sequence[Risks], steps: Steps[T]) -> Steps[T]:
+    def _guarded(
+        self, collection: Collection, risks: Sequence[Risks], steps: Steps[T], is_checked: Callable[[], bool]
+    ) -> Steps[T]:
         """Send the guards with the first request of the steps. Raises NeedsOtherPlan."""
         ranges: list[_Range] = []
         for one in risks:
-            for deviation, index in one.lacking:
-                if deviation not in self._present and deviation not in self._absent:
-                    self._planned_for = None
-                    raise NeedsOtherPlan(self._make_up_for(collection, one, deviation, index))
+            if one.lacking:
+                self._planned_for = None
+                raise NeedsOtherPlan(self._make_up_for(collection, one, *one.lacking[0]))
             if one.guards:
                 ranges += self._ranges_of(collection, one)
-        if self._empty:
-            ranges = [one for one in ranges if one not in self._empty]
         if not ranges:
             return steps
-        added: list[Request[Any]] = [requests.scan_page(start, end, limit=1) for _, start, end in ranges]
-        return with_first_request(steps, added, partial(self._judge, risks, ranges))
+        may_be_late = not self._state.is_at_one_moment and not all(map(self._earlier.__contains__, ranges))
+        return with_guards(
+            steps,
+            [requests.scan_page(start, end, limit=1) for _, start, end in ranges],
+            partial(self._judge, collection, risks, ranges, may_be_late),
+            lambda: may_be_late and self._needs_order(is_checked()),
+            stamps=may_be_late and len(collection.prefixes) == 1 and not is_checked(),
+        )
+
+    def _needs_order(self, is_checked: bool) -> bool:
+        """Whether a late guard could make the result wrong. A read that has found its one document gets no check."""
+        if not self._wants_one:
+            return not is_checked
+        return bool(self._query.sort) or not (is_checked or self._found)
 
     def _make_up_for(self, collection: Collection, risks: Risks, deviation: Deviation, index: Index) -> Steps[None]:
-        """Build a guard index, or else assume its deviation. That would refuse a search, which scans for it instead."""
+        """Build a guard index, or else assume its deviation."""
         state, form, key = self._state, self._form, (collection.id, index.name)
         if key not in form.unbuildable:
             if state.is_at_one_moment:
@@ -154,29 +175,45 @@ class FormMatches(Matches):
                 return
             else:
                 form.unbuildable.add(key)
-        if deviation.path in risks.searched and not (yield from self._has_match(decode(form.selector(deviation)))):
-            self._absent = [*self._absent, deviation]
-        else:
-            self._add_present([risks], deviation)
+        yield from self._allow_for(collection, [risks], [deviation])
 
-    def _has_match(self, spec: Mapping[str, Any]) -> Steps[bool]:
-        scan = Matches(self._state, self._namespace, Query(spec, limit=1))
+    def _allow_for(self, collection: Collection, risks: Sequence[Risks], found: list[Deviation]) -> Steps[None]:
+        """Make the next plans allow for these deviations. Raises DocumentError if a search would miss a document."""
+        for deviation in found:
+            search = next((one for one in risks if deviation.path in one.searched), None)
+            if search is None:
+                self._present.append(deviation)
+            else:
+                yield from self._require_no_miss(collection, search, deviation)
+                self._absent = [*self._absent, deviation]
+
+    def _require_no_miss(self, collection: Collection, search: Risks, deviation: Deviation) -> Steps[None]:
+        """Read the documents with the deviation. Raises DocumentError if one matches only as it is read."""
+        scan = Matches(self._state, self._namespace, Query(decode(self._form.selector(deviation))))
+        for guard in search.guards:
+            if guard.deviation == deviation and guard.by is not None:
+                scan.plans, scan._planned_for = [Plan(scans=(Scan(guard.by, (KeyRange(),)),))], collection
+        lens = self._form.lens(None if deviation.path == ALL_FIELDS else frozenset((deviation.path,)), True)
+        as_stored = self._query._replace(form=None).compile_filter()
         while not scan.is_finished:
-            if (yield from scan.next_page()):
-                return True
-        return False
-
-    def _add_present(self, risks: Sequence[Risks], deviation: Deviation) -> None:
-        """Make the next plans allow for the deviation. Raises DocumentError if a search cannot."""
-        if any(deviation.path in one.searched for one in risks):
-            what = f"documents of {self._namespace} have `{deviation.path}` in an older form"
-            raise DocumentError(f"{what}, which the search would miss; run `zkv migrate`", Code.IllegalOperation)
-        self._present.append(deviation)
+            for document in exact_page((yield from scan.next_page())):
+                is_same = all(value == document.get(name) for name, value in lens.shown(document).items())
+                if is_same or not self.filter.matches(document):
+                    continue
+                if self._search is None or not as_stored.matches(document):  # no filter tests the distance
+                    what = f"documents of {self._namespace} have `{deviation.path}` in an older form"
+                    raise DocumentError(
+                        f"{what}, which the search would miss; run `zkv migrate`", Code.IllegalOperation
+                    )
 
     def _ranges_of(self, collection: Collection, risks: Risks) -> list[_Range]:
         ranges = []
         buckets = self.buckets or range(len(collection.prefixes))
-        for deviation, index, low, high in risks.guards:
+        guards = risks.guards
+        if collection.placement:  # the guard index of a shard key also shows what the ranges of other indexes would
+            whole = [one.deviation for one in guards if not one.low]
+            guards = [one for one in guards if not one.low or one.deviation not in whole]
+        for deviation, index, low, high in guards:
             if index is not None:
                 prefixes = [collection.entry_prefix(bucket, index) for bucket in buckets]
             elif len(buckets) > 1 and not collection.placement and self._query.only_id is not None:
@@ -188,31 +225,41 @@ class FormMatches(Matches):
                 ranges.append((deviation, prefix + low, prefix + high))
         return ranges
 
-    def _judge(self, risks: Sequence[Risks], ranges: list[_Range], pages: list[ScanPage]) -> Steps[None]:
+    def _judge(
+        self,
+        collection: Collection,
+        risks: Sequence[Risks],
+        ranges: list[_Range],
+        may_be_late: bool,
+        pages: list[ScanPage],
+    ) -> Steps[None]:
         """Raise NeedsOtherPlan if the pages of the guards show a new deviation.
 
         It is also raised if a guard has needed a further page, because that was read after the plan's first request.
         """
-        before, is_late = len(self._present), False
+        found: list[Deviation] = []
+        is_late = False
         for (deviation, start, end), first in zip(ranges, pages, strict=True):
             page = first
             while not page.rows and page.position is not None:
                 page = yield requests.scan_page(start, end, limit=1, position=page.position)
-            if page.rows and deviation not in self._present:
-                self._add_present(risks, deviation)
-            elif not page.rows and page is not first and not self._state.is_at_one_moment:
-                self._empty, is_late = [*self._empty, (deviation, start, end)], True
-        if is_late or len(self._present) > before:
+                is_late = may_be_late
+            if page.rows and deviation not in found:
+                found.append(deviation)
+        self._earlier = [*self._earlier, *ranges]
+        if found or is_late:
             self._planned_for = None
-            raise NeedsOtherPlan
+            raise NeedsOtherPlan(self._allow_for(collection, risks, found))
 
     def _may_change_plan(self, opened: OpenCollection) -> Steps[bool]:
         """Read the guards of the other plans. If one has an entry after results were returned, the plan stays."""
+        if self._present and not self._is_repeatable:  # a sorted plan is not safe from rewrites
+            return False
         if self._may_switch is None:
             others = [risks for plan, risks in self._risks.items() if plan != id(self.plan)]
             self._may_switch = False
             try:
-                yield from self._guarded(opened.collection, others, self._state.run_all([]))
+                yield from self._guarded(opened.collection, others, self._state.run_all([]), lambda: True)
             except NeedsOtherPlan:
                 if self._is_repeatable:
                     raise

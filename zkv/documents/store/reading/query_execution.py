@@ -39,7 +39,7 @@ from zkv.documents.store.reading.intercepted_requests import with_requests
 from zkv.documents.store.reading.moved_documents import MovesSource
 from zkv.documents.store.reading.plan_switches import Progress
 from zkv.documents.store.reading.query import Query as Query
-from zkv.documents.store.reading.read_consistency import at_one_moment
+from zkv.documents.store.reading.read_consistency import Guarded, at_one_moment
 from zkv.documents.store.reading.replaced_indexes import reopened
 from zkv.documents.store.reading.sampling import Sampler
 from zkv.documents.store.reading.sorting import SortedDocuments
@@ -173,7 +173,7 @@ class Matches:
             return plans if plan is None else [plan]
         return plans
 
-    def guard(self, opened: OpenCollection) -> Callable[[Steps[Any]], Steps[Any]] | None:
+    def guard(self, opened: OpenCollection) -> Guarded | None:
         """Return the `guard` for `at_one_moment`. Only `FormMatches` has one."""
         return None
 
@@ -503,7 +503,7 @@ class Matches:
         self.plans, self._contest, self._entries = self.plans_for(opened.collection), None, ()
         self._adopt(opened.collection, self.plans[0], is_change=True)
         if (guard := self.guard(opened)) is not None:
-            yield from guard(self._state.run_all([]))
+            yield from guard(self._state.run_all([]), lambda: True)
         yield from opened.check()
         self._begin_plan(opened)
         if self._progress is not None:

@@ -14,6 +14,7 @@ The read first runs on the live table, and is checked afterwards. There are thre
 
 from collections.abc import Callable, Sequence
 from contextlib import closing
+from functools import partial
 from itertools import repeat
 from operator import attrgetter, itemgetter
 from typing import Any, Final, TypeVar, cast
@@ -46,6 +47,7 @@ from zkv.errors import SnapshotGone, Unavailable, ZkvError
 T = TypeVar("T")
 Wanted = tuple[bytes, ...] | ScanWindow  # the keys of a read, or the page of a scan
 Answerer = Callable[[Sequence[Request[Any]]], Steps[list[Any]]]
+Guarded = Callable[[Steps[Any], Callable[[], bool]], Steps[Any]]
 
 _SNAPSHOTS_MAX: Final = 3  # of one read; each that is lost can have cost a time-out
 _UNCHECKED_KINDS: Final = (INDEXES, PIECE)  # OpenCollection checks the first, and a piece never changes
@@ -62,7 +64,7 @@ def at_one_moment(
     needs_check: Callable[[T], bool] = lambda _: True,
     *,
     may_mix: bool = False,
-    guard: Callable[[Steps[Any]], Steps[Any]] | None = None,
+    guard: Guarded | None = None,
 ) -> Steps[T]:
     """Run `read`, and repeat it until all its requests show one moment. Returns its result.
 
@@ -70,19 +72,19 @@ def at_one_moment(
     `needs_check` can accept a result without a check. With `may_mix`, only a small read is checked and no snapshot is
     taken, so the result can mix several moments.
 
-    `guard` adds requests before the first one of each attempt. In a bucket without a root, one shard gets all of them
-    in this order, so the added ones are not checked. That would cost each read a second round.
+    `guard` adds requests to the first one of each attempt: see `added_requests`. They need no check. Its second
+    argument says whether the check repeats that first request, or all requests show one moment anyway.
     """
-    guarded: Callable[[], Steps[T]] = read if guard is None else lambda: guard(read())
+    guarded: Callable[[], Steps[T]] = read if guard is None else lambda: guard(read(), lambda: True)
     if state.is_at_one_moment:
         return (yield from guarded())
-    unchecked = None if opened.collection.has_roots else guard
     record = _Record(state, opened, {}, may_look_ahead=not may_mix)
     for left in reversed(range(limits.MOMENT_ATTEMPTS)):
         try:
-            with closing(read() if unchecked else guarded()) as steps:
+            with closing(read()) as steps:
                 recorded = _run(steps, record.answer)
-                result: T = yield from (unchecked(recorded) if unchecked else recorded)
+                sent = guard(recorded, partial(record.repeats_first, may_mix=may_mix)) if guard else recorded
+                result: T = yield from sent
         except _Contended:
             break
         except MovedDocument:
@@ -180,6 +182,12 @@ class _Record:
         """Whether the read went on after it had exceeded limits.MOMENT_ROWS or limits.MOMENT_BYTES."""
         return self._markers is not None
 
+    def repeats_first(self, *, may_mix: bool) -> bool:
+        """Whether a check of the read so far would surely send the requests of its first round trip again."""
+        if len(self._answers) <= 1 or (may_mix and self.is_large):
+            return False
+        return self._alone[0] is None or self._opened.collection.has_roots
+
     def answer(self, batch: Sequence[Request[Any]]) -> Steps[list[Any]]:
         """Return the answers to the requests, and record them for `is_one_moment`.
 
@@ -192,7 +200,7 @@ class _Record:
             yield from self._become_large()
         elif self._may_look_ahead and any(wanted):
             self._may_look_ahead = False
-            self._first = wanted[-1] if isinstance(wanted[-1], ScanWindow) else None  # guards come before it
+            self._first = wanted[-1] if isinstance(wanted[-1], ScanWindow) else None
             if self._first is not None and self._state.large_reads.takes_snapshot(self._first):
                 raise _Contended
             if self._first in self._state.large_reads:
@@ -339,7 +347,12 @@ def _is_of_one_shard(wanted: Wanted) -> bool:
 
 
 def _ask(wanted: Wanted) -> Steps[Any]:
+    return (yield request_for(wanted))
+
+
+def request_for(wanted: Wanted) -> Request[Any]:
+    """Build a new request for the keys of a read, or for the page of a scan."""
     if not isinstance(wanted, ScanWindow):
-        return (yield requests.read_rows(wanted))
+        return requests.read_rows(wanted)
     start, end, _, limit, reverse, position, *_ = wanted
-    return (yield requests.scan_page(start, end, limit=limit, reverse=reverse, position=position))
+    return requests.scan_page(start, end, limit=limit, reverse=reverse, position=position)

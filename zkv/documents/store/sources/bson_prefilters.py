@@ -42,27 +42,29 @@ _READERS: Final[Mapping[int, Mapping[int, Callable[[bytes, int], tuple[Any, ...]
 }
 
 
-def raw_test(spec: Mapping[str, Any]) -> RawTest | None:
+def raw_test(spec: Mapping[str, Any], *, takes_bytes: bool = False) -> RawTest | None:
     """Build a test of undecoded BSON that each match of the filter passes, or return None if there is no cheap one.
 
     Other documents can pass too. The filter must be valid, and must compare strings by their bytes.
+    With `takes_bytes`, binary data passes wherever its text would.
     """
-    found = [_of_path(path, ranges) for path, ranges in each(intervals(spec).items())]
+    found = [_of_path(path, ranges, takes_bytes) for path, ranges in each(intervals(spec).items())]
     tests = [test for test in found if test is not None][:_TESTS_MAX]
     if len(tests) > 1:
         return lambda content: all(test(content) for test in tests)
     if tests or not 0 < len(spec.get("$or", ())) <= _TESTS_MAX:
         return tests[0] if tests else None
-    tests = [test for branch in spec["$or"] if "$or" not in branch and (test := raw_test(branch)) is not None]
+    found = [raw_test(branch, takes_bytes=takes_bytes) for branch in spec["$or"] if "$or" not in branch]
+    tests = [test for test in found if test is not None]
     return (lambda content: any(test(content) for test in tests)) if len(tests) == len(spec["$or"]) else None
 
 
-def _of_path(path: str, ranges: Sequence[Interval]) -> RawTest | None:
+def _of_path(path: str, ranges: Sequence[Interval], takes_bytes: bool) -> RawTest | None:
     name = path.rpartition(".")[2]
     if 0 < len(ranges) <= _TESTS_MAX and all(
         type(one.low) in (str, ObjectId) and one.low == one.high for one in ranges
     ):
-        return _containing([_bson_of(one.low) for one in ranges])
+        return _containing([_bson_of(one.low, b"" if takes_bytes else b"\0") for one in ranges])
     keys = [(sort_key(one.low), sort_key(one.high)) for one in each(ranges)]
     if not name or any(low[0] <= order.NULL and high[0] >= order.ABSENT for low, high in keys):
         return None
@@ -94,8 +96,8 @@ def _utf8(text: str) -> bytes:
     return text.encode(errors="surrogatepass")
 
 
-def _bson_of(value: str | ObjectId) -> bytes:
-    return value.binary if isinstance(value, ObjectId) else _utf8(value) + b"\0"
+def _bson_of(value: str | ObjectId, end: bytes) -> bytes:
+    return value.binary if isinstance(value, ObjectId) else _utf8(value) + end
 
 
 def _containing(parts: Sequence[bytes]) -> RawTest:

@@ -42,6 +42,7 @@ nav:
       - guides/models.md
       - guides/tasks.md
       - guides/workers.md
+      - guides/jobs.md
       - guides/caching.md
       - guides/transactions.md
       - guides/testing-programs.md

@@ -71,6 +71,7 @@ if TYPE_CHECKING:
     from zkv.client.tables import Table, TableScan, TableTransaction, TableWatch
     from zkv.client.tasks.handles import AsyncJobHandle, JobHandle
     from zkv.client.tasks.running_job import RunningJob, current_job
+    from zkv.client.tasks.selection import AsyncJobSelection, JobSelection
     from zkv.client.tasks.task import AsyncTask, Task
     from zkv.client.transaction import Transaction
     from zkv.core.access.rules import AccessRules
@@ -86,6 +87,7 @@ if TYPE_CHECKING:
     from zkv.core.client.scan import VersionedRow
     from zkv.core.client.spread import spread, spread_splits
     from zkv.core.client.tables import TableChange, TableEntry
+    from zkv.core.client.tasks.listing import ListedJob
     from zkv.core.client.tasks.stored_job import JobStatus
     from zkv.core.client.transactions.snapshot_requests import SnapshotEntry
     from zkv.core.client.transactions.transaction import Appended
@@ -111,6 +113,7 @@ __all__ = [
     "AsyncFoundModels",
     "AsyncJob",
     "AsyncJobHandle",
+    "AsyncJobSelection",
     "AsyncLazyClient",
     "AsyncLease",
     "AsyncLock",
@@ -155,10 +158,12 @@ __all__ = [
     "Job",
     "JobFailed",
     "JobHandle",
+    "JobSelection",
     "JobStatus",
     "LazyClient",
     "Lease",
     "LeaseLost",
+    "ListedJob",
     "LocalClient",
     "Lock",
     "MapSnapshot",
@@ -248,6 +253,7 @@ _NAMES: Final = {
     "zkv.client.tables": ("Table", "TableScan", "TableTransaction", "TableWatch"),
     "zkv.client.tasks.handles": ("AsyncJobHandle", "JobHandle"),
     "zkv.client.tasks.running_job": ("RunningJob", "current_job"),
+    "zkv.client.tasks.selection": ("AsyncJobSelection", "JobSelection"),
     "zkv.client.tasks.task": ("AsyncTask", "Task"),
     "zkv.client.transaction": ("Transaction",),
     "zkv.core.access.rules": ("AccessRules",),
@@ -261,6 +267,7 @@ _NAMES: Final = {
     "zkv.core.client.scan": ("VersionedRow",),
     "zkv.core.client.spread": ("spread", "spread_splits"),
     "zkv.core.client.tables": ("TableChange", "TableEntry"),
+    "zkv.core.client.tasks.listing": ("ListedJob",),
     "zkv.core.client.tasks.stored_job": ("JobStatus",),
     "zkv.core.client.transactions.snapshot_requests": ("SnapshotEntry",),
     "zkv.core.client.transactions.transaction": ("Appended",),

@@ -18,6 +18,7 @@ SMALL = {
     "collection": ("--megabytes 40 --kill-every-s 2", "by gateway"),
     "damage": ("--mb 10 --rounds 3", ""),
     "hit_rate": ("redis-server --keys 10000", ""),
+    "job_lists": ("--others 4000 --letters 1000", "times"),
     "joins": ("--nodes 4 --rows 20000 --rate 500", ""),
     "large_collections": ("--elements 10000 --commands 20", "."),
     "large_shard": ("DIRECTORY --documents 5000 --document-bytes 20000", "longest"),

@@ -9,6 +9,7 @@ import pytest
 import zkv
 from tests.worker.busy_app import fill_app
 from zkv.cli.main import run
+from zkv.testing import run_jobs
 
 pytestmark = pytest.mark.cluster
 ERROR = "[bold]\x1b[2J\nid of no letter"
@@ -52,3 +53,37 @@ def test_tasks_are_listed_and_their_dead_letters_changed(
     queues(f"requeue tasks:default {ids[0]} --app shop")
     queues("discard tasks:default --all --yes --app shop")
     assert [app.job(one).status().state for one in ids] == ["queued"] + ["cancelled"] * 5
+
+
+def test_jobs_are_managed_without_their_code(zkv_client: zkv.Client, capsys: pytest.CaptureFixture[str]) -> None:
+    def queues(words: str, code: int = 0) -> str:
+        assert run(["queues", *words.split(), "--app", "desk"]) == code
+        return "".join(capsys.readouterr())
+
+    app = zkv_client.app("desk")
+
+    @app.task
+    def invoice(text: str) -> None: ...
+
+    texts = ["a", "b" * 300, "c" * 1_200_000]
+    ids = [invoice.using(delay_s=3_600 + len(text)).enqueue(text).id for text in texts]
+    jobs = json.loads(queues("jobs --task invoice --state delayed --json"))
+    assert [job["arguments"] for job in jobs] == [{"text": texts[0]}, {"text": texts[1]}, None]
+    assert "there are more" in queues("jobs tasks:default --limit 2")
+    assert queues(f"run-now tasks:default {ids[0]}") == f"queued {ids[0]}\n"
+    assert "no delayed job" in queues(f"run-now tasks:default {ids[0]}", 3)
+
+    queues("pause tasks:default")
+    assert "is paused" in queues("")
+    assert (app.paused_queues(), run_jobs(app)) == (["default"], 0)
+    assert "are: default" in queues("pause tasks:defualt", 1)
+    for words in "pause default", "cancel tasks:default --all", f"cancel tasks:default {ids[1]} --task other":
+        queues(words, 2)
+    queues("resume tasks:default")
+    assert run_jobs(app) == 1
+
+    queues("cancel tasks:default --all --yes --state running", 1)
+    assert queues("cancel tasks:default --all --yes --task other") == "no waiting jobs of task other\n"
+    assert queues(f"cancel tasks:default {ids[2]}") == f"cancelled {ids[2]}\n"
+    assert queues("cancel tasks:default --all --yes") == f"cancelled {ids[1]}\n"
+    assert queues("jobs") == "no jobs\n"

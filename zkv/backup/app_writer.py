@@ -7,7 +7,7 @@ from msgspec import structs
 
 import zkv
 from zkv.backup.format import ArchivedRow, ArchivedTable, Content, LargePart, Rows, rows_in
-from zkv.backup.queues import saved_clocks
+from zkv.backup.queues import pauses_for, saved_clocks
 from zkv.client import documents
 from zkv.core.formats import apps
 from zkv.documents.store.catalogue.name_rules import is_temporary
@@ -27,13 +27,15 @@ class SavedApp:
         self.name = name
         self.has_results = self.has_jobs = False
         self.clocks: list[ArchivedRow] = []
+        self.pauses: set[bytes] = set()
         self.views: list[View] = []
         self._saved_name = saved_name
 
-    def add(self, table: ArchivedTable, piece: Content) -> None:
-        """Note which kinds of the app's rows the piece has, and the clocks of its queues."""
+    def add(self, table: ArchivedTable, piece: Content, *, pauses_all: bool) -> None:
+        """Note which kinds of the app's rows the piece has, and the clocks and pauses of its queues."""
         jobs = self.moved(piece, results=False)
         self.clocks += saved_clocks(table, jobs)
+        self.pauses |= pauses_for(table, jobs, pauses_all=pauses_all)
         self.has_jobs |= rows_in(jobs) > 0
         self.has_results |= rows_in(self.moved(piece, results=True)) > 0
 

@@ -17,7 +17,8 @@ import zkv
 from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Rows
 from zkv.core.client import operations as ops
 from zkv.core.client.queues import rows as queues
-from zkv.core.formats.queues import DELIMITER
+from zkv.core.formats import apps
+from zkv.core.formats.queues import DELIMITER, pause_key_of
 from zkv.errors import ConditionFailed
 
 _CLOCKS_AT_A_TIME: Final = 1_000
@@ -28,6 +29,16 @@ def saved_clocks(table: ArchivedTable, piece: Content) -> list[ArchivedRow]:
     if table.delimiter != DELIMITER or not isinstance(piece, Rows):
         return []
     return [row for row in piece.rows if row.ttl_ms and not row.value and queues.is_clock(row.key)]
+
+
+def pauses_for(table: ArchivedTable, piece: Content, *, pauses_all: bool) -> set[bytes]:
+    """Return the keys of the saved pauses in a piece, or with `pauses_all` those for all its queues of tasks.
+
+    A restore writes them before any job, although they follow the ready jobs in the backup.
+    """
+    if table.name != apps.TABLE or not isinstance(piece, Rows):
+        return set()
+    return {key for row in piece.rows if (key := pause_key_of(row.key)) and (pauses_all or key == row.key)}
 
 
 class RestoredQueues:

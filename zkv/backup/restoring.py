@@ -15,7 +15,7 @@ from zkv.backup.format import ArchivedAccess, ArchivedRow, ArchivedTable, Conten
 from zkv.backup.gateway_reports import describes_gateway, keeping_reports
 from zkv.backup.obstacles import TableSize
 from zkv.backup.page_order import PageOrder
-from zkv.backup.queues import RestoredQueues, saved_clocks
+from zkv.backup.queues import RestoredQueues, pauses_for, saved_clocks
 from zkv.backup.quotas import present_quotas, quotas_with_sizes, require_rights, restorable_quotas, restore_quotas
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.selection import Selection
@@ -26,6 +26,7 @@ from zkv.client import documents
 from zkv.core.client.app_start import create_documents_table
 from zkv.core.formats.apps import app_prefix
 from zkv.core.formats.documents import RESTORE_MARK
+from zkv.core.formats.queues import PAUSED
 from zkv.core.formats.redis import is_redis_database
 from zkv.core.protocol.quotas import Quota
 from zkv.documents.store.layout.collection import Namespace
@@ -59,7 +60,7 @@ class Checked(NamedTuple):
     `tables` maps the index of each selected table in the header to its description, under the name that it will get.
     `sizes` and `clocks` have, by that name, the size of each table and the clock rows of its queues. `source` is the
     path or URL of the backup. `collections` includes those of `apps`. `ids` has the ids of all collections in a
-    selected table `documents`.
+    selected table `documents`, and `pauses` the keys of the rows that pause its queues.
     """
 
     header: Header
@@ -72,6 +73,7 @@ class Checked(NamedTuple):
     clocks: dict[str, list[ArchivedRow]]
     apps: list[SavedApp]
     ids: set[bytes]
+    pauses: set[bytes]
 
 
 def check(archive: Archive, selection: Selection, report: Report, *, users: bool) -> Checked:
@@ -88,17 +90,19 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
     sizes, passed = {table.name: TableSize() for table in tables.values()}, archive.tell()
     clocks: dict[str, list[ArchivedRow]] = {name: [] for name in sizes}
     ids: set[bytes] = set()
+    pauses: set[bytes] = set()
     for piece in pieces:
         before, passed = passed, archive.tell()
         if piece.table in tables:
             sizes[tables[piece.table].name].add(piece, passed - before)
             clocks[tables[piece.table].name] += saved_clocks(tables[piece.table], piece)
+            pauses |= pauses_for(tables[piece.table], piece, pauses_all=selection.pauses_tasks)
             if tables[piece.table].name == DOCUMENTS and tables[piece.table].delimiter and isinstance(piece, Rows):
                 ids.update(filter(None, [id_in(row.key, row.value) for row in piece.rows]))
         if (names or apps) and header.tables[piece.table].name == DOCUMENTS:
             catalogue.add((row.key, row.value) for row in (piece.rows if isinstance(piece, Rows) else [piece.row]))
             for app in apps:
-                app.add(header.tables[piece.table], piece)
+                app.add(header.tables[piece.table], piece, pauses_all=selection.pauses_tasks)
         rows += rows_in(piece)
         report(rows)
     collections = {new: catalogue.find(old) for new, old in names.items()}
@@ -106,7 +110,7 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
         collections |= app.find_collections(catalogue)
     access = header.access if users else ArchivedAccess()
     quotas = selection.quotas_of(header)
-    return Checked(header, tables, collections, quotas, access, sizes, archive.name, clocks, apps, ids)
+    return Checked(header, tables, collections, quotas, access, sizes, archive.name, clocks, apps, ids, pauses)
 
 
 class Restore:
@@ -260,6 +264,7 @@ class Restore:
         last: list[SavedRow] = []
         self._has_written = True
         writer.staged_names = {} if self._staged is None else self._staged.names
+        self._pause(writer, self._checked.pauses)
         with self._collections.temporary():
             for table, piece in self._selected(archive, writer):
                 self._write_piece(writer, table, order.split(table.name, piece)[0], last)
@@ -293,6 +298,7 @@ class Restore:
             return 0
         place, table = next(one for one in enumerate(self._checked.header.tables) if one[1].name == DOCUMENTS)
         for app in () if results else apps:
+            self._pause(writer, app.pauses)
             self._queues.start_clocks(DOCUMENTS, app.clocks)
             self._queues.note_early_jobs(table, app_prefix(app.name))
         rows = 0
@@ -302,6 +308,10 @@ class Restore:
                 rows += rows_in(moved)
         writer.finish()
         return rows
+
+    def _pause(self, writer: RowWriter, keys: set[bytes]) -> None:
+        if keys:
+            self._write_all(writer, DOCUMENTS, [ArchivedRow(key, PAUSED, 0, 0) for key in sorted(keys)])
 
     def _show(self, catalogue: list[SavedRow]) -> None:
         """Show the written tables and collections to clients, and delete the cached results that this outdates."""

@@ -20,13 +20,14 @@ class Selection(NamedTuple):
     """What the user has chosen to restore, by `--table`, `--collection`, `--app` and `--as`.
 
     If nothing is named, the whole backup is selected. `new_name` is allowed only with a single table, collection or
-    app, which it renames.
+    app, which it renames. With `pauses_tasks`, the restored queues of tasks are paused.
     """
 
     tables: Sequence[str] = ()
     collections: Sequence[str] = ()
     new_name: str | None = None
     apps: Sequence[str] = ()
+    pauses_tasks: bool = False
 
     @property
     def is_all(self) -> bool:
@@ -40,6 +41,10 @@ class Selection(NamedTuple):
             raise InvalidRequest(what, advice=f"give either --table {DOCUMENTS}, or --collection and --app")
         if self.new_name is not None and len(self.tables) + len(self.collections) + len(self.apps) != 1:
             raise InvalidRequest("--as is the new name of one table", advice="give one --table, --collection or --app")
+        if self.pauses_tasks and not (self.is_all or self.apps or DOCUMENTS in self.tables):
+            raise InvalidRequest(
+                "--pause-tasks pauses only restored queues", advice="add --app, or use `zkv queues pause`"
+            )
         for name in self.apps:
             require_app_name(name)
             require_app_name(name if self.new_name is None else self.new_name)

@@ -104,7 +104,7 @@ COMMANDS: Final = {
         "backups.restore", "restore", _KEYS, "Create the users, roles and tables of a backup, with all rows."
     ),
     "backups": _Command("backups.backups", "app", _KEYS, "Back up continuously; list, verify and delete backups."),
-    "queues": _Command("data.queues", "app", _KEYS, "List queues, workers and schedules, and manage dead letters."),
+    "queues": _Command("data.queues", "app", _KEYS, "List queues, workers and schedules, and manage jobs."),
     "shell": _Command("shell.shell", "shell", _KEYS, "Run commands on one connection, with history and completion."),
     "status": _Command("cluster.status", "status", _CLUSTER, "Show the problems and a summary of the cluster."),
     "health": _Command(

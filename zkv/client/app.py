@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
+from zkv.client import runners
 from zkv.client.app_connections import AppConnection
 from zkv.client.arguments import Given, KeyFile
 from zkv.client.client import Client
@@ -15,6 +16,7 @@ from zkv.client.queues import PolicyOptions, Queue, work_queue
 from zkv.client.tasks.decorators import TaskDecorator
 from zkv.client.tasks.definitions import AppTasks, Hook
 from zkv.client.tasks.handles import JobHandle
+from zkv.client.tasks.selection import JobSelection, paused_queues, set_paused
 from zkv.client.transaction import Transaction
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.codecs import AnyCodec, Codec
@@ -22,6 +24,7 @@ from zkv.core.client.durations import Duration
 from zkv.core.client.memo_entry import MemoPolicy
 from zkv.core.client.queues.queue import WorkQueue
 from zkv.core.client.queues.settings import policy_of
+from zkv.core.client.tasks.listing import ListedState
 from zkv.core.formats import apps
 from zkv.net import machine
 from zkv.net.clock import now_ms
@@ -128,6 +131,27 @@ class App:
     def job(self, id: str) -> JobHandle[Any]:
         """Return the handle of a job of any task by its `JobHandle.id`. This sends no request."""
         return JobHandle(self._tasks.task_of(id), id)
+
+    def jobs(
+        self, *, task: str | None = None, state: ListedState | None = None, queue: str | None = None
+    ) -> JobSelection:
+        """Select jobs to list or change, also of tasks that the code lacks. See docs/guides/jobs.md."""
+        return JobSelection(self._tasks, task, state, queue)
+
+    def pause(self, queue: str) -> None:
+        """Keep all workers from claiming the jobs in a queue of tasks, such as "default". Running jobs finish.
+
+        Raises InvalidRequest for an unknown queue, and NotPossible while it has a worker whose zkv knows no pause.
+        """
+        runners.run(self._connection.ask, set_paused(self._tasks, queue, is_paused=True))
+
+    def resume(self, queue: str) -> None:
+        """End the pause of a queue of tasks."""
+        runners.run(self._connection.ask, set_paused(self._tasks, queue, is_paused=False))
+
+    def paused_queues(self) -> list[str]:
+        """Return the names of the paused queues of tasks."""
+        return runners.run(self._connection.ask, paused_queues(self._tasks))
 
     @overload
     def collection(self, name: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "Collection": ...

@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
+from zkv.client import runners
 from zkv.client.aio import AsyncClient
 from zkv.client.app import START_WAIT_S, App
 from zkv.client.app_connections import AsyncAppConnection
@@ -19,12 +20,14 @@ from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.decorators import AsyncTaskDecorator
 from zkv.client.tasks.definitions import AppTasks, Hook
 from zkv.client.tasks.handles import AsyncJobHandle
+from zkv.client.tasks.selection import AsyncJobSelection, paused_queues, set_paused
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.codecs import AnyCodec, Codec
 from zkv.core.client.durations import Duration
 from zkv.core.client.memo_entry import MemoPolicy
 from zkv.core.client.queues.queue import WorkQueue
 from zkv.core.client.queues.settings import policy_of
+from zkv.core.client.tasks.listing import ListedState
 from zkv.core.formats import apps
 from zkv.net import machine
 from zkv.net.clock import now_ms
@@ -102,6 +105,20 @@ class AsyncApp:
 
     def job(self, id: str) -> AsyncJobHandle[Any]:
         return AsyncJobHandle(self._tasks.task_of(id), id)
+
+    def jobs(
+        self, *, task: str | None = None, state: ListedState | None = None, queue: str | None = None
+    ) -> AsyncJobSelection:
+        return AsyncJobSelection(self._tasks, task, state, queue)
+
+    async def pause(self, queue: str) -> None:
+        await runners.run_async(self._connection.ask, set_paused(self._tasks, queue, is_paused=True))
+
+    async def resume(self, queue: str) -> None:
+        await runners.run_async(self._connection.ask, set_paused(self._tasks, queue, is_paused=False))
+
+    async def paused_queues(self) -> list[str]:
+        return await runners.run_async(self._connection.ask, paused_queues(self._tasks))
 
     @overload
     def collection(self, name: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "AsyncCollection": ...

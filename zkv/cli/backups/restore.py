@@ -51,6 +51,9 @@ def restore(
     replace: Annotated[
         bool, typer.Option("--replace", help="Replace tables, users and roles of the same names, with all rows.")
     ] = False,
+    pause_tasks: Annotated[
+        bool, typer.Option("--pause-tasks", help="Leave the restored queues of tasks paused, so that no job runs.")
+    ] = False,
     yes: o.YesOption = False,
     users: b.UsersOption = None,
     encryption_key: b.KeyOption = None,
@@ -67,7 +70,7 @@ def restore(
     Example: zkv restore monday.zkv
     Example: zkv restore backups/ --table orders --as old-orders
     """
-    selection = Selection(table or (), collection or (), new_name, app or ())
+    selection = Selection(table or (), collection or (), new_name, app or (), pause_tasks)
     selection.check()
     keys = load_keys(encryption_key)
     location, name = (None, path) if path == "-" else locate(path, keys)
@@ -152,6 +155,8 @@ def restore_archive(
         job.restore_users()
         with job.running():
             rows = _write(job, archive, address, timeout_s)
+    if paused := len(checked.pauses.union(*[app.pauses for app in checked.apps])):
+        note(f"zkv: paused queues of tasks: {paused}; `zkv queues --table documents` lists them")
     if adopted is not None:
         after_restore(adopted, cluster, note)
     tables, names = [one.name for one in checked.tables.values()], [user.name for user in checked.access.users]

@@ -1,7 +1,10 @@
-"""`zkv queues`: list the work queues and the workers of tasks, and show, requeue and discard dead letters."""
+"""`zkv queues`: list the work queues and the workers of tasks, list and change their jobs, and pause them."""
 
+import json
+import sys
 import time
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from itertools import islice, starmap
 from textwrap import indent
 from typing import Annotated, Any, Final
@@ -11,12 +14,17 @@ import typer
 import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.status import table_named
-from zkv.cli.render import note, print_json_array, show_rows
+from zkv.cli.file_progress import progress
+from zkv.cli.render import is_terminal, note, print_json_array, show_rows
 from zkv.client.queues import wall_ms
 from zkv.client.runners import run
+from zkv.client.tasks.selection import JobSelection
 from zkv.core.client.app_start import require_app_name
 from zkv.core.client.queues.rows import QueueRows, Record
 from zkv.core.client.queues.task_rows import TaskRows, rows_of
+from zkv.core.client.tasks.bulk import Action, change_all
+from zkv.core.client.tasks.listing import STATES, JobFilter
+from zkv.core.client.tasks.stored_job import StoredJob
 from zkv.core.formats import apps
 from zkv.core.formats.queues import DELIMITER
 from zkv.core.formats.tasks import QUEUE_PREFIX
@@ -32,13 +40,18 @@ app = typer.Typer(invoke_without_command=True)
 _TABLE: Final = "queues"
 _CELL_CHARACTERS: Final = 80
 _CELL_BYTES: Final = 4 * (_CELL_CHARACTERS + 1)
+_DONE: Final = {"cancel": "cancelled", "run_now": "queued", "requeue": "requeued", "discard": "discarded"}
 _INDENT: Final = " " * 14
 AppOption = Annotated[str | None, typer.Option("--app", metavar="NAME", help="The app that has the queues.")]
 QueueArgument = Annotated[
     str, typer.Argument(metavar="QUEUE", help="Name of the queue, such as mail or tasks:default.")
 ]
-IdsArgument = Annotated[list[str] | None, typer.Argument(metavar="[ID]...", help="IDs of dead letters.")]
-AllOption = Annotated[bool, typer.Option("--all", help="All dead letters of the queue, in place of IDs.")]
+IdsArgument = Annotated[list[str] | None, typer.Argument(metavar="[ID]...", help="IDs of jobs.")]
+AllOption = Annotated[bool, typer.Option("--all", help="All such jobs of the queue, in place of IDs.")]
+TaskOption = Annotated[str | None, typer.Option("--task", metavar="NAME", help="Only the jobs of this task.")]
+StateOption = Annotated[str | None, typer.Option("--state", metavar="STATE", help=f"One of {', '.join(STATES)}.")]
+TaskQueueArgument = Annotated[str, typer.Argument(metavar="QUEUE", help="A queue of tasks, such as tasks:default.")]
+OwnerOption = Annotated[str, typer.Option("--app", metavar="NAME", help="The app that has the queue.")]
 
 
 @app.callback()
@@ -50,7 +63,7 @@ def queues(
     timeout: o.TimeoutOption = o.TIMEOUT_S,
     as_json: o.JsonOption = False,
 ) -> None:
-    """List queues, workers and schedules, and manage dead letters.
+    """List queues, workers and schedules, and manage jobs.
 
     `oldest` is how long the oldest ready job has waited. `~` marks an estimate, and `+` a count that stopped early.
     `--table documents` lists the queues of all apps.
@@ -66,6 +79,9 @@ def queues(
             run(client.ask, read_status(table, rows.name, wall_ms(), rows.app)) for rows in _find(client, table, of_app)
         ]
     show_rows([*map(_fields if as_json else _cells, found)], as_json=as_json)
+    for queue in found:
+        if queue.is_paused and not as_json:
+            note(f"queue {queue.name} is paused until `zkv queues resume {queue.name} --app {queue.app}`")
     if not found and not as_json:
         hint = "; the queues of an app need --app" if table == _TABLE else ""
         note(f"no queue of the app {of_app} has jobs" if of_app else f"no queue in table {table} has jobs{hint}")
@@ -164,6 +180,7 @@ def requeue(
     name: QueueArgument,
     ids: IdsArgument = None,
     every: AllOption = False,
+    task: TaskOption = None,
     table: o.TableOption = _TABLE,
     of_app: AppOption = None,
     address: o.AddressOption = o.ADDRESS,
@@ -173,9 +190,9 @@ def requeue(
 
     Example: zkv queues requeue mail --all
     """
-    _require_choice(ids, every=every)
+    chosen = _choice(ids, JobFilter(task), every=every)
     with o.connected(address, timeout) as client:
-        _change(client, _open(client, table, of_app, name), ids, zkv.Queue.requeue, "requeued")
+        _change(client, _open(client, table, of_app, name), "requeue", chosen)
 
 
 @app.command()
@@ -183,6 +200,7 @@ def discard(
     name: QueueArgument,
     ids: IdsArgument = None,
     every: AllOption = False,
+    task: TaskOption = None,
     yes: o.YesOption = False,
     table: o.TableOption = _TABLE,
     of_app: AppOption = None,
@@ -193,10 +211,133 @@ def discard(
 
     Example: zkv queues discard mail 5f0c2a9e41d7b3861c0e9a47
     """
-    _require_choice(ids, every=every)
-    o.confirm(f"Delete all dead letters of queue {name}?", yes=yes or not every, effect="deletes them")
+    chosen = _choice(ids, JobFilter(task), every=every)
+    o.confirm(f"Delete all dead letters{_of_task(task)} of queue {name}?", yes=yes or not every, effect="deletes them")
     with o.connected(address, timeout) as client:
-        _change(client, _open(client, table, of_app, name), ids, zkv.Queue.discard, "discarded")
+        _change(client, _open(client, table, of_app, name), "discard", chosen)
+
+
+@app.command()
+def jobs(
+    of_app: OwnerOption,
+    name: Annotated[str | None, typer.Argument(metavar="[QUEUE]", help="Only this queue of tasks.")] = None,
+    task: TaskOption = None,
+    state: StateOption = None,
+    limit: Annotated[int, typer.Option(metavar="N", min=1, help="Show at most this many.")] = 100,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = o.TIMEOUT_S,
+    as_json: o.JsonOption = False,
+) -> None:
+    """List the jobs of tasks, with their arguments, attempts, next time and last error.
+
+    Example: zkv queues jobs --app shop --task send_invoice --state retrying
+    """
+    queue = None if name is None else _task_rows(of_app, name).queue
+    with o.connected(address, timeout) as client:
+        selected = iter(JobSelection(client.app(of_app)._tasks, task, state, queue))
+        found = (job._asdict() | {"queue": QUEUE_PREFIX + job.queue} for job in islice(selected, limit))
+        if as_json:
+            print_json_array(found)
+        elif cells := [*map(_job_cells, found)]:
+            show_rows(cells, as_json=False, spare=["queue", "attempts"])
+        else:
+            note("no jobs")
+        if next(selected, None) is not None:
+            note("there are more: raise --limit")
+
+
+@app.command()
+def cancel(
+    name: TaskQueueArgument,
+    of_app: OwnerOption,
+    ids: IdsArgument = None,
+    every: AllOption = False,
+    task: TaskOption = None,
+    state: StateOption = None,
+    yes: o.YesOption = False,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = o.TIMEOUT_S,
+) -> None:
+    """Cancel jobs that are queued, delayed or retrying. --all prompts for confirmation.
+
+    Example: zkv queues cancel tasks:default --app shop --all --task send_invoice
+    """
+    rows, chosen = _task_rows(of_app, name), _choice(ids, JobFilter(task, state), every=every)
+    question = f"Cancel all {state or 'waiting'} jobs{_of_task(task)} of queue {name}?"
+    o.confirm(question, yes=yes or not every, effect="cancels them")
+    with o.connected(address, timeout) as client:
+        _change(client, rows, "cancel", chosen)
+
+
+@app.command()
+def run_now(
+    name: TaskQueueArgument,
+    of_app: OwnerOption,
+    ids: IdsArgument = None,
+    every: AllOption = False,
+    task: TaskOption = None,
+    state: StateOption = None,
+    yes: o.YesOption = False,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = o.TIMEOUT_S,
+) -> None:
+    """Queue jobs that are delayed or retrying. --all prompts for confirmation.
+
+    Example: zkv queues run-now tasks:default --app shop --all --state retrying
+    """
+    rows, chosen = _task_rows(of_app, name), _choice(ids, JobFilter(task, state), every=every)
+    question = f"Run all {state or 'delayed and retrying'} jobs{_of_task(task)} of queue {name} now?"
+    o.confirm(question, yes=yes or not every, effect="queues them")
+    with o.connected(address, timeout) as client:
+        _change(client, rows, "run_now", chosen)
+
+
+@app.command()
+def pause(
+    name: TaskQueueArgument,
+    of_app: OwnerOption,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = o.TIMEOUT_S,
+) -> None:
+    """Keep all workers from claiming the jobs in a queue of tasks. Running jobs finish.
+
+    Example: zkv queues pause tasks:default --app shop
+    """
+    with o.connected(address, timeout) as client:
+        client.app(of_app).pause(_task_rows(of_app, name).queue)
+    print("paused", name)
+
+
+@app.command()
+def resume(
+    name: TaskQueueArgument,
+    of_app: OwnerOption,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = o.TIMEOUT_S,
+) -> None:
+    """End the pause of a queue of tasks.
+
+    Example: zkv queues resume tasks:default --app shop
+    """
+    with o.connected(address, timeout) as client:
+        client.app(of_app).resume(_task_rows(of_app, name).queue)
+    print("resumed", name)
+
+
+def _task_rows(of_app: str, name: str) -> TaskRows:
+    rows = rows_of(_table_of(_TABLE, of_app), name, of_app)
+    if not isinstance(rows, TaskRows):
+        raise typer.BadParameter(f"{name} is no queue of tasks{_name_hint(rows)}")
+    return rows
+
+
+def _job_cells(job: dict[str, Any]) -> dict[str, object]:
+    arguments = "..." if job["arguments"] is None else json.dumps(job["arguments"], ensure_ascii=False)
+    return _with_dates(job) | {"error": _cell(job["error"]), "arguments": _cell(arguments)}
+
+
+def _of_task(task: str | None) -> str:
+    return "" if task is None else f" of task {task}"
 
 
 def _table_of(table: str, of_app: str | None) -> str:
@@ -263,7 +404,13 @@ def _names(queue: QueueStatus) -> dict[str, object]:
 
 def _fields(queue: QueueStatus) -> dict[str, object]:
     first = {**_names(queue), "length": queue.length, "length_estimated": queue.is_estimated}
-    return {**first, **queue.counts._asdict(), "at_least": queue.at_least, "oldest_s": queue.oldest_s}
+    return {
+        **first,
+        **queue.counts._asdict(),
+        "at_least": queue.at_least,
+        "oldest_s": queue.oldest_s,
+        "paused": queue.is_paused,
+    }
 
 
 def _cells(queue: QueueStatus) -> dict[str, object]:
@@ -328,36 +475,54 @@ def _open(client: zkv.Client, table: str, of_app: str | None, name: str) -> Queu
     return rows_of(table, name, app=of_app or "")
 
 
-def _require_choice(ids: list[str] | None, *, every: bool) -> None:
+def _choice(ids: list[str] | None, chosen: JobFilter, *, every: bool) -> list[str] | JobFilter:
     if bool(ids) == every:
         raise typer.BadParameter("give either IDs or --all")
+    if ids and chosen != JobFilter():
+        raise typer.BadParameter("--task and --state need --all")
+    return ids or chosen
 
 
-def _change(
-    client: zkv.Client,
-    rows: QueueRows,
-    ids: list[str] | None,
-    change: Callable[[zkv.Queue[object], str], bool],
-    verb: str,
-) -> None:
-    """Change the given dead letters, or else all. Each is printed at once, so an error hides no earlier change."""
-    queue = client.app(rows.app).queue(rows.name) if rows.app else client.queue(rows.name, table=rows.table)
-    missing, changed = [], 0
-    for job_id in ids or (record.id for record in _dead_records(client, rows, None)):
-        if change(queue, job_id):
-            print(verb, job_id)
-            changed += 1
+def _change(client: zkv.Client, rows: QueueRows, action: Action, chosen: list[str] | JobFilter) -> None:
+    """Change the chosen jobs. Each is printed at once, so an error hides no earlier change."""
+    kind = {"cancel": "waiting job", "run_now": "delayed job"}.get(action, "dead letter")
+    if isinstance(chosen, JobFilter):
+        if not _change_all(client, rows, action, chosen):
+            note(f"no {kind}s{_of_task(chosen.task)}{_name_hint(rows)}")
+        return
+    missing = []
+    for job_id in chosen:
+        if _change_one(client, rows, action, job_id):
+            print(_DONE[action], job_id)
         else:
             missing.append(job_id)
-    if ids:
-        _require_found(rows, missing)
-    elif not changed:
-        note(f"no dead letters{_name_hint(rows)}")
+    _require_found(rows, missing, kind)
 
 
-def _require_found(rows: QueueRows, missing: list[str]) -> None:
+def _change_one(client: zkv.Client, rows: QueueRows, action: Action, job_id: str) -> bool:
+    if action in ("requeue", "discard"):
+        queue = client.app(rows.app).queue(rows.name) if rows.app else client.queue(rows.name, table=rows.table)
+        return queue.requeue(job_id) if action == "requeue" else queue.discard(job_id)
+    assert isinstance(rows, TaskRows)
+    job = StoredJob(rows, job_id)
+    return run(client.ask, job.cancel() if action == "cancel" else job.run_now(wall_ms()))
+
+
+def _change_all(client: zkv.Client, rows: QueueRows, action: Action, chosen: JobFilter) -> int:
+    """A terminal shows the IDs as they are committed, or a progress bar if they are redirected."""
+    output, verb = sys.stdout, _DONE[action]  # the bar replaces sys.stdout
+    with nullcontext(lambda _: None) if is_terminal(output) else progress(f"jobs {verb}", None, None) as show_count:
+
+        def report(ids: list[str], count: int) -> None:
+            print("".join([f"{verb} {job_id}\n" for job_id in ids]), end="", file=output, flush=True)
+            show_count(count)
+
+        return run(client.ask, change_all([rows], action, chosen, wall_ms, report))
+
+
+def _require_found(rows: QueueRows, missing: list[str], kind: str = "dead letter") -> None:
     if missing:
-        note(f"zkv: queue {rows.name} has no dead letter {', '.join(missing)}{_name_hint(rows)}")
+        note(f"zkv: queue {rows.name} has no {kind} {', '.join(missing)}{_name_hint(rows)}")
         raise typer.Exit(o.NO_SUCH_KEY)
 
 

@@ -1,23 +1,27 @@
-"""The handle of one job of a task: its status, its result, and its cancellation."""
+"""The handle of one job of a task: its status, its result, its cancellation, and its early start."""
 
+from collections.abc import Callable
 from typing import Generic, TypeVar, cast
 
+from zkv.client.queues import wall_ms
 from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.definitions import TaskDefinition
+from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
-from zkv.core.client.tasks.stored_job import JobStatus
+from zkv.core.client.tasks.stored_job import JobStatus, StoredJob
 from zkv.core.client.transactions.transaction import TransactionBuffer
-from zkv.errors import JobFailed, ResultGone, Timeout
+from zkv.errors import Conflict, InvalidRequest, JobFailed, ResultGone, Timeout
 
 R_co = TypeVar("R_co", covariant=True)
+T = TypeVar("T")
 
 
 class _Handle(Generic[R_co]):
     """The base of JobHandle and AsyncJobHandle, with all that sends no request.
 
-    `job_id` can be an id of the caller's choice. `transaction` is the one whose commit queues the job.
+    `job_id` can be an id of the caller's choice. All calls belong to the `transaction` until that has ended.
     """
 
     def __init__(
@@ -26,8 +30,8 @@ class _Handle(Generic[R_co]):
         self._task = task
         self._id = task.options.job_id(job_id)
         self._is_new = is_new
-        self._transaction = transaction if is_new else None
-        self._was_queued = self._id == job_id and self._transaction is None
+        self._transaction = transaction
+        self._was_queued = self._id == job_id and not (is_new and transaction is not None)
 
     @property
     def id(self) -> str:
@@ -42,19 +46,41 @@ class _Handle(Generic[R_co]):
     def __repr__(self) -> str:
         return f"<job {self._id} of task {self._task.name}>"
 
-    def _status(self) -> Steps[JobStatus]:
-        jobs = yield from self._task.jobs.in_queue_of(self._id)
-        return (yield from jobs.status(self._id))
+    @property
+    def _open_transaction(self) -> TransactionBuffer | None:
+        return None if self._transaction is None or self._transaction.is_finished else self._transaction
 
-    def _cancel(self) -> Steps[bool]:
+    def _call(self, method: Callable[[StoredJob], Steps[T]]) -> Steps[T]:
+        transaction = self._open_transaction
         jobs = yield from self._task.jobs.in_queue_of(self._id)
-        return (yield from jobs.cancel(self._id))
+        return (yield from method(jobs.job(self._id, transaction)))
+
+    def _change(self, method: Callable[[StoredJob], Steps[bool]]) -> Steps[bool]:
+        """A coroutine that was made in the transaction can begin after its failure, and must not act alone then."""
+        if self._transaction is not None and self._transaction.unawaited:
+            self._transaction.require_open()
+        return self._call(method)
+
+    def _final_status(self, timeout_s: Duration | None) -> Steps[JobStatus]:
+        """Wait for the end of the job. A transaction reads it only afterwards, or each wait would be a conflict."""
+        transaction = self._open_transaction
+        jobs = yield from self._task.jobs.in_queue_of(self._id)
+        job = jobs.job(self._id, transaction)
+        if not job.is_changed:
+            status = yield from jobs.wait(self._id, timeout_s, self._note_queued)
+            if transaction is None or not status.has_ended:
+                return status
+        status = yield from job.status()
+        if status.has_ended:
+            return status
+        if job.is_changed:
+            raise InvalidRequest(f"job {self._id} runs only after the commit", advice="wait for its result after that")
+        raise Conflict(f"job {self._id} has ended since the transaction read it")
 
     def _result(self, timeout_s: Duration | None) -> Steps[R_co]:
         name, signature = f"job {self._id} of task {self._task.name}", self._task.signature
-        self._was_queued |= self._transaction is not None and self._transaction.has_committed
-        jobs = yield from self._task.jobs.in_queue_of(self._id)
-        status = yield from jobs.wait(self._id, timeout_s, self._note_queued)
+        self._was_queued |= self._is_new and self._transaction is not None and self._transaction.has_committed
+        status = yield from self._final_status(timeout_s)
         if not status.has_ended:
             raise Timeout(f"{name} is still {status.state}", advice="wait again, and check that a worker runs its task")
         if status.state == "dead":
@@ -77,7 +103,7 @@ class JobHandle(_Handle[R_co]):
 
     def status(self) -> JobStatus:
         """Return the present state of the job, with the error of a dead letter."""
-        return run(self._task.app.blocking().ask, self._status())
+        return run(self._task.app.blocking().ask, self._call(StoredJob.status))
 
     def result(self, *, timeout_s: Duration | None = None) -> R_co:
         """Wait for the end of the job, and return its result. Without `timeout_s`, it waits forever.
@@ -89,7 +115,19 @@ class JobHandle(_Handle[R_co]):
 
     def cancel(self) -> bool:
         """Keep a waiting job from running. Returns False if it is running or has ended."""
-        return run(self._task.app.blocking().ask, self._cancel())
+        return run(self._task.app.blocking().ask, self._change(StoredJob.cancel))
+
+    def run_now(self) -> bool:
+        """Queue a job that waits for its time or its retry. Returns False for a job in any other state."""
+        return run(self._task.app.blocking().ask, self._change(_run_now))
+
+
+def _run_now(job: StoredJob) -> Steps[bool]:
+    return job.run_now(wall_ms())
+
+
+def _unawaited(handle: _Handle[object]) -> list[str] | None:
+    return None if handle._open_transaction is None else handle._open_transaction.unawaited
 
 
 @twin_of(JobHandle)
@@ -97,10 +135,15 @@ class AsyncJobHandle(_Handle[R_co]):
     """`JobHandle` for asyncio."""
 
     async def status(self) -> JobStatus:
-        return await run_async(self._task.app.aio().ask, self._status())
+        return await run_async(self._task.app.aio().ask, self._call(StoredJob.status))
 
     async def result(self, *, timeout_s: Duration | None = None) -> R_co:
         return await run_async(self._task.app.aio().ask, self._result(timeout_s))
 
+    @awaited_before_commit("job", _unawaited)
     async def cancel(self) -> bool:
-        return await run_async(self._task.app.aio().ask, self._cancel())
+        return await run_async(self._task.app.aio().ask, self._change(StoredJob.cancel))
+
+    @awaited_before_commit("job", _unawaited)
+    async def run_now(self) -> bool:
+        return await run_async(self._task.app.aio().ask, self._change(_run_now))

@@ -87,7 +87,7 @@ class TaskAttributes(Generic[P, R_co]):
     def within(self, txn: Transaction | AsyncTransaction) -> "Task[P, R_co] | AsyncTask[P, R_co]":
         """Return this task in a transaction, whose commit queues the jobs: `mail.within(txn).enqueue(order)`.
 
-        In an AsyncTransaction, `enqueue` is awaited. Use a job's handle only after the commit.
+        The handles of `enqueue` and `job` belong to it until it ends. In an AsyncTransaction, calls are awaited.
         """
         app, choices = self._definition.app, self._choices._replace(txn=txn)
         if isinstance(txn, Transaction):
@@ -124,7 +124,7 @@ class Task(TaskAttributes[P, R_co]):
 
     def job(self, id: str) -> JobHandle[R_co]:
         """Return the handle of a job, by its own id or by the one that was given to `using`. This sends no request."""
-        return JobHandle(self._definition, id)
+        return JobHandle(self._definition, id, transaction=self._choices.buffer)
 
 
 def _unawaited(task: TaskAttributes[..., Any], *_: object) -> list[str] | None:
@@ -143,4 +143,4 @@ class AsyncTask(TaskAttributes[P, R_co]):
         return AsyncJobHandle(self._definition, job.id, is_new=job.is_new, transaction=self._choices.buffer)
 
     def job(self, id: str) -> AsyncJobHandle[R_co]:
-        return AsyncJobHandle(self._definition, id)
+        return AsyncJobHandle(self._definition, id, transaction=self._choices.buffer)

@@ -82,6 +82,13 @@ def prefix_of(key: bytes) -> bytes:
     return group + APP_MARK if apps.kind_of(key) == apps.QUEUE and key.startswith(APP_MARK, len(group)) else group
 
 
+def pause_key_of(key: bytes) -> bytes:
+    """The key of the pause of the queue of tasks that has this key, or b"" for any other key."""
+    app = apps.app_of(key)
+    is_of_tasks = app and key.startswith(apps.queues_prefix(app) + tasks.QUEUE_PREFIX.encode())
+    return prefix_of(key) + PAUSE if is_of_tasks else b""
+
+
 def is_in_section(key: bytes) -> bool:
     """Whether the key has the form of one among the records of a queue."""
     return _IN_SECTION.match(key) is not None

@@ -3,7 +3,7 @@
 Each change requires the version of the record that was listed. So a job that a worker takes meanwhile is left alone.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, Literal, NamedTuple
 
 from zkv.core.client import operations as ops
@@ -15,7 +15,7 @@ from zkv.core.client.tasks.listing import Found, JobFilter, ListedState, find_re
 from zkv.core.client.tasks.stored_job import cancellation, early_start
 from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import Delete, Put
-from zkv.errors import InvalidRequest, OutOfDiskSpace, QuotaExceeded
+from zkv.errors import InvalidRequest, OutOfDiskSpace, QuotaExceeded, ZkvError
 
 Action = Literal["cancel", "run_now", "requeue", "discard"]
 STATES_OF: Final[dict[Action, tuple[ListedState, ...]]] = {
@@ -58,6 +58,27 @@ def change_jobs(rows: QueueRows, action: Action, chosen: JobFilter, cursor: str 
     return Changed(list(versions), None if after is None else f"{after}.{first_version}")
 
 
+def change_all(
+    queues: Sequence[QueueRows],
+    action: Action,
+    chosen: JobFilter,
+    wall_ms: Callable[[], int],
+    report: Callable[[list[str], int], object],
+) -> Steps[int]:
+    """Change all selected jobs, and return their number. `report` gets the ids of each step, and the number so far."""
+    count = 0
+    for rows in queues:
+        cursor: str | None = ""
+        while cursor is not None:
+            try:
+                ids, cursor = yield from change_jobs(rows, action, chosen, cursor, wall_ms())
+            except ZkvError as error:
+                raise error.with_effect("unknown" if count else error.effect) from None
+            count += len(ids)
+            report(ids, count)
+    return count
+
+
 def _commit(rows: QueueRows, action: Action, found: Sequence[Found], wall_ms: int) -> Steps[dict[str, int]]:
     """Change the jobs together, or else each alone. Returns a version of its commit for each changed id."""
     if not found:
@@ -74,7 +95,10 @@ def _commit(rows: QueueRows, action: Action, found: Sequence[Found], wall_ms: in
         return dict.fromkeys([one.record.id for one in found], results[puts[0]] if puts else 0)
     if len(found) == 1:
         return {}
-    parts = yield from concurrently([_commit(rows, action, [one], wall_ms) for one in found])
+    try:
+        parts = yield from concurrently([_commit(rows, action, [one], wall_ms) for one in found])
+    except ZkvError as error:
+        raise error.with_effect("unknown") from None  # the other jobs can have changed
     return {job_id: version for part in parts for job_id, version in part.items()}
 
 

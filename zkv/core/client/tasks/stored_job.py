@@ -63,6 +63,14 @@ class StoredJob:
         self._id = job_id
         self._transaction = transaction
 
+    @property
+    def is_changed(self) -> bool:
+        """Whether the transaction queues, cancels or starts the job."""
+        keys = self._rows.body_key(self._id), self._rows.key(tasks.WHEN, self._id)
+        return self._transaction is not None and any(
+            self._transaction.writes_all([(self._rows.table, key)]) for key in keys
+        )
+
     def status(self) -> Steps[JobStatus]:
         """Read the state of the job."""
         status, _ = yield from self.status_and_version()

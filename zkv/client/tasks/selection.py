@@ -1,0 +1,118 @@
+"""The jobs of an app that a caller has selected by task, state and queue, and the pauses of its queues."""
+
+from collections.abc import AsyncIterator, Callable, Iterator
+from typing import TypeAlias
+
+from zkv.client.queues import wall_ms
+from zkv.client.runners import run, run_async
+from zkv.client.shared_methods import twin_of
+from zkv.client.tasks.definitions import AppTasks
+from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.steps import Steps
+from zkv.core.client.tasks import pauses
+from zkv.core.client.tasks.bulk import Action, change_all, states_for
+from zkv.core.client.tasks.inventory import stored_queues
+from zkv.core.client.tasks.listing import JobFilter, ListedJob, list_jobs
+from zkv.errors import InvalidRequest
+
+JobProgress: TypeAlias = Callable[[int], object]
+
+
+class _Selection:
+    """The base of JobSelection and AsyncJobSelection. Raises InvalidRequest."""
+
+    def __init__(self, app: AppTasks, task: str | None, state: str | None, queue: str | None) -> None:
+        for name in task, queue:
+            if not isinstance(name, str | None):
+                raise InvalidRequest(f"a task or queue is selected by its name, not by {name!r}")
+        self._app = app
+        self._chosen = JobFilter(task, state)
+        self._chosen.states()
+        self._queue = queue
+
+    def _queues(self) -> Steps[list[TaskRows]]:
+        names = (yield from stored_queues(self._app.name)) if self._queue is None else [self._queue]
+        return [TaskRows(self._app.name, name) for name in names]
+
+    def _change(self, action: Action, progress: JobProgress | None) -> Steps[int]:
+        states_for(action, self._chosen)
+        queues = yield from self._queues()
+        report = progress or (lambda _: None)
+        return (yield from change_all(queues, action, self._chosen, wall_ms, lambda _, count: report(count)))
+
+
+class JobSelection(_Selection):
+    """Iterates over ListedJob objects, which it reads in pages. `App.jobs` returns it.
+
+    Each method changes the jobs in batches, and returns their number. `progress` gets the number so far.
+    After an error, the earlier batches stay committed.
+    """
+
+    def __iter__(self) -> Iterator[ListedJob]:
+        ask = self._app.blocking().ask
+        for rows in run(ask, self._queues()):
+            cursor: str | None = ""
+            while cursor is not None:
+                jobs, cursor = run(ask, list_jobs(rows, self._chosen, cursor))
+                yield from jobs
+
+    def cancel(self, *, progress: JobProgress | None = None) -> int:
+        """Cancel the jobs that are queued, delayed or retrying."""
+        return run(self._app.blocking().ask, self._change("cancel", progress))
+
+    def run_now(self, *, progress: JobProgress | None = None) -> int:
+        """Queue the jobs that are delayed or retrying."""
+        return run(self._app.blocking().ask, self._change("run_now", progress))
+
+    def requeue(self, *, progress: JobProgress | None = None) -> int:
+        """Queue the dead letters again, with their attempts reset."""
+        return run(self._app.blocking().ask, self._change("requeue", progress))
+
+    def discard(self, *, progress: JobProgress | None = None) -> int:
+        """Delete the dead letters."""
+        return run(self._app.blocking().ask, self._change("discard", progress))
+
+
+@twin_of(JobSelection)
+class AsyncJobSelection(_Selection):
+    """`JobSelection` for asyncio. It is read with `async for`."""
+
+    async def __aiter__(self) -> AsyncIterator[ListedJob]:
+        ask = self._app.aio().ask
+        for rows in await run_async(ask, self._queues()):
+            cursor: str | None = ""
+            while cursor is not None:
+                jobs, cursor = await run_async(ask, list_jobs(rows, self._chosen, cursor))
+                for job in jobs:
+                    yield job
+
+    async def cancel(self, *, progress: JobProgress | None = None) -> int:
+        return await run_async(self._app.aio().ask, self._change("cancel", progress))
+
+    async def run_now(self, *, progress: JobProgress | None = None) -> int:
+        return await run_async(self._app.aio().ask, self._change("run_now", progress))
+
+    async def requeue(self, *, progress: JobProgress | None = None) -> int:
+        return await run_async(self._app.aio().ask, self._change("requeue", progress))
+
+    async def discard(self, *, progress: JobProgress | None = None) -> int:
+        return await run_async(self._app.aio().ask, self._change("discard", progress))
+
+
+def set_paused(app: AppTasks, queue: str, *, is_paused: bool) -> Steps[None]:
+    """Pause or resume a queue. Raises InvalidRequest for an unknown one, so that a typing error drops no pause."""
+    known = {task.options.queue for task in app.by_name.values()} | set((yield from stored_queues(app.name)))
+    if queue not in known:
+        advice = f"its queues of tasks are: {', '.join(sorted(known)) or 'none'}"
+        raise InvalidRequest(f"app {app.name} has no task, job or worker in a queue {queue!r}", advice=advice)
+    rows = TaskRows(app.name, queue)
+    yield from (pauses.pause(rows) if is_paused else pauses.resume(rows))
+
+
+def paused_queues(app: AppTasks) -> Steps[list[str]]:
+    """Return the names of the paused queues."""
+    paused = []
+    for queue in (yield from stored_queues(app.name)):
+        if (yield from pauses.is_paused(TaskRows(app.name, queue))):
+            paused.append(queue)
+    return paused

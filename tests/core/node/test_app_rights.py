@@ -22,6 +22,7 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import Delete, Increment, Put, Reason, ScanGroup
 from zkv.core.shard.grants.messages import CachedRead
 from zkv.core.shard.grants.reservations import EndReservation, Reserve
+from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.large_values.read_groups import ReadPiece
 from zkv.core.shard.read_views import messages as views
 from zkv.core.shard.request_groups import Group
@@ -66,6 +67,7 @@ def range_reads(nodes: AppNodes, start: bytes, end: bytes) -> list[Group]:
         views.ScanPinned(*HEAD, 7, NodeId(nodes.first), start, end, 10, True),
         nodes.batch(check),
         WaitForChange(*HEAD, (check,)),
+        ScanJobs(*HEAD, False, start, end, b"", 1, False),
         StampedScan(*HEAD, False, start, end, b"", 1, False, False),
         Reserve(*HEAD, 1, 1, (), (), ((start, end),)),
     ]

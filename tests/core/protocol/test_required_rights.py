@@ -38,6 +38,7 @@ from zkv.core.shard.grants.reservations import (
     RenewReservation,
     Reserve,
 )
+from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
@@ -177,6 +178,7 @@ GROUP_REQUESTS += [
     (RenewLease(*GROUP, ID), READERS),
     (RenewWithHits(*GROUP, ID, ()), READERS),
     (StampedRead(*GROUP, False, (b"k",), True), READERS),
+    (ScanJobs(*GROUP, False, b"", b"", b"", 1, False), READERS),
     (StampedScan(*GROUP, False, b"", b"", b"", 1, False, True), READERS),
     (StampedReserve(*GROUP, 1, 0, (b"k",), (), (), (b"l",)), READERS),
     (StampedReserve(*GROUP, 1, 0, (b"k",), (b"k",), (), ()), WRITERS),

@@ -7,13 +7,14 @@ import pytest
 
 from tests.core.shard.shards import ALICE, DictRows, Shard
 from zkv import limits
-from zkv.core.client.queues.rows import QueueRows
+from zkv.core.client.queues.rows import QueueRows, Record
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.formats.queues import LEASE
 from zkv.core.node.read_service import read_page
 from zkv.core.raft.messages import Entry, EntryKind
-from zkv.core.shard import queue_heads, records
+from zkv.core.shard import queue_heads, records, task_heads
 from zkv.core.shard.commands import MAJORITY, Delete, Operation, Put, ScanGroup, WriteGroup
+from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_layout import SPACE_BYTES, WriteBatch
 from zkv.ids import ShardId
 
@@ -88,3 +89,35 @@ def test_finished_jobs_are_not_passed(section: str, backlog: int, monkeypatch: p
         deleted += [job, lease]
         assert not [*shard.machine.rows.in_range({}, *queue.held)], "as a waiting worker checks it"
     assert not passed
+
+
+def jobs_page(shard: Shard, start: bytes, end: bytes, tag: str) -> list[bytes]:
+    group = ScanJobs(1, ShardId(1), 3, 1_000, False, start, end, b"", 99, False, tag.encode() * 8)
+    return [key for key, _, _ in read_page(shard.machine, shard.rows, group).rows]
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_scan_for_a_task_omits_only_other_jobs(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    rng, shard, tags = Random(seed), Shard(), dict[bytes, str]()
+    monkeypatch.setattr(limits, "QUEUE_TASK_KEYS", rng.choice([1, 2, 99]))
+    monkeypatch.setattr(task_heads, "_LEARNED_BYTES", rng.choice([1, 9_999]))
+    monkeypatch.setattr(task_heads, "_BYTES_MAX", rng.choice([2_000, 99_999]))
+    keys = [span.start + b"a" * length for span in (TASKS.ready, TASKS.timed) for length in range(9)]
+    for _ in range(200):
+        key, (start, end) = rng.choice(keys), sorted(rng.sample(keys, 2))
+        tag = tags[key] = rng.choice(["a", "b", ""])
+        shard.rows.apply(begin_turn(shard, Put(key, Record(tag * 32, task=tag).encode()) if tag else Delete(key)))
+        found = [one for one in jobs_page(shard, start, end, "a") if tags[one] != "b"]
+        assert found == sorted(one for one in tags if start <= one < end and tags[one] == "a")
+
+
+def test_scan_for_a_task_skips_the_jobs_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    shard = Shard()
+    monkeypatch.setattr(limits, "QUEUE_TASK_KEYS", 4)
+    assert jobs_page(shard, *TASKS.ready, "b") == []
+    puts = [
+        Put(TASKS.ready.start + bytes([n]), Record(tag * 32, task=tag).encode()) for n, tag in enumerate("a" * 50 + "c")
+    ]
+    shard.rows.apply(begin_turn(shard, *puts))
+    monkeypatch.delattr(DictRows, "scan")
+    assert jobs_page(shard, *TASKS.ready, "c") == [puts[-1].key]

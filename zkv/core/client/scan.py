@@ -49,6 +49,7 @@ class ScanWindow(NamedTuple):
     only_keys: bool = False  # see ScanKeys
     enough: int = 0  # see ScanKeys
     garbage_at_ms: int = 0  # see ScanGarbage
+    task_tag: bytes = b""  # see ScanJobs
 
 
 class ScanPage(NamedTuple):
@@ -121,6 +122,12 @@ def must_fetch_again(error: ZkvError, ahead_s: float, left_s: float) -> bool:
     before the consumer's call the request was sent. `left_s` is the rest of that call's timeout.
     """
     return is_temporary(error) and ahead_s >= _AHEAD_S_MIN and left_s > 0
+
+
+def page_request(table: str, window: ScanWindow) -> KeyRequest[ScanPage]:
+    """The request for the one page of a window."""
+    size = len(window.start) + len(window.end) + len(window.prefix) + OPERATION_BYTES
+    return KeyRequest(SCAN, table, read_level("linearizable"), (window,), _unchanged, size)
 
 
 class Scan:

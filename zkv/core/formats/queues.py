@@ -45,6 +45,7 @@ _ID: Final = rb"[0-9a-f]{24}(?:[0-9a-f]{8})?"  # the job of a task has the longe
 _WAITER: Final = rb"waiter/\d+"
 _COUNTER_BYTES: Final = 20  # the longest value of a row that is bookkeeping
 _RECORD: Final = re.compile(rb"[\x91-\x9f](?:\xb8|\xd9\x20)" + _ID)  # in msgpack, it begins with the id of the job
+_TASK_RECORD: Final = re.compile(rb"[\x91-\x9f]\xd9\x20[0-9a-f]{24}([0-9a-f]{8})")
 RECORD_BYTES: Final = 8_192  # more than any record has with its key
 
 
@@ -87,6 +88,12 @@ def pause_key_of(key: bytes) -> bytes:
     app = apps.app_of(key)
     is_of_tasks = app and key.startswith(apps.queues_prefix(app) + tasks.QUEUE_PREFIX.encode())
     return prefix_of(key) + PAUSE if is_of_tasks else b""
+
+
+def tag_in_record(value: bytes) -> bytes:
+    """The TAG of the task whose job has this record, or b"" for any other value."""
+    found = _TASK_RECORD.match(value)
+    return found[1] if found else b""
 
 
 def is_in_section(key: bytes) -> bool:

@@ -7,13 +7,15 @@ from msgspec.structs import astuple
 from zkv.core.message import Message
 from zkv.core.protocol.features import READ_STAMPS
 from zkv.core.shard.grants.reservations import Reserve
+from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.large_values.read_groups import ReadHeaders, ScanHeaders
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.stamped_reads import StampedRead, StampedReserve, StampedScan
 
-# Each earlier form lacks only the last fields.
-_UNSTAMPED: Final[dict[type[Message], type[Message]]] = {
+# These requests have the same protocol as READ_STAMPS. Each earlier form lacks only the last fields.
+_EARLIER: Final[dict[type[Message], type[Message]]] = {
     StampedRead: ReadHeaders,
+    ScanJobs: ScanHeaders,
     StampedScan: ScanHeaders,
     StampedReserve: Reserve,
 }
@@ -21,7 +23,7 @@ _UNSTAMPED: Final[dict[type[Message], type[Message]]] = {
 
 def in_form_for(protocol: int, group: Group) -> Group:
     """Return the request group in a form that a node of this protocol can decode. 0: it has stated no protocol."""
-    if protocol >= READ_STAMPS.since or type(group) not in _UNSTAMPED:
+    if protocol >= READ_STAMPS.since or type(group) not in _EARLIER:
         return group
-    earlier = _UNSTAMPED[type(group)]
+    earlier = _EARLIER[type(group)]
     return cast(Group, earlier(*astuple(group)[: len(earlier.__struct_fields__)]))

@@ -40,6 +40,7 @@ from zkv.core.shard.grants.reservations import (
     RenewReservation,
     Reserve,
 )
+from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values import read_groups as large
@@ -154,6 +155,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     ScanKeys: Right.READ,
     ReadKeys: Right.READ,
     StampedRead: Right.READ,
+    ScanJobs: Right.READ,
     StampedScan: Right.READ,
     WaitForChange: Right.READ,
     WaitInLine: Right.WRITE,  # it delays those behind it

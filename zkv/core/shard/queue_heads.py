@@ -13,6 +13,7 @@ from zkv import limits
 from zkv.core.formats.queues import APP_MARK, DELIMITER, SECTIONS
 from zkv.core.formats.tasks import DATES, SUBQUEUES, WAKEUP, WHEN
 from zkv.core.shard.key_layout import SPACE_BYTES, KvReader
+from zkv.core.shard.task_heads import TaskHeads
 
 _BOUNDS: Final = (*SECTIONS, SECTIONS[-1].replace(DELIMITER, b"0"))  # of the sections, after a queue's "NAME/"
 _HEADS_MAX: Final = 4_096
@@ -39,14 +40,18 @@ class QueueHeads:
 
     def __init__(self) -> None:
         self.heads: dict[bytes, _Head] = {}
+        self.of_tasks = TaskHeads()
         self._bytes = 0
 
-    def changed(self, key: bytes, *, exists: bool) -> None:
+    def changed(self, key: bytes, stored: bytes | None) -> None:
         """Note that the row with this engine key was written or deleted."""
-        head = self.heads.get(_section(key)[0])
+        first = _section(key)[0]
+        if self.of_tasks.sections:
+            self.of_tasks.changed(first, key, stored)
+        head = self.heads.get(first)
         if head is None or key >= head.end:
             return
-        place = bisect_left(head.keys, key)
+        place, exists = bisect_left(head.keys, key), stored is not None
         is_listed = place < len(head.keys) and head.keys[place] == key
         if exists and not is_listed:
             self._insert(head, place, key)
@@ -111,9 +116,11 @@ class QueueReader:
     """Reads an engine with the help of the heads. A scan must end before the next scan or change begins.
 
     With `learns`, the engine must have all applied entries. Otherwise a scan may omit rows that these have deleted.
+    With a `tag`, a scan within one section may omit the jobs of other tasks.
     """
 
-    def __init__(self, heads: QueueHeads, engine: KvReader, *, learns: bool) -> None:
+    def __init__(self, heads: QueueHeads, engine: KvReader, *, learns: bool, tag: bytes = b"") -> None:
+        self._tag = tag
         self._heads = heads
         self._engine = engine
         self._learns = learns
@@ -126,6 +133,9 @@ class QueueReader:
         """The rows with start <= key < end, in key order or in reverse."""
         if reverse:
             return self._engine.scan(start, end, reverse=True)
+        if self._tag and end <= (bounds := _section(start))[1]:
+            whole = QueueReader(self._heads, self._engine, learns=True)  # it makes a head, so changes are reported
+            return self._heads.of_tasks.scan(whole, bounds, self._tag, start, end)
         return self._heads.scan(self._engine, start, end, learns=self._learns)
 
 

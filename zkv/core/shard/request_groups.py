@@ -38,6 +38,7 @@ from zkv.core.shard.grants.reservations import (
     Reserve,
     Reserved,
 )
+from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import HeaderReads, ReadPiece, SnapshotHeaders
@@ -54,7 +55,7 @@ from zkv.core.shard.stamped_reads import (
 from zkv.core.shard.waiting.messages import Changed, WaitForChange, WaitInLine
 
 WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
-_Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage | StampedScan
+_Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage | ScanJobs | StampedScan
 _Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead | StampedRead
 ReadingGroup = _Reads | _Scans | WaitForChange | WaitInLine | ReadChanges | HeaderReads
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites | PinChanges | PinChangesAndClock  # for the leader of the shard

@@ -6,6 +6,7 @@ from zkv.core.protocol.earlier_forms import in_form_for
 from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.shard.commands import GetWithTtl, Page, ReadGroup, ScanGroup, Values
 from zkv.core.shard.garbage_scan import ScanGarbage
+from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.request_groups import Group
@@ -33,6 +34,8 @@ def scan_group(head: Head, window: ScanWindow, partitioner: Partitioner, level: 
         return in_form_for(protocol, StampedScan(*head, *rows, level == STAMPED))
     if window.only_keys and protocol >= OLDEST_PROTOCOL:
         return ScanKeys(*head, *rows, window.enough)
+    if window.task_tag:
+        return in_form_for(protocol, ScanJobs(*head, *rows, window.task_tag))
     if window.garbage_at_ms:
         return ScanGarbage(*head, *rows, window.garbage_at_ms)
     return (CountKeys if window.is_count else ScanGroup)(*head, *rows)

@@ -1,7 +1,7 @@
 """Lists the jobs of a queue by task and state. This needs no code of the tasks, and writes nothing.
 
-The sections are read in the order in which a waiting job passes them. So a list has each job that waits all the time,
-and can have it twice if it moves meanwhile.
+The sections are read in the order in which a waiting job passes them. So a job that becomes due meanwhile is not
+missed, but can appear twice.
 """
 
 import re
@@ -17,7 +17,7 @@ from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.large_values.reads import get_header
 from zkv.core.client.queues.rows import QueueRows, Record, Span
 from zkv.core.client.queues.task_rows import TaskRows
-from zkv.core.client.scan import ScanRow
+from zkv.core.client.scan import ScanRow, ScanWindow, page_request
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.formats import tasks
 from zkv.core.shardmap.partitioner import after_prefix
@@ -26,7 +26,7 @@ from zkv.errors import InvalidRequest
 ListedState = Literal["running", "delayed", "retrying", "queued", "dead"]
 STATES: Final[tuple[ListedState, ...]] = get_args(ListedState)
 _SCANS_MAX: Final = 10  # for one page
-_CURSOR: Final = re.compile(r"([0-9])-((?:[0-9a-f]{2})*)")  # a section, and a key in it
+_CURSOR: Final = re.compile(r"([0-9])-((?:[0-9a-f]{2}){0,1024})")  # a section, and a key in it
 
 
 class JobFilter(NamedTuple):
@@ -93,14 +93,17 @@ def find_records(
     sections = yield from _sections(rows, task)
     place, position = _decode_cursor(cursor)
     found: list[Found] = []
-    scans = 0
+    tag = b"" if task is None else tasks.tag_of(task).encode()
+    scans, rows_max = 0, min(limit, limits.SCAN_PAGE_ROWS_MAX)
     while place < len(sections) and len(found) < limit and scans < _SCANS_MAX:
         span, possible = sections[place]
         start, after = max(span.start, position), None
         if start < span.end and not set(possible).isdisjoint(states):
             scans += 1
-            rows_max = limit if task is None else limits.SCAN_PAGE_ROWS_MAX
-            page = yield from result_of(rows.page(Span(start, span.end), rows_max))
+            window = ScanWindow(start, span.end, b"", rows_max, False, None, task_tag=tag)
+            page = yield from result_of(page_request(rows.table, window))
+            if page.position is not None:  # a further scan is needed only if few rows match
+                rows_max = limits.SCAN_PAGE_ROWS_MAX
             found += [one for one in (yield from _jobs_in(rows, page.rows, task, possible)) if one.state in states]
             after = found[limit].row[0] if len(found) > limit else page.position
         place, position = (place + 1, b"") if after is None else (place, after)

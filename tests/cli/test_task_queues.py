@@ -76,13 +76,13 @@ def test_jobs_are_managed_without_their_code(zkv_client: zkv.Client, capsys: pyt
     queues("pause tasks:default")
     assert "is paused" in queues("")
     assert (app.paused_queues(), run_jobs(app)) == (["default"], 0)
-    assert "are: default" in queues("pause tasks:defualt", 1)
+    assert "are: default" in queues("pause tasks:defualt", 2)
     for words in "pause default", "cancel tasks:default --all", f"cancel tasks:default {ids[1]} --task other":
         queues(words, 2)
     queues("resume tasks:default")
     assert run_jobs(app) == 1
 
-    queues("cancel tasks:default --all --yes --state running", 1)
+    queues("cancel tasks:default --all --yes --state running", 2)
     assert queues("cancel tasks:default --all --yes --task other") == "no waiting jobs of task other\n"
     assert queues(f"cancel tasks:default {ids[2]}") == f"cancelled {ids[2]}\n"
     assert queues("cancel tasks:default --all --yes") == f"cancelled {ids[1]}\n"

@@ -114,6 +114,7 @@ def test_scan_for_a_task_omits_only_other_jobs(seed: int, monkeypatch: pytest.Mo
 def test_scan_for_a_task_skips_the_jobs_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
     shard = Shard()
     monkeypatch.setattr(limits, "QUEUE_TASK_KEYS", 4)
+    shard.rows.apply(begin_turn(shard, Put(b"other", b"")))
     assert jobs_page(shard, *TASKS.ready, "b") == []
     puts = [
         Put(TASKS.ready.start + bytes([n]), Record(tag * 32, task=tag).encode()) for n, tag in enumerate("a" * 50 + "c")

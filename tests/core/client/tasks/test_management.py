@@ -155,3 +155,12 @@ def test_pause_is_refused_beside_a_worker_that_would_ignore_it(site: TaskSite) -
     site.do(result_of(ops.put(rows.key(tasks.WORKER, "0" * 16), worker, table=rows.table)))
     with pytest.raises(NotPossible, match="web1:42"):
         site.do(pause(rows))
+
+
+def test_concurrent_calls_in_a_transaction_start_a_job_once(site: TaskSite) -> None:
+    site.enqueue(MAIL, id="a", delay_s=100)
+    transaction = TransactionBuffer()
+    calls = [site.start(site.jobs(MAIL).job("a", transaction).run_now(0)) for _ in range(2)]
+    site.finish(*calls)
+    site.do(transaction.run_commit())
+    assert (sorted(call.result for call in calls), len(listed(site))) == ([False, True], 1)

@@ -201,9 +201,8 @@ class QueueRows:
     def enqueue_in(self, transaction: TransactionBuffer, record: Record, delay_ms: int) -> None:
         """Enqueue a record at the commit of a transaction. A delay counts from the beginning of that commit."""
         if delay_ms:
-            transaction.write_timed(
-                self.table, self.timed.start, self._start_ms, partial(self._delayed, record, delay_ms)
-            )
+            writes, name = partial(self._delayed, record, delay_ms), self.body_key(record.id)
+            transaction.write_timed(self.table, self.timed.start, self._start_ms, writes, name=name, subject=record)
         else:
             transaction.append_unique(self.table, self.ready.start, record.id.encode(), record.encode())
 

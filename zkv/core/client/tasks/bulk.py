@@ -24,7 +24,7 @@ STATES_OF: Final[dict[Action, tuple[ListedState, ...]]] = {
     "requeue": ("dead",),
     "discard": ("dead",),
 }
-_BATCH_JOBS: Final = 100  # a job needs up to 8 operations
+_BATCH_JOBS: Final = 100  # a job needs up to 9 operations
 
 
 class Changed(NamedTuple):

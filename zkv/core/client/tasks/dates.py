@@ -63,8 +63,10 @@ class NewDates:
 
     def enqueue_in(self, transaction: TransactionBuffer, record: Record, date_ms: int) -> None:
         """Store a record with its date at the commit of a transaction."""
-        writes = partial(self._writes, record, date_ms)
-        transaction.write_timed(self._rows.table, self._rows.dates.start, self._moment, writes)
+        writes, name = partial(self._writes, record, date_ms), self._rows.body_key(record.id)
+        transaction.write_timed(
+            self._rows.table, self._rows.dates.start, self._moment, writes, name=name, subject=record
+        )
 
     def _moment(self) -> Steps[_Moment]:
         """The write gives a version above those of all earlier jobs. Its TTL also logs the clock, as a delay needs."""

@@ -2,11 +2,12 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple, cast
 
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.large_values.reads import get_header, read_range
+from zkv.core.client.queues.rows import Record
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps, result_of
@@ -62,6 +63,7 @@ class StoredJob:
         self._rows = rows
         self._id = job_id
         self._transaction = transaction
+        self._seen: dict[bytes, bytes | None] = {}  # what the transaction has returned
 
     @property
     def is_changed(self) -> bool:
@@ -94,6 +96,8 @@ class StoredJob:
         """Keep a queued or delayed job from running, and free its id. Returns False for a job in any other state."""
         rows, job_id = self._rows, self._id
         while True:
+            if self._unwritten() is not None:
+                return (yield from self._write_instead(rows.discard(job_id)))
             body = yield from self._body()
             state, row = yield from self._find()
             if body is None or state in ("running", "dead"):
@@ -111,12 +115,26 @@ class StoredJob:
         """End the delay of a job. Returns False if it is not delayed."""
         rows = self._rows
         while True:
+            if (record := self._unwritten()) is not None:
+                return (yield from self._write_instead(rows.to_end(record.ready_from(wall_ms))))
             body = yield from self._body()
             state, row = yield from self._find()
             if body is None or row is None or state != "delayed" or not body[2].startswith(rows.record(row).nonce):
                 return False
             if (yield from self._write([CheckVersion(body[0], body[1]), *early_start(rows, row, wall_ms)])):
                 return True
+
+    def _unwritten(self) -> Record | None:
+        """The record of a delayed job that the transaction queues. It gets its key only at the commit."""
+        if self._transaction is None:
+            return None
+        return cast(Record | None, self._transaction.timed_subject(self._rows.table, self._rows.body_key(self._id)))
+
+    def _write_instead(self, operations: Sequence[AtomicOperation]) -> Steps[bool]:
+        assert self._transaction is not None
+        self._transaction.withdraw_timed(self._rows.table, self._rows.body_key(self._id))
+        self._seen.clear()
+        return self._write(operations)
 
     def _body(self) -> Steps[ScanRow | None]:
         """Read the row of the body, with at least its nonce. The client of a gateway loads no whole large value."""
@@ -141,6 +159,8 @@ class StoredJob:
         return JobStatus("done", outcome.result, _REFUSED if outcome.result is None else "", attempts=outcome.attempts)
 
     def _unfinished(self) -> Steps[JobStatus]:
+        if self._unwritten() is not None:
+            return JobStatus("delayed")
         state, row = yield from self._find()
         if row is None or state == "queued":
             return JobStatus(state)
@@ -175,6 +195,7 @@ class StoredJob:
         table = self._rows.table
         if self._transaction is not None:
             values = yield from self._transaction.mget(table, keys, check=True)
+            self._seen.update(values)
             return [None if value is None else (key, ANY_VERSION, value) for key, value in values.items()]
         entries = yield from concurrently([result_of(ops.get_entry(key, table=table)) for key in keys])
         return [None if one is None else (key, one.version, one.value) for key, one in zip(keys, entries, strict=True)]
@@ -184,6 +205,9 @@ class StoredJob:
         table, transaction = self._rows.table, self._transaction
         if transaction is None:
             return (yield self._rows.batch(*operations)) is not None
+        if any(transaction.value(table, key) != value for key, value in self._seen.items()):
+            self._seen.clear()  # a concurrent call in the same transaction has changed the job
+            return False
         for one in operations:
             if isinstance(one, Append):
                 transaction.append_unique(table, one.key, self._id.encode(), one.value)

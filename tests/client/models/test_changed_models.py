@@ -1,17 +1,17 @@
 """Typed collections on documents that another model has written: undeclared fields, defaults, types and names."""
 
-from dataclasses import dataclass, field
 from datetime import date, datetime
 from decimal import Decimal
 from itertools import count
-from typing import Any, Literal
+from typing import Any
 from unittest.mock import ANY
 from uuid import UUID
 
 import pytest
-from pydantic import AliasChoices, BaseModel, Field, model_validator
+from pydantic import BaseModel, model_validator
 
 import zkv
+from tests.client.models.carts import Bill, Card, Cart, Line, Renamed
 from tests.client.models.memory_database import database, holding
 from tests.client.models.orders import AT, DAY, DOCUMENT, ID, ORDERS, VALUES, models
 from tests.documents.store.shop import Shop
@@ -19,37 +19,6 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.reading.intercepted_requests import with_requests
 
 THINGS = Namespace("shop", "things")
-
-
-@dataclass
-class Line:
-    sku: str
-    count: int = 1
-
-
-@dataclass
-class Cart:
-    id: int
-    lines: list[Line] = field(default_factory=list)
-    by_name: dict[str, Line] = field(default_factory=dict)
-    credits: int = 10
-    rank: int = 0
-
-
-class Card(BaseModel):
-    kind: Literal["card"] = "card"
-    number: str
-    fee: int = 0
-
-
-class Bill(BaseModel):
-    kind: Literal["bill"] = "bill"
-    days: int
-
-
-class Renamed(BaseModel):
-    id: int
-    remark: str = Field("", validation_alias=AliasChoices("remark", "note"))
 
 
 def gifts(carts: Any) -> list[Any]:

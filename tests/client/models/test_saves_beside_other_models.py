@@ -1,50 +1,21 @@
 """Writes of one model on documents that another one has written: two names of a field, and whose fields are kept."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
 from enum import Enum
 from functools import partial
-from typing import Any, Literal
+from typing import Any
 from uuid import uuid4
 
 import pytest
 from pydantic import AliasChoices, BaseModel, Field, create_model
 
 import zkv
-from tests.client.models.memory_database import database
+from tests.client.models.carts import Bill, Card, Cart, Line, Renamed
+from tests.client.models.memory_database import holding
 from tests.client.models.orders import models
-from tests.documents.store.shop import Shop
 from zkv.client.models.shapes import fields_in
-
-
-@dataclass
-class Line:
-    sku: str
-    count: int = 1
-
-
-@dataclass
-class Cart:
-    id: int
-    lines: list[Line] = field(default_factory=list)
-    credits: int = 10
-
-
-class Card(BaseModel):
-    kind: Literal["card"] = "card"
-    number: str
-    fee: int = 0
-
-
-class Bill(BaseModel):
-    kind: Literal["bill"] = "bill"
-    days: int
-
-
-class Renamed(BaseModel):
-    id: int
-    remark: str = Field("", validation_alias=AliasChoices("remark", "note"))
 
 
 class Aliased(BaseModel):
@@ -61,13 +32,6 @@ class Tree(BaseModel):
 
 class Token(BaseModel):
     value: Any = Field(default_factory=uuid4)
-
-
-def holding(model: Any, *documents: dict[str, Any], indexes: Any = ()) -> Any:
-    things = database(Shop()).collection("things", model, indexes=indexes)
-    things.ensure_indexes()
-    things.raw.insert_many([{"_id": id, **one} for id, one in enumerate(documents)])
-    return things
 
 
 @pytest.mark.parametrize("unrelated", [1, "many"])

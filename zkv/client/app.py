@@ -231,11 +231,9 @@ class App:
 
         def decorate(function: Callable[P, R]) -> Memoized[P, R]:
             stored = result_codec(function, codec)
-            memoized: Memoized[P, R] = Memoized(
+            return Memoized(
                 self._connection, stored, policy, name, function, app=self._name, ignore=ignore, group=group
             )
-            self._declared.cached_functions.add(memoized)
-            return memoized
 
         return decorate
 

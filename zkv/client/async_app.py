@@ -186,11 +186,9 @@ class AsyncApp:
 
         def decorate(function: Callable[P, Awaitable[R]]) -> AsyncMemoized[P, R]:
             stored = result_codec(function, codec)
-            memoized: AsyncMemoized[P, R] = AsyncMemoized(
+            return AsyncMemoized(
                 self._connection, stored, policy, name, function, app=self._name, ignore=ignore, group=group
             )
-            self._declared.cached_functions.add(memoized)
-            return memoized
 
         return decorate
 

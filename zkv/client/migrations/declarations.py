@@ -1,4 +1,4 @@
-"""The models, migrations and cached functions of an app. The blocking and the asyncio form of the app share them."""
+"""The models and migrations of an app. The blocking and the asyncio form of the app share them."""
 
 import gc
 from collections import defaultdict
@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
-from weakref import WeakKeyDictionary, WeakSet
+from weakref import WeakKeyDictionary
 
 from zkv.client.tasks.definitions import is_defined_again
 
@@ -45,7 +45,6 @@ class Declarations:
     """A model counts while the program has its handle, so a function can open collections any number of times."""
 
     def __init__(self) -> None:
-        self.cached_functions: WeakSet[Any] = WeakSet()
         self._models: WeakKeyDictionary[Declaration[Any], None] = WeakKeyDictionary()
         self._migrations: list[_Registered] = []
 
@@ -59,7 +58,6 @@ class Declarations:
 
     def include(self, other: "Declarations") -> None:
         """Add what another object of the same app has declared."""
-        self.cached_functions |= other.cached_functions
         self._models.update(other._models)
         self._migrations += other._migrations
 

@@ -6,7 +6,6 @@ The documents come before the indexes, because a migration can remove the duplic
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
 
 from zkv.client.migrations.declarations import Declarations, DeclaredCollection
 from zkv.client.migrations.forms import in_form
@@ -24,8 +23,6 @@ from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.duplicates import DuplicateFinder
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Namespace
-
-_CACHE_LEVELS_MIN: Final = 4  # for functions that call themselves, and those that only another release has
 
 
 def migrate(
@@ -46,8 +43,7 @@ def migrate(
         yield from collection.documents(progress or (lambda *_: None))
     if not check:
         # Also if no document has changed: an earlier run may have been killed after its last one.
-        for _ in range(max(len(declared.cached_functions), _CACHE_LEVELS_MIN)):
-            yield from drop_results_of_app(tasks.name)
+        yield from drop_results_of_app(tasks.name)
     for collection in collections:
         yield from collection.indexes(prune=prune)
     yield from migrate_queues(tasks, report, prune=prune)

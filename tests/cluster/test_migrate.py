@@ -15,8 +15,11 @@ from typing import Any
 
 import pytest
 from bson import Decimal128
+from pydantic import create_model
 
 import zkv
+from tests.client.models.carts import Renamed
+from tests.client.models.orders import models
 from tests.cluster.users import PASSWORD, target
 from zkv.client import documents
 from zkv.client.queues import surroundings
@@ -34,7 +37,7 @@ from zkv.testing import Cluster, run_jobs
 
 pytestmark = pytest.mark.cluster
 NewRelease = Callable[[], zkv.App]
-NAMES = [f"desk{number}" for number in range(20)]
+NAMES = [f"desk{number}" for number in range(30)]
 _numbers = count()
 MODULE = """import zkv
 app = zkv.AsyncApp({name!r})
@@ -320,3 +323,32 @@ def test_command_covers_all_objects_of_its_app(cluster: Cluster, release: NewRel
     (tmp_path / "desk.py").write_text(MODULE.format(name=app.name) + backend)
     for module in ("desk:backend", "desk"):
         assert "pending: 1; problems: 0" in command(tmp_path, 1, module, "--check", "--address", target(cluster))
+
+
+@pytest.mark.parametrize("place", ["", "items.0."])
+def test_value_that_only_the_old_name_has_is_listed_and_kept(release: NewRelease, place: str) -> None:
+    app, note, remark = release(), place + "note", place + "remark"
+    things = app.collection("things", models(items=list[Renamed])[0] if place else Renamed)
+    for id, name in enumerate(["remark", "note", "note", "note"]):
+        things.raw.insert_one({"_id": id, "items": [{"id": 0, name: "a"}]} if place else {"_id": id, name: "a"})
+    app.migrate()
+    things.raw.update_many({"_id": {"$lt": 2}}, {"$set": {note: "from the old release"}})
+    old = release().collection("things", create_model("Old", note=(str | None, None), items=(list[dict[str, Any]], [])))
+    old.update_one({"_id": 2}, {"$unset": {note: 1}})
+    stored = things.raw.find().to_list()
+
+    @things.migration({note: {"$exists": True}})
+    def remove_note(thing: dict[str, Any]) -> None:
+        del (thing["items"][0] if place else thing)["note"]
+
+    assert listed(app.migrate(check=True).problems) == {"`remark` differs from its old name `note`": ["0", "1", "2"]}
+    with pytest.raises(zkv.NotPossible, match="differs from its old name"):
+        app.migrate()
+    assert things.raw.find().to_list()[:3] == stored[:3]
+    things.raw.update_one({"_id": 0}, {"$set": {remark: "from the old release"}})
+    things.raw.update_one({"_id": 1}, {"$set": {note: "a"}})
+    things.raw.update_one({"_id": 2}, {"$unset": {remark: 1}})
+    app.migrate()
+    assert app.migrate(check=True).passed
+    assert "note" not in str(things.raw.find().to_list())
+    assert [(one.items[0] if place else one).remark for one in things.find()] == ["from the old release", "a", "", "a"]

@@ -27,6 +27,7 @@ from zkv.documents.store.writing.update_delete_many import modify_all
 PAGE_DOCUMENTS = 200  # they share a commit, which another write to any of them delays
 _STORING: Final = "the collection refuses the result"
 Change = Callable[[Document], Document]  # it leaves its argument as it is, and raises Rejected
+Admit = Callable[[Document], None]  # it raises Rejected for a stored document that no step may change
 
 
 class Rejected(DocumentError):
@@ -58,14 +59,16 @@ class Outcome(NamedTuple):
 class _Rules:
     """Decides what becomes of a document, without any request."""
 
-    def __init__(self, migrations: Sequence[Migration], in_form: Change, collection: Collection) -> None:
+    def __init__(self, migrations: Sequence[Migration], in_form: Change, admit: Admit, collection: Collection) -> None:
         collation = effective(None, collection.collation)
         self._tests = [(one, Query(one.filter, collation=collation).compile_filter().matches) for one in migrations]
         self._in_form = in_form
+        self._admit = admit
         self._validation = collection.validation
 
     def outcome(self, stored: Document) -> Outcome:
         try:
+            self._admit(stored)
             return self._migrated(stored)
         except Rejected as rejection:
             return Outcome(stored, rejection=rejection)
@@ -133,13 +136,14 @@ def migrate_documents(
     report: Callable[[Sequence[Outcome]], None],
     *,
     writes: bool,
+    admit: Admit = lambda _: None,
 ) -> Steps[None]:
     """Read all documents, and `report` the outcomes of each page. Only with `writes` are they stored before."""
     state = store._state
     collection = yield from state.catalogue.without_view(namespace)
     if collection is None:
         return
-    rules = _Rules(migrations, in_form, collection)
+    rules = _Rules(migrations, in_form, admit, collection)
     scan = Matches(state, namespace, Query())
     while not scan.is_finished:
         page = yield from scan.next_page(PAGE_DOCUMENTS)

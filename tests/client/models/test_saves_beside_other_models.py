@@ -15,6 +15,7 @@ import zkv
 from tests.client.models.carts import Bill, Card, Cart, Line, Renamed
 from tests.client.models.memory_database import holding
 from tests.client.models.orders import models
+from zkv.client.migrations.forms import in_form
 from zkv.client.models.shapes import fields_in
 
 
@@ -66,7 +67,7 @@ def test_new_name_can_change_alone_and_outlive_the_old_one() -> None:
     things.raw.update_one({}, {"$set": {"remark": "c"}})
     assert things.find_one().remark == "c"
     things.raw.update_one({}, {"$unset": {"note": 1}})
-    assert things._declared.form.migrated(things.raw.find_one()) == {"_id": 0, "remark": "c"}
+    assert in_form([things._declared], things.raw.find_one()) == {"_id": 0, "remark": "c"}
 
 
 def test_renames_in_models_that_allow_or_forbid_extras() -> None:

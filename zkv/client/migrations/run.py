@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 
 from zkv.client.migrations.declarations import Declarations, DeclaredCollection
-from zkv.client.migrations.forms import in_form
+from zkv.client.migrations.forms import in_form, require_equal_names
 from zkv.client.migrations.queues import migrate_queues
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
 from zkv.client.tasks.definitions import AppTasks
@@ -84,9 +84,10 @@ class _CollectionRun:
             read += len(outcomes)
             progress(self._name, read, max(read, total))
 
-        models = {(one.mapping.model, one.mapping.times): one for one in self._declared.models}
-        migrations, form = self._declared.migrations, partial(in_form, list(models.values()))
-        yield from migrate_documents(store, self._namespace, migrations, form, add_page, writes=not report.is_check)
+        models = list({(one.mapping.model, one.mapping.times): one for one in self._declared.models}.values())
+        form, admit = partial(in_form, models), partial(require_equal_names, models)
+        migrations, writes = self._declared.migrations, not report.is_check
+        yield from migrate_documents(store, self._namespace, migrations, form, add_page, writes=writes, admit=admit)
         # Without a step, they could only find a key that has moved to another document during the scan.
         if any(step.subject == self._name for step in report.steps):
             self._add_duplicates(existing, "existing unique index")

@@ -15,7 +15,6 @@ from bson import Binary, Decimal128, Int64, ObjectId
 from zkv.client.models.deviations import deviations, selector
 from zkv.client.models.form_checks import FieldChecks
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.old_names import unused_marks
 from zkv.client.models.shapes import Field, Refused, converts_objects
 from zkv.client.models.stored_tests import LOGICAL, OF_STORED, both_versions, has_any, split, stored_paths, with_stored
 from zkv.client.models.undeclared import MOVED, RESIZED, SAVED, Merge
@@ -63,7 +62,7 @@ class ModelForm(Generic[M]):
         with self.mapping.refusing("a document cannot be stored in its model's form"):
             changed = self.lens(None, False).failing(document) + self.mapping.changed_by_read(document, model)
             fields = [one for one in self.mapping.fields if one in changed and one.stored != "_id"]
-            if not fields and not unused_marks(document):
+            if not fields:
                 return document
             shown = document | values.store_fields(model, fields, name)
             content = encode(self.merged(document, shown, shown, {one.stored: SAVED for one in fields}))

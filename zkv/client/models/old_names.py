@@ -2,10 +2,10 @@
 
 If a document has a field only under an old name such as `note`, a write stores it under both names. It also stores the
 mark `_zkv_copy_note`, which is a digest of the value. The mark tells a copy from a leftover or an unrelated field of
-that name, and it shows whether an older release has changed the copy.
+that name, and it shows whether an older release has changed or removed the copy.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from hashlib import blake2b
 from typing import Any, Final
 
@@ -26,11 +26,10 @@ def held_names(stored: Mapping[str, Any], field: Field) -> list[str]:
 def require_unchanged_copies(stored: Mapping[str, Any], field: Field) -> None:
     """Raise Refused if an older release has given a copy a value that the field's own name lacks."""
     held = held_names(stored, field)
-    for name in field.other_names:
-        differs = name in held and sort_key(stored[name]) != sort_key(stored[held[0]])
-        if differs and stored[_MARK + name] != _digest(stored[name]):
+    for name in unread_names(stored, field):
+        if name in held:
             what = f"`{held[0]}` and `{name}` are names of one field, but have different values since `{name}` changed"
-            raise Refused(what, "delete the outdated one in a migration, and run `zkv migrate`")
+            raise Refused(what, "make them equal through `raw`; `zkv migrate --check` lists such documents")
 
 
 def with_field(stored: Document, field: Field, value: Any, *, keeps_copies: bool) -> Document:
@@ -48,12 +47,29 @@ def with_field(stored: Document, field: Field, value: Any, *, keeps_copies: bool
             written |= {name: value, _MARK + name: _digest(value)}
         elif name in held:
             del written[name]
+            written.pop(_MARK + name, None)
     return written
 
 
-def unused_marks(stored: Mapping[str, Any]) -> list[str]:
-    """List the marks whose old name has been removed."""
-    return [name for name in stored if name.startswith(_MARK) and name.removeprefix(_MARK) not in stored]
+def unread_names(stored: Mapping[str, Any], field: Field) -> Iterator[str]:
+    """Yield the old names that an older release may have set or removed, without an effect on what is read."""
+    present = [name for name in field.names if name in stored]
+    for name in field.other_names if present else ():
+        value, mark = stored[present[0]], stored.get(_MARK + name)
+        if name in stored:
+            if sort_key(stored[name]) != sort_key(value) and mark != _digest(stored[name]):
+                yield name
+        elif mark == _digest(value):
+            yield name
+
+
+def without_unused_marks(stored: Any) -> Any:
+    """Return a value without the marks whose old name has been removed, at any depth."""
+    if isinstance(stored, list):
+        return list(map(without_unused_marks, stored))
+    if isinstance(stored, dict):
+        return {name: without_unused_marks(one) for name, one in stored.items() if name.removeprefix(_MARK) in stored}
+    return stored
 
 
 def _digest(value: Any) -> str:

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, Final
 
 from zkv.client.models.building import build
-from zkv.client.models.old_names import held_names, unused_marks, with_field
+from zkv.client.models.old_names import held_names, with_field
 from zkv.client.models.shapes import Field, Refused, Shape, extra_of, fields_in, has_hooks
 from zkv.client.models.values import Values
 from zkv.documents.store.layout.bson_codec import Document
@@ -75,8 +75,6 @@ class Merge:
                 value = self._value(old, shown.get(field.stored), new.get(field.stored, MISSING), field.shape, part)
                 merged = with_field(merged, field, value, keeps_copies=extra_of(kind) != "forbid")
         merged |= {name: one for name, one in new.items() if name not in names}
-        for name in unused_marks(merged):
-            del merged[name]
         return {name: merged[name] for name in new} if merged.keys() == new.keys() else merged
 
     def _value(self, stored: Any, shown: Any, new: Any, shape: Shape, written: Any) -> Any:

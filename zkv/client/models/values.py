@@ -238,7 +238,7 @@ class WrittenValues(Values):
 
 @lru_cache(256)
 def _warn_of_two_names(model: str, used: str, other: str) -> None:
-    advice = "if they are one field, keep one of them in a migration"
+    advice = "`zkv migrate --check` lists the documents in which they differ"
     _log.warning("%s reads `%s` and ignores `%s`, which can have different values; %s", model, used, other, advice)
 
 

@@ -352,3 +352,22 @@ def test_value_that_only_the_old_name_has_is_listed_and_kept(release: NewRelease
     assert app.migrate(check=True).passed
     assert "note" not in str(things.raw.find().to_list())
     assert [(one.items[0] if place else one).remark for one in things.find()] == ["from the old release", "a", "", "a"]
+
+
+def test_prune_keeps_the_unique_rule_of_a_model_that_only_a_function_opens(release: NewRelease) -> None:
+    def notes() -> zkv.TypedCollection[Renamed]:
+        return app.collection("tickets", Renamed, indexes=[zkv.Index("remark", unique=True), zkv.Index({"remark": -1})])
+
+    tickets = tickets_of(app := release())
+    notes().ensure_indexes()
+    report = app.migrate(check=True, prune=True)
+    assert listed(report.problems) == {"the unique index remark_1 is not dropped": []}
+    assert [(one.what, "function" in one.detail) for one in report.steps] == [("drop the index remark_-1", True)]
+    with pytest.raises(zkv.NotPossible, match="drop_index"):
+        app.migrate(prune=True)
+    assert tickets.raw.index_information().keys() == {"_id_", "remark_1"}
+    opened = notes()
+    assert listed(app.migrate(prune=True).steps) == {"build the index remark_-1": []}
+    del opened
+    assert [one.detail for one in app.migrate(prune=True).steps] == ["", ""]
+    assert tickets.raw.index_information().keys() == {"_id_"}

@@ -6,6 +6,7 @@ The documents come before the indexes, because a migration can remove the duplic
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
+from typing import Final
 
 from zkv.client.migrations.declarations import Declarations, DeclaredCollection
 from zkv.client.migrations.forms import in_form, require_equal_names
@@ -23,6 +24,8 @@ from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.duplicates import DuplicateFinder
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Namespace
+
+_UNKNOWN: Final = "if only a function declares it, open that collection in the module and migrate again"
 
 
 def migrate(
@@ -116,11 +119,25 @@ class _CollectionRun:
             report.problems.append(MigrationFinding("failed", self._name, what, detail=error.what))
             return
         report.steps += self._of_indexes("build", found.missing) + self._of_indexes("replace", found.changed)
-        undeclared = (yield from self._indexes.prune()) if prune and not report.is_check else found.undeclared
-        (report.steps if prune else report.undeclared).extend(self._of_indexes("drop", undeclared))
+        yield from self._undeclared_indexes(found.undeclared, prune=prune)
         if not report.is_check:
             forms = [one.form for one in self._declared.models]
             yield from self._store.renew_guard_indexes(self._namespace, forms, prune=prune)
+
+    def _undeclared_indexes(self, names: list[str], *, prune: bool) -> Steps[None]:
+        """An unknown index can still be in use. A unique one stays, because duplicates could keep it from a rebuild."""
+        report = self._report
+        unknown = {one.name: one for one in (yield from self._indexes.unknown())}
+        kept = [name for name, one in unknown.items() if prune and one.is_unique]
+        for name in kept:
+            what, advice = f"the unique index {name} is not dropped", "otherwise drop it with `raw.drop_index`"
+            report.problems.append(MigrationFinding("failed", self._name, what, detail=f"{_UNKNOWN}; {advice}"))
+        if prune and not report.is_check:
+            names = yield from self._indexes.prune(kept)
+        for name, finding in zip(names, self._of_indexes("drop", names), strict=True):
+            if name not in kept:
+                finding.detail = _UNKNOWN if name in unknown else ""
+                (report.steps if prune else report.undeclared).append(finding)
 
     def _add_to(self, finder: DuplicateFinder, document: Document) -> None:
         try:

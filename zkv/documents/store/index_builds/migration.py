@@ -8,11 +8,11 @@ repeated, or run twice at once.
 """
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.catalogue.catalogue import check
+from zkv.documents.store.catalogue.catalogue import check, read_rows
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import await_build, remove, try_build
 from zkv.documents.store.index_builds.declarations import RETIRED, Specs, definitions
@@ -30,6 +30,8 @@ from zkv.documents.store.indexes.specs import is_related, numbered
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
 from zkv.documents.store.layout.requests import Steps
+
+_MIGRATED: Final = b"migrated"  # the value of a record after a migration has found its index in the code
 
 
 class IndexDifferences(NamedTuple):
@@ -85,12 +87,20 @@ class IndexMigration:
             elif (yield from self._switch(collection, wanted)):
                 return
 
-    def prune(self) -> Steps[list[str]]:
-        """Drop the undeclared indexes, and return their names. All declared ones are built before that."""
+    def unknown(self) -> Steps[list[Index]]:
+        """Return the undeclared indexes that no migration has found in the code. So nothing shows that they left it."""
+        collection, wanted = yield from self._read()
+        indexes = {record_key(collection, one): one for one in _undeclared(collection, wanted)}
+        rows = (yield from read_rows(list(indexes))) if indexes else {}
+        return [one for key, one in indexes.items() if (row := rows[key]) is None or row.value != _MIGRATED]
+
+    def prune(self, kept: Sequence[str] = ()) -> Steps[list[str]]:
+        """Drop the undeclared indexes but the `kept` ones, after the declared ones are built. Returns names."""
         dropped = []
         for _ in attempts():
             collection, wanted = yield from self._read()
-            undeclared = _undeclared(collection, wanted)[:1]  # one at a time keeps each commit small
+            # One at a time keeps each commit small.
+            undeclared = [one for one in _undeclared(collection, wanted) if one.name not in kept][:1]
             if not undeclared:
                 break
             if any(_source(collection, index) is None for index in wanted):
@@ -169,6 +179,6 @@ def _undeclared(collection: Collection, wanted: Sequence[Index]) -> list[Index]:
 
 def _records(collection: Collection, retired: Sequence[Index], declared: Sequence[Index]) -> list[Put | Delete]:
     values = {record_key(collection, index): RETIRED for index in retired if REPLACEMENT not in index.name}
-    values |= {record_key(collection, index): b"" for index in declared}
+    values |= {record_key(collection, index): _MIGRATED for index in declared}
     required = {optional_key(collection, index, path) for index in declared for path in required_paths(index)}
     return [*[Put(key, value) for key, value in values.items()], *map(Delete, sorted(required))]

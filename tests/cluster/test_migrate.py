@@ -12,6 +12,7 @@ from decimal import Decimal
 from itertools import count
 from pathlib import Path
 from typing import Any
+from uuid import UUID, uuid4
 
 import pytest
 from bson import Decimal128
@@ -371,3 +372,22 @@ def test_prune_keeps_the_unique_rule_of_a_model_that_only_a_function_opens(relea
     del opened
     assert [one.detail for one in app.migrate(prune=True).steps] == ["", ""]
     assert tickets.raw.index_information().keys() == {"_id_"}
+
+
+@pytest.mark.parametrize("sharding", [{}, {"sharded": True}])
+def test_uuid_meets_its_text_in_any_shard(release: NewRelease, sharding: Any) -> None:
+    app, model, taken = release(), create_model("Thing", id=UUID, key=UUID), UUID(int=1)
+    plain = app.client.documents(app.name).create_collection("things", **sharding)
+    plain.insert_one({"_id": str(taken), "key": str(taken)})
+    things = app.collection("things", model, indexes=[zkv.Index("key", unique=True)])
+
+    def insert(thing: Any) -> None:
+        app.transact(lambda txn: things.within(txn).insert_one(thing))
+
+    for write in (insert, things.insert_one):
+        write(model(id=uuid4(), key=uuid4()))
+        for thing in (model(id=taken, key=uuid4()), model(id=uuid4(), key=taken)):
+            with pytest.raises(zkv.DocumentError, match="E11000"):
+                write(thing)
+    assert things.replace_one({"id": taken}, model(id=taken, key=taken)).modified_count == 1
+    assert app.migrate().passed

@@ -12,6 +12,7 @@ from zkv.client.models.index_upkeep import IndexUpkeep
 from zkv.client.models.indexes import DeclaredIndexes, Indexes
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.queries import Translation, equalities
+from zkv.client.models.text_duplicates import BULK_DOCUMENTS, TextDuplicates
 from zkv.client.models.values import Times
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import Code, DocumentError
@@ -52,6 +53,7 @@ class Declaration(Generic[M]):
         self.namespace = namespace
         self.mapping = ModelMapping(model, times, str(namespace))
         self.form = ModelForm(self.mapping)
+        self.duplicates = TextDuplicates(self.form)
         self.indexes = DeclaredIndexes(self.mapping, indexes)
         self.raw_types = PythonTypes(CodecOptions(uuid_representation=STANDARD, tz_aware=times != "naive"))
 
@@ -96,6 +98,7 @@ class ModelMethods(Generic[M]):
     def __init__(self, scope: Scope[Any], declared: Declaration[M]) -> None:
         self._scope, self._store = scope, scope.store()
         self._namespace, self._mapping, self._form = declared.namespace, declared.mapping, declared.form
+        self._duplicates = declared.duplicates
         self._upkeep = IndexUpkeep(scope, self._store, declared.namespace, declared.indexes)
 
     def insert_one(self, document: M) -> Steps[InsertOneResult]:
@@ -107,7 +110,7 @@ class ModelMethods(Generic[M]):
         """Insert models, as `Collection.insert_many` does. If one of them raises CodecError, none is inserted."""
         stored = [self._mapping.inserted(one) for one in each(list(documents))]
         ids = [self._mapping.read_id(one["_id"]) for one in each(stored)]
-        yield from self._write(lambda plain: plain.insert_many(stored, ordered=ordered), is_checked=True)
+        yield from self._write(lambda plain: plain.insert_many(stored, ordered=ordered), inserted=len(stored))
         return InsertManyResult(ids)
 
     def replace_one(self, filter: Spec, replacement: M, *, upsert: bool = False) -> Steps[UpdateResult]:
@@ -224,16 +227,22 @@ class ModelMethods(Generic[M]):
         yield from self._after_postponed(steps) if self._form.postponed else steps
         return CollectionMethods(self._store.in_form(self._form), self._namespace, _AS_SENT)
 
-    def _write(self, write: Callable[[CollectionMethods], Steps[T]], *, is_checked: bool = False) -> Steps[T]:
-        """Run a write of documents. `is_checked`: they are already known to be valid models."""
+    def _write(self, write: Callable[[CollectionMethods], Steps[T]], *, inserted: int = 0) -> Steps[T]:
+        """Run a write of documents. `inserted` is the number of those of an insert, which are valid models."""
+        store, without_text = self._scope.client_store(), frozenset[str]()
+        cached = store.cached(self._namespace)
+        if cached is not None and (inserted >= BULK_DOCUMENTS or not cached.is_in_one_shard):
+            search = self._duplicates.paths_without_text(store, cached)
+            without_text = yield from search if self._scope.buffer is None else outside_transaction(search)
 
-        def check(collection: Collection, before: Document | None, after: Document) -> None:
+        def check(collection: Collection, before: Document | None, after: Document) -> list[bytes]:
             self._upkeep.check(collection, before, after)
-            if not is_checked:
+            if not inserted:
                 self._mapping.check_update(before, after)
+            return self._duplicates.keys(collection, before, after, without_text)
 
         plain = CollectionMethods(self._store.checking(check, self._form), self._namespace, _AS_SENT)
-        return self._upkeep.write(lambda: self._after_guard_indexes(write(plain)))
+        return (yield from self._upkeep.write(lambda: self._after_guard_indexes(write(plain))))
 
     def _after_guard_indexes(self, steps: Steps[T]) -> Steps[T]:
         collection = self._scope.client_store().cached(self._namespace)

@@ -18,7 +18,8 @@ from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import Collection
 
 # A caller's own rule. It gets the document before and after a write, and refuses that by a DocumentError.
-WriteCheck = Callable[[Collection, Document | None, Document], None]
+# It returns further keys of `_id`s and unique entries. If one of them exists, the document is a duplicate.
+WriteCheck = Callable[[Collection, Document | None, Document], list[bytes]]
 IMAGES: Final = "changeStreamPreAndPostImages"
 OPTIONS: Final = ("validator", "validationLevel", "validationAction", IMAGES)
 _CHOICES: Final = {"validationLevel": ("off", "moderate", "strict"), "validationAction": ("error", "warn")}

@@ -33,9 +33,9 @@ def assumed_rows(operations: Sequence[AtomicOperation], unknown: set[bytes]) -> 
 
 
 def is_new_key(one: AtomicOperation) -> bool:
-    """Whether the operation stores a document or an entry of a unique index that must not exist yet."""
+    """Whether the operation requires that a document or an entry of a unique index does not exist yet."""
     return (
-        type(one) is PutIf
+        (type(one) is PutIf or type(one) is CheckVersion)
         and not one.version
         and is_in_bucket(one.key)
         and kind_of(one.key) in (DOCUMENT, UNIQUE_ENTRY)

@@ -467,7 +467,7 @@ def _failure(
         state.catalogue.forget(collection.namespace)
     elif kind == SESSION:
         yield from read_sessions([(item.write, item.key) for item in recorded])
-    elif isinstance(failed, PutIf) and not failed.version:
+    elif _needs_new_key(failed, batch[:place]):
         earlier = (yield from _first_failed(batch[:place])) if collection.has_roots or collection.placement else None
         if earlier is None:
             return DuplicateRow(failed.key)
@@ -475,6 +475,13 @@ def _failure(
             state.catalogue.forget(collection.namespace)
         return CommitStatus.OUTDATED if earlier.version else DuplicateRow(earlier.key)
     return CommitStatus.CONTENDED if kind == DOCUMENT else CommitStatus.OUTDATED
+
+
+def _needs_new_key(operation: AtomicOperation, earlier: Sequence[AtomicOperation]) -> bool:
+    """Whether it is for one of `Change.new_keys`. A check that precedes all documents only confirms a read."""
+    if isinstance(operation, CheckVersion) and not operation.version:
+        return any(isinstance(one, PutIf) and kind_of(one.key) == DOCUMENT for one in earlier)
+    return isinstance(operation, PutIf) and not operation.version
 
 
 def _only_deletes(operations: Sequence[AtomicOperation]) -> bool:

@@ -35,7 +35,7 @@ from zkv.documents.store.writing.unique_keys import entry_key, put_entry
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
 from zkv.limits import VALUE_BYTES_MAX
 
-EntryOperation = Put | PutIf | Delete
+EntryOperation = Put | PutIf | Delete | CheckVersion  # the last is for a key that a WriteCheck has returned
 
 
 class NewMultikey(Exception):
@@ -72,7 +72,7 @@ class Change(NamedTuple):
     @property
     def new_keys(self) -> list[bytes]:
         """The keys that must not exist yet: new entries of unique indexes, and for an insert the document's own key."""
-        keys = [entry.key for entry in self.entries if isinstance(entry, PutIf)]
+        keys = [entry.key for entry in self.entries if isinstance(entry, (PutIf, CheckVersion))]
         return [self.key, *keys] if self.before is None else keys
 
 
@@ -87,12 +87,15 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool | Write
         return None
     if validates and collection.validation and new is not None:
         require_valid(collection.validation, old.document if old is not None else None, new.document)
+    absent = None
     if callable(validates) and new is not None:
-        validates(collection, old.document if old is not None else None, new.document)
+        absent = validates(collection, old.document if old is not None else None, new.document)
     encoded = document.encoded_id
     if collection.placement:
-        return _placed_change(collection, effect, encoded)
-    return _change_in(collection, collection.bucket(encoded), encoded, effect, [])
+        change = _placed_change(collection, effect, encoded)
+    else:
+        change = _change_in(collection, collection.bucket(encoded), encoded, effect, [])
+    return change._replace(entries=[*change.entries, *[CheckVersion(key, 0) for key in absent]]) if absent else change
 
 
 def _placed_change(collection: Collection, effect: Effect, encoded: bytes) -> Change:
@@ -278,7 +281,9 @@ def _merged_entries(changes: Sequence[Change], owners: Mapping[bytes, Row | None
     written: dict[bytes, bytes | None] = {}  # the owners after the operations so far
     for encoded, entry in [(change.encoded_id, entry) for change in changes for entry in change.entries]:
         key = entry.key
-        if kind_of(key) != UNIQUE_ENTRY:
+        if isinstance(entry, CheckVersion):
+            unique.append(entry)
+        elif kind_of(key) != UNIQUE_ENTRY:
             if others.pop(key, None) is None:
                 others[key] = entry
         elif not isinstance(entry, Delete):

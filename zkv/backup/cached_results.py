@@ -9,12 +9,13 @@ from typing import Final
 
 import zkv
 from zkv.backup.format import Content, Rows
-from zkv.core.client import operations as ops
-from zkv.core.client.scan import Scan
+from zkv.client.runners import run
+from zkv.core.client.memo_deletion import drop_results, drop_results_of_app
 from zkv.core.formats import apps
 from zkv.core.shard.large_values.messages import StoredValue
+from zkv.errors import Conflict
 
-_PAGE_ROWS: Final = 500
+_ATTEMPTS: Final = 3
 
 
 class RestoredResults:
@@ -39,19 +40,16 @@ class RestoredResults:
 
     def delete_others(self, database: str) -> None:
         """Delete the results and claims of this database's app, except the restored ones. Raises ZkvError."""
-        scan = Scan(apps.TABLE, prefix=apps.results_prefix(database), page_size=_PAGE_ROWS, headers=True)
-        while (request := scan.next_request()) is not None:
-            page = self._client.ask(request).result()
-            scan.add_page(page)
-            if keys := [key for key, _, value in page.rows if not self._is_restored(key, value)]:
-                # Without a condition, because a claim can have become a result since the scan.
-                self._client.ask(ops.mdelete(keys, table=apps.TABLE)).result()
+        try:
+            run(self._client.ask, drop_results(apps.TABLE, apps.results_prefix(database), self._is_other, _ATTEMPTS))
+        except Conflict:  # the app stores new results faster than the restored ones can be read
+            run(self._client.ask, drop_results_of_app(database))
 
-    def _is_restored(self, key: bytes, value: StoredValue) -> bool:
+    def _is_other(self, key: bytes, value: StoredValue) -> bool:
         if not self._digests:
-            return False
+            return True
         content = value if isinstance(value, bytes) else self._client.get(key, table=apps.TABLE)
-        return content is not None and _hash(key, content).digest() in self._digests
+        return content is None or _hash(key, content).digest() not in self._digests
 
 
 def _hash(key: bytes, value: bytes) -> blake2b:

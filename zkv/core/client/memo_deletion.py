@@ -19,17 +19,19 @@ from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.formats import apps
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange
 from zkv.core.shard.commands import Delete
+from zkv.core.shard.large_values.messages import StoredValue
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import Conflict, TooLarge
 
+IsWanted = Callable[[bytes, StoredValue], bool]
 _ATTEMPTS_MAX: Final = 20
 _PAUSE_S: Final = 0.02  # after the first attempt; it grows, because a leader pauses between reservations
 
 
-def drop_results(table: str, prefix: bytes, is_wanted: Callable[[bytes], bool]) -> Steps[None]:
+def drop_results(table: str, prefix: bytes, is_wanted: IsWanted, attempts: int = _ATTEMPTS_MAX) -> Steps[None]:
     """Delete the wanted results, claims and generations with this prefix. After an error, some of them are left."""
-    for attempt in range(1, _ATTEMPTS_MAX + 1):
+    for attempt in range(1, attempts + 1):
         partitioner = yield from _drop_by_pages(table, prefix, is_wanted)
         if partitioner != Partitioner.RANGE or (yield from _drop_at_once(table, prefix, is_wanted)):
             return
@@ -40,20 +42,20 @@ def drop_results(table: str, prefix: bytes, is_wanted: Callable[[bytes], bool]) 
 
 def drop_results_of_app(app: str) -> Steps[None]:
     """Invalidate all results of an app, also those of functions that this process does not know."""
-    return drop_results(apps.TABLE, apps.results_prefix(app), lambda _key: True)
+    return drop_results(apps.TABLE, apps.results_prefix(app), lambda _key, _value: True)
 
 
-def _drop_by_pages(table: str, prefix: bytes, is_wanted: Callable[[bytes], bool]) -> Steps[Partitioner]:
+def _drop_by_pages(table: str, prefix: bytes, is_wanted: IsWanted) -> Steps[Partitioner]:
     scan = Scan(table, prefix=prefix, page_size=limits.DELETED_PAGE_ROWS, headers=True)
     while (request := scan.next_request()) is not None:
         page = yield from result_of(request)
         scan.add_page(page)
-        if keys := [key for key, _, _ in page.rows if is_wanted(key)]:
+        if keys := [key for key, _, value in page.rows if is_wanted(key, value)]:
             yield ops.mdelete(keys, table=table)
     return page.partitioner
 
 
-def _drop_at_once(table: str, prefix: bytes, is_wanted: Callable[[bytes], bool]) -> Steps[bool]:
+def _drop_at_once(table: str, prefix: bytes, is_wanted: IsWanted) -> Steps[bool]:
     """Try to leave no wanted row at one moment. After an error, the leaders end the reservation in time."""
     reservation, start, end = Reservation(0), prefix, after_prefix(prefix)
     yield from reservation.range(table, start, end)
@@ -65,7 +67,7 @@ def _drop_at_once(table: str, prefix: bytes, is_wanted: Callable[[bytes], bool])
         scan.add_page(page)
         newest = max([version for _, version, _ in page.rows], default=0)
         checks.append((table, CheckRange(start, page.position or end, len(page.rows), newest)))
-        deletions += [(table, Delete(key)) for key, _, _ in page.rows if is_wanted(key)]
+        deletions += [(table, Delete(key)) for key, _, value in page.rows if is_wanted(key, value)]
         start = page.position or end
     is_done = True
     try:

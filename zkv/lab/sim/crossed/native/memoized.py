@@ -71,7 +71,7 @@ class MemoizedCalls:
         self._counter = counter = self._counter + 1
         with worker.using(self._rows):
             if (way := worker.rng.random()) < 0.15:
-                yield from drop_results(self._table, key, key.__eq__)
+                yield from drop_results(self._table, key, lambda found, _: found == key)
             elif way < 0.5:
                 yield op.delete(key, table=self._table)
             else:

@@ -9,10 +9,11 @@ from bson import ObjectId
 from tests.lost_parts.ranges import some_range, table_named, with_clients
 from zkv.core.client import operations as ops
 from zkv.core.client.queues.rows import QueueRows
+from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Pause, result_of
 from zkv.core.client.tasks.options import task_options
-from zkv.core.formats import apps, queues
+from zkv.core.formats import apps, queues, tasks
 from zkv.documents.environment import Environment
 from zkv.lost_parts.losses import Loss, has_key
 from zkv.lost_parts.tables import repair_table
@@ -109,6 +110,19 @@ def test_a_lost_clock_does_not_add_the_age_of_the_queue_to_delays(site):
     repair(site, "jobs", Loss(1, clock, clock + b"\0"), lambda: site.now_ms)
     assert site.do(queue.claim(1)) is None
     assert site.do(queue.claim(10)) is not None
+
+
+@pytest.mark.parametrize("lost", [queues.CLOCK, tasks.DATES])
+def test_a_dated_job_keeps_its_date_and_its_index_row(site, lost):
+    site.name = f"dated{len(lost)}"
+    rows, at_ms = TaskRows(site.name, "default"), site.wall_ms() + 60_000
+    site.do(result_of(ops.put(rows.key(queues.CLOCK, ""), b"", table=apps.TABLE, ttl_s=86_400)))
+    site.enqueue(FREE, at_ms=at_ms)
+    ((key, _, _),) = rows_of(site, apps.TABLE, rows.key(lost, ""))
+    site.do(result_of(ops.delete(key, table=apps.TABLE)))
+    repair(site, apps.TABLE, Loss(1, key, key + b"\0"), site.wall_ms)
+    (record,), (index,) = site.do(rows.all_rows(rows.timed)), site.do(rows.all_rows(rows.dates))
+    assert (rows.timed.start + index[2], rows.indexed_ms(index[0])) == (record[0], at_ms)
 
 
 def test_rows_that_only_look_like_bodies_are_left_alone(site):

@@ -10,6 +10,7 @@ from zkv.lab.sim.crossed.document_transactions import DOCUMENT_TRANSACTIONS, Doc
 from zkv.lab.sim.crossed.gateways.load import GatewayLoad, gateway_limits
 from zkv.lab.sim.crossed.gateways.migrations import MIGRATIONS
 from zkv.lab.sim.crossed.gateways.shard_keys import SHARD_KEYS
+from zkv.lab.sim.crossed.managed_jobs import MANAGED_JOBS, ManagedJobs
 from zkv.lab.sim.crossed.native import last_copy
 from zkv.lab.sim.crossed.native.load import NativeLoad, native_limits
 from zkv.lab.sim.crossed.scene import Load, Scene
@@ -37,6 +38,7 @@ KINDS: Final = (
 )
 _ON_REQUEST: Final = {  # a run has one of these only if its plan includes that name
     last_copy.LAST_COPY: LoadKind(last_copy.USES, 4, 1, native_limits, last_copy.LastCopyLoad),
+    MANAGED_JOBS: LoadKind((MANAGED_JOBS,), 1, 1, app_limits, ManagedJobs),
     SHARD_KEYS: LoadKind((SHARD_KEYS,), 1, 1, gateway_limits, GatewayLoad),
     MIGRATIONS: LoadKind((MIGRATIONS,), 1, 1, gateway_limits, GatewayLoad),
     DOCUMENT_TRANSACTIONS: LoadKind((DOCUMENT_TRANSACTIONS,), 1, 1, transaction_limits, DocumentTransactionLoad),

@@ -82,7 +82,7 @@ REASONS: Final[dict[Cell, str]] = {
     ),
     **dict.fromkeys(product((DOCUMENTS, APPS), (EVICTION,)), "the coordinator refuses a quota that evicts documents"),
     **dict.fromkeys(product((APPS,), (DROP, RESTORE, FLUSH, RENAME)), "the checks of apps need all their orders"),
-    **dict.fromkeys(product((*NATIVE_USES, APPS), (WRONG_CLOCK,)), "only gateways decide by the time of day"),
+    **dict.fromkeys(product((*NATIVE_USES, APPS), (WRONG_CLOCK,)), "only gateways and managed jobs decide by dates"),
 }
 
 

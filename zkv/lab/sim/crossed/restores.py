@@ -9,9 +9,12 @@ from functools import partial
 from random import Random
 from typing import Final
 
+from zkv import limits
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
+from zkv.core.client.queues.rows import QueueRows
 from zkv.core.client.steps import Pause, Steps
+from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shardmap.messages import TableInfo
 from zkv.core.staged_names import Staged
 from zkv.errors import NoSuchTable, NotPossible
@@ -44,6 +47,17 @@ def restore(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
         return
     for one in tables:
         yield from persist(partial(admin.drop_table, one.name))
+
+
+def restore_rows(scene: Scene, name: str, writes: Sequence[AtomicOperation], rng: Random) -> Steps[None]:
+    """Replace a table, which is created with one shard, by one that has received these writes."""
+    info, one = scene.map.table(name), Staged(rng.getrandbits(32), name)
+    assert info is not None
+    table = yield from _load(scene, info, one, rng.getrandbits(60))
+    for first in range(0, len(writes), limits.BATCH_OPERATIONS_MAX):
+        some = writes[first : first + limits.BATCH_OPERATIONS_MAX]
+        yield from persist(partial(QueueRows(one.name, "any").batch, *some))
+    yield from _switch(scene, {one: table})
 
 
 def _load(scene: Scene, like: TableInfo, one: Staged, nonce: int) -> Steps[TableId]:

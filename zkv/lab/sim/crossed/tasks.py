@@ -121,7 +121,7 @@ class AppTasks:
             self._jobs[task].acknowledge(job, job.data or None, transaction)
             yield from transaction.run_commit()
         except ZkvError as error:
-            if not _is_caused_by_faults(error):
+            if not is_caused_by_faults(error):
                 raise
             return Ending(Way.POSTPONED, delay_ms=200)
         return Ending(Way.COMMITTED)
@@ -169,7 +169,7 @@ class AppTasks:
         if serial != sorted(serial):
             yield f"the jobs with a concurrency of 1 were claimed in the order {serial}"
         for worker in (*self._killed, *self._workers):
-            yield from [f"a worker has met {error!r}" for error in worker.errors if not _is_caused_by_faults(error)]
+            yield from [f"a worker has met {error!r}" for error in worker.errors if not is_caused_by_faults(error)]
             yield from [
                 f"an ending was refused: {error!r}" for error in worker.lost if not isinstance(error, LeaseLost)
             ]
@@ -182,11 +182,12 @@ def _persist(attempt: Callable[[], Steps[T]]) -> Steps[tuple[T, bool]]:
         try:
             return (yield from attempt()), is_first
         except ZkvError as error:
-            if not _is_caused_by_faults(error):
+            if not is_caused_by_faults(error):
                 raise
         is_first = False
         yield Pause(0.2)
 
 
-def _is_caused_by_faults(error: ZkvError) -> bool:
+def is_caused_by_faults(error: ZkvError) -> bool:
+    """Whether the events of a crossed run explain this error."""
     return is_temporary(error) or isinstance(error, Conflict | LeaseLost | QuotaExceeded)

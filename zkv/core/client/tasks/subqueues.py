@@ -55,6 +55,7 @@ class Subqueues:
         self._held = held
         self._changes = changes
         self._newest = -1  # the highest version that was seen in a subqueue with a concurrency of 1
+        self._needs_search = True  # a hint: the next job of such a subqueue is newer than the last search
         self._position = rows.wakeups.start
         self._contended: set[str] = set()  # subqueues whose last claim has failed
 
@@ -97,7 +98,9 @@ class Subqueues:
         """Share the slots among these subqueues. Older jobs that still wait among the ready ones join them first."""
         if not subqueues:
             return []
-        yield from self._changes.search(self._newest)
+        if self._needs_search:
+            yield from self._changes.search(self._newest)
+            self._needs_search = False
         return (yield from concurrently([self.visit(subqueue, slots // len(subqueues)) for subqueue in subqueues]))
 
     def visit(self, subqueue: str, slots: int) -> Steps[Visit]:
@@ -128,9 +131,12 @@ class Subqueues:
                 return Visit((), [timer, Delete(wakeup_key)])
         front = yield from rows.front(rows.subqueue(subqueue), slots + 1)
         waiting = front.rows[:slots]
-        if options.concurrency == 1 and waiting and waiting[0][1] > self._changes.searched:
-            self._note_version(subqueue, waiting[0][1])
-            return Visit((), [], has_more=True)
+        if options.concurrency == 1 and waiting:
+            are_new = [version > self._changes.searched for _, version, _ in front.rows]
+            self._needs_search |= len(are_new) == 1 or any(are_new)
+            if are_new[0]:
+                self._note_version(subqueue, waiting[0][1])
+                return Visit((), [], has_more=True)
         started = sum([self._held.has_attempts(rows.record(row)) for row in waiting])
         if started and options.rate is not None:
             operations.append(put_window(window_key, window, tasks.Window(options.rate.period_ms, started, starts)))

@@ -15,4 +15,4 @@ def test_each_job_runs_or_is_cancelled(event: str) -> None:
     report = simulate(1, Plan(crossed=True, include=(MANAGED_JOBS, event)))
     assert report.failures == []
     assert report.outcomes["jobs ran"]
-    assert event in report.coverage[MANAGED_JOBS]
+    assert event in report.faults

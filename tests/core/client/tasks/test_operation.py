@@ -61,6 +61,7 @@ def test_new_worker_drains_a_queue_that_is_full(full: str, monkeypatch: pytest.M
     assert (status.state, status.result, "refused its result" in status.error) == ("done", None, True)
     site.pass_ms(1_500)
     assert (worker.errors, worker.lost, site.kinds()) == ([], [], {"value", "cancelled"})
+    worker.kill()  # a count can see a job twice while a worker moves it
     burst = site.dispatcher(task_options("often", cron="* * * * * *"))
     for _ in range(2):
         site.pass_ms(1_000)

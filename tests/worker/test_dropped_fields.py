@@ -140,6 +140,8 @@ def test_unknown_field_is_found_at_any_depth(kind: Any, cents: object) -> None:
         (create_model("Text", body=pydantic.Json[list[Model]]), {"body": '[{"order": 1, "cents": 5}]'}, "cents"),
         (tuple[renamed(int), create_model("Plain", new=(int, 0))], [{"old": 1}, {"old": 2}], "old"),
         (renamed(tuple[PartRefund, Refund]), {"old": [{"order": 1, "cents": 5}] * 2}, "cents"),
+        (renamed(list[tuple[PartRefund, Refund]]), {"old": [[{"order": 1, "cents": 5}] * 2] * 9}, "cents"),
+        (renamed(pydantic.Json[Model]), {"old": '{"order": 1, "cents": 5}'}, "cents"),
     ],
 )
 def test_conversion_hides_no_dropped_field(kind: Any, stored: object, name: str) -> None:
@@ -159,6 +161,10 @@ def test_conversion_hides_no_dropped_field(kind: Any, stored: object, name: str)
         (create_model("Excluding", note=(str, Field("", exclude=True))), {"note": ""}),
         (create_model("Text", body=pydantic.Json[renamed(int)]), {"body": '{"old": 1}'}),
         (set[int], [1, 1, 2]),
+        (renamed(list[tuple[Model, Refund]]), {"old": [[{"order": 1}] * 2] * 9}),
+        (renamed(pydantic.Json[Model]), {"old": '{"order": 1}'}),
+        (renamed(str), {"old": '{"order":[1]}'}),
+        (renamed(pydantic.SecretStr), {"old": '{"order":[1]}'}),
     ],
 )
 def test_field_that_is_read_is_not_dropped(kind: Any, stored: object) -> None:

@@ -26,6 +26,7 @@ _Edit: TypeAlias = Callable[[Any], object]  # changes an object or an array of J
 _UNKNOWN_NAME: Final = "zkv_unknown_field"
 _PARSED_ID_MARK: Final = b'{"zkv_object_id":'  # a parser cannot tell ID_MARK from a user's key "$oid"
 _ALONE_MAX: Final = 8  # more similar objects than this share one test, because each test decodes the whole argument
+_FIELDS_MAX: Final = 100  # a larger dict is no TypedDict
 
 
 class _Functions(NamedTuple):
@@ -139,9 +140,9 @@ class _WatchedKey(str):
 
 def _grouped_gaps(stored: Any, again: Any, value: object) -> Iterator[tuple[_Gap, list[_Path]]]:
     """Yield each gap with the paths that one test covers, the outer ones first."""
-    alike: dict[tuple[_Gap, type], list[_Path]] = {}
+    alike: dict[tuple[_Gap, tuple[type, ...]], list[_Path]] = {}
     for path, gap in _gaps(stored, again, ()):
-        alike.setdefault((gap, type(_decoded_part(value, path))), []).append(path)
+        alike.setdefault((gap, _possible_types(value, path)), []).append(path)
     for (gap, _), paths in sorted(alike.items(), key=lambda item: item[0][0].depth):
         groups = [paths] if len(paths) > _ALONE_MAX else [[path] for path in paths]
         for group in groups:
@@ -152,7 +153,7 @@ def _gaps(stored: Any, again: Any, path: _Path) -> Iterator[tuple[_Path, _Gap]]:
     """Yield each part of `stored` that has names which `again` lacks."""
     if stored == again:
         return
-    if isinstance(again, str):
+    if again is None or isinstance(again, str):
         stored, again = _opened(stored), _opened(again)
     if not isinstance(stored, dict | list):
         return
@@ -179,6 +180,16 @@ def _decoded_part(value: Any, path: _Path) -> Any:
         is_item = isinstance(value, list | tuple) and step in range(len(value))
         value = value[step] if is_item else (value if isinstance(value, dict) else dict(parts_of(value))).get(step)
     return value
+
+
+def _possible_types(value: Any, path: _Path) -> tuple[type, ...]:
+    """List the types that the part at a stored path can have. A renamed field can be any field of its owner."""
+    if not path:
+        return (type(value),)
+    parts = [_decoded_part(value, path[:1])]
+    if parts[0] is None and not (isinstance(value, Collection) and len(value) > _FIELDS_MAX):
+        parts = [part for _, part in parts_of(value)]
+    return tuple(kind for part in parts for kind in _possible_types(part, path[1:]))
 
 
 def _leaves(value: object, path: _Path = (), owners: tuple[int, ...] = ()) -> Iterator[tuple[_Path, object]]:

@@ -10,6 +10,7 @@ from bson import Binary, ObjectId
 
 from zkv.client.models.building import build
 from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_root_model
+from zkv.client.models.timestamps import with_earlier_dates, with_stored_timestamps
 from zkv.client.models.undeclared import declared_fields
 from zkv.client.models.values import StoredSet, Times, Values
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError
@@ -200,7 +201,12 @@ class ModelMapping(Generic[M]):
         """List the fields for which the document's model has another value than the stored one. Raises Refused."""
         read = self._store(model, Values(self.read_times))
         fields = [one for one in self.fields if not _is_same(document.get(one.stored), read.get(one.stored))]
-        stored = self.declared(document) if fields else document
+        if not fields:
+            return []
+        stored, probe = self.declared(document), read
+        with suppress(CodecError, Refused):  # if the model refuses the earlier dates, all stored dates stay
+            probe = self._store(self.read(with_earlier_dates(document)), Values(self.read_times))
+        read = with_stored_timestamps(stored, read, probe)
         return [one for one in fields if _not_kept(_MISSING, stored.get(one.stored), read.get(one.stored), one.name)]
 
     def _as_read(self, document: Document) -> Document:

@@ -172,3 +172,17 @@ def test_migration_builds_guard_indexes_and_prunes_those_of_other_models() -> No
     assert set() < old < both
     shop.run(shop.client.renew_guard_indexes(THINGS, forms, prune=True))
     assert names() == both - old
+
+
+def test_write_builds_no_guard_index_in_a_large_collection() -> None:
+    def guards() -> int:
+        collection = shop.run(shop.client._state.catalogue.current(THINGS))
+        return len(collection.indexes) - len(collection.ready_indexes)
+
+    shop = Shop()
+    tickets = database(shop).collection("things", Ticket, indexes=[PARTIAL])
+    tickets.raw.insert_many([{"_id": id, "rank": 2, "state": "done"} for id in range(200)])
+    tickets.insert_one(Ticket(id=-1, rank=1))
+    assert guards() == 0
+    assert examined(tickets.find(CASES["partial"].filter)) == 1
+    assert guards() > 0

@@ -7,6 +7,7 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import await_build, begin_build, remove
+from zkv.documents.store.index_builds.declarations import has_documents
 from zkv.documents.store.indexes.guard_indexes import GUARD_INDEXES_MAX
 from zkv.documents.store.indexes.specs import numbered
 from zkv.documents.store.layout.collection import GUARD_FIELDS, Collection, Index, Namespace
@@ -15,6 +16,8 @@ from zkv.documents.store.planning.other_forms import usual_guard_indexes
 from zkv.errors import AccessDeniedError, OutOfDiskSpace, QuotaExceeded, ZkvError
 
 _USUAL_MAX: Final = GUARD_INDEXES_MAX // 2  # the rest is for queries, and for another release
+_MANY_DOCUMENTS: Final = 200  # no write waits until so many are indexed for other callers
+_UNASKED: Final = "unasked "  # before the name in a key of `Form.postponed`: no query has needed this index yet
 
 
 def build_guard_index(state: StoreState, namespace: Namespace, *indexes: Index) -> Steps[bool]:
@@ -31,14 +34,20 @@ def postpone_usual(form: Form, collection: Collection) -> None:
     """Add the missing guard indexes of usual queries to `Form.postponed`. A read-only user cannot build them."""
     existing = _guards_of(collection)
     for index in usual_guard_indexes(form, collection)[:_USUAL_MAX]:
-        if index.name not in existing and (collection.id, index.name) not in form.unbuildable:
-            form.postponed[collection.id, index.name] = index
+        key = (collection.id, _UNASKED + index.name)
+        if index.name not in existing and key not in form.unbuildable:
+            form.postponed[key] = index
 
 
 def build_postponed(state: StoreState, namespace: Namespace, form: Form) -> Steps[None]:
-    """Try to build each index of `Form.postponed`."""
-    postponed, form.postponed = form.postponed, {}
-    indexes = {one.name: one for one in list(postponed.values())}
+    """Try to build each index of `Form.postponed`. In a large collection, build only those that queries lacked."""
+    postponed, form.postponed = dict(form.postponed), {}
+    if unasked := {key for key in postponed if key[1].startswith(_UNASKED)}:
+        collection = yield from state.catalogue.current(namespace)
+        if collection is not None and (yield from has_documents(state, collection, {}, _MANY_DOCUMENTS)):
+            form.unbuildable.update(unasked)
+            postponed = {key: one for key, one in postponed.items() if key not in unasked}
+    indexes = {one.name: one for one in postponed.values()}
     if indexes and not (yield from build_guard_index(state, namespace, *indexes.values())):
         form.unbuildable.update(postponed)
 

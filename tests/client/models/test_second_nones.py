@@ -10,6 +10,7 @@ import zkv
 from tests.client.models.indexed_users import User, migrate, process
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import at_each_step, expire_leases
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS, Authority
 from zkv.documents.store.layout.retryable_writes import RetryId
 
 PHONE = zkv.Index("phone", unique=True)
@@ -127,3 +128,11 @@ def test_a_replacement_in_a_transaction_conflicts_with_a_new_document() -> None:
     shop.insert({"phone": "5"})
     with pytest.raises(zkv.Conflict):
         shop.run(transaction.commit())
+
+
+def test_a_transaction_of_a_gateway_has_the_rights_of_its_command() -> None:
+    shop = filled()
+    transaction = shop.client.acting_for(Authority()).begin_transaction()
+    shop.run(transaction.within(WRITES["insert"](transaction.store.acting_for(ALL_RIGHTS))))
+    shop.run(transaction.commit())
+    check(shop, 2)

@@ -38,6 +38,7 @@ def allow_nulls_in_transaction(
     client: StoreState, state: StoreState, collection: Collection, index: Index
 ) -> Steps[None]:
     """As `allow_nulls`. In a large collection, this builds outside the transaction, and raises IndexReplaced."""
+    client = client._replace(catalogue=client.catalogue.acting_for(state.catalogue.authority))
     is_large = yield from outside_transaction(has_documents(client, collection, {}, _MANY_DOCUMENTS))
     if is_large or not all(one.is_ready for one in collection.indexes):
         yield from outside_transaction(allow_nulls(client, collection, index))

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 from uuid import UUID
 
 import pytest
-from bson import Binary
+from bson import Binary, encode
 from pydantic import BaseModel, BeforeValidator, Field, field_validator, model_validator
 
 import zkv
@@ -14,6 +14,8 @@ from tests.documents.store.shop import Shop
 from zkv.core.client.request import SCAN
 from zkv.core.client.steps import Together
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.planning.other_forms import Risks
+from zkv.documents.store.planning.plan import Plan
 
 THINGS = Namespace("shop", "things")
 KEY = UUID(int=7)
@@ -189,3 +191,16 @@ def test_documents_that_are_rewritten_during_a_cursor_are_found_once(name: str, 
     ids = [next(cursor).id]
     migrate(shop, range(0, 400, 20))
     assert sorted(ids + [one.id for one in cursor]) == list(range(400))
+
+
+def test_prefilter_of_a_validated_field_passes_only_matches_and_other_types() -> None:
+    class Counted(BaseModel):
+        id: int
+        n: Annotated[int, BeforeValidator(lambda value: value if isinstance(value, int) else 7)]
+
+    shop, stored = Shop(), [{"n": one} for one in (1, 7, 1.5, "a", None, [1], {"n": 1})]
+    things = holding(Counted, *stored, shop=shop)
+    assert [one.id for one in things.find({"n": 7})] == [1, 2, 3, 4, 5, 6]
+    collection = shop.run(shop.client._state.catalogue.current(THINGS))
+    test = Risks(things._declared.form, collection, Plan(), {"n": 7}, ()).raw_test()
+    assert [one for one in stored if not test(encode(one))] == [{"n": 1}]

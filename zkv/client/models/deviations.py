@@ -76,7 +76,7 @@ def deviations(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, ...]:
     of_objects = [base] if _indexed(shape).models and path != "_id" else []
     has_validator = any(step.field.converts or converts_objects(step.kind) for step in steps)
     if path != "_id" and (has_validator or any(map(converts_objects, _indexed(shape).models))):
-        return (*of_missing, base._replace(cause=Cause.VALIDATOR), *of_objects)
+        return (*of_missing, base._replace(cause=Cause.VALIDATOR, values=_kept_types(steps, values)), *of_objects)
     return (*of_missing, *_of_types(base, steps, _indexed(shape), values), *of_objects)
 
 
@@ -106,6 +106,12 @@ def _follow(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, list[_Ste
         shape = Shape(*(annotation for one in inner for annotation in one.annotations))
     base = Deviation(path, Cause.NESTED, has_nulls=has_nulls or shape.allows_none, has_arrays=has_arrays)
     return base, steps, shape
+
+
+def _kept_types(steps: Sequence[_Step], values: Values) -> tuple[type, ...]:
+    """List the classes that a top-level field stores, if only a value of another class can deviate by a validator."""
+    kind, field, rest = steps[0]
+    return () if rest or converts_objects(kind) else tuple(stored_types(field.shape, values) or ())
 
 
 def _indexed(shape: Shape) -> Shape:

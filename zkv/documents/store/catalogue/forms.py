@@ -38,7 +38,7 @@ class Cause(Enum):
     TYPE = 3  # the ranks of the stored types, between which the field has no type of its own
     ROUNDING = 4  # a double stands for a decimal, or the reverse; the class that the caller sees
     NESTED = 5  # the value is an object, whose fields deviate, have another order, or are undeclared
-    VALIDATOR = 6  # a field on the path is missing or has another type, and a validator can make any value of that
+    VALIDATOR = 6  # a validator can make any value of a missing field or another type; if only of that, the own classes
     NO_UUID = 7  # text or other binary data stands for a UUID
 
 

@@ -33,7 +33,7 @@ from zkv.documents.store.layout.collection import NOT_NULL, Collection, Index
 from zkv.documents.store.planning.index_ranges import WHOLE_LENGTH_MAX
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.special_indexes import Spec
-from zkv.documents.store.sources.bson_prefilters import RawTest, raw_test
+from zkv.documents.store.sources.bson_prefilters import RawTest, or_other_type, raw_test
 from zkv.documents.store.sources.nearest import NearReader
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.text.fields import TextFields
@@ -104,10 +104,15 @@ class Risks:
         binary = [one for one in possible if one.cause is Cause.TYPE and one.values == (order.BINARY,)]
         uuids = {one.path for one in possible if one.cause is Cause.NO_UUID}  # no prefilter tests these
         spec = {name: condition for name, condition in self._spec.items() if name not in uuids}
-        others = [one for one in possible if one not in renamed and one not in binary]
+        converted = [one for one in possible if one.cause is Cause.VALIDATOR and one.values]
+        others = [one for one in possible if one not in (*renamed, *binary, *converted)]
         test = raw_test(widened(self._form, spec, others), takes_bytes=bool(binary)) if spec else None
+        if test is None:
+            return None
+        for one in converted:
+            test = or_other_type(test, one.path, one.values)
         names = [name.encode() + b"\0" for one in renamed for name in one.values]
-        if test is None or not names:
+        if not names:
             return test
         return lambda content: test(content) or any(map(content.__contains__, names))
 

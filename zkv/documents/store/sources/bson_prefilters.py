@@ -8,11 +8,13 @@ for that field.
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
 from math import inf
 from struct import Struct
+from types import NoneType
 from typing import Any, Final
 
-from bson import ObjectId
+from bson import Int64, ObjectId
 
 from zkv.documents.meter import each
 from zkv.documents.query import Interval, intervals
@@ -27,6 +29,7 @@ _INT: Final = Struct("<i").unpack_from
 _LONG: Final = Struct("<q").unpack_from
 _PADDING: Final = b"\xff" * 8  # with it, bytes that only look like a field also have a value
 _TYPES: Final = (*range(1, 20), 0x7F, 0xFF)  # of BSON
+_SCALAR_TYPES: Final = {float: 1, str: 2, ObjectId: 7, bool: 8, datetime: 9, NoneType: 10, int: 16, Int64: 18}
 
 
 def _text(content: bytes, at: int) -> tuple[bytes]:
@@ -57,6 +60,13 @@ def raw_test(spec: Mapping[str, Any], *, takes_bytes: bool = False) -> RawTest |
     found = [raw_test(branch, takes_bytes=takes_bytes) for branch in spec["$or"] if "$or" not in branch]
     tests = [test for test in found if test is not None]
     return (lambda content: any(test(content) for test in tests)) if len(tests) == len(spec["$or"]) else None
+
+
+def or_other_type(test: RawTest, name: str, classes: Sequence[type]) -> RawTest:
+    """Widen a test to the documents in which the field `name` is no plain scalar of one of these classes."""
+    own = set(map(_SCALAR_TYPES.get, classes))
+    other = _with_field(_utf8(name) + b"\0", {kind: None for kind in _TYPES if kind not in own})
+    return lambda content: test(content) or other(content)
 
 
 def _of_path(path: str, ranges: Sequence[Interval], takes_bytes: bool) -> RawTest | None:

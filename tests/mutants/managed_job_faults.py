@@ -28,8 +28,8 @@ FAULTS = (
         "90",
         "a wrong clock starts a job early",
         "dates",
-        "self._rows, self.time.now_ms()",
-        "self._rows, self.time._around.wall_ms()",
+        "self._time.is_known and date_ms <= self._time.now_ms()",
+        "True",
     ),
     _fault(
         "dated job follows its estimate",

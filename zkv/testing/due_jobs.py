@@ -9,6 +9,7 @@ from zkv.client.runners import run, run_async
 from zkv.core.client.queues.dispatcher import Dispatcher
 from zkv.core.client.queues.endings import Ending
 from zkv.core.client.steps import Steps
+from zkv.core.client.tasks.source import TaskSource
 from zkv.errors import JobFailed
 from zkv.worker.app_program import AppProgram
 from zkv.worker.attempt import Attempt
@@ -22,7 +23,7 @@ def run_jobs(app: App | AsyncApp, *, raises: bool = True) -> int:
     """Run the app's jobs one by one until none is due, and return the number of attempts.
 
     That includes the jobs that they queue. A failed attempt counts as in a worker, and its error is then raised here,
-    unless `raises` is False. Plain functions have no time limit.
+    unless `raises` is False. Plain functions have no time limit. Dates follow the clock of this process.
     """
     jobs, ask = _DueJobs(app, raises=raises), app._tasks.blocking().ask
     loop = asyncio.Runner(loop_factory=asyncio.new_event_loop)
@@ -58,7 +59,11 @@ class _DueJobs:
     def __init__(self, app: App | AsyncApp, *, raises: bool) -> None:
         notice_dropped_coroutines()
         self._program = AppProgram(app._tasks, Settings(target=app.name, concurrency=1, lease_s=_LEASE_S))
-        self.dispatcher = Dispatcher(self._program.sources())
+        sources = self._program.sources()
+        for source in sources:
+            assert isinstance(source, TaskSource)
+            source.trust_own_clock()
+        self.dispatcher = Dispatcher(sources)
         self.count = 0
         self.is_async = False
         self._raises = raises

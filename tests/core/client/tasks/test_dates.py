@@ -14,6 +14,7 @@ from zkv.core.client.tasks.options import task_options
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.cluster_clock import ClusterClock
 from zkv.core.formats import apps
+from zkv.core.formats.tasks import WHEN
 from zkv.core.shard.commands import Delete, Put
 
 MAIL = task_options("mail")
@@ -96,4 +97,47 @@ def test_cancelled_job_leaves_no_index_row(site: TaskSite) -> None:
     (job_id,) = site.enqueue(MAIL, at_ms=site.wall_ms() + DAY_MS)
     assert site.do(site.jobs(MAIL).cancel(job_id))
     rows = TaskRows(site.name, "default")
+    assert not site.do(rows.all_rows(rows.dates))
+
+
+@pytest.mark.parametrize("joins", [False, True])
+def test_past_date_does_not_overtake_a_job_that_was_committed_late(site: TaskSite, joins: bool) -> None:
+    jobs, at_ms, slow, last = site.jobs(MAIL), site.wall_ms() + 100, TransactionBuffer(), TransactionBuffer()
+    site.do(jobs.enqueue(b"1", at_ms=at_ms, transaction=slow))
+    site.pass_ms(200)
+    site.do(jobs.enqueue(b"0", at_ms=at_ms))
+    site.do(slow.run_commit())
+    site.do(jobs.enqueue(b"2", at_ms=at_ms, transaction=last if joins else None))
+    site.do(last.run_commit())
+    assert [job.data for job in site.claim(site.dispatcher(MAIL))] == [b"0", b"1", b"2"]
+
+
+def test_date_needs_no_more_round_trips_than_a_delay(site: TaskSite) -> None:
+    jobs = site.jobs(MAIL)
+
+    def round_trips(delay_s: int = 0, at_ms: int | None = None) -> int:
+        site.finish(put := site.start(jobs.enqueue(b"0", delay_s=delay_s, at_ms=at_ms)))
+        return put.round_trips
+
+    assert round_trips(delay_s=60) == round_trips(at_ms=site.wall_ms() + DAY_MS)
+    round_trips(at_ms=0)  # it compares the clocks
+    site.pass_ms(100)
+    assert round_trips(at_ms=site.wall_ms() - 10) == round_trips()
+
+
+def test_past_date_keeps_an_id_in_use(site: TaskSite) -> None:
+    assert [site.do(site.jobs(MAIL).enqueue(b"0", id="a", at_ms=0)).is_new for _ in range(2)] == [True, False]
+
+
+def test_new_estimate_of_a_cancelled_job_does_not_hide_its_replacement(site: TaskSite) -> None:
+    jobs, rows, at_ms = site.jobs(MAIL), TaskRows(site.name, "default"), site.wall_ms() + DAY_MS
+    job_id = site.do(jobs.enqueue(b"old", id="a", at_ms=at_ms)).id
+    set_queue_clock(site, 2 * DAY_MS)
+    site.do(result_of(rows.batch(Delete(rows.key(WHEN, job_id)))))  # it expires with the estimate
+    assert site.do(jobs.cancel("a"))
+    site.do(jobs.enqueue(b"new", id="a", at_ms=at_ms))
+    dispatcher = site.dispatcher(MAIL)
+    assert not site.claim(dispatcher)
+    assert site.do(jobs.job("a").run_now(site.wall_ms()))
+    assert [job.data for job in site.claim(dispatcher)] == [b"new"]
     assert not site.do(rows.all_rows(rows.dates))

@@ -42,13 +42,14 @@ class DueJobs:
             return look_ms
         due = Span(rows.timed.start, rows.timed_key(queue_ms + 1))
         page = yield from result_of(rows.page(due, self._around.moved_jobs))
-        moves: list[AtomicOperation] = []
-        for row in page.rows:
-            if row[0] == rows.pause_key:
-                return -inf
-            moves += [Delete(row[0], row[1]), *self._after_delay(row, queue_ms)]
+        if any(key == rows.pause_key for key, _, _ in page.rows):
+            return -inf
+        moves: list[AtomicOperation] = [Delete(key, version) for key, version, _ in page.rows]
+        for operations in (yield from self._after_delays(page.rows, queue_ms)):
+            moves += operations
         self.has_more = (not moves or (yield rows.batch(*moves)) is not None) and page.position is not None
         return -inf
 
-    def _after_delay(self, row: ScanRow, queue_ms: int) -> Sequence[AtomicOperation]:
-        return self._rows.after_delay(row)
+    def _after_delays(self, due: Sequence[ScanRow], queue_ms: int) -> Steps[Sequence[Sequence[AtomicOperation]]]:
+        yield from ()
+        return [self._rows.after_delay(row) for row in due]

@@ -55,3 +55,20 @@ class ClusterTime:
 
     def _own_offset_s(self) -> float:
         return (self._around.wall_ms() - self._around.now_ms()) / 1_000
+
+
+class OwnTime:
+    """The time of day of this process, by which `run_jobs` judges dates, because a test can freeze or move it."""
+
+    is_known: Final = True
+
+    def __init__(self, around: Surroundings) -> None:
+        self._around = around
+
+    def now_ms(self) -> int:
+        """The milliseconds since 1970. They are rounded up as a date is, so that a frozen clock reaches it."""
+        return self._around.wall_ms() + 1
+
+    def compare_if_overdue(self) -> Steps[None]:
+        """Ask no other clock."""
+        yield from ()

@@ -90,21 +90,29 @@ class TaskJobs:
         if not isinstance(key, str):
             raise InvalidRequest(f"the key of a job is a str, not {type(key).__name__}")
         job_id = "" if id is None else self._options.job_id(id)
-        ready_ms = self._around.wall_ms() + wait_ms
+        ready_ms, has_passed = self._around.wall_ms() + wait_ms, False
         if at_ms is not None:
-            has_passed = yield from self._dates.has_passed(max(at_ms, 0), transaction)
-            ready_ms = max(at_ms, self._dates.time.now_ms())
-            at_ms = None if has_passed else max(at_ms, 0)
+            at_ms = max(at_ms, 0)
+            has_passed = yield from self._dates.has_passed(at_ms)
+            ready_ms = max(at_ms, self._dates.now_ms())
         record, body = new_job(rows, self._options, self._around, data, ready_ms=ready_ms, job_id=job_id, key=key)
         unused = [body.key, rows.key(tasks.VALUE, record.id)] if job_id else []
         writes: list[Put | Delete] = [body, Delete(rows.key(tasks.CANCELLED, record.id))] if job_id else [body]
+        checks = [CheckVersion(one, 0) for one in unused]
+        if at_ms is not None and has_passed:
+            if transaction is None:
+                is_new = yield from self._dates.write_unless_waiting(at_ms, [*checks, *writes, *rows.to_end(record)])
+                if is_new is not None:
+                    return Enqueued(record.id, is_new)
+            elif (yield from self._dates.sees_none_until(transaction, at_ms)):
+                at_ms = None
         try:
             if transaction is not None:
                 return Enqueued(record.id, (yield from self._join(transaction, record, wait_ms, at_ms, unused, writes)))
             entry = yield from (rows.enqueue(record, wait_ms) if at_ms is None else self._dates.enqueue(record, at_ms))
         except ZkvError as error:
             raise error.with_effect("none") from None  # no job was put
-        results = yield rows.batch(*[CheckVersion(one, 0) for one in unused], *writes, *entry)
+        results = yield rows.batch(*checks, *writes, *entry)
         return Enqueued(record.id, results is not None)
 
     def _join(

@@ -14,7 +14,7 @@ from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps
 from zkv.core.client.tasks.changed_limits import ChangedLimits, limits_digest
-from zkv.core.client.tasks.cluster_time import ClusterTime
+from zkv.core.client.tasks.cluster_time import ClusterTime, OwnTime
 from zkv.core.client.tasks.dates import DueTasks
 from zkv.core.client.tasks.held import HeldTasks, TaskJob, WorkerLease, completion, end_of_hold
 from zkv.core.client.tasks.options import LEASE_S, TaskOptions
@@ -45,6 +45,10 @@ class TaskSource(Source[TaskJob]):
         self._schedules = Schedules(rows, known, around, time)
         self._has_more = False  # the queue can have ready jobs beyond those that were read ahead
         self._expects_wakeups = False
+
+    def trust_own_clock(self) -> None:
+        """Judge dates by the clock of this process, and not by the cluster's time."""
+        self._due_jobs = DueTasks(self._rows, self._around, OwnTime(self._around))
 
     def plan(self, wanted: int, out: Exchanged[TaskJob]) -> Steps[Plan]:
         if any(one.job.record.is_counted for one in self.ended):

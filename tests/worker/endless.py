@@ -1,8 +1,10 @@
 """An app whose jobs run until they are ended, but only in their first attempt."""
 
 import asyncio
+import os
 import signal
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 import zkv
 
@@ -42,3 +44,30 @@ async def bystander() -> int:
     is_first()
     await app.aio.client.wait("go", version=0, timeout_s=100)
     return zkv.current_job().attempt
+
+
+@app.task
+def committed(txn: zkv.Transaction) -> None: ...
+
+
+@app.around_job
+@contextmanager
+def slow_hook(job: zkv.RunningJob) -> Iterator[None]:
+    yield
+    if job.task == "committed":
+        go_on_after_the_job()
+
+
+def go_on_after_the_job() -> None:
+    app.client.increment("begun")
+    app.client.wait("go", version=0, timeout_s=100)
+    app.client.put("ended", "")
+
+
+def with_job(job: zkv.Job[str]) -> None:
+    if job.value == "ack":
+        job.ack()
+        go_on_after_the_job()
+    else:
+        app.client.put("runner", str(os.getpid()))
+        signal.pause()

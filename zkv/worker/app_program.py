@@ -111,6 +111,11 @@ class _TaskAttempt(Attempt):
         self._transaction: TransactionBuffer | None = None
         self._may_start = True
 
+    @property
+    def may_have_finished(self) -> bool:
+        transaction = self._transaction
+        return transaction is not None and transaction.may_have_effect
+
     def _run(self) -> None:
         if self._task.options.rate is not None:
             self._may_start = run(self._task.app.blocking().ask, self._task.jobs.confirm_start(self._job))

@@ -62,6 +62,11 @@ class Attempt(ABC):
         log_failure(self._title, self._number, ending.error if error is None else error_text(error), error)
         return ending._replace(traceback=_traceback_of(error))
 
+    @property
+    @abstractmethod
+    def may_have_finished(self) -> bool:
+        """Whether it has sent a write that finishes the job, and that was not refused. Another thread reads this."""
+
     @abstractmethod
     def _run(self) -> None:
         """Prepare the arguments, and `_call` the function."""

@@ -18,7 +18,6 @@ from zkv.worker.runner_process import RunnerProcess, Work
 from zkv.worker.settings import Settings
 
 _PATIENCE_S: Final = 0.05  # a job waits this long for a busy runner, before a further one is started
-_REPORT_S: Final = 2.0  # for a job that has acknowledged itself to leave its hooks
 _IDLE_S: Final = 60.0
 _FAILED_STARTS_MAX: Final = 3  # in a row; a single one can come from a kill or a brief lack of memory
 _SUSPECTS_MAX: Final = 8  # coroutines that run alone at a time
@@ -111,11 +110,8 @@ class Pool:
                 runner.interrupt()
 
     def revoke(self, job: Any) -> None:
-        """End a job that another worker has taken, unless it has ended.
-
-        A job that its own transaction has just acknowledged looks the same, so such a job gets time for its report.
-        """
-        self._loop.call_later(_REPORT_S if self._program.callee_of(job).acknowledges else 0, self._revoke, job)
+        """End a job that another worker has taken, unless it has ended."""
+        self._loop.call_soon(self._revoke, job)
 
     def _revoke(self, job: Any) -> None:
         for kind in self._kinds:

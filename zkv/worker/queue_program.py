@@ -103,6 +103,10 @@ class _QueueAttempt(Attempt):
         self._unawaited = held.unawaited
         self._job: Job[Any] | AsyncJob[Any] | None = None
 
+    @property
+    def may_have_finished(self) -> bool:
+        return self._held.may_have_finished
+
     def _run(self) -> None:
         function, client = self._program.function, self._program.client
         if function.takes_job:

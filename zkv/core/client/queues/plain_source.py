@@ -41,11 +41,13 @@ class PlainSource(Source[HeldJob]):
     def _renew(self) -> Steps[None]:
         while True:
             yield Pause(self._renewal_s)
-            due = [job for job in self._held if not job.is_lent and job.pause_s <= max(self._renewal_s, 0.001)]
+            due = [job for job in self._held if job.pause_s <= max(self._renewal_s, 0.001)]
             yield from concurrently([self._keep(job) for job in due])
 
     def _keep(self, job: HeldJob) -> Steps[None]:
-        yield from job.keep_alive()
+        """The renewals of a lent job are unknown here, so it is read in each round after its first lease."""
+        if not job.is_lent:
+            yield from job.keep_alive()
         with suppress(ZkvError):  # the next renewal asks again
             if not job.left_ms and (yield from job.was_taken()):
                 self.on_taken(job)

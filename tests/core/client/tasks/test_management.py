@@ -164,3 +164,10 @@ def test_concurrent_calls_in_a_transaction_start_a_job_once(site: TaskSite) -> N
     site.finish(*calls)
     site.do(transaction.run_commit())
     assert (sorted(call.result for call in calls), len(listed(site))) == ([False, True], 1)
+
+
+def test_cancel_follows_jobs_that_lose_their_limit(site: TaskSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(bulk, "_BATCH_JOBS", 2)
+    site.enqueue(MAIL, 10)
+    ids, deployed = site.enqueue(SERIAL, 5), site.dispatcher(MAIL, task_options("serial"))
+    assert sorted(change(site, "cancel", lambda: site.claim(deployed, 1), task="serial")) == sorted(ids)

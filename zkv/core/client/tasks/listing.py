@@ -86,11 +86,23 @@ def list_jobs(rows: TaskRows, chosen: JobFilter, cursor: str | None = None, limi
 
 
 def find_records(
-    rows: QueueRows, task: str | None, states: Sequence[ListedState], cursor: str | None, limit: int
+    rows: QueueRows,
+    task: str | None,
+    states: Sequence[ListedState],
+    cursor: str | None,
+    limit: int,
+    *,
+    rereads: bool = False,
 ) -> Steps[tuple[list[Found], str | None]]:
-    """Return up to `limit` records, and the cursor for further ones. Of a plain queue, this finds only dead letters."""
+    """Return up to `limit` records, and the cursor for further ones. Of a plain queue, this finds only dead letters.
+
+    With `rereads`, the ready jobs are read again at the end. Workers move jobs there from the subqueues when a task
+    loses its limits, or becomes known.
+    """
     assert limit > 0
     sections = yield from _sections(rows, task)
+    if rereads:
+        sections.append((rows.ready, ["queued"]))
     place, position = _decode_cursor(cursor)
     found: list[Found] = []
     tag = b"" if task is None else tasks.tag_of(task).encode()

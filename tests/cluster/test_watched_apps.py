@@ -37,6 +37,8 @@ def test_each_user_sees_the_tasks_that_it_may_read(capsys: pytest.CaptureFixture
         for name, pattern in (("ann", "documents.shop.*"), ("olga", "*")):
             admin.ask(users.grant(name, Right.WRITE, pattern)).result()
             admin.ask(users.add_user(name, make_verifier(PASSWORD, bytes(16)), [name])).result()
+        assert run(["queues", "jobs", "--app", "shop", "--address", target(cluster)]) == 0
+        assert "documents" not in [table.name for table in admin.shard_map().tables], "a list writes nothing"
         shop, bank = (zkv.App(name, target(cluster, "olga"), timeout_s=30) for name in ("shop", "bank"))
         with shop.client, bank.client:
             shop.task(name="ship")(lambda: None).enqueue()
@@ -51,8 +53,10 @@ def test_each_user_sees_the_tasks_that_it_may_read(capsys: pytest.CaptureFixture
         for options in ("", "--app shop"):
             status, text = health("ann", options)
             assert (status, "bank" in text, "ship" in text) == (0, False, bool(options))
+            assert ("no tasks were checked" in text) == (not options)
         status, text = health("ann", "--app bank")
         assert (status != 0, "charge" in text) == (True, False)
+        assert "app shpo has no job" in health("olga", "--app shpo")[1]
         assert health("ann", "--app a/b")[0] == 2
         sample = 'zkv_task_problem{kind="jobs_unserved",app="shop",queue="tasks:default",task="ship"} 1'
         assert sample in asyncio.run(task_metrics(target(cluster, "olga")))

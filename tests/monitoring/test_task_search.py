@@ -104,3 +104,13 @@ def test_requests_do_not_follow_the_jobs(site: TaskSite, monkeypatch: pytest.Mon
         assert len(search.result) == 2
         requests.add(search.requests)
     assert len(requests) == 1
+
+
+@pytest.mark.parametrize("task", [MAIL, EXPORT], ids=["ready", "in a subqueue"])
+def test_cancelled_jobs_hide_no_others(site: TaskSite, monkeypatch: pytest.MonkeyPatch, task: TaskOptions) -> None:
+    monkeypatch.setattr(task_search, "_PAGE_ROWS", 2)
+    for job_id in site.enqueue(task, 3):
+        assert site.do(site.jobs(task).cancel(job_id))
+    assert named(site) == []
+    site.enqueue(task)
+    assert named(site) == [f"jobs_unserved {task.name}"]

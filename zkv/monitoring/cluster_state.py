@@ -49,6 +49,7 @@ class ClusterState:
     goals: Mapping[ShardId, int] = field(default_factory=dict)  # see `lagging_copies`
     unserved_ttl: list[str] = field(default_factory=list)  # names of collections: see `ttl_problems`
     tasks: list[TaskProblem] = field(default_factory=list)  # see `task_search`
+    tasks_error: str = ""  # why no tasks were checked
 
     @cached_property
     def live(self) -> LiveNodes:

@@ -1,7 +1,7 @@
 """Finds the tasks that have due jobs and no worker, and those with new dead letters. Nothing here writes.
 
 A task is served if a live worker of its queue has it, however long its jobs wait for a slot or a limit. The search
-reads one page for each state of a queue and for each unserved task, so its cost does not follow the stored jobs.
+reads one page for each state of a queue and for each unserved task, so its cost does not follow the waiting jobs.
 """
 
 from collections.abc import Callable, Sequence
@@ -68,11 +68,8 @@ def _unserved(rows: TaskRows, wall_ms: int) -> Steps[set[str]]:
 
     due = yield from _first_due(rows, wall_ms)
     due += yield from _first_in_subqueues(rows, is_served)
-    records = [rows.record(row) for row in due if rows.has_job(row)]
-    unserved = [one for one in records if not is_served(one.id[-tasks.TAG_DIGITS :])]
-    by_cancel_key = {rows.cancel_key(one.id, one.nonce): one.task for one in unserved}
-    cancelled = {key for key, _, _ in (yield from _existing(rows, list(by_cancel_key)))}
-    names = {task for key, task in by_cancel_key.items() if key not in cancelled}
+    records = [rows.record(row) for row in due]
+    names = {one.task for one in records if not is_served(one.id[-tasks.TAG_DIGITS :])}
     if not workers:  # only a worker gives a tick its job
         schedules = (yield from read_overview(rows, _PAGE_ROWS)).schedules
         names |= {one.schedule.task for one in schedules if one.next_ms is not None and one.next_ms <= wall_ms}
@@ -82,11 +79,11 @@ def _unserved(rows: TaskRows, wall_ms: int) -> Steps[set[str]]:
 def _first_due(rows: TaskRows, wall_ms: int) -> Steps[list[ScanRow]]:
     """Read the first due records outside the subqueues. A held one is due if its worker has gone."""
     passed = Span(rows.timed.start, rows.timed_key((yield from rows.read_now_ms()) + 1))
-    spans = rows.ready, rows.held, passed, rows.dates_until(wall_ms)
-    ready, held, timed, dates = yield from concurrently([rows.front(span, _PAGE_ROWS) for span in spans])
-    delayed = [row for row in timed.rows if not rows.dated(row[0])]  # the key of a dated job has only an estimate
+    ready, held, timed = yield from concurrently([_first_jobs(rows, span) for span in (rows.ready, rows.held, passed)])
+    dates = yield from rows.front(rows.dates_until(wall_ms), _PAGE_ROWS)
+    delayed = [row for row in timed if not rows.dated(row[0])]  # the key of a dated job has only an estimate
     dated = yield from _existing(rows, [rows.timed.start + value for _, _, value in dates.rows])
-    return [*ready.rows, *held.rows, *delayed, *dated]
+    return [*ready, *held, *delayed, *(yield from _uncancelled(rows, dated))]
 
 
 def _first_in_subqueues(rows: TaskRows, is_served: Callable[[str], bool]) -> Steps[list[ScanRow]]:
@@ -97,8 +94,27 @@ def _first_in_subqueues(rows: TaskRows, is_served: Callable[[str], bool]) -> Ste
         prefix = first[0][0][: len(rows.subqueues.start) + tasks.TAG_DIGITS]
         start = after_prefix(prefix)
         if not is_served(prefix[-tasks.TAG_DIGITS :].decode(errors="replace")):
-            found += (yield from rows.front(Span(prefix, start), _PAGE_ROWS)).rows
+            found += yield from _first_jobs(rows, Span(prefix, start))
     return found
+
+
+def _first_jobs(rows: TaskRows, span: Span) -> Steps[list[ScanRow]]:
+    """Read the first page that has jobs. The record of a cancelled job can stay until a worker reaches it."""
+    found: list[ScanRow] = []
+    start: bytes | None = span.start
+    while start is not None and not found:
+        front = yield from rows.front(Span(start, span.end), _PAGE_ROWS)
+        found, start = (yield from _uncancelled(rows, front.rows)), front.position
+    return found
+
+
+def _uncancelled(rows: TaskRows, page: Sequence[ScanRow]) -> Steps[list[ScanRow]]:
+    by_cancel_key = {}
+    for row in filter(rows.has_job, page):
+        record = rows.record(row)
+        by_cancel_key[rows.cancel_key(record.id, record.nonce)] = row
+    cancelled = {key for key, _, _ in (yield from _existing(rows, list(by_cancel_key)))}
+    return [row for key, row in by_cancel_key.items() if key not in cancelled]
 
 
 def _with_new_letters(rows: TaskRows, wall_ms: int) -> Steps[set[str]]:

@@ -10,7 +10,7 @@ import typer
 import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.status import load_whole_state
-from zkv.cli.render import print_json
+from zkv.cli.render import note, print_json
 from zkv.core.client.app_start import require_app_name
 from zkv.errors import Timeout, Unavailable
 from zkv.monitoring.cluster_state import ClusterState
@@ -59,6 +59,8 @@ def health(
         print("\n".join(missing) if missing else "healthy: every shard has a leader and all its copies", flush=True)
         for warning in others:
             print(f"warning: {warning}", file=sys.stderr)
+        if state.tasks_error:
+            note(f"no tasks were checked: {state.tasks_error}")
     if missing:
         raise typer.Exit(o.FAILED)
 

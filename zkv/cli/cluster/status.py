@@ -12,7 +12,9 @@ from zkv.cli.cluster.gateways import show_gateways
 from zkv.cli.render import human_bytes, print_json, show_rows, show_table
 from zkv.client.runners import run
 from zkv.client.unserved_ttl import UnservedTtl
+from zkv.core.client.tasks.inventory import stored_queues
 from zkv.core.coordinator.nodes.reachability import describe_unreachable
+from zkv.core.formats import apps
 from zkv.core.shardmap.messages import TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import NoSuchTable, ZkvError
@@ -300,8 +302,10 @@ def load_whole_state(client: zkv.Client, app: str | None = None) -> ClusterState
     state = run(client.ask, with_gateways(state), GATEWAYS_S)
     state = run(client.ask, UnservedTtl().added_to(state, time.monotonic()), GATEWAYS_S)
     if app is not None:
+        if state.map.table(apps.TABLE) is None or not run(client.ask, stored_queues(app)):
+            return replace(state, tasks_error=f"app {app} has no job, worker or schedule; check its name")
         return replace(state, tasks=run(client.ask, find_task_problems(state, app)))
     try:
         return replace(state, tasks=run(client.ask, find_task_problems(state), GATEWAYS_S))
-    except ZkvError:  # the user lacks the right, or a shard does not answer
-        return state
+    except ZkvError as error:  # the user lacks the right, or a shard does not answer
+        return replace(state, tasks_error=f"{error}; or name one app by --app")

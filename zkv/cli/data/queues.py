@@ -234,7 +234,9 @@ def jobs(
     """
     queue = None if name is None else _task_rows(of_app, name).queue
     with o.connected(address, timeout) as client:
-        selected = iter(JobSelection(client.app(of_app)._tasks, task, state, queue))
+        selection = JobSelection(client.app(of_app)._tasks, task, state, queue)
+        has_table = apps.TABLE in ShardMap(client.shard_map()).tables_by_name  # the app would create it
+        selected = iter(selection if has_table else ())
         found = (job._asdict() | {"queue": QUEUE_PREFIX + job.queue} for job in islice(selected, limit))
         if as_json:
             print_json_array(found)

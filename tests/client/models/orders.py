@@ -25,7 +25,7 @@ class Line:
     due: date
 
 
-ID, OWNER, DAY, MIDNIGHT = UUID(int=7), ObjectId(b"twelve bytes"), date(2026, 5, 1), datetime(2026, 5, 1)
+ID, OWNER, DAY, MIDNIGHT = UUID(int=0xA7), ObjectId(b"twelve bytes"), date(2026, 5, 1), datetime(2026, 5, 1)
 AT = datetime(2026, 5, 1, 12, 0, 0, 5_000, UTC)
 FIELDS: dict[str, tuple[Any, Any, Any]] = {  # the annotation, a value, and what pymongo reads
     "id": (UUID, ID, Binary.from_uuid(ID)),

@@ -15,6 +15,8 @@ from tests.client.models.carts import Bill, Card, Cart, Line, Renamed
 from tests.client.models.memory_database import database, holding
 from tests.client.models.orders import AT, DAY, DOCUMENT, ID, ORDERS, VALUES, models
 from tests.documents.store.shop import Shop
+from zkv.client.migrations.forms import in_form
+from zkv.documents.migrations import Rejected
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.reading.intercepted_requests import with_requests
 
@@ -127,7 +129,7 @@ def test_query_that_changes_its_index_finds_older_documents() -> None:
 
 
 @pytest.mark.parametrize("is_sharded", [False, True])
-@pytest.mark.parametrize("text", [str(ID), ID.hex])
+@pytest.mark.parametrize("text", [str(ID), ID.hex, str(ID).upper()])
 def test_id_that_is_stored_as_text_is_found(text: str, is_sharded: bool) -> None:
     shop, model = Shop(), models(id=UUID, n=int)[1]
     shop.run(shop.client.create_collection(THINGS, is_sharded=is_sharded))
@@ -139,6 +141,13 @@ def test_id_that_is_stored_as_text_is_found(text: str, is_sharded: bool) -> None
     assert things.raw.find().to_list() == [{"_id": text, "n": 3}]
     assert things.find_one_and_delete({"id": ID}) == model(ID, 3)
     assert things.find_one({"id": ID}) is None
+
+
+def test_migration_lists_a_text_id_that_equality_cannot_find() -> None:
+    declared = holding(models(id=UUID, n=int)[1], {})._declared
+    assert in_form([declared], {"_id": str(ID), "n": 1}) == {"_id": str(ID), "n": 1}
+    with pytest.raises(Rejected, match="unusual text"):
+        in_form([declared], {"_id": ID.hex.upper(), "n": 1})
 
 
 @pytest.mark.parametrize("indexes", [[], ["remark"]])

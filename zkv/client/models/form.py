@@ -96,11 +96,20 @@ class ModelForm(Generic[M]):
             return ()
         if type(id) is Binary:
             text = id.hex()
-            return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}", text
+            usual = f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
+            return (usual, text, usual.upper()) if usual.islower() else (usual, text)
         if type(id) is datetime:
             value = self.mapping.read_id(id)
             return (value.isoformat(),) if isinstance(value, date) else ()
         return (str(id),) if type(id) in (int, Int64, Decimal128, ObjectId) else ()
+
+    def finds_id(self, document: Document) -> bool:
+        """Whether equality with the id that the model reads finds this valid document."""
+        stored = document["_id"]
+        if type(stored) is not str or not self._reads_text_ids or self.mapping.id is None:
+            return True
+        (own,) = self.stored_fields(self.mapping.read(document), [self.mapping.id]).values()
+        return own == stored or stored in self.other_ids(own)
 
     def stored_fields(self, model: Any, fields: Sequence[Field]) -> Document:
         """Return these fields of a model as BSON. Raises Refused."""

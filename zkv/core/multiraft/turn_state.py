@@ -7,6 +7,7 @@ from zkv.core.multiraft.interfaces import StateMachine
 from zkv.core.protocol.frames import PeerMessage
 from zkv.core.raft.messages import LogBatch
 from zkv.core.raft.replica import Replica
+from zkv.core.shard.blocks import WrittenBlock
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.core.shard.records import ReplicaRecord
@@ -72,6 +73,7 @@ class Effects:
     delete_later: list[tuple[bytes, bytes]] = field(default_factory=list)
     flush_engine: bool = False  # flush the engine in the background: `engine_flush_begins`, then `engine_flushed`
     log: LogBatch | None = None  # write and flush, then call `persisted`
+    blocks: tuple[WrittenBlock, ...] = ()  # the parts of `changes` that are worth files of their own
 
 
 class EffectsStore(Protocol):

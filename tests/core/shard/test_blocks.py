@@ -1,7 +1,8 @@
 """The check of a block, and the batch that stores it."""
 
+from zlib import crc32
+
 import pytest
-from xxhash import xxh3_64_digest
 
 from zkv.core.shard.blocks import Block, BlockRows, check_block, pack_block, write_block
 from zkv.core.shard.derived.layout import derived_entries
@@ -24,7 +25,7 @@ def test_keys_must_ascend_within_the_range_and_have_one_row_each(keys: bytes) ->
 
 
 def test_other_data_with_a_right_checksum_is_refused() -> None:
-    assert check_block(Block(b"\x01", xxh3_64_digest(b"\x01")), b"", b"") is None
+    assert check_block(Block(b"\x01", crc32(b"\x01")), b"", b"") is None
 
 
 def test_block_has_the_size_sample_of_single_rows() -> None:

@@ -6,9 +6,9 @@ yet. No files travel, because RocksDB ingests a damaged file without complaint.
 
 from operator import lt
 from typing import Final, NamedTuple
+from zlib import crc32
 
 import msgspec
-from xxhash import xxh3_64_digest
 
 from zkv.core.message import Message
 from zkv.core.shard.derived.layout import sample_entries
@@ -16,10 +16,10 @@ from zkv.core.shard.key_layout import WriteBatch, row_key
 
 
 class Block(Message, frozen=True, gc=False):
-    """`data` is a BlockRows in msgpack, and `checksum` is its XXH3 hash of 64 bits."""
+    """`data` is a BlockRows in msgpack, and `checksum` is its CRC-32."""
 
     data: bytes
-    checksum: bytes
+    checksum: int
 
 
 class BlockRows(NamedTuple):
@@ -43,7 +43,7 @@ _decode: Final = msgspec.msgpack.Decoder(BlockRows).decode
 def pack_block(keys: list[bytes], rows: list[bytes]) -> Block:
     """Return the block of at least one row."""
     data = _encode((keys, rows))
-    return Block(data, xxh3_64_digest(data))
+    return Block(data, crc32(data))
 
 
 def check_block(block: Block, start: bytes, end: bytes) -> BlockRows | None:
@@ -51,7 +51,7 @@ def check_block(block: Block, start: bytes, end: bytes) -> BlockRows | None:
 
     An `end` of b"" means no end.
     """
-    if xxh3_64_digest(block.data) != block.checksum:
+    if crc32(block.data) != block.checksum:
         return None
     try:
         found = _decode(block.data)

@@ -1,8 +1,10 @@
 """How many shards a table needs for the number of nodes.
 
 With SHARDS_PER_NODE shards for each node, every node can lead. With three replicas, a shard is then at most a sixth of
-a node's fair share, so whole shards come close to it. A table that was created with fewer than DEFAULT_SHARDS shards is
-meant to be small: only size and load split it.
+a node's fair share, so whole shards come close to it. But each further shard makes the batches of clients smaller. So a
+hash table, whose shards are equal, stays at exactly one shard for each node: no other number would be more even.
+
+A table that was created with fewer than DEFAULT_SHARDS shards is meant to be small: only size and load split it.
 
 A range table can split only where it has rows, so it gets these shards as its data grows: see `spread_size`.
 """
@@ -23,10 +25,7 @@ def default_shards(nodes: int) -> int:
 
     It is at most NODE_SHARDS_MAX.
     """
-    shards = DEFAULT_SHARDS
-    while shards < _shards_min(nodes):
-        shards *= 2
-    return shards
+    return _doubled(DEFAULT_SHARDS, nodes)
 
 
 def slots_max(created: int, nodes: int) -> int:
@@ -34,7 +33,9 @@ def slots_max(created: int, nodes: int) -> int:
 
     A table that was created with fewer than DEFAULT_SHARDS shards has no such limit, and gets HASH_SLOTS.
     """
-    return ceil(HASH_SLOTS / _shards_min(nodes)) if created >= DEFAULT_SHARDS else HASH_SLOTS
+    if created < DEFAULT_SHARDS:
+        return HASH_SLOTS
+    return ceil(HASH_SLOTS / min(_doubled(created, nodes), _shards_min(nodes)))
 
 
 def spread_size(early_bytes: int, split_bytes: int, shards: int, nodes: int) -> int:
@@ -50,6 +51,13 @@ def spread_size(early_bytes: int, split_bytes: int, shards: int, nodes: int) -> 
     if wanted > max(shards, DEFAULT_SHARDS):
         return early_bytes // SPREAD_PARTS
     return min(early_bytes << (max(shards, 0) // wanted), split_bytes)
+
+
+def _doubled(shards: int, nodes: int) -> int:
+    """Double a number of equal shards until there are enough for the nodes, or exactly one for each."""
+    while shards < _shards_min(nodes) and shards != nodes:
+        shards *= 2
+    return shards
 
 
 def _shards_min(nodes: int) -> int:

@@ -64,6 +64,9 @@ def place_table(
         owners = [tuple(map(NodeId, names)) for names in assign(ring_of(nodes), tokens, wanted.replicas)]
     else:
         owners = _spread(len(wanted.ranges), wanted.replicas, nodes, loads)
+    if len(owners) == len(nodes):
+        # To make up for other tables, a node would lead two of these shards, and get twice its share of their load.
+        return spread_leaders(owners, {})
     return spread_leaders(owners, {node.node: loads.get(node.node, ReplicaCounts()).leaders for node in nodes})
 
 

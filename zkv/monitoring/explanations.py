@@ -197,7 +197,8 @@ class Explanations:
             what = "key group" if self._map.tables[info.table].delimiter else "key"
             why = f"one {what} gets most requests"
             if info.partitioner == Partitioner.RANGE:
-                why += ", or most transactions would need two phases"
+                why += ", the keys ascend"
+            why += ", or it would divide too many transactions or scans"
             return f", above {status.hot_above:.0f}; a split cannot help because {why}"
         return f"; it splits after some time above {status.hot_above:.0f}"
 

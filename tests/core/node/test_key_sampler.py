@@ -6,7 +6,7 @@ import pytest
 
 from tests.core.node.three_nodes import SHARD, Trio
 from zkv.core.node.stats.key_sampler import FRESH_MAX, KEPT, KEY_BYTES_MAX, KeySampler
-from zkv.core.node.stats.load_split import ENOUGH, Commits, load_split_key
+from zkv.core.node.stats.load_split import ENOUGH, READ
 from zkv.core.node.stats.request_sampler import SAMPLE_INTERVAL, RequestSampler
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckRange, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import MAJORITY, Put, ReadGroup, ScanGroup, WriteGroup
@@ -30,12 +30,17 @@ def reads(*keys: bytes, shard: ShardId = SHARD) -> ReadGroup:
     return ReadGroup(1, shard, 1, 1_000, False, keys)
 
 
-def sampled(keys: list[bytes], *, looks: int = 1) -> KeySampler:
+def add(samples: KeySampler, key: bytes) -> None:
+    if samples.lot(SHARD).wants_next():
+        samples.lot(SHARD).add(key, key, key, READ, READ)
+
+
+def sampled(keys: list[bytes], *, looks: int = 2) -> KeySampler:
     samples = KeySampler()
     samples.look(LED)
     for _ in range(looks):
         for key in keys:
-            samples.lot(SHARD).add(key)
+            add(samples, key)
         samples.look(LED)
     return samples
 
@@ -50,7 +55,7 @@ def test_median_key_halves_requests_not_the_range() -> None:
     rare = [b"%03d" % number for number in range(0, 900, 100)]
     hot = [b"9%02d" % number for number in range(50)]
     count, key = halved(sampled(rare + hot))
-    assert count == len(rare) + len(hot)
+    assert count == 2 * len(rare + hot)
     assert b"915" <= key <= b"925"
 
 
@@ -68,11 +73,21 @@ def test_median_key_halves_requests_not_the_range() -> None:
     ids=["two", "a quarter and more", "too few below", "too few above", "one", "thirds", "one has most"],
 )
 def test_median_key_with_too_small_half_is_empty(keys: list[bytes], expected: bytes) -> None:
-    assert load_split_key(keys, Commits()) == expected
+    assert halved(sampled(keys))[1] == expected
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_ascending_or_descending_keys_have_no_split_key(step: int) -> None:
+    assert halved(sampled([b"%03d" % number for number in range(100)][::step], looks=1)) == (100, b"")
+
+
+def test_two_ascending_sequences_are_separated() -> None:
+    keys = [b"%b%03d" % (name, number) for number in range(50) for name in (b"a", b"b")]
+    assert halved(sampled(keys, looks=1))[1] == b"b000"
 
 
 def test_sample_with_too_few_keys_is_empty() -> None:
-    keys = [b"%d" % number for number in range(ENOUGH)]
+    keys = [b"%d" % number for number in range(ENOUGH // 2)]
     assert halved(sampled(keys[:-1])) == (0, b"")
     assert halved(sampled(keys))[0] == ENOUGH
 
@@ -83,22 +98,24 @@ def test_sample_covers_last_intervals_and_is_bounded() -> None:
     assert ENOUGH <= count <= KEPT * 2 * FRESH_MAX
     for _ in range(KEPT):
         for number in range(60):
-            samples.lot(SHARD).add(b"z%02d" % number)
+            add(samples, b"z%02d" % number)
         samples.look(LED)
-    assert halved(samples) == (60 * KEPT, b"z30")
+    count, key = halved(samples)
+    assert count == 60 * KEPT
+    assert b"z25" <= key <= b"z35"
 
 
 def test_sampled_keys_at_any_rate_have_even_distances() -> None:
     first, second = [b"a"] * 4_000, [b"b"] * 4_000
     samples = sampled(first + second)
-    lot = Counter(key for keys in samples._lots[SHARD][1] for key in keys)
+    lot = Counter(samples.keys(SHARD))
     assert lot[b"a"] == pytest.approx(lot[b"b"], rel=0.1)
 
 
 def test_sample_after_range_change_is_reset() -> None:
     samples = sampled([b"%03d" % number for number in range(200)])
     assert halved(samples)[1]
-    samples.lot(SHARD).add(b"250")
+    add(samples, b"250")
     samples.look({SHARD: 2})
     assert halved(samples) == (0, b"")
 
@@ -118,7 +135,7 @@ def test_long_key_in_sample_is_cut() -> None:
 
 def noted(asked: RequestSampler) -> list[bytes]:
     asked.samples.look(LED)
-    return [key for keys in asked.samples._lots[SHARD][1] for key in keys]
+    return asked.samples.keys(SHARD)
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 16, 31, 64, 1_000])

@@ -12,7 +12,7 @@ from zkv.core.node.merge.merge_source import MergeSizeCheck
 from zkv.core.node.stats.request_sampler import RequestSampler
 from zkv.core.node.stats.shard_stats import ShardStatsCollector
 from zkv.core.protocol.messages import ShardStats
-from zkv.core.shard.commands import MAJORITY, Put, WriteGroup
+from zkv.core.shard.commands import MAJORITY, Put, ScanGroup, WriteGroup
 from zkv.core.shard.resumable_scan import Tombstones
 from zkv.core.shard.space_map import SLICE_BYTES
 from zkv.storage.memory import MemoryEngine
@@ -67,6 +67,15 @@ def test_shard_stats_contain_size_and_request_rate() -> None:
         (size,) = told()
     assert size.requests == pytest.approx(3_000, rel=0.1)
     assert asked.counts == {}
+
+
+def test_a_scan_counts_by_its_rows() -> None:
+    trio = Trio()
+    name = trio.leader()
+    puts = tuple(Put(b"%d" % number, b"v") for number in range(40))
+    trio.answer(name, WriteGroup(1, SHARD, 1, 5_000, bytes(5) + b"a" + CLIENT + CLIENT, 1, 1, MAJORITY, False, puts))
+    trio.answer(name, ScanGroup(2, SHARD, 1, 1_000, False, b"", b"", b"", 100, False))
+    assert trio.machines[name].node.request_sampler.counts == {SHARD: 40 + 1 + 10}
 
 
 def test_shard_is_too_fast_if_its_writes_during_a_copy_fill_half_of_the_kept_log() -> None:

@@ -9,12 +9,13 @@ from tests.core.shard.shards import ALICE, Shard
 from zkv.core.node.stats.request_sampler import REMEMBERED_INTERVALS, RequestSampler
 from zkv.core.node.stats.size_histogram import SizeHistogram
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup
-from zkv.core.shard.commands import MAJORITY, Put, ReadGroup
+from zkv.core.shard.commands import MAJORITY, Page, Put, ReadGroup
 from zkv.ids import ShardId
 
 SHARD = ShardId(1)
 QUEUE, PAGE, ORDERS, USERS = b"1111.a.q.mail/", b"1111.a.r.page/", b"1111000000000000/", b"1111ffffffffffff/"
 OTHER_QUEUE, OTHER_ORDERS = b"2222.b.q.mail/", b"2222000000000000/"
+SLOTS = [b"%02d/" % number for number in range(20)]
 ORDER = [ORDERS] * 4 + [QUEUE] * 2 + [PAGE]
 WORK = [[QUEUE] * 3] * 2 + [[PAGE]] * 3  # a claim, an acknowledgement and a miss
 
@@ -64,13 +65,36 @@ def test_two_apps_are_split_at_the_digits() -> None:
     assert split_key([[QUEUE]] * 5 + [[ORDERS]] + [[OTHER_ORDERS]] * 4) == b"2222"
 
 
-def test_transactions_of_random_pairs_prevent_no_split() -> None:
-    assert split_key(list(product([b"%02d/" % number for number in range(20)], repeat=2)), table="t")
+def test_transactions_of_random_pairs_are_not_divided() -> None:
+    assert split_key(list(product(SLOTS, repeat=2)), table="t") == b""
 
 
-def test_combined_writes_of_a_redis_gateway_prevent_no_split() -> None:
-    assert split_key([[b"0000/", b"0001/"]], table="redis-0") == b"0001/"
-    assert split_key([[b"0000/", b"0001/"]], table="t") == b""
+@pytest.mark.parametrize("table", ["redis-0", "documents", "t"])
+def test_pipelines_are_divided_only_beside_much_other_work(table: str) -> None:
+    assert split_key([SLOTS], SLOTS * 10, table) == b""
+    assert split_key([SLOTS, *[[slot] for slot in SLOTS] * 50], table=table)
+
+
+def test_commits_with_two_phases_get_no_further_shard(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(AtomicBatch, "is_part", True)
+    assert split_key([SLOTS], table="redis-0") == b""
+    assert split_key([[slot] for slot in SLOTS], table="redis-0")
+
+
+def test_writes_are_reported_apart_from_reads() -> None:
+    asked = RequestSampler()
+    split_key([SLOTS], SLOTS * 3, asked=asked)
+    assert asked.writes_among(SHARD, 1_000) == pytest.approx(250, abs=60)
+    assert asked.writes_among(SHARD, -1) == -1
+
+
+@pytest.mark.parametrize(("pages", "expected"), [([SLOTS], b""), ([SLOTS[:10], SLOTS[:9:-1]], SLOTS[10])])
+def test_scans_are_split_between_their_pages(pages: list[list[bytes]], expected: bytes) -> None:
+    machine, asked = Shard().machine, RequestSampler()
+    for keys in pages * 1_000:
+        asked.scanned(SHARD, Page(1, tuple((key, 1, b"") for key in keys), False, b""), machine)
+    asked.look({SHARD: 1})
+    assert asked.split_key(SHARD, "t", b"", ())[1] == expected
 
 
 @pytest.mark.parametrize(

@@ -346,7 +346,7 @@ class ShardStats(Report, frozen=True, gc=False):
 
     `size_split_key`: a partition key that halves the bytes. `bytes`: keys and values; -1: this range is not counted
     yet. `requests`: operations per second; -1: not known yet. `sampled`: operations with known keys; 0: too few.
-    `load_split_key`: a key that halves these operations; b"": no key does.
+    `load_split_key`: a border that lowers the work of the busier side; b"": no key does.
     `writes`: the part of `requests` that every replica applies; -1: not known, as from a node before protocol 8.
     """
 

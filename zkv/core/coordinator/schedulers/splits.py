@@ -12,9 +12,8 @@ In a table with a delimiter, the split key moves to the beginning of a key group
 split, unless that key group has been cut. In a hash table, the split key moves to the beginning of a slot, and a shard
 with one slot is not split.
 
-A hot shard is not split if one key gets most of its requests, if there is one node, or if balancing is off. Nodes
-whose leaders gather count as one. Nor is it split where most commits would get two phases: its leader then reports no
-key (`node.stats.load_split`).
+A hot shard is not split if there is one node, or if balancing is off. Nodes whose leaders gather count as one. Nor is
+it split if no border would lower its leader's work: the leader then reports no key (`node.stats.load_split`).
 
 Reports for an outdated range version are ignored. A shard is therefore never split twice for one report, and each half
 needs reports of its own.

@@ -5,9 +5,8 @@ it covers the last seconds at any request rate.
 """
 
 from collections import deque
-from typing import Final
+from typing import Final, NamedTuple
 
-from zkv.core.shardmap.key_groups import unit_start
 from zkv.ids import ShardId
 
 FRESH_MAX: Final = 64
@@ -15,23 +14,39 @@ KEPT: Final = 5
 KEY_BYTES_MAX: Final = 256  # a longer key is cut
 
 
+class Sampled(NamedTuple):
+    """A sampled operation, with the lowest and the highest partition key of its commit or page.
+
+    After a split between these two, each side has `work_if_divided` for it. `load_split` has the weights.
+    """
+
+    key: bytes
+    lowest: bytes
+    highest: bytes
+    work: int
+    work_if_divided: int
+
+
 class KeySample:
-    """The sampled keys of one interval, at even distances."""
+    """The sampled operations of one interval, at even distances."""
 
     def __init__(self) -> None:
-        self.keys: list[bytes] = []
+        self.kept: list[Sampled] = []
         self._step = 1
         self._passed = 0
 
-    def add(self, key: bytes) -> None:
-        """Count a requested key, and keep it if it is the next to sample. A full sample drops every second key."""
+    def wants_next(self) -> bool:
+        """Count an operation, and return whether the caller must `add` it."""
         self._passed += 1
-        if self._passed >= self._step:
-            self._passed = 0
-            self.keys.append(key[:KEY_BYTES_MAX])
-            if len(self.keys) >= 2 * FRESH_MAX:
-                del self.keys[::2]
-                self._step *= 2
+        return self._passed >= self._step
+
+    def add(self, key: bytes, lowest: bytes, highest: bytes, work: int, work_if_divided: int) -> None:
+        """Keep an operation. A full sample drops every second one."""
+        self._passed, most = 0, KEY_BYTES_MAX
+        self.kept.append(Sampled(key[:most], lowest[:most], highest[:most], work, work_if_divided))
+        if len(self.kept) >= 2 * FRESH_MAX:
+            del self.kept[::2]
+            self._step *= 2
 
 
 class KeySampler:
@@ -39,7 +54,7 @@ class KeySampler:
 
     def __init__(self) -> None:
         self._fresh: dict[ShardId, KeySample] = {}
-        self._lots: dict[ShardId, tuple[int, deque[list[bytes]]]] = {}  # range version, and the last intervals
+        self._lots: dict[ShardId, tuple[int, deque[list[Sampled]]]] = {}  # range version, and the last intervals
 
     def lot(self, shard: ShardId) -> KeySample:
         """The sample of the present interval."""
@@ -56,26 +71,22 @@ class KeySampler:
         fresh, self._fresh = self._fresh, {}
         before, self._lots = self._lots, {}
         for shard, version in led.items():
-            held_version, lots = before.get(shard, (version, deque[list[bytes]](maxlen=KEPT)))
+            held_version, lots = before.get(shard, (version, deque[list[Sampled]](maxlen=KEPT)))
             if held_version != version:
                 lots = deque(maxlen=KEPT)
             elif shard in fresh or lots:
-                lots.append(fresh[shard].keys if shard in fresh else [])
+                lots.append(fresh[shard].kept if shard in fresh else [])
             self._lots[shard] = (version, lots)
 
     def shards(self) -> list[ShardId]:
         """The shards that are sampled."""
         return [*self._lots]
 
-    def with_keys(self) -> list[ShardId]:
-        """The shards that have keys in any interval. One can be listed twice."""
-        return [*self._fresh, *[shard for shard, (_, lots) in self._lots.items() if any(lots)]]
+    def of(self, shard: ShardId) -> list[Sampled]:
+        """The sampled operations of the last intervals, the oldest first."""
+        _, lots = self._lots.get(shard, (0, ()))
+        return [one for lot in lots for one in lot]
 
     def keys(self, shard: ShardId) -> list[bytes]:
-        """The sampled partition keys of the last intervals."""
-        _, lots = self._lots.get(shard, (0, ()))
-        return [key for lot in lots for key in lot]
-
-    def units(self, shard: ShardId, delimiter: bytes, cut: tuple[bytes, ...]) -> list[bytes]:
-        """For each sampled key, the lowest one that no split separates from it. See `unit_start`."""
-        return [unit_start(key, delimiter, cut) for key in self.keys(shard)]
+        """The partition keys of these operations."""
+        return [one.key for one in self.of(shard)]

@@ -1,60 +1,83 @@
-"""Chooses the key at which a shard is split by load, from samples of its requests and its commits."""
+"""Chooses the key at which a shard is split by load. One rule holds for all tables.
+
+A border must leave the busier side at most BUSIER_MAX of the shard's work. The older half of a sample proposes borders,
+and the newer half must confirm them. So no border is found for one hot key, for ascending keys, or where the commits
+that it divides cost more than it saves.
+
+The weights are rough ratios of a leader's CPU times, with the read of one row as the unit.
+"""
 
 from bisect import bisect_left
-from collections.abc import Iterable
-from math import ceil
+from collections.abc import Callable
+from itertools import accumulate
+from operator import itemgetter
 from typing import Final
 
 from zkv.core.formats.app_borders import border_between_apps
+from zkv.core.node.stats.key_sampler import Sampled
 
 ENOUGH: Final = 40  # a smaller sample gives no split key
-SIDE_MIN: Final = 0.25  # the smallest part of the sample on either side of a split key
-RARE: Final = 0.05  # commits that have a smaller part of the written operations prevent no split
+BUSIER_MAX: Final = 0.75
+READ: Final = 1
+WRITE: Final = 8
+TWO_PHASES: Final = 3 * WRITE  # for each side, and each row of a commit that had one phase before the split
+_BORDERS: Final = 16  # so many keys of a sample are tried
 
 
-class Commits:
-    """A sample of written operations. `spans` has the lowest and the highest key group of each one's commit."""
+class Work:
+    """The work of some sampled operations, and what a border would make of it."""
 
-    def __init__(self, spans: Iterable[tuple[bytes, bytes]] = ()) -> None:
-        sampled = list(spans)
-        self._count = len(sampled)
-        self._lowest = sorted([lowest for lowest, highest in sampled if lowest != highest])
-        self._highest = sorted([highest for lowest, highest in sampled if lowest != highest])
+    def __init__(self, sample: list[Sampled]) -> None:
+        self._begun = _Sums([(one.lowest, one.work, one.work_if_divided) for one in sample])
+        self._ended = _Sums([(one.highest, one.work, one.work_if_divided) for one in sample])
+        self.total = self._begun.work[-1]
 
-    @property
-    def joins_groups(self) -> bool:
-        """Whether the sample has many commits of several key groups, and they are not rare."""
-        return len(self._lowest) >= max(ENOUGH, RARE * self._count)
+    def divided(self, border: bytes) -> int:
+        """The work of each side for the commits and pages that have keys on both sides."""
+        return self._begun.below(border)[1] - self._ended.below(border)[1]
 
-    def divided_by(self, border: bytes) -> int:
-        """How many of the commits would need two phases after a split at this key."""
-        return bisect_left(self._lowest, border) - bisect_left(self._highest, border)
+    def busier_share(self, border: bytes) -> float:
+        """The work of the busier side, as a share of the work without a split. It can exceed 1."""
+        left, right = self._ended.below(border)[0], self.total - self._begun.below(border)[0]
+        return (max(left, right) + self.divided(border)) / self.total
 
-    def allows(self, border: bytes) -> bool:
-        """Whether at least half of the commits of several key groups keep one phase, or the others are rare.
-
-        Commits of one key group do not count for that half: the claims and acknowledgements of jobs would outnumber
-        the transactions that have added them.
-        """
-        divided = self.divided_by(border)
-        return 2 * divided <= len(self._lowest) or divided < RARE * self._count
+    def first_keys(self) -> list[bytes]:
+        """Keys at which requests begin, with equal work between them."""
+        begun = self._begun
+        return [begun.keys[bisect_left(begun.work, self.total * n // _BORDERS + 1) - 1] for n in range(_BORDERS)]
 
 
-def load_split_key(keys: list[bytes], commits: Commits, *, has_apps: bool = False) -> bytes:
-    """Return a key that leaves each side SIDE_MIN of the sorted sample, and that the commits allow; b"": none does.
+class _Sums:
+    """Running sums of `work` and `work_if_divided`, in the order of the keys."""
 
-    It prefers a key that divides no commit, then a border between apps, and then the key nearest to the middle.
+    def __init__(self, rows: list[tuple[bytes, int, int]]) -> None:
+        rows.sort(key=itemgetter(0))
+        self.keys = [row[0] for row in rows]
+        self.work = [0, *accumulate([row[1] for row in rows])]
+        self._if_divided = [0, *accumulate([row[2] for row in rows])]
+
+    def below(self, border: bytes) -> tuple[int, int]:
+        place = bisect_left(self.keys, border)
+        return self.work[place], self._if_divided[place]
+
+
+def load_split_key(
+    sample: list[Sampled], unit_of: Callable[[bytes], bytes], burst: Work | None, *, has_apps: bool
+) -> bytes:
+    """Return a border that lowers the work in both halves of a sample in the order of time; b"": none does.
+
+    `unit_of` returns the nearest possible border at or below a key. In an earlier `burst` of commits, the divided ones
+    may cost no more than the half that a split can save. The best border divides no request, then lies between apps,
+    and then leaves the least work.
     """
-    choices: list[tuple[bool, bool, int, bytes]] = []
-    side = max(ceil(SIDE_MIN * len(keys)), 1)
-    for place in sorted(range(side, len(keys) - side + 1), key=lambda place: abs(2 * place - len(keys))):
-        if keys[place - 1] == keys[place]:
-            continue
-        between_apps = border_between_apps(keys[place - 1], keys[place]) if has_apps else b""
-        border = between_apps or keys[place]
-        divides_commits, divides_app = commits.divided_by(border) > 0, has_apps and not between_apps
-        if not divides_commits and not divides_app:
-            return border
-        if commits.allows(border):
-            choices.append((divides_commits, divides_app, len(choices), border))
+    middle = len(sample) // 2
+    older, newer = Work(sample[:middle]), Work(sample[middle:])
+    borders = {unit_of(key) for key in older.first_keys()}
+    between_apps = {border_between_apps(b"", key) for key in borders if has_apps}
+    choices: list[tuple[bool, bool, float, bytes]] = []
+    for border in borders | between_apps:
+        share = max(older.busier_share(border), newer.busier_share(border))
+        if share <= BUSIER_MAX and (burst is None or 2 * burst.divided(border) <= burst.total):
+            divides = older.divided(border) + newer.divided(border) > 0
+            choices.append((divides, border not in between_apps, share, border))
     return min(choices)[3] if choices else b""

@@ -1,32 +1,47 @@
-"""Counts the requests to the led shards, and samples the partition keys of some operations.
+"""Counts the operations of the led shards, and samples some of them.
+
+An operation is a row that is read or written. A page of a scan is one, and one more for each SCANNED_ROWS of its rows.
 
 The distance between two sampled operations is random, from 1 to 2 * SAMPLE_INTERVAL - 1. With a fixed distance, batches
 of one size would always be sampled at the same position. The random numbers have their own generator and seed, so that
 sampling changes no other random decision.
 """
 
-from bisect import bisect_left
-from typing import Final
+from collections.abc import Callable
+from functools import partial
+from typing import Final, NamedTuple
 
 from zkv.core.formats.documents import DOCUMENTS
-from zkv.core.formats.redis import is_redis_database
-from zkv.core.node.stats.key_sampler import KeySampler
-from zkv.core.node.stats.load_split import ENOUGH, Commits, load_split_key
+from zkv.core.node.stats.key_sampler import KeySample, KeySampler, Sampled
+from zkv.core.node.stats.load_split import ENOUGH, READ, TWO_PHASES, WRITE, Work, load_split_key
 from zkv.core.shard.atomic_batch import (
     AtomicBatch,
     AtomicGroup,
+    AtomicOperation,
     CheckRange,
 )
-from zkv.core.shard.commands import ReadGroup, ScanGroup, WriteGroup
+from zkv.core.shard.commands import Page, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.request_groups import LeaderGroup
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.key_groups import unit_start
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import ShardId
 
 _SampledGroup = WriteGroup | AtomicGroup | ReadGroup | ScanGroup
 SAMPLE_INTERVAL: Final = 32  # mean number of operations for each sampled one
 REMEMBERED_INTERVALS: Final = 300  # ten minutes of reports
+SCANNED_ROWS: Final = 4  # a scan reads a row more cheaply than a get does
+_HASHED_KEYS_MAX: Final = 8  # so many keys of a commit in a hash table show how far its keys lie apart
+_SIMILAR: Final = 0.75  # a sample with this part of a burst's share of commits continues the burst
 _FACTOR, _SUMMAND, _MASK = 1_103_515_245, 12_345, 0x7FFF_FFFF  # the generator in the C standard
+
+
+class _Burst(NamedTuple):
+    """A sample with many commits of several key groups. `peak` is the highest share of the work that they have had."""
+
+    work: Work
+    peak: float
+    last_interval: int  # in which it is remembered
 
 
 class RequestSampler:
@@ -40,10 +55,8 @@ class RequestSampler:
         self.counts: dict[ShardId, int] = {}
         self.written: dict[ShardId, int] = {}  # bytes of proposed writes; `RequestRates` clears it, too
         self.samples = KeySampler()
-        # Both get one key for each sampled write to a range table: the lowest and the highest of its commit.
-        self._lowest = KeySampler()
-        self._highest = KeySampler()
-        self._remembered: dict[ShardId, tuple[Commits, int]] = {}  # with the number of intervals for which it stays
+        self._bursts: dict[ShardId, _Burst] = {}
+        self._interval = 0
         self.every = SAMPLE_INTERVAL
         self._chance = 1
         self._left = 1  # operations until the next sampled one
@@ -60,6 +73,19 @@ class RequestSampler:
         else:
             self._left = 1  # it waits or pauses, so the next request group is sampled
 
+    def scanned(self, shard: ShardId, page: Page, machine: ShardStateMachine) -> None:
+        """Count the rows of a page that the leader has read."""
+        rows, partition = page.rows, machine.partition
+        count = len(rows) // SCANNED_ROWS
+        self.counts[shard] = self.counts.get(shard, 0) + count
+        self._left -= count
+        if self._left > 0:
+            return
+        lot = self.samples.lot(shard)
+        lowest, highest = sorted([partition(rows[0][0]), partition(rows[-1][0])])
+        while (place := self._next_place(lot, count)) >= 0:
+            lot.add(partition(rows[place * SCANNED_ROWS][0]), lowest, highest, READ, READ)
+
     def proposed(self, shard: ShardId, size: int) -> None:
         """Count a log entry of writes with so many bytes."""
         self.written[shard] = self.written.get(shard, 0) + size
@@ -67,73 +93,82 @@ class RequestSampler:
     def look(self, led: dict[ShardId, int]) -> None:
         """Begin the next interval of all samples. `led`: the shards to sample, with their range versions."""
         self.samples.look(led)
-        written = {shard: led[shard] for shard in self._lowest.with_keys() if shard in led}
-        self._lowest.look(written)
-        self._highest.look(written)
-        before = self._remembered.items()
-        self._remembered = {shard: (commits, left - 1) for shard, (commits, left) in before if left and shard in led}
+        self._interval += 1
+        before = self._bursts.items()
+        self._bursts = {shard: one for shard, one in before if shard in led and one.last_interval >= self._interval}
+
+    def writes_among(self, shard: ShardId, operations: int) -> int:
+        """Estimate how many of the shard's operations are writes; -1 if their number is -1, which means unknown."""
+        works = [one.work for one in self.samples.of(shard)]
+        return operations * works.count(WRITE) // max(len(works), 1) if operations >= 0 else -1
 
     def split_key(self, shard: ShardId, table: str, delimiter: bytes, cut: tuple[bytes, ...]) -> tuple[int, bytes]:
         """The number of sampled keys (0: too few), and the key for a split by load, or b"" if there is none."""
-        keys = sorted(self.samples.units(shard, delimiter, cut))
-        if len(keys) < ENOUGH:
+        sample = self.samples.of(shard)
+        if len(sample) < ENOUGH:
             return 0, b""
-        # A Redis gateway combines unrelated writes in one batch, so its batches do not show which keys belong together.
-        commits = Commits() if is_redis_database(table) else self._commits(shard, delimiter, cut)
-        if table == DOCUMENTS:
-            commits = self._or_remembered(shard, commits)
-        return len(keys), load_split_key(keys, commits, has_apps=table == DOCUMENTS)
+        unit_of = partial(unit_start, delimiter=delimiter, cut=cut)
+        burst = self._last_burst(shard, sample, unit_of)
+        return len(sample), load_split_key(sample, unit_of, burst, has_apps=table == DOCUMENTS)
 
-    def _or_remembered(self, shard: ShardId, commits: Commits) -> Commits:
-        """Return the last sample with many transactions, so that reads between two bursts of them divide no app."""
-        if commits.joins_groups:
-            self._remembered[shard] = (commits, REMEMBERED_INTERVALS)
-        return self._remembered[shard][0] if shard in self._remembered else commits
+    def _last_burst(self, shard: ShardId, sample: list[Sampled], unit_of: Callable[[bytes], bytes]) -> Work | None:
+        """Remember a sample with many commits, so that the reads between two bursts of them do not divide them."""
+        joined = sum([one.lowest < unit_of(one.highest) for one in sample if one.work_if_divided == TWO_PHASES])
+        burst = self._bursts.get(shard)
+        if joined >= ENOUGH:
+            share = joined * WRITE / sum([one.work for one in sample])
+            peak = share if burst is None else max(share, burst.peak)
+            if share >= _SIMILAR * peak:
+                burst = self._bursts[shard] = _Burst(Work(sample), peak, self._interval + REMEMBERED_INTERVALS)
+        return None if burst is None else burst.work
 
-    def _commits(self, shard: ShardId, delimiter: bytes, cut: tuple[bytes, ...]) -> Commits:
-        """The sampled commits of a shard. A hash table has none, because its keys share a shard only by chance."""
-        lowest, highest = self._lowest.units(shard, delimiter, cut), self._highest.units(shard, delimiter, cut)
-        return Commits(zip(lowest, highest, strict=True))
+    def _next_place(self, lot: KeySample, count: int) -> int:
+        """The place of the next operation for the sample among the last `count` ones, or -1 if none is left."""
+        while (left := self._left) <= 0:
+            self._chance = chance = (self._chance * _FACTOR + _SUMMAND) & _MASK
+            self._left = left + 1 + (chance >> 16) % (2 * self.every - 1)
+            if lot.wants_next():
+                return left + count - 1
+        return -1
 
     def _note(self, group: _SampledGroup, count: int, machine: ShardStateMachine) -> None:
-        written = group.operations if isinstance(group, WriteGroup | AtomicGroup) else ()
-        lot, left, chance, width = self.samples.lot(group.shard), self._left, self._chance, 2 * self.every - 1
-        places: list[int] = []
-        while left <= 0:
-            place = left + count - 1
+        lot = self.samples.lot(group.shard)
+        if isinstance(group, AtomicGroup):
+            self._note_commits(lot, group, count, machine)
+            return
+        while (place := self._next_place(lot, count)) >= 0:
             if isinstance(group, ReadGroup):
-                lot.add(machine.partition(group.keys[place]))
+                key, work = machine.partition(group.keys[place]), READ
             elif isinstance(group, ScanGroup):
-                lot.add(group.start)
+                key, work = group.start, READ
             else:
-                operation = written[place]
-                places.append(place)
-                lot.add(operation.start if isinstance(operation, CheckRange) else machine.partition(operation.key))
-            chance = (chance * _FACTOR + _SUMMAND) & _MASK
-            left += 1 + (chance >> 16) % width
-        self._left, self._chance = left, chance
-        if places and machine.descriptor.partitioner == Partitioner.RANGE:
-            self._note_commits(group, places)
+                key, work = machine.partition(group.operations[place].key), WRITE
+            lot.add(key, key, key, work, work)
 
-    def _note_commits(self, group: _SampledGroup, places: list[int]) -> None:
-        """Sample the commits of the operations at these ascending places of a writing request group."""
-        spans: list[tuple[bytes, bytes]] = []
-        if isinstance(group, WriteGroup):
-            spans = [(group.operations[place].key, group.operations[place].key) for place in places]
-        elif isinstance(group, AtomicGroup):
-            end = 0
-            for batch in group.batches:
-                end += len(batch.operations)
-                if sampled := bisect_left(places, end) - len(spans):
-                    spans += [_span(batch)] * sampled
-        lowest, highest = self._lowest.lot(group.shard), self._highest.lot(group.shard)
-        for first, last in spans:
-            lowest.add(first)
-            highest.add(last)
+    def _note_commits(self, lot: KeySample, group: AtomicGroup, count: int, machine: ShardStateMachine) -> None:
+        """Sample atomic batches. A split saves nothing for a divided one that has two phases already."""
+        place, end = self._next_place(lot, count), 0
+        for batch in group.batches:
+            if place < 0:
+                return
+            start, end = end, end + len(batch.operations)
+            if place >= end:
+                continue
+            lowest, highest = _span(batch, machine)
+            if_divided = WRITE if batch.is_part else TWO_PHASES
+            while 0 <= place < end:
+                lot.add(_key_of(batch.operations[place - start], machine), lowest, highest, WRITE, if_divided)
+                place = self._next_place(lot, count)
 
 
-def _span(batch: AtomicBatch) -> tuple[bytes, bytes]:
-    """The lowest and the highest key of a batch. One that has two phases already counts as a single key."""
-    operations = batch.operations[:1] if batch.is_part else batch.operations
-    keys = [one.start if isinstance(one, CheckRange) else one.key for one in operations]
+def _key_of(operation: AtomicOperation, machine: ShardStateMachine) -> bytes:
+    return operation.start if isinstance(operation, CheckRange) else machine.partition(operation.key)
+
+
+def _span(batch: AtomicBatch, machine: ShardStateMachine) -> tuple[bytes, bytes]:
+    """The lowest and the highest partition key of a batch."""
+    if machine.descriptor.partitioner == Partitioner.RANGE:
+        keys = [one.start if isinstance(one, CheckRange) else one.key for one in batch.operations]
+    else:
+        keys = [_key_of(one, machine) for one in batch.operations[:_HASHED_KEYS_MAX]]
     return min(keys), max(keys)

@@ -62,7 +62,7 @@ class ShardStatsCollector:
             name, delimiter = self._table(info)
             cut = cut_groups(info.start, info.end, delimiter)
             sampled, by_load = self._asked.split_key(shard, name, delimiter, cut)
-            asked = (requests, sampled, _rounded(info, by_load))
+            asked = (requests, sampled, _rounded(info, by_load), self._asked.writes_among(shard, requests))
             if size >= 0:
                 by_size = _rounded(info, counts.spread().middle(delimiter, cut, has_apps=name == DOCUMENTS))
                 found.append(ShardStats(shard, range_version, by_size, size, *asked))

@@ -15,6 +15,8 @@ SMALL = {
     "age": ("--minutes 0.3", "period"),
     "atomic_work": ("--only saq", ""),
     "backup": ("--rows 5000", ""),
+    "block_chaos": ("--mb 20 --seeds 1", ""),
+    "block_costs": ("--mb 10", ""),
     "collection": ("--megabytes 40 --kill-every-s 2", "by gateway"),
     "damage": ("--mb 10 --rounds 3", ""),
     "hit_rate": ("redis-server --keys 10000", ""),

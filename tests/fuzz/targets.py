@@ -13,7 +13,7 @@ from zkv.core.raft.membership import decode_membership
 from zkv.core.raft.messages import LogBatch, Membership
 from zkv.core.shard import records
 from zkv.core.shard.commands import WriteGroup
-from zkv.core.snapshot.messages import ResumeCredit, SnapshotChunk, SnapshotDigest, SnapshotOffer
+from zkv.core.snapshot.messages import ResumeCredit, SnapshotBlock, SnapshotChunk, SnapshotDigest, SnapshotOffer
 from zkv.errors import BadFrame, InvalidRequest
 from zkv.files.formats import Format, read_lines, write_row
 from zkv.ids import NodeId
@@ -56,7 +56,10 @@ def _round_trip(decode: Take) -> Take:
 
 def _snapshot_frame(random_values: RandomValues) -> bytes:
     stream = tuple(
-        [random_values.value(SnapshotOffer | SnapshotChunk | ResumeCredit | SnapshotDigest) for _ in range(2)]
+        [
+            random_values.value(SnapshotOffer | SnapshotChunk | SnapshotBlock | ResumeCredit | SnapshotDigest)
+            for _ in range(2)
+        ]
     )
     return codec.encode(PeerFrame(1, NodeId("n1"), 1, stream, protocol=4))  # type: ignore[arg-type]  # random values
 

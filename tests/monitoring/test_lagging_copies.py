@@ -63,6 +63,17 @@ def test_entries_that_no_voter_has_applied_count() -> None:
     assert len(check(lambda answers, _: answers["n1"]["shards"]["1"].update(committed=11))[0]) == 3
 
 
+@pytest.mark.parametrize(("rate", "left_s"), [(30, 14), (0, None)])
+def test_move_shows_the_time_left(rate: int, left_s: int | None) -> None:
+    fake = serving_cluster(*NODES)
+    answers = answers_of(fake)
+    move = {"id": 1, "source": "n2", "kind": "move", "shard": 1, "step": "", "on": "n4", "why": ""}
+    for name in answers.keys() - set(NODES):
+        answers[name]["operators"] = [move]
+    answers["n1"]["transfers"] = [{"shard": 1, "to": "n4", "sent": True, "bytes": 100, "of": 500, "bytes_per_s": rate}]
+    assert [row["left_s"] for row in state_with(fake, answers).operator_rows()] == [left_s]
+
+
 def test_snapshot_counts_only_for_a_voter() -> None:
     streams = [{"shard": 1, "to": node, "bytes": 1 << 20, "of": 5 << 20} for node in ("n2", "n4")]
     lines, _ = check(lambda answers, _: answers["n1"].update(transfers=streams))

@@ -12,6 +12,7 @@ from zkv.core.protocol.frames import Forward, ForwardReply, ReplyFrame
 from zkv.core.protocol.transaction_status import TransactionStatus
 from zkv.core.raft.membership import decode_membership
 from zkv.core.raft.messages import Entry, EntryKind, LogItem, Membership
+from zkv.core.shard.blocks import check_block
 from zkv.core.shard.commands import (
     EFFECT_DONE,
     EFFECT_NONE,
@@ -63,6 +64,7 @@ from zkv.core.shard.transactions.records import (
 from zkv.core.snapshot.messages import (
     MergeSnapshotOffer,
     ResumeCredit,
+    SnapshotBlock,
     SnapshotChunk,
     SnapshotCredit,
     SnapshotDigest,
@@ -133,6 +135,9 @@ def _message(message: Message) -> str:
         case SnapshotChunk():
             kinds = " ".join(_row(*row) for row in message.rows)
             return f"chunk {message.number}{' (last)' if message.last else ''}: {kinds or 'no rows'}"
+        case SnapshotBlock():
+            pairs = zip(*check_block(message.block, b"", b""), strict=True)
+            return f"chunk {message.number}: " + " ".join(_row(b"r", *pair) for pair in pairs)
         case SnapshotDigest():
             return f"digest {message.number} from {_key(message.start)} to {_keys(message)}"
         case ResumeCredit():

@@ -2,6 +2,7 @@
 
 import random
 
+from zkv.core.shard.blocks import WrittenBlock
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.storage.engine import PRIVATE_PREFIX
 from zkv.storage.errors import EngineWaits
@@ -16,6 +17,14 @@ def rows_of(engine) -> dict[bytes, bytes]:
 
 def after(rows: dict[bytes, bytes], changes: WriteBatch) -> dict[bytes, bytes]:
     return {key: value for key, value in (rows | changes).items() if value is not None}
+
+
+class BlockMemtable(IngestingMemtable):
+    """Takes each user's row as a block."""
+
+    def apply(self, changes: WriteBatch) -> None:
+        self.expect_blocks([WrittenBlock(key, key) for key in changes if key.startswith(b"r")])
+        super().apply(changes)
 
 
 class ModelEngine(MemoryEngine):
@@ -61,6 +70,6 @@ class ModelEngine(MemoryEngine):
         self._staged = {}
 
     def memtable(self, piece_rows: int = 16) -> IngestingMemtable:
-        return IngestingMemtable(
+        return BlockMemtable(
             self, InlineExecutor(), self, generation_rows=30, piece_rows=piece_rows, clock=lambda: self.now_s
         )

@@ -1,4 +1,4 @@
-"""Sorted rows reach the engine as files, and a crash at any moment still leaves whole batches in order."""
+"""Blocks reach the engine as files, and a crash at any moment still leaves whole batches in order."""
 
 import random
 import shutil
@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.storage.model_engine import ModelEngine, after, rows_of
+from tests.storage.model_engine import BlockMemtable, ModelEngine, after, rows_of
+from zkv.core.shard.blocks import WrittenBlock
 from zkv.core.shard.key_layout import WriteBatch, row_key
 from zkv.storage.engine import PRIVATE_PREFIX
 from zkv.storage.errors import EngineWaits
-from zkv.storage.ingestion import IngestingMemtable
+from zkv.storage.ingestion import IngestingMemtable, runs_of
 from zkv.storage.memtable import InlineExecutor
 from zkv.storage.open_engine import open_engine
-from zkv.storage.sorted_runs import SortedRuns
 
 
 def batches(rng: random.Random) -> Iterator[WriteBatch]:
@@ -98,14 +98,14 @@ def test_requested_flush_covers_a_range_deletion_after_an_ingestion() -> None:
     assert (engine.ingestions, memtable.is_flushed(flush), engine.durable) == (1, True, ascending(10, 20))
 
 
-def test_sorted_rows_that_arrive_slowly_are_not_collected() -> None:
+def test_blocks_that_arrive_slowly_are_not_collected() -> None:
     engine = ModelEngine(random.Random(1))
     memtable = engine.memtable()
     memtable.apply(ascending(0, 20))
     settle(memtable)
     engine.now_s += 10
     settle(memtable)
-    assert (engine.ingestions, rows_of(engine), memtable.busy) == (0, ascending(0, 20), False)
+    assert (engine.ingestions, rows_of(engine), memtable.busy) == (1, ascending(0, 20), False)
 
 
 def test_slow_disk_gets_no_files_for_a_while() -> None:
@@ -118,21 +118,17 @@ def test_slow_disk_gets_no_files_for_a_while() -> None:
         assert (engine.ingestions, len(rows_of(engine))) == (ingestions, start + 201)
 
 
-def test_each_space_and_each_interleaved_shard_has_its_own_run() -> None:
-    rows: WriteBatch = {b"applied": b"", b"session": b""}
-    for start in range(0, 100, 20):
-        rows |= ascending(start, start + 20) | ascending(start + 500, start + 520)
-    rows |= ascending(0, 50, space=3)
-    assert SortedRuns(rows).runs(sorted(rows)) == [(1, 101), (101, 201), (201, 251)]
-    shuffled = dict(random.Random(1).sample(list(rows.items()), len(rows)))
-    assert SortedRuns(shuffled).runs(sorted(rows)) == []
+def test_run_ends_with_its_space_and_at_a_row_of_no_block() -> None:
+    keys = [b"applied", *ascending(0, 10), *ascending(0, 3, space=3), b"session"]
+    blocks = [WrittenBlock(keys[first], keys[last]) for first, last in ((11, 13), (1, 3), (8, 10), (4, 6))]
+    assert runs_of(blocks, keys) == [(1, 7), (8, 11), (11, 14)]
 
 
 @pytest.fixture
 def on_rocks(tmp_path: Path) -> Iterator[IngestingMemtable]:
     pytest.importorskip("rocksdict")
     engine = open_engine(tmp_path / "rows", "rocksdb")
-    with closing(IngestingMemtable(engine, InlineExecutor(), engine.files, generation_rows=30, piece_rows=16)) as rows:
+    with closing(BlockMemtable(engine, InlineExecutor(), engine.files, generation_rows=30, piece_rows=16)) as rows:
         yield rows
 
 
@@ -174,10 +170,9 @@ def test_rows_are_stored_although_no_file_can_be_written(on_rocks, tmp_path: Pat
         assert rows_of(engine) == ascending(0, 200)
 
 
-@pytest.mark.parametrize(("value", "ingestions"), [(b"row", 1), (None, 0)])
-def test_sorted_deletions_are_not_ingested(value: bytes | None, ingestions: int) -> None:
+def test_sorted_rows_of_no_block_are_ordinary_writes() -> None:
     engine = ModelEngine(random.Random(1))
     table = IngestingMemtable(engine, InlineExecutor(), engine, generation_rows=50, clock=lambda: 0.0)
-    table.apply({row_key(1, b"%02d" % number): value for number in range(60)})
+    table.apply(ascending(0, 60))
     table.flush()
-    assert engine.ingestions == ingestions
+    assert (engine.ingestions, engine.durable) == (0, ascending(0, 60))

@@ -1,5 +1,6 @@
 """Combines the shard map with the status of every process, for the commands and pages that inspect a cluster."""
 
+import math
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
@@ -188,6 +189,9 @@ class ClusterState:
             "bytes": stream.bytes if stream else None,
             "of": stream.of if stream else None,
             "bytes_per_s": stream.bytes_per_s if stream else None,
+            "left_s": math.ceil((stream.of - stream.bytes) / stream.bytes_per_s)
+            if stream and stream.bytes_per_s
+            else None,
             "why": operator.why,
         }
 

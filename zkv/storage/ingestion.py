@@ -1,7 +1,7 @@
-"""A memtable that gives sorted rows to the engine as finished files, so that no compaction has to rewrite them.
+"""A memtable that gives the rows of blocks to the engine as finished files, so that no compaction must rewrite them.
 
 A flushed file spans all keys, so compactions pass its rows through every level. A file with only one run of new rows
-overlaps nothing, and goes to the last level at once.
+overlaps nothing, and goes to the last level at once. The blocks decide only where files end, and never what is stored.
 
 Ingested files are durable at once. The engine must still hold whole batches in order after a crash (rule 3). So it
 first flushes all earlier changes, and then ingests a whole memtable atomically, with its applied indexes and sessions.
@@ -9,20 +9,20 @@ Until then, reads find the rows in the memtable. If a file cannot be written, th
 """
 
 import time
-from collections.abc import Callable
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterable
 from concurrent.futures import Executor
-from operator import countOf
 from typing import Final
 
+from zkv.core.shard.blocks import WrittenBlock
+from zkv.core.shard.key_layout import SPACE_BYTES
 from zkv.storage.disk_reserve import MEMTABLE_BYTES, UNFLUSHED_BYTES
 from zkv.storage.engine import Engine, RowFiles
 from zkv.storage.errors import EngineWaits
 from zkv.storage.memtable import MEMTABLE_ROWS, WRITE_STEP_ROWS, Memtable
-from zkv.storage.sorted_runs import SortedRuns
 
-_GROWTH: Final = 4  # sorted rows are collected up to this multiple of a full memtable, for fewer and larger files
-_RUN_SHARE_MIN: Final = 0.25  # of a full memtable; a shorter run gets no file of its own
-_BULK_SHARE_MIN: Final = 1 / 256  # of a full memtable; the order of fewer rows is not examined
+_GROWTH: Final = 4  # blocks are collected up to this multiple of a full memtable, for fewer and larger files
+_RUN_SHARE_MIN: Final = 1 / 32  # of a full memtable; a shorter run gets no file of its own
 _ROW_BYTES_MAX: Final = MEMTABLE_BYTES // WRITE_STEP_ROWS  # on average; larger rows would make a step too long
 _FILL_S_MAX: Final = 3.0  # for a full memtable; slower rows are not collected, since a large memtable slows scans
 _GAP_S: Final = 0.25  # allowed beside that time
@@ -31,7 +31,7 @@ _PAUSE_S: Final = 30.0  # without files, after a step that was slow or has faile
 
 
 class IngestingMemtable(Memtable):
-    """A Memtable that writes each memtable with long sorted runs to `files`, in steps, and then ingests them.
+    """A Memtable that writes each memtable with blocks to `files`, in steps, and then ingests them.
 
     While `_file_ends` is not empty, the engine has no row of the immutable memtable.
     """
@@ -52,27 +52,32 @@ class IngestingMemtable(Memtable):
         )
         self._files = files
         self._clock = clock
-        self._order = SortedRuns(self._active.rows)
+        self._blocks: list[WrittenBlock] = []  # of the active memtable
         self._file_ends: list[int] = []  # the length of `_queue` after each file; that of the next file is the last
-        self._began_s: float | None = None  # when the active memtable was first examined
+        self._began_s: float = 0.0  # when the active memtable got its first block
         self._paused_until_s: float = 0.0
+
+    def expect_blocks(self, blocks: Iterable[WrittenBlock]) -> None:
+        if not self._blocks:
+            self._began_s = self._clock()
+        self._blocks += blocks
 
     def _share(self, rows: int, size: int) -> float:
         """Return the size of some rows, as a multiple of a full memtable."""
         return max(rows / self._rows_max, size / MEMTABLE_BYTES)
 
-    def _is_bulk(self) -> bool:
-        """Whether the active memtable fills quickly with sorted rows, and may go to files."""
-        rows, size = len(self._active.rows), self._active.size
-        share = self._share(rows, size)
-        if share < _BULK_SHARE_MIN or size > rows * _ROW_BYTES_MAX:
+    def _may_ingest(self) -> bool:
+        """Whether the active memtable has blocks, and may go to files."""
+        if not self._blocks or self.writes_whole or self.lacks_space:
             return False
-        now_s = self._clock()
-        if self._began_s is None:
-            self._began_s = now_s
-        is_quick = now_s - self._began_s <= _GAP_S + share * _FILL_S_MAX
-        may_ingest = is_quick and not (self.writes_whole or self.lacks_space) and now_s >= self._paused_until_s
-        return may_ingest and self._order.is_mostly_sorted()
+        return self._active.size <= len(self._active.rows) * _ROW_BYTES_MAX and self._clock() >= self._paused_until_s
+
+    def _awaits_blocks(self) -> bool:
+        """Whether the active memtable may go to files, and fills quickly enough to wait for more blocks."""
+        if not self._may_ingest():
+            return False
+        share = self._share(len(self._active.rows), self._active.size)
+        return self._clock() - self._began_s <= _GAP_S + share * _FILL_S_MAX
 
     def _is_full(self) -> bool:
         return (len(self._active.rows) >= self._rows_max or self._active.size >= MEMTABLE_BYTES) and (
@@ -81,25 +86,23 @@ class IngestingMemtable(Memtable):
 
     def _backlog(self) -> float:
         share = self._share(len(self._active.rows), self._active.size)
-        return share - (_GROWTH - 1) if self._is_bulk() else share
+        return share - (_GROWTH - 1) if self._awaits_blocks() else share
 
     def _step(self, *, idle: bool) -> bool:
-        return super()._step(idle=idle and not (self._active.rows and self._is_bulk()))  # more rows follow
+        return super()._step(idle=idle and not (self._blocks and self._awaits_blocks()))
 
     def _freeze(self) -> None:
-        self._file_ends = self._plan_files() if self._is_bulk() else []
+        self._file_ends = self._plan_files() if self._may_ingest() else []
         super()._freeze()
-        self._order, self._began_s = SortedRuns(self._active.rows), None
+        self._blocks = []
         if self._file_ends:  # so that the flush before the ingestion finds nothing to do
             self._flushing = (self._written, self._executor.submit(self._engine.flush))
 
     def _plan_files(self) -> list[int]:
         """Return `_file_ends` for the active memtable: each long run has a file, and so have the keys between them."""
-        if 2 * countOf(self._active.rows.values(), None) >= len(self._active.rows):
-            return []  # only a flush makes RocksDB compact dense tombstones
-        keys, size = self._active.in_order(), sum(map(len, filter(None, self._active.rows.values())))
-        rows_min = _RUN_SHARE_MIN * len(keys) / self._share(len(keys), size)
-        runs = [(start, end) for start, end in self._order.runs(keys) if end - start >= rows_min]
+        keys = self._active.in_order()
+        rows_min = _RUN_SHARE_MIN * len(keys) / self._share(len(keys), self._active.size)
+        runs = [(start, end) for start, end in runs_of(self._blocks, keys) if end - start >= rows_min]
         return sorted({0} | {len(keys) - border for run in runs for border in run if border}) if runs else []
 
     def _write(self, count: int) -> None:
@@ -153,3 +156,14 @@ class IngestingMemtable(Memtable):
         super()._cache_written()
         if is_grown:
             self._recent, self._older, self._recent_bytes = {}, {}, 0
+
+
+def runs_of(blocks: list[WrittenBlock], keys: list[bytes]) -> list[tuple[int, int]]:
+    """Return [start, end) in the sorted `keys` of each run of blocks that follow each other in one space."""
+    runs: list[tuple[int, int]] = []
+    for first, last in sorted(blocks):
+        start, end = bisect_left(keys, first), bisect_right(keys, last)
+        if runs and runs[-1][1] == start and keys[start - 1].startswith(first[:SPACE_BYTES]):
+            start = runs.pop()[0]
+        runs.append((start, end))
+    return runs

@@ -9,9 +9,10 @@ from zkv.core.node.turn_contract import NodeConditions, Turn
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import PeerFrame, ReplicaRemoved
 from zkv.core.protocol.versions import PROTOCOL_VERSION
+from zkv.core.shard.blocks import check_block
 from zkv.core.shard.commands import Delete, Put, WriteGroup
 from zkv.core.shard.key_layout import numbered_range, prefixed_key
-from zkv.core.snapshot.messages import ResumeCredit, SnapshotChunk, SnapshotDigest, SnapshotOffer
+from zkv.core.snapshot.messages import ResumeCredit, SnapshotBlock, SnapshotChunk, SnapshotDigest, SnapshotOffer
 from zkv.ids import NodeId, ReplicaId
 from zkv.wire import codec
 
@@ -96,7 +97,9 @@ class Broken(Trio):
     def brought(self) -> int:
         """The rows received in streams that have begun since `said` was cleared."""
         streams = {offer.stream for offer in self.sent(SnapshotOffer)}
-        return sum(len(chunk.rows) for chunk in self.sent(SnapshotChunk) if chunk.stream in streams)
+        parts = [check_block(one.block, b"", b"") for one in self.sent(SnapshotBlock) if one.stream in streams]
+        parts += [chunk for chunk in self.sent(SnapshotChunk) if chunk.stream in streams]
+        return sum(len(part.rows) for part in parts)
 
     def _note(self, name: str, turn: Turn) -> None:
         for sends in (turn.effects.messages, turn.effects.bulk):
@@ -164,11 +167,20 @@ def test_offer_after_chunk_counts_its_rows_as_received(broken: Broken) -> None:
     assert credit.partial_end == rows[-1][0][9:]
 
 
-def chunks_in(machine: Machine) -> list[SnapshotChunk]:
+def chunks_in(machine: Machine) -> list[SnapshotChunk | SnapshotBlock]:
     """The chunks in the inbox."""
     frames = [codec.decode_to_node(body) for body in machine.inbox]
     messages = [one for frame in frames if isinstance(frame, PeerFrame) for one in frame.messages]
-    return [one for one in messages if isinstance(one, SnapshotChunk)]
+    return [one for one in messages if isinstance(one, SnapshotChunk | SnapshotBlock)]
+
+
+@pytest.mark.parametrize("protocol", [7, 8])
+def test_only_a_node_of_protocol_8_gets_blocks(broken: Broken, protocol: int) -> None:
+    for machine in broken.machines.values():
+        machine.node.snapshot_streams._protocol_of = lambda node: protocol
+    broken.said.clear()
+    broken.run(lambda: broken.member.node.host.hosted[SHARD].installing, step_ms=1)
+    assert isinstance(broken.sent(SnapshotChunk | SnapshotBlock)[-3], SnapshotBlock) == (protocol == 8)
 
 
 def test_partial_snapshot_is_deleted_with_its_replica(broken: Broken) -> None:

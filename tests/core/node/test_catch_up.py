@@ -11,7 +11,7 @@ from tests.core.node.three_nodes import RIGHT, SHARD
 from zkv import limits
 from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.raft.messages import AppendRequest, EntryKind
-from zkv.core.snapshot.messages import SnapshotChunk
+from zkv.core.snapshot.messages import SnapshotBlock, SnapshotChunk
 
 MISSED = 120
 
@@ -113,7 +113,7 @@ def test_writes_during_a_long_snapshot_need_no_second_one(trio: KeepingTrio, mon
     trio.bytes_max = 0
     miss_writes(trio)
     trio.bytes_max = 10_000_000
-    trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk)
+    trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk | SnapshotBlock)
     trio.heal()
     trio.run(lambda: trio.offers > 0)
     trio.write(MISSED)

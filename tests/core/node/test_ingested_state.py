@@ -8,11 +8,10 @@ from msgspec import structs
 from tests.core.node import three_nodes
 from tests.core.node.shard_clocks import batch
 from tests.core.node.three_nodes import NAMES, RIGHT, SHARD, Machine, Trio
-from tests.storage.model_engine import ModelEngine
+from tests.storage.model_engine import BlockMemtable, ModelEngine
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Put, Written
 from zkv.lab.sim.checkers.derived_data import derived_errors
-from zkv.storage.ingestion import IngestingMemtable
 from zkv.storage.memtable import InlineExecutor
 
 
@@ -27,7 +26,7 @@ class IngestingMachine(Machine):
             self.engine.apply(before.durable)
             self.engine.flush()
             self.engine.ingestions = before.ingestions
-        self.rows = IngestingMemtable(
+        self.rows = BlockMemtable(
             self.engine, InlineExecutor(), self.engine, generation_rows=30, piece_rows=16, clock=lambda: 0.0
         )
         self.inbox.clear()

@@ -17,7 +17,7 @@ from zkv.core.shard.key_layout import SPACE_BYTES, row_range, unpack_row
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.recovery import RECOVERY_STEP
 from zkv.core.shard.salvage.key_ranges import KeyRanges, only
-from zkv.core.snapshot.messages import SnapshotChunk
+from zkv.core.snapshot.messages import SnapshotBlock, SnapshotChunk
 from zkv.lab.sim.faults.swarm import small_limits
 from zkv.storage.salvage import lose_ranges
 
@@ -39,7 +39,7 @@ def trio() -> Iterator[KeepingTrio]:
         trio.crash(trio.third)
         write(trio, Increment(b"a0", 1))
         trio.heal()
-        trio.lost = lambda source, target, one: isinstance(one, SnapshotChunk) and one.number > 3
+        trio.lost = lambda source, target, one: isinstance(one, SnapshotChunk | SnapshotBlock) and one.number > 3
         trio.run(lambda: len(rows_of(trio, trio.third)) == 11 + 8, step_ms=20)
         yield trio
 

@@ -29,7 +29,7 @@ from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.key_layout import row_range
 from zkv.core.shard.recovery import COUNTER_STEP, RECOVERY_STEP, UNKNOWN_VERSIONS
 from zkv.core.shard.split import Split
-from zkv.core.snapshot.messages import SnapshotChunk
+from zkv.core.snapshot.messages import SnapshotBlock, SnapshotChunk
 from zkv.errors import Unavailable
 from zkv.ids import ReplicaId
 from zkv.monitoring.process_status import ReplicaStatus
@@ -102,7 +102,7 @@ def test_hibernating_followers_replace_their_damaged_leader(trio: KeepingTrio) -
 
 def test_entries_acknowledged_during_the_snapshot_outlast_it(trio: KeepingTrio) -> None:
     damage(trio, trio.third)
-    trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk)
+    trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk | SnapshotBlock)
     trio.run(lambda: trio.offers > 0)
     trio.isolate(trio.second)
     trio.write(3)
@@ -163,7 +163,7 @@ def test_waiting_replica_keeps_a_bounded_log(trio: KeepingTrio, monkeypatch: pyt
 
 def test_write_during_a_repair_is_not_refused_as_disk_full(trio: KeepingTrio, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "_UNAPPLIED_BYTES_MAX", 500)
-    trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk)
+    trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk | SnapshotBlock)
     damage(trio, trio.second)
     damage(trio, trio.third)
     trio.write(1)
@@ -333,7 +333,7 @@ def test_sound_replica_catches_up_from_the_kept_logs_of_damaged_ones(loses_copie
 
 def test_entries_from_before_the_restart_take_no_room(trio: KeepingTrio, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "_UNAPPLIED_BYTES_MAX", 3_000)
-    trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk)
+    trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk | SnapshotBlock)
     for name in (trio.second, trio.third):
         damage(trio, name, flushed=False)
     trio.pass_ms(800)
@@ -341,7 +341,7 @@ def test_entries_from_before_the_restart_take_no_room(trio: KeepingTrio, monkeyp
 
 
 def test_heartbeats_report_the_damage_and_its_end(trio: KeepingTrio) -> None:
-    trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk)
+    trio.lost = lambda source, target, message: isinstance(message, SnapshotChunk | SnapshotBlock)
     damage(trio, trio.third)
     session, reported = trio.machines[trio.third].node.registration, []
 

@@ -13,26 +13,31 @@ from zkv.core.multiraft.damaged_replicas import create_skipped_child
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.multiraft.replica_lifecycle import FIRST
 from zkv.core.multiraft.turn_state import M
+from zkv.core.protocol.features import SNAPSHOT_BLOCKS
 from zkv.core.raft.membership import find
 from zkv.core.raft.messages import Member
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
+from zkv.core.shard.blocks import WrittenBlock, write_block
 from zkv.core.shard.derived.layout import derived_entries
+from zkv.core.shard.key_layout import row_key
 from zkv.core.shard.merge.entries import MergeState
 from zkv.core.snapshot.messages import (
     MergeSnapshotOffer,
     ResumeCredit,
+    SnapshotBlock,
     SnapshotChunk,
     SnapshotCredit,
     SnapshotDigest,
     SnapshotInstalled,
     SnapshotMessage,
     SnapshotOffer,
+    StreamPart,
 )
 from zkv.core.snapshot.rate_limit import RateLimiter
 from zkv.core.snapshot.receiver import SnapshotReceiver
 from zkv.core.snapshot.resume import last_stored_key
-from zkv.core.snapshot.row_stream import PinnedRows
+from zkv.core.snapshot.row_stream import DATA, PinnedRows
 from zkv.core.snapshot.sender import SenderState, SnapshotSender
 from zkv.ids import NodeId, ReplicaId, ShardId
 
@@ -52,14 +57,17 @@ class SnapshotStreams(Generic[M]):
     exactly the applied entries. All outgoing streams share the rate limit `pace`.
     """
 
-    def __init__(self, host: MultiRaft[M], size_of: Callable[[ShardId], int]) -> None:
-        """`size_of`: the bytes of a shard; -1: unknown."""
+    def __init__(
+        self, host: MultiRaft[M], size_of: Callable[[ShardId], int], protocol_of: Callable[[NodeId], int] = lambda _: 0
+    ) -> None:
+        """`size_of`: the bytes of a shard; -1: unknown. `protocol_of`: the protocol of a node; 0: unknown."""
         self.pace = RateLimiter(turn_bytes=limits.SNAPSHOT_TURN_BYTES)
         self._engine_backlogged = False  # received chunks get no credit until the backlog is flushed
         self._lacks_space: bool = False  # offers and chunks are dropped; their sender repeats them (rule 6)
         self.worked = False  # chunks were sent or received since the process last reset this
         self._host = host
         self._size_of = size_of
+        self._protocol_of = protocol_of
         self._catching_up: dict[_Pair, tuple[LocalReplica[M], int]] = {}  # after a snapshot; the log is kept until then
         self._requested: dict[_Pair, tuple[LocalReplica[M], Member]] = {}
         self._outgoing: dict[int, tuple[LocalReplica[M], Member, SnapshotSender]] = {}
@@ -189,14 +197,16 @@ class SnapshotStreams(Generic[M]):
         The last chunk begins the installation. While the disk lacks space, offers and chunks are dropped. The caller
         has checked that the message is for this incarnation.
         """
-        if self._lacks_space and isinstance(message, SnapshotOffer | MergeSnapshotOffer | SnapshotChunk):
+        if self._lacks_space and isinstance(
+            message, SnapshotOffer | MergeSnapshotOffer | SnapshotChunk | SnapshotBlock
+        ):
             return
         match message:
             case SnapshotOffer():
                 self._on_offer(message, MergeState())
             case MergeSnapshotOffer():
                 self._on_offer(message.offer, message.merge_state)
-            case SnapshotChunk():
+            case SnapshotChunk() | SnapshotBlock():
                 self._on_chunk(message)
             case SnapshotDigest():
                 self._on_digest(message)
@@ -205,6 +215,7 @@ class SnapshotStreams(Generic[M]):
                 if known is None:
                     return
                 hosted, member, stream = known
+                stream.sends_blocks = self._protocol_of(member.node) >= SNAPSHOT_BLOCKS.since
                 for chunk in stream.receive(message):
                     self._bulk(member, chunk)
                 self._finish_outgoing(message.stream, hosted, member, stream)
@@ -334,21 +345,20 @@ class SnapshotStreams(Generic[M]):
             self._host.lifecycle.partial_snapshots.used(digest.target, self._host.now_ms)
             self._answer(incoming, incoming.credit(digest.number))
 
-    def _on_chunk(self, chunk: SnapshotChunk) -> None:
+    def _on_chunk(self, chunk: SnapshotChunk | SnapshotBlock) -> None:
         self.worked = True
         incoming = self._receiver_of(chunk)
         if incoming is None:
             return
         incoming.tick(self._host.now_ms)
-        replaces = not incoming.has_compared_all
-        changes = incoming.receive(chunk, self._host.rows)
+        if isinstance(chunk, SnapshotBlock):
+            is_written = self._write_block(incoming, chunk)
+        else:
+            is_written = self._write_chunk(incoming, chunk)
         if incoming.is_corrupt:
             self._answer(incoming, incoming.refusal())
             self._abandon(chunk.target)
-        elif changes is not None:
-            self._host.effects.changes.update(changes)
-            if incoming.offer.shard:  # the coordinators' group has no users' rows
-                self._host.effects.changes.update(derived_entries(changes.items(), replaces=replaces))
+        elif is_written:
             self._host.lifecycle.partial_snapshots.used(chunk.target, self._host.now_ms)
             if incoming.complete:
                 self._install(incoming)
@@ -357,7 +367,28 @@ class SnapshotStreams(Generic[M]):
             else:
                 self._answer(incoming, incoming.credit())
 
-    def _receiver_of(self, message: SnapshotChunk | SnapshotDigest) -> SnapshotReceiver | None:
+    def _write_block(self, incoming: SnapshotReceiver, message: SnapshotBlock) -> bool:
+        """Add the block's rows to the turn's batch if the stream accepts it, and return whether it does."""
+        block, effects = incoming.receive_block(message), self._host.effects
+        if block is not None:
+            effects.blocks += (write_block(effects.changes, incoming.space, block),)
+        return block is not None
+
+    def _write_chunk(self, incoming: SnapshotReceiver, chunk: SnapshotChunk) -> bool:
+        """Do the same for a chunk. Its new users' rows go to files too, because protocol 7 has no blocks."""
+        replaces, effects = not incoming.has_compared_all, self._host.effects
+        changes = incoming.receive(chunk, self._host.rows)
+        if changes is None:
+            return False
+        effects.changes.update(changes)
+        if incoming.offer.shard:  # the coordinators' group has no users' rows
+            effects.changes.update(derived_entries(changes.items(), replaces=replaces))
+            keys = [key for kind, key, _ in chunk.rows if kind == DATA]
+            if keys and not replaces:
+                effects.blocks += (WrittenBlock(row_key(incoming.space, keys[0]), row_key(incoming.space, keys[-1])),)
+        return True
+
+    def _receiver_of(self, message: StreamPart) -> SnapshotReceiver | None:
         """Return the receiver of the message's stream, or None if the stream or its partial snapshot has ended.
 
         The sender of an unknown stream is notified.
@@ -368,7 +399,7 @@ class SnapshotStreams(Generic[M]):
             return None
         return incoming if self._host.lifecycle.partial_snapshots.has(message.target, incoming.space) else None
 
-    def _reject_unknown(self, chunk: SnapshotChunk | SnapshotDigest) -> None:
+    def _reject_unknown(self, chunk: StreamPart) -> None:
         """Notify the sender of an unknown stream, for example after a restart, so that it starts another one at once.
 
         A late chunk of a finished stream is harmless: the sender learns from a heartbeat how far this log reaches.

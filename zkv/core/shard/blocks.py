@@ -4,9 +4,11 @@ The sender calls `pack_block`. Each replica calls `check_block`, and then `write
 yet. No files travel, because RocksDB ingests a damaged file without complaint.
 """
 
+from collections.abc import Callable
+from importlib import import_module
+from importlib.util import find_spec
 from operator import lt
 from typing import Final, NamedTuple
-from zlib import crc32
 
 import msgspec
 
@@ -36,6 +38,8 @@ class WrittenBlock(NamedTuple):
     last: bytes
 
 
+# isal computes the same number faster, but not every platform has its wheel.
+crc32: Final[Callable[[bytes], int]] = import_module("isal.isal_zlib" if find_spec("isal") else "zlib").crc32
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(BlockRows).decode
 

@@ -6,6 +6,7 @@ from msgspec import Meta
 
 from zkv import limits
 from zkv.core.message import Message
+from zkv.core.shard.blocks import Block
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.merge.entries import MergeState
 from zkv.ids import ReplicaId, ShardId
@@ -64,6 +65,19 @@ class SnapshotChunk(Message, tag=71, frozen=True, gc=False):
     last: bool
 
 
+class SnapshotBlock(Message, tag=238, frozen=True, gc=False):
+    """Takes the place of a SnapshotChunk that has only users' rows and is not the last. Protocol version 8.
+
+    The block's checksum is chained into that of the stream, so the last chunk shows that no block is missing.
+    """
+
+    sender: ReplicaId
+    target: ReplicaId
+    stream: int
+    number: int
+    block: Block
+
+
 class SnapshotCredit(Message, tag=72, frozen=True, gc=False):
     """Member to leader: has all chunks below `next`, accepts those below `limit`. Repeated while nothing arrives."""
 
@@ -119,12 +133,5 @@ class SnapshotDigest(Message, tag=89, frozen=True, gc=False):
     checksum: int
 
 
-SnapshotMessage = (
-    SnapshotOffer
-    | MergeSnapshotOffer
-    | SnapshotChunk
-    | SnapshotCredit
-    | SnapshotInstalled
-    | ResumeCredit
-    | SnapshotDigest
-)
+StreamPart = SnapshotChunk | SnapshotBlock | SnapshotDigest
+SnapshotMessage = SnapshotOffer | MergeSnapshotOffer | StreamPart | SnapshotCredit | SnapshotInstalled | ResumeCredit

@@ -9,10 +9,12 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from zkv import limits
+from zkv.core.shard.blocks import BlockRows, check_block
 from zkv.core.shard.key_layout import KvReader, WriteBatch, change_key, row_key, session_key
 from zkv.core.shard.merge.entries import MergeState
 from zkv.core.snapshot.messages import (
     ResumeCredit,
+    SnapshotBlock,
     SnapshotChunk,
     SnapshotCredit,
     SnapshotDigest,
@@ -26,8 +28,10 @@ from zkv.core.snapshot.row_stream import (
     MERGE_CHANGE,
     MERGE_DATA,
     MERGE_SESSION,
+    ROW_OVERHEAD_BYTES,
     SESSION,
     chained,
+    chained_block,
     size_of,
 )
 from zkv.core.snapshot.sender import GIVE_UP_MS, RESEND_MS
@@ -140,6 +144,26 @@ class SnapshotReceiver:
         self.bytes_received += size_of(chunk.rows)
         self._progress_ms = self._now_ms
         return changes
+
+    def receive_block(self, message: SnapshotBlock) -> BlockRows | None:
+        """Accept the next block, and return its rows. None: it is ignored, or it is corrupt and has set `is_corrupt`.
+
+        Its keys must lie in the shard's range, and follow all keys that the space has.
+        """
+        if message.stream != self.offer.stream or self._has_ended or message.number != self._next:
+            return None
+        shard = self.offer.info
+        start = shard.start if self.last_key is None else max(shard.start, next_key(self.last_key))
+        block = check_block(message.block, start, shard.end)
+        if block is None or not self.has_compared_all:
+            self.is_corrupt = True
+            return None
+        self.last_key = block.keys[-1]
+        self._checksum = chained_block(self._checksum, message.block)
+        self._next += 1
+        self.bytes_received += sum(map(len, block.keys + block.rows)) + ROW_OVERHEAD_BYTES * len(block.keys)
+        self._progress_ms = self._now_ms
+        return block
 
     def _to_stored_rows(self, chunk: SnapshotChunk) -> WriteBatch | None:
         """Return the chunk's rows under their engine keys in the new spaces. None: a row has an unexpected kind."""

@@ -6,6 +6,7 @@ from typing import Protocol
 
 import msgspec
 
+from zkv.core.shard.blocks import Block
 from zkv.core.shard.key_layout import SPACE_BYTES, KvReader, numbered_range
 
 SnapshotRow = tuple[bytes, bytes, bytes]  # kind, key within it, value
@@ -85,6 +86,11 @@ def row_size(row: SnapshotRow) -> int:
 def size_of(rows: tuple[SnapshotRow, ...]) -> int:
     """Return the sum of `row_size` over the rows."""
     return sum([len(key) + len(value) for _, key, value in rows]) + ROW_OVERHEAD_BYTES * len(rows)
+
+
+def chained_block(checksum: int, block: Block) -> int:
+    """Return the CRC-32 over the checksum of a sound block, continued from `checksum`."""
+    return zlib.crc32(block.checksum.to_bytes(4, "big"), checksum)
 
 
 def chained(checksum: int, rows: list[SnapshotRow] | tuple[SnapshotRow, ...]) -> int:

@@ -13,20 +13,33 @@ from enum import Enum
 from typing import Final
 
 from zkv import limits
+from zkv.core.shard.blocks import pack_block
 from zkv.core.snapshot.messages import (
     ResumeCredit,
+    SnapshotBlock,
     SnapshotChunk,
     SnapshotCredit,
     SnapshotDigest,
     SnapshotInstalled,
     SnapshotOffer,
+    StreamPart,
 )
 from zkv.core.snapshot.rate_limit import RateLimiter
 from zkv.core.snapshot.resume import chained_digests, digest_rows, next_key, wanted_rows
-from zkv.core.snapshot.row_stream import DATA, PAUSE, ROW_OVERHEAD_BYTES, RowStream, SnapshotRow, chained, size_of
+from zkv.core.snapshot.row_stream import (
+    DATA,
+    PAUSE,
+    ROW_OVERHEAD_BYTES,
+    RowStream,
+    SnapshotRow,
+    chained,
+    chained_block,
+    size_of,
+)
 
 RESEND_MS: Final = 1_000  # resend after this long without progress
 GIVE_UP_MS: Final = 30_000  # end the stream after this long without progress, and release the engine's iterator
+_FAST_BLOCK_CHUNKS: Final = 3  # a block of a fast stream has the size of this many chunks: all that a turn may send
 
 
 class SenderState(Enum):
@@ -43,7 +56,7 @@ class _PendingChunk:
 
     rows: tuple[SnapshotRow, ...]
     size: int  # of all rows
-    message: SnapshotChunk | SnapshotDigest
+    message: StreamPart
     digest: SnapshotDigest | None = None  # the digest that was sent first, if any
     sent: int = 0  # bytes of `size` that had to be sent
 
@@ -65,6 +78,7 @@ class SnapshotSender:
         self.began_ms = now_ms
         self.state = SenderState.STREAMING
         self.installed = False
+        self.sends_blocks = False  # set by the owner once the member has stated a protocol with blocks
         self.chunks_credited = 0
         self.bytes_credited = 0
         self.bytes_kept = 0  # part of `bytes_credited` that the member already had
@@ -87,9 +101,7 @@ class SnapshotSender:
         """Return the offer, which the caller sends as the first message of the stream."""
         return self.offer
 
-    def receive(
-        self, message: SnapshotCredit | ResumeCredit | SnapshotInstalled
-    ) -> list[SnapshotChunk | SnapshotDigest]:
+    def receive(self, message: SnapshotCredit | ResumeCredit | SnapshotInstalled) -> list[StreamPart]:
         """Handle a credit of the member, and return the chunks or digests to send now.
 
         A SnapshotInstalled ends the stream. Messages of other streams are ignored.
@@ -109,7 +121,7 @@ class SnapshotSender:
         wanted = self._requested_rows(message) if isinstance(message, ResumeCredit) else []
         return wanted + self._send_allowed()
 
-    def _requested_rows(self, message: ResumeCredit) -> list[SnapshotChunk | SnapshotDigest]:
+    def _requested_rows(self, message: ResumeCredit) -> list[StreamPart]:
         """Return a chunk with the rows that the member requested after a digest, or [] if there is no such request.
 
         The rows are deducted from the rate limit, and may overdraw it.
@@ -127,9 +139,9 @@ class SnapshotSender:
         self._progress_ms = self._sent_ms = self._now_ms
         return [chunk]
 
-    def _send_allowed(self) -> list[SnapshotChunk | SnapshotDigest]:
+    def _send_allowed(self) -> list[StreamPart]:
         """Cut and return the next chunks or digests, as far as the member's credit and the rate limit allow."""
-        chunks: list[SnapshotChunk | SnapshotDigest] = []
+        chunks: list[StreamPart] = []
         while self._accepts_next():
             if not self._pace.can_send:
                 self._throttled_ms = self._now_ms
@@ -138,13 +150,14 @@ class SnapshotSender:
                 self._next_row = next(self._rows, None)
                 self._pace.spend_turn(limits.SNAPSHOT_TURN_BYTES)
                 continue
-            pending = self._cut() if self._partial_end is None else self._cut_digest(self._partial_end)
+            width = _FAST_BLOCK_CHUNKS if self.sends_blocks and self._is_fast() else 1
+            pending = self._cut(width) if self._partial_end is None else self._cut_digest(self._partial_end)
             self._pending_chunks[self._next] = pending
             self._next += 1
             chunks.append(pending.message)
-            spend = self._pace.spend if isinstance(pending.message, SnapshotChunk) else self._pace.spend_turn
+            spend = self._pace.spend if pending.digest is None else self._pace.spend_turn
             spend(pending.size)
-            self._pace.spend_turn(max(limits.SNAPSHOT_CHUNK_BYTES - pending.size, 0))  # small rows take as long
+            self._pace.spend_turn(max(width * limits.SNAPSHOT_CHUNK_BYTES - pending.size, 0))  # small rows take as long
         if chunks:
             self._sent_ms = self._now_ms
         return chunks
@@ -160,7 +173,7 @@ class SnapshotSender:
             return len(self._pending_chunks) < limits.RESUME_CREDIT_CHUNKS
         return all(pending.digest is None for pending in self._pending_chunks.values())
 
-    def tick(self, now_ms: int) -> list[SnapshotOffer | SnapshotChunk | SnapshotDigest]:
+    def tick(self, now_ms: int) -> list[SnapshotOffer | StreamPart]:
         """Return the messages due now: delayed chunks, or after RESEND_MS the uncredited chunks or the offer again.
 
         After GIVE_UP_MS without progress, the stream ends as FAILED.
@@ -201,16 +214,26 @@ class SnapshotSender:
             self.chunks_credited = number + 1
             self._progress_ms = self._now_ms
 
-    def _cut(self) -> _PendingChunk:
-        """Take the next rows from the stream, and return them as a chunk with the chained checksum."""
-        rows, size = self._take_rows(None)
+    def _cut(self, chunks: int) -> _PendingChunk:
+        """Take the next rows from the stream, and return them as a block, or as a chunk with the chained checksum."""
+        rows, size = self._take_rows(None, chunks)
         self._has_cut_all = self._next_row is None
-        self._checksum = chained(self._checksum, rows)
         offer = self.offer
+        if self.sends_blocks and rows and rows[-1][0] == DATA and not self._has_cut_all:  # users' rows come first
+            block = pack_block([row[1] for row in rows], [row[2] for row in rows])
+            self._checksum = chained_block(self._checksum, block)
+            message = SnapshotBlock(offer.sender, offer.target, offer.stream, self._next, block)
+            return _PendingChunk((), size, message, sent=size)
+        self._checksum = chained(self._checksum, rows)
         chunk = SnapshotChunk(
             offer.sender, offer.target, offer.stream, self._next, rows, self._checksum, self._has_cut_all
         )
         return _PendingChunk(rows, size, chunk, sent=size)
+
+    def _is_fast(self) -> bool:
+        """Whether the link has carried so much that a large block gets its credit within RESEND_MS."""
+        periods = 1 + (self._now_ms - self.began_ms) // RESEND_MS
+        return self.bytes_credited - self.bytes_kept >= periods * limits.SNAPSHOT_TURN_BYTES
 
     def _cut_digest(self, partial_end: bytes) -> _PendingChunk:
         """Return the next chunk as a digest. The last digest reaches to the end of the partial snapshot."""
@@ -226,14 +249,14 @@ class SnapshotSender:
         self._partial_end = None if is_last else partial_end
         return _PendingChunk(rows, size, digest, digest)
 
-    def _take_rows(self, partial_end: bytes | None) -> tuple[tuple[SnapshotRow, ...], int]:
-        """Take the rows of the next chunk, up to SNAPSHOT_CHUNK_BYTES and SNAPSHOT_CHUNK_ROWS, with their size.
+    def _take_rows(self, partial_end: bytes | None, chunks: int = 1) -> tuple[tuple[SnapshotRow, ...], int]:
+        """Take the next rows, up to `chunks` times SNAPSHOT_CHUNK_BYTES and SNAPSHOT_CHUNK_ROWS, with their size.
 
         A first row above the byte limit is taken alone. It stops at a PAUSE, at the end of the stream, and after the
         key `partial_end` if one is given, so the result may have no rows.
         """
         rows: list[SnapshotRow] = []
-        size, bytes_max, rows_max = 0, limits.SNAPSHOT_CHUNK_BYTES, limits.SNAPSHOT_CHUNK_ROWS
+        size, bytes_max, rows_max = 0, chunks * limits.SNAPSHOT_CHUNK_BYTES, chunks * limits.SNAPSHOT_CHUNK_ROWS
         row = self._next_row
         stream = iter(self._rows)
         while row is not None and row is not PAUSE and (partial_end is None or _is_within(row, partial_end)):

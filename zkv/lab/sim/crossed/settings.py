@@ -1,7 +1,7 @@
 """The settings of some crossed runs: large data, and users and quotas, with which shortcuts must work too.
 
 With large data, nodes run the real memtable, which ingests a few rows at a time. Its files fail on a full disk. A crash
-between its steps must leave whole batches in order.
+between its steps must leave whole batches in order. Some blocks of transfers arrive with a flipped bit.
 """
 
 from functools import partial
@@ -17,6 +17,7 @@ from zkv.core.protocol.connection_string import Credentials
 from zkv.core.protocol.quotas import WhenFull
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.scene import Scene, persist
+from zkv.lab.sim.environment.flipped_blocks import FlippedBlocks
 from zkv.lab.sim.environment.ingesting_engine import IngestingEngine
 from zkv.lab.sim.environment.row_loader import SimulatedRowLoader
 from zkv.lab.sim.environment.world import World
@@ -43,11 +44,10 @@ def draw_settings(world: World, plan: Plan) -> list[str]:
 
 
 def large_data_limits(rng: Random) -> dict[str, int]:
-    """Draw limits with which entries soon leave the memory, and rows in any order count as sorted."""
+    """Draw limits with which entries soon leave the memory."""
     return {
         "LOG_CACHE_BYTES_PER_NODE_MAX": rng.choice([500, 2_000]),
         "KEPT_LOG_FILE_BYTES": rng.choice([500, 5_000]),
-        "zkv.storage.sorted_runs.ROWS_PER_DESCENT": 1,
     }
 
 
@@ -56,6 +56,7 @@ def simulate_large_data(scene: Scene) -> None:
     for node in scene.cluster.nodes:
         data_dir, rng = node.machine.data_dir, scene.world.rng(f"{LARGE_DATA} {node.name}")
         data_dir.engine = IngestingEngine(data_dir.disk, rng)
+        node.flipped_blocks = FlippedBlocks(scene.world.rng(f"flipped blocks {node.name}"))
         node.on_lifecycle_change(partial(_add_row_loader, node, rng))
 
 

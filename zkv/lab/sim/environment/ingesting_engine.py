@@ -1,10 +1,11 @@
-"""The real `IngestingMemtable` in a simulated node, with memtables so small that ordinary writes are ingested."""
+"""The real `IngestingMemtable` in a simulated node, with memtables so small that blocks of one row are ingested."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Executor, Future
 from random import Random
 from typing import Final, TypeVar
 
+from zkv.core.shard.blocks import WrittenBlock
 from zkv.core.shard.key_layout import PinnedRange, WriteBatch
 from zkv.lab.sim.environment.disk import SimulatedDisk
 from zkv.lab.sim.environment.world import InvariantViolation
@@ -15,6 +16,7 @@ from zkv.storage.memory import MemoryEngine
 
 T = TypeVar("T")
 _FAILED_FILES: Final = 0.01  # the share of the calls that fail although the disk has space
+_SINGLE_ROWS: Final = 0.5  # the share of the batches whose rows count as blocks, so that more crashes meet an ingestion
 _LATE_BATCHES: Final = 0.02  # the share of the batches that come a minute later, which ends a pause of the ingestion
 
 
@@ -104,10 +106,16 @@ class IngestingEngine(MemoryEngine):
     def pin(self, start: bytes, end: bytes) -> PinnedRange:
         return self._memtable.pin(start, end)
 
+    def expect_blocks(self, blocks: Iterable[WrittenBlock]) -> None:
+        """Tell the memtable the blocks of the next batch."""
+        self._memtable.expect_blocks(blocks)
+
     def apply(self, changes: WriteBatch) -> None:
         super().apply(changes)
         if self._rng.random() < _LATE_BATCHES:
             self._now_s += 60.0
+        if self._rng.random() < _SINGLE_ROWS:
+            self.expect_blocks([WrittenBlock(key, key) for key in changes if key.startswith(b"r")])
         self._memtable.apply(changes)
         for _ in range(self._rng.randrange(4)):
             self._step()

@@ -25,6 +25,7 @@ from zkv.core.raft.messages import LogBatch
 from zkv.core.raft.ready import EntryId
 from zkv.ids import ReplicaId
 from zkv.lab.sim.environment.disk import PowerLoss, SimulatedDisk
+from zkv.lab.sim.environment.ingesting_engine import IngestingEngine
 from zkv.lab.sim.environment.kept_log import SimulatedKeptLog
 from zkv.lab.sim.environment.world import InvariantViolation, World
 from zkv.storage import kept_files, segment_format
@@ -330,6 +331,8 @@ class SimulatedStore:
 
         A requested engine flush starts in `run_background_work`.
         """
+        if effects.blocks and isinstance(self.engine, IngestingEngine):
+            self.engine.expect_blocks(effects.blocks)
         if effects.changes:
             self.engine.apply(effects.changes)
         for start, end in effects.delete_now:

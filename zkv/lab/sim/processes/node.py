@@ -25,6 +25,7 @@ from zkv.core.protocol.messages import HeartbeatAck
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.slow_nodes import NodeSpeed
 from zkv.ids import NodeId, ReplicaId
+from zkv.lab.sim.environment.flipped_blocks import FlippedBlocks
 from zkv.lab.sim.environment.network import Network, ReceivedFrame
 from zkv.lab.sim.environment.old_format import index_as_format_6, remove_derived_data
 from zkv.lab.sim.environment.row_loader import SimulatedRowLoader
@@ -93,6 +94,7 @@ class SimNode(StatefulProcess):
         self.may_be_refused = False  # the node was or will be removed from the cluster
         self.old_format_share = 0.2  # of the starts: they find data format 5, and as many find format 6
         self.steady_turns = 0
+        self.flipped_blocks: FlippedBlocks | None = None
         self._has_twin = has_twin
         self._twin: Twin | None = None
         self._io: NodeIo = self
@@ -302,7 +304,7 @@ class SimNode(StatefulProcess):
                     self.node.cluster,
                     NodeId(self.name),
                     incarnation or known.incarnation,
-                    tuple(batch),
+                    tuple(batch if self.flipped_blocks is None else map(self.flipped_blocks.pass_on, batch)),
                     link,
                     self.host.now_ms,
                     self.node.links.echo_timestamps(node) if self.node.links.protocol_of(node) else (0, 0),

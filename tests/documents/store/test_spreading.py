@@ -59,6 +59,13 @@ def test_a_filled_collection_is_spread_at_once(shop: Shop) -> None:
     assert shop.run(shop.client.collection_stats(USERS))["sharded"]
 
 
+def test_both_kinds_of_new_sharded_collections_are_spread_alike(shop: Shop) -> None:
+    created, sharded = Namespace("shop", "created"), Namespace("shop", "sharded")
+    shop.run(shop.client.create_collection(created, is_sharded=True))
+    shop.run(shop.client.shard_collection(sharded, {"_id": "hashed"}))
+    assert [len(shop.run(shop.client.distribution(one))) for one in (created, sharded)] == [2, 2]
+
+
 def test_a_client_that_knew_the_collection_in_one_shard_reads_and_writes_it(shop: Shop) -> None:
     cursor = shop.run(shop.client.find(USERS, filter={}, sort={"mail": 1}))
     begun = shop.run(cursor.next_batch(3))

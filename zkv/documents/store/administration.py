@@ -44,11 +44,14 @@ class Administration:
     ) -> Steps[None]:
         """Create a collection, or a view if the options define one. Raises DocumentError if the name is taken.
 
-        With `is_sharded`, the hash of `_id` spreads the collection's documents over 16 buckets.
+        With `is_sharded`, the hash of `_id` spreads the collection's documents over 16 buckets, which are spread over
+        the nodes as after `shardCollection`.
         """
         yield from collection_commands.create_collection(
             self._writing(namespace), namespace, options, is_sharded=is_sharded
         )
+        if is_sharded:
+            yield from cut_requests.spread_created(self._state.catalogue, namespace)
 
     def modify_collection(self, namespace: Namespace, command: Mapping[str, Any]) -> Steps[Document]:
         """Run `collMod`, which changes the options of a collection, an index or a view. Returns the reply's fields."""

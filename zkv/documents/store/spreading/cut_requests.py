@@ -1,4 +1,4 @@
-"""Asks the coordinator to cut collections into shards: when they have outgrown one, and after `shardCollection`.
+"""Asks the coordinator to cut collections into shards: when they have outgrown one, and when they are sharded.
 
 The size at which a collection is too large is not decided here. The coordinator reports a bucket as oversized when it
 has outgrown its shard: see `sizes_of` in `zkv.core.coordinator.schedulers.splits`. This module decides
@@ -17,7 +17,7 @@ from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.buckets import BUCKETS
-from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, DOCUMENT, SLASH, TABLE, is_in_root
 from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
@@ -61,6 +61,14 @@ def spread_at_once(collection: Collection) -> Steps[None]:
         split = admin.split_table if collection.is_sharded else admin.cut_group
         for key in dict.fromkeys(keys[len(keys) * part // wanted] for part in range(1, wanted) if keys):
             yield split(TABLE, key)
+
+
+def spread_created(catalogue: Catalogue, namespace: Namespace) -> Steps[None]:
+    """Spread a new sharded collection. An error is ignored, because the creation has taken effect."""
+    with suppress(ZkvError):
+        collection = yield from catalogue.without_view(namespace)
+        if collection is not None and collection.is_sharded:
+            yield from spread_at_once(collection)
 
 
 def cut_collection(catalogue: Catalogue, listed: Collection, keys: list[bytes]) -> Steps[None]:

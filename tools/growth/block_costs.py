@@ -1,8 +1,9 @@
 """The CPU time a GB of a sorted load, a restore and a join: `python -m tools.growth.block_costs`.
 
 To measure another release, run this file by its path with that release's Python. Each release restores its own backup.
-The times are those of all processes, less what the idle cluster uses. A step ends when the files of the engines have
+The times are those of all processes, with their periodic work. A step ends when the files of the engines have
 stopped changing, so a join includes the clean-up of the old replicas. A GB counts keys and values once.
+While a node's files have under 256 MiB, each clean-up rewrites all of them, so a small join costs more for each GB.
 """
 
 import argparse
@@ -63,12 +64,8 @@ def _measure(title: str, cluster: Cluster, work: Callable[[], float]) -> None:
     gb = work()
     work_s = time.monotonic() - began_s
     _wait_until_quiet(cluster)
-    after, took_s = _cpu_ms(cluster), time.monotonic() - began_s
-    time.sleep(2)
-    idle_s = (_cpu_ms(cluster) - after).total() / 2_000 * took_s
-    used = after - before
-    cost = (used.total() / 1_000 - idle_s) / gb
-    print(f"{title}: {cost:.1f} CPU s a GB; {gb:.2f} GB in {work_s:.0f} s; {idle_s / gb:.1f} a GB deducted as idle")
+    used = _cpu_ms(cluster) - before
+    print(f"{title}: {used.total() / 1_000 / gb:.1f} CPU s a GB; {gb:.2f} GB in {work_s:.0f} s")
     print("   ", ", ".join(f"{name} {ms / 1_000 / gb:.1f}" for name, ms in used.items()), flush=True)
 
 

@@ -166,3 +166,22 @@ def test_leaders_of_busy_shards_are_balanced_by_requests() -> None:
     cluster.advance(200_000)
     assert list(cluster.slots_led().values()) == pytest.approx([HASH_SLOTS / 3] * 3, rel=0.1)
     assert not any(command.operators for command in cluster.commands)
+
+
+@pytest.mark.slow
+def test_even_load_splits_no_table_while_each_node_leads_one_shard() -> None:
+    cluster = HashCluster(shards=0)
+    cluster.ask(SetSettings(3, {"hot_ms": 2_000}))
+    cluster.grow_to(12)
+    cluster.requests = 60_000
+    cluster.advance(10_000)
+    assert len(cluster.starts) == 12
+
+
+def test_only_shard_of_a_node_splits_if_it_has_more_than_its_share() -> None:
+    cluster = HashCluster(shards=2)
+    cluster.ask(SetSettings(3, {"hot_ms": 2_000}))
+    cluster.change(m.SplitTable, HASH_SLOTS // 4)
+    cluster.requests = 60_000
+    cluster.advance(10_000)
+    assert 3 * HASH_SLOTS // 4 in cluster.starts

@@ -61,6 +61,17 @@ def test_node_that_leads_nothing_gets_a_shard_whatever_the_requests() -> None:
     assert order == (NodeId("a"), TransferLeader(ShardId(2), ReplicaId(22)))
 
 
+def test_node_that_leads_nothing_gets_a_shard_through_a_chain_of_transfers() -> None:
+    shards = {number: led_shard(number, *nodes) for number, nodes in enumerate(("ab", "ab", "bc"), 1)}
+    givers = []
+    for _ in range(4):
+        if order := LeaderScheduler().next_order(map_of(*shards.values()), 0):
+            givers.append(order[0])
+            shards[order[1].shard] = replace(shards[order[1].shard], leader=order[1].target)
+    assert givers == ["b", "a"]
+    assert sorted(map(leader_of, shards.values())) == ["a", "b", "c"]
+
+
 @pytest.mark.parametrize(
     ("sizes", "expected"), [((6, 12), {1: 1, 2: 3}), ((12, 12, 12), {1: 4, 2: 3, 3: 3}), ((1, 3), {2: 1})]
 )

@@ -120,6 +120,9 @@ def _transfers(
 def _first_leaders(shard_map: ShardMap, preferences: LeaderPreferences) -> Steps[list[Transfer]]:
     """Return transfers to nodes that lead nothing although their fair share is a shard or more, the best first.
 
+    If such a node follows no node that leads several shards, the result is the last transfer of a shortest chain from
+    one. The giving node then leads nothing, and the next search finds a shorter chain.
+
     While a shard that can have a leader has none, the result is empty, because an election may give a node that shard.
     """
 
@@ -135,15 +138,21 @@ def _first_leaders(shard_map: ShardMap, preferences: LeaderPreferences) -> Steps
     weight = sum(node.weight for node in nodes)
     wanting = {node.node for node in idle if len(shards) * node.weight >= weight}
 
+    givers = {node for node, count in led.items() if count > 1}
+    reached = set(givers)
+
     def search(part: Sequence[ShardDescriptor]) -> list[Transfer]:
+        movable = [info for info in part if leader_of(info) in givers and movable_leader(shard_map, info)]
         return [
-            (info, voter)
-            for info in part
-            for voter in _candidates(info, preferences)
-            if voter.node in wanting and (leader := movable_leader(shard_map, info)) and led[leader.node] > 1
+            (info, voter) for info in movable for voter in _candidates(info, preferences) if voter.node not in reached
         ]
 
-    found = yield from in_slices(shards if wanting else (), search)
+    found: list[Transfer] = []
+    while wanting and givers and not found:
+        possible = yield from in_slices(shards, search)
+        found = [(info, voter) for info, voter in possible if voter.node in wanting]
+        givers = {voter.node for _, voter in possible}
+        reached |= givers
     found = yield from _most_uneven_table_first(shard_map, found, shards)
     return sorted(found, key=lambda transfer: -led[leader_of(transfer[0])])
 

@@ -6,7 +6,8 @@ few shards for the nodes splits at a smaller size (`spread_size`), unless balanc
 
 A shard is hot if its request rate exceeds both `split_requests` and HOT_SHARE of the average rate of a node. It must be
 hot in every report of its leader for `hot_ms`, so a short burst causes no split. An evenly loaded table is split until
-each node can lead its fair share of the load, and no further.
+each node can lead its fair share of the load, and no further. A hash table with one shard for each node needs no
+more, so its shards are hot only on a node that leads more than EVEN_SHARE of the average rate.
 
 In a table with a delimiter, the split key moves to the beginning of a key group. A shard with one key group is not
 split, unless that key group has been cut. In a hash table, the split key moves to the beginning of a slot, and a shard
@@ -47,6 +48,7 @@ CONCURRENT_SPLITS_MAX: Final = 4  # size and load splits that run at a time in t
 # At this many times the split size, a move for balance is rolled back, so that the shard can split.
 OVERGROWN: Final = 2
 HOT_SHARE: Final = 0.6  # of the average request rate of a node; two evenly loaded shards for each node stay below it
+EVEN_SHARE: Final = 1.2  # of the same rate; a node that leads no more has its fair share
 HOT_SHARDS_MAX: Final = 2_048  # a table with this number of shards is split by size only
 
 
@@ -81,7 +83,7 @@ class SplitScheduler:
     def record_stats(
         self, sizes: Iterable[ShardStats], state: CoordinatorState, now_ms: int, too_fast: Collection[ShardId] = ()
     ) -> bool:
-        """Record the sizes and request rates that shard leaders report. Return whether a split may be necessary.
+        """Record the sizes and request rates of all shards that a node leads. Return whether a split may be necessary.
 
         `too_fast` has the shards that are written faster than they can be copied.
         """
@@ -104,9 +106,11 @@ class SplitScheduler:
                 self._asked_sum += size.requests - self._asked.get(shard, 0)
                 self._asked[shard] = size.requests
         above, is_hot = self._hot_threshold(state), False
+        nodes = self._leading_nodes(state.map)
+        is_even = nodes * sum([self._asked.get(shard, 0) for shard in received]) <= EVEN_SHARE * self._asked_sum
         for shard, size in received.items():
             version, first_ms, _ = self._hot.pop(shard, (-1, 0, 0))
-            if 0 < above < size.requests:
+            if 0 < above < size.requests and not (is_even and _is_one_for_each_node(shard, state.map, nodes)):
                 first_ms = first_ms if version == size.range_version else now_ms
                 self._hot[shard] = (size.range_version, first_ms, now_ms)
                 is_hot = is_hot or self._is_hot(size, state.setting(settings.HOT_MS))
@@ -280,6 +284,12 @@ def _planned_shard_count(changeset: Changeset, table: TableId) -> int:
     splitting = [changeset.shard(plan.shard) for plan in changeset.splits() if not plan.is_applied]
     more = sum(info is not None and info.table == table for info in (*new, *splitting))
     return changeset.committed.shard_count(table) + more
+
+
+def _is_one_for_each_node(shard: ShardId, shard_map: IndexedMap, nodes: int) -> bool:
+    """Whether the shard belongs to a hash table with as many shards as `nodes`."""
+    info = shard_map.shards[shard]
+    return info.partitioner == Partitioner.HASH and shard_map.shard_count(info.table) == nodes
 
 
 def _is_one_group(size: ShardStats, shard_map: ShardMap) -> bool:

@@ -31,7 +31,7 @@ def test_explain_shows_node_load_and_shard_cooldown() -> None:
     moved = fake.plans[0].shard
     text = "\n".join(explanations(fake).shard(moved))
     assert "100 requests/s, long-term average 100; it splits after some time above 1000" in text
-    assert "; it moved recently and stays for 5" in text
+    assert "; it moved recently and stays for 2" in text
     other = next(info.shard for info in fake.shards_of("ordered") if info.shard not in {p.shard for p in fake.plans})
     assert "above 1000; the balancer may move it" in "\n".join(explanations(fake).shard(other))
 

@@ -56,7 +56,8 @@ class NodeLoad(msgspec.Struct, frozen=True):
 
     `bytes` counts range tables. `requests` is the rate per second of the shards that the node leads, in range tables
     and busy ones of hash tables. The fields `..._in_shares` are 1.0 if the node has exactly its fair share. The fields
-    `..._off` say that the balancer wants to correct the load.
+    `..._off` say that the balancer wants to correct the load. For requests, both also count the writes that the node
+    applies as a follower.
     """
 
     bytes: int

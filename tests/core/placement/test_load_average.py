@@ -33,3 +33,15 @@ def test_report_of_older_range_version_is_ignored() -> None:
     averages = averages_of((500, 400, 2))
     averages.record(SHARD, 1_000, 800, 1)
     assert averages.of(SHARD).requests == 400
+
+
+def test_first_report_counts_no_more_than_the_next_ones() -> None:
+    averages = LoadAverages()
+    for position, (requests, writes) in enumerate([(900, 300), (100, 100)]):
+        averages.record(SHARD, 1_000, requests, writes=writes)
+        averages.average(position * 10_000)
+    assert (averages.of(SHARD).requests_long, averages.of(SHARD).writes_long) == (500, 200)
+
+
+def test_requests_without_reported_writes_count_as_reads() -> None:
+    assert averages_of((500, 400, 1)).of(SHARD).writes_long == 0

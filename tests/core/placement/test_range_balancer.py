@@ -131,6 +131,54 @@ def test_moved_shard_stays_for_its_cooldown() -> None:
     assert decide(nodes_of("ab"), shards, balancer, now_ms=1_000).moves[0].shard == first.shard
 
 
+@pytest.mark.parametrize(("megabytes", "seconds"), [(5, 5), (200, 200), (5_000, 600)])
+def test_cooldown_grows_with_the_size_of_the_shard(megabytes: int, seconds: int) -> None:
+    balancer = RangeBalancer()
+    (move,) = decide(nodes_of("ab"), [shard_on(n, "a", megabytes * 1e6 / MIB) for n in range(2)], balancer).moves
+    assert balancer.cooldown_until_ms == {move.shard: seconds * 1_000}
+
+
+def written(shard: BalancerShard, part: float = 1.0) -> BalancerShard:
+    """The shard, with this part of its requests as writes."""
+    return shard._replace(writes=part * shard.requests, writes_long=part * shard.requests)
+
+
+def test_followers_move_for_writes_but_not_for_reads() -> None:
+    """Bytes and leaders are even, but a follows three of the four busy shards."""
+    idle = [shard_on(number, on, 500) for number, on in enumerate(("ab", "ba", "cd", "dc"))]
+    busy = [shard_on(number, on, 1, 1_000) for number, on in enumerate(("ab", "ba", "ca", "da"), 10)]
+    assert decide(nodes_of("abcd"), idle + busy) == ([], [])
+    assert decide(nodes_of("abcd"), idle + [written(shard, 0.02) for shard in busy]) == ([], [])
+    decision = decide(nodes_of("abcd"), idle + [written(shard) for shard in busy])
+    assert node_pairs(decision) == [("a", "c"), ("a", "d")]
+    assert decision.moves[0].reason == "a writes 2.00 times its share (4k), c 0.50 times (1k)"
+
+
+def test_follower_of_many_writes_leads_fewer_reads() -> None:
+    read = [shard_on(number, on, 50, 1_000) for number, on in enumerate(("bc", "bc", "cb", "cb"))]
+    other = shard_on(9, "ab", 50, 4_000, is_free=False)
+    assert decide(nodes_of("abc"), [*read, other], busy="aabbcc").leader_transfers == []
+    (transfer,) = decide(nodes_of("abc"), [*read, written(other)], busy="aabbcc").leader_transfers
+    assert (transfer.source, transfer.target) == ("b", "c")
+
+
+def test_node_keeps_leading_its_only_hash_shard() -> None:
+    shards = [
+        shard_on(1, "bc", 50, 1_000)._replace(is_on_ring=True),
+        written(shard_on(9, "ab", 50, 9_000, is_free=False)),
+    ]
+    assert decide(nodes_of("abc"), shards).leader_transfers == []
+
+
+def test_move_with_narrow_gain_does_not_end_the_rest() -> None:
+    def shards(size: int) -> list[BalancerShard]:
+        return [shard_on(1, "a", 39), shard_on(2, "a", size, is_free=False), shard_on(3, "b", 39)]
+
+    balancer = RangeBalancer()
+    assert decide(nodes_of("ab"), shards(61)).moves
+    assert [len(decide(nodes_of("ab"), shards(size), balancer).moves) for size in (57, 61, 75)] == [0, 0, 1]
+
+
 def test_leadership_moves_to_voter_with_fewer_requests() -> None:
     shards = [shard_on(number, on, 50, 1_000) for number, on in enumerate(("abc", "abc", "abc", "bca"))]
     decision = decide(nodes_of("abc"), shards)
@@ -187,8 +235,9 @@ def test_decision_for_large_cluster_takes_under_half_a_second() -> None:
     assert len(decision.moves) >= 20
 
 
-@pytest.mark.parametrize("seed", range(30))
-def test_random_clusters_converge(seed: int) -> None:
+@pytest.mark.parametrize("has_writes", [False, True])
+@pytest.mark.parametrize("seed", [*range(30), 41, 291])
+def test_random_clusters_converge(seed: int, has_writes: bool) -> None:
     """Moves end even without cool-down. Zones and replica counts are kept."""
     rng = Random(seed)
     names = [NodeId(f"n{number}") for number in range(rng.randrange(4, 12))]
@@ -202,6 +251,8 @@ def test_random_clusters_converge(seed: int) -> None:
         shards[ShardId(number)] = BalancerShard(
             ShardId(number), voters, first, rng.randrange(64 * MIB), requests, requests
         )
+    if has_writes:
+        shards = {number: written(shard, rng.choice((0, 0.3, 1))) for number, shard in shards.items()}
     balancer = RangeBalancer(BalancerSettings(move_cooldown_ms=0, transfer_cooldown_ms=0))
     for turn in range(400):
         decision = balancer.decide(nodes, list(shards.values()), {}, 2, turn)

@@ -191,7 +191,7 @@ class BalanceSimulation:
 
     def _begin(self, move: ReplicaMove) -> None:
         size = self.shards[move.shard].bytes
-        self.past.note(move, self.now_ms, self.balancer.settings.move_cooldown_ms)
+        self.past.note(move, self.now_ms, self.balancer.settings.cooldown_ms(size))
         self.count.moves += 1
         self.count.bytes += size
         self.last_move_ms = self.now_ms

@@ -73,10 +73,10 @@ class RangeBalanceScheduler:
     def record_stats(self, sizes: Iterable[ShardStats]) -> None:
         """Record the statistics that a node sent for the shards that it leads."""
         for size in sizes:
-            self._loads.record(size.shard, size.bytes, size.requests, size.range_version)
+            self._loads.record(size.shard, size.bytes, size.requests, size.range_version, size.writes)
 
     def moved(self, shard: ShardId, now_ms: int) -> None:
-        """An administrator has moved a replica of the shard: leave the shard alone for the usual time after a move."""
+        """An administrator has moved a replica of the shard: leave the shard alone for the longest cool-down."""
         self.balancer.cooldown_until_ms[shard] = now_ms + self.bounds.move_cooldown_ms
         self.leader_moved(shard, now_ms)
 
@@ -208,7 +208,8 @@ class RangeBalanceScheduler:
         led_by = leader.node if leader is not None else NodeId("")
         loads = (load.bytes, load.requests_short, load.requests_long)
         barred = self.preferences.barred(info.table, nodes)
-        return BalancerShard(info.shard, nodes, led_by, *loads, is_free, is_on_ring, barred)
+        writes = (load.writes_short, load.writes_long)
+        return BalancerShard(info.shard, nodes, led_by, *loads, is_free, is_on_ring, barred, *writes)
 
 
 def _node_load_row(splitting: ShareLoad, led: ShareLoad) -> dict[str, float | bool | None]:

@@ -36,7 +36,7 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/shard/unique_appends.py",
-                "CheckVersion(append.key, _NO_VERSION)",
+                "CheckVersion(append.key, NO_VERSION)",
                 "CheckVersion(append.key, 0)",
             ),
         ),

@@ -264,6 +264,7 @@ class Restore:
         last: list[SavedRow] = []
         self._has_written = True
         writer.staged_names = {} if self._staged is None else self._staged.names
+        writer.whole_tables = {table.name for table in self._checked.tables.values()}
         self._pause(writer, self._checked.pauses)
         with self._collections.temporary():
             for table, piece in self._selected(archive, writer):

@@ -4,7 +4,7 @@ Requests in flight can take effect in any order. So the pages of a Redis key are
 rows are acknowledged: a gateway's sweeper deletes pages to which no stored row refers (rule 66).
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -12,24 +12,29 @@ from zkv import limits
 from zkv.backup.format import ArchivedRow, LargePart
 from zkv.client.callback_client import CallbackClient
 from zkv.core.client import operations as ops
+from zkv.core.client.block_writes import BlockRequest, RestoredRow, block_requests, ordinary_puts
 from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.request import Request
 from zkv.core.formats.redis import is_redis_database, redis_pages_of
 from zkv.errors import ZkvError
 
 _OUTSTANDING: Final = 16  # requests of up to 1,000 rows; their size bounds the memory
+_PIECES_AFTER_DECLINE: Final = 16  # go as ordinary puts, so that few rows are sent twice beside an older node
 
 
 class RowWriter:
     """Sends restored rows without waiting for each reply. `finish` waits for all replies.
 
     `failure` is the first error of a request. After an error or an interruption, `stops` tells the caller to pass no
-    more rows. The rows of a table in `staged_names` go to its staged table.
+    more rows. The rows of a table in `staged_names` go to its staged table. Sorted rows of `whole_tables` are sent as
+    blocks.
     """
 
     def __init__(self, driver: CallbackClient, is_interrupted: Callable[[], bool]) -> None:
         self.failure: ZkvError | None = None
         self.staged_names: Mapping[str, str] = {}
+        self.whole_tables: Collection[str] = ()
+        self._pieces_without_blocks = 0
         self._driver = driver
         self._is_interrupted = is_interrupted
         self._upload: Upload | None = None
@@ -67,14 +72,15 @@ class RowWriter:
         return not self.stops
 
     def _write(self, table: str, rows: Sequence[ArchivedRow]) -> None:
-        table = self.staged_names.get(table, table)
-        lasting = {row.key: row.value for row in rows if not row.ttl_ms}
-        expiring = {row.key: (row.value, row.ttl_ms) for row in rows if row.ttl_ms}
-        requests = [ops.mput_with_ttls(expiring, table=table)] if expiring else []
-        if lasting:
-            requests.append(ops.mput(lasting, table=table))
-        if requests:
-            self._submit(requests, len(rows))
+        if not rows:
+            return
+        name = self.staged_names.get(table, table)
+        blocks: list[BlockRequest] = []
+        if self._pieces_without_blocks:
+            self._pieces_without_blocks -= 1
+        elif table in self.whole_tables:
+            blocks = block_requests(self._driver.known_map, name, rows)
+        self._submit(name, blocks or ordinary_puts(name, rows), len(rows))
 
     def write_part(self, table: str, part: LargePart) -> None:
         """Upload a part of a large value.
@@ -91,7 +97,7 @@ class RowWriter:
                 self._has_new_metadata = True
             elif is_redis_database(table) and not self._await_metadata():
                 return
-            self._submit([ops.put(row.key, value, table=name, ttl_s=row.ttl_ms / 1_000 or None)], 1)
+            self._submit(name, [ops.put(row.key, value, table=name, ttl_s=row.ttl_ms / 1_000 or None)], 1)
 
     def keep_up(self) -> None:
         """Let the client send pending requests and read the replies that have arrived, without waiting.
@@ -108,24 +114,28 @@ class RowWriter:
         if self.failure is not None:
             raise self.failure
 
-    def _submit(self, requests: Sequence[Request[object]], rows: int) -> None:
-        """Send the requests of one piece together, as soon as the session's window has room for all its rows.
-
-        Otherwise its rows with and without a TTL could reach two files of a node, which would overlap.
-        """
+    def _submit(self, table: str, requests: Sequence[Request[object]], rows: int) -> None:
+        """Send the requests of one piece together, as soon as the session's window has room for all its rows."""
         while self._unanswered and not self._has_room(rows) and not self.stops:
             self._driver.turn()
-        for request in requests:
-            self._unanswered.append(self._sent_rows)
-            self._driver.submit(request, partial(self._done, self._sent_rows))
+        self._send(table, requests, self._sent_rows)
         self._sent_rows += rows
         self._driver.turn(most_ms=0)
 
+    def _send(self, table: str, requests: Sequence[Request[object]], position: int) -> None:
+        for request in requests:
+            self._unanswered.append(position)
+            rows = request.rows if isinstance(request, BlockRequest) else ()
+            self._driver.submit(request, partial(self._done, position, table, rows))
+
     def _has_room(self, rows: int) -> bool:
-        is_within_window = self._sent_rows + rows - self._unanswered[0] <= limits.WINDOW_SEQUENCES
+        is_within_window = self._sent_rows + rows - min(self._unanswered) <= limits.WINDOW_SEQUENCES
         return is_within_window and len(self._unanswered) < _OUTSTANDING
 
-    def _done(self, position: int, result: object) -> None:
+    def _done(self, position: int, table: str, block: Sequence[RestoredRow], result: object) -> None:
         self._unanswered.remove(position)
         if isinstance(result, ZkvError) and self.failure is None:
             self.failure = result
+        elif block and result is False:
+            self._pieces_without_blocks = _PIECES_AFTER_DECLINE
+            self._send(table, ordinary_puts(table, block), position)

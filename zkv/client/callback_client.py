@@ -11,6 +11,7 @@ from zkv.client.socket_loop import open_sockets
 from zkv.core.client.admin import shard_map
 from zkv.core.client.request import Request
 from zkv.core.client.steps import Steps, Together
+from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import ZkvError
 from zkv.net.clock import now_ms
 from zkv.net.poller import File, Source
@@ -33,6 +34,11 @@ class CallbackClient:
     def outstanding(self) -> int:
         """The number of requests without a result."""
         return self._sockets.router.unfinished
+
+    @property
+    def known_map(self) -> ShardMap | None:
+        """The shard map by which requests are routed now, which can be outdated."""
+        return self._sockets.router.map_cache.map
 
     def submit(self, request: Request[object], done: Done) -> None:
         """Submit a request. A later turn calls `done`, by the deadline at the latest."""

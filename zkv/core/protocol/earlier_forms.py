@@ -5,7 +5,9 @@ from typing import Final, cast
 from msgspec.structs import astuple
 
 from zkv.core.message import Message
-from zkv.core.protocol.features import READ_STAMPS
+from zkv.core.protocol.features import READ_STAMPS, RESTORED_BLOCKS
+from zkv.core.shard.atomic_batch import AtomicGroup, PutBlock
+from zkv.core.shard.block_puts import without_blocks
 from zkv.core.shard.grants.reservations import Reserve
 from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.large_values.read_groups import ReadHeaders, ScanHeaders
@@ -23,6 +25,8 @@ _EARLIER: Final[dict[type[Message], type[Message]]] = {
 
 def in_form_for(protocol: int, group: Group) -> Group:
     """Return the request group in a form that a node of this protocol can decode. 0: it has stated no protocol."""
+    if protocol < RESTORED_BLOCKS.since and isinstance(group, AtomicGroup) and PutBlock in map(type, group.operations):
+        return without_blocks(group)
     if protocol >= READ_STAMPS.since or type(group) not in _EARLIER:
         return group
     earlier = _EARLIER[type(group)]

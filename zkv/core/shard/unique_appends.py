@@ -17,7 +17,7 @@ from zkv import limits
 from zkv.core.shard.atomic_batch import AppendUnique, AtomicGroup, AtomicOperation, CheckVersion, appended_key
 from zkv.core.shard.commands import PutIf
 
-_NO_VERSION: Final = 2**63 - 1
+NO_VERSION: Final = 2**63 - 1
 
 
 def as_put(append: AppendUnique, counter: int) -> PutIf:
@@ -41,7 +41,7 @@ def declined(group: AtomicGroup) -> AtomicGroup:
 
 
 def _failing(append: AppendUnique) -> AtomicOperation:
-    return CheckVersion(append.key, _NO_VERSION)
+    return CheckVersion(append.key, NO_VERSION)
 
 
 def _replace_appends(group: AtomicGroup, replaced: Callable[[AppendUnique], AtomicOperation]) -> AtomicGroup:

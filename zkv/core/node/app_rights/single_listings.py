@@ -14,6 +14,7 @@ from zkv.core.formats.collection_ids import ID_BYTES
 from zkv.core.node.app_rights.catalogue_index import DROPPED, GARBAGE, NAMES, CatalogueIndex, listing_in, row_in
 from zkv.core.node.app_rights.row_needs import Forbidden
 from zkv.core.shard.atomic_batch import WITH_VALUE, CheckVersion
+from zkv.core.shard.block_puts import unpacked
 from zkv.core.shard.commands import Delete, PutIf, WriteGroup
 from zkv.core.shard.request_groups import WritingGroup
 
@@ -26,7 +27,7 @@ class SingleListings:
 
     def __init__(self, index: CatalogueIndex, unapplied: Iterable[WritingGroup]) -> None:
         self._index = index
-        rows = [row for group in unapplied for row in _puts(group.operations)] + index.prepared_rows()
+        rows = [row for group in unapplied for row in _puts(unpacked(group.operations))] + index.prepared_rows()
         self._pending = {listing_in(key, value)[0] for key, value in rows}
 
     def checked(self, group: WritingGroup) -> WritingGroup:

@@ -3,7 +3,7 @@
 from collections.abc import Container
 from typing import Final
 
-from zkv.core.shard.atomic_batch import AtomicGroup, CheckRange, DeleteOnward, ExtendTtl, ReleaseLocks
+from zkv.core.shard.atomic_batch import AtomicGroup, CheckRange, DeleteOnward, ExtendTtl, PutBlock, ReleaseLocks
 from zkv.core.shard.commands import Delete, WriteGroup
 from zkv.core.shard.grants.messages import ReleaseGrants, RenewLease
 from zkv.core.shard.grants.reservations import EndReservation, Reserve
@@ -58,7 +58,7 @@ def subjects_of(group: Group) -> set[bytes | int] | None:
     if not isinstance(group, WriteGroup | AtomicGroup):
         return None if isinstance(group, PauseWrites) else subjects
     for operation in group.operations:
-        if isinstance(operation, CheckRange | DeleteOnward):
+        if isinstance(operation, CheckRange | DeleteOnward | PutBlock):
             return None
         subjects.add(operation.sequence if isinstance(operation, ReleaseLocks) else operation.key)
     if isinstance(group, AtomicGroup):

@@ -9,7 +9,9 @@ from zkv.core.shard.atomic_batch import (
     Append,
     CheckRange,
     DeleteOnward,
+    PutBlock,
 )
+from zkv.core.shard.block_puts import puts_of
 from zkv.core.shard.eviction import named_keys
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shard.records import decode_batch
@@ -77,6 +79,8 @@ def changed_by_groups(groups: Iterable[WritingGroup]) -> ChangedKeys:
         for operation in group.operations:
             if isinstance(operation, Append):
                 changed.prefixes.add(operation.key)
+            elif type(operation) is PutBlock:
+                changed.keys.update([put.key for put in puts_of(operation)])
             elif type(operation) in CHANGING_ROWS:
                 assert not isinstance(operation, CheckRange)
                 changed.keys.add(operation.key)

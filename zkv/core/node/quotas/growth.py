@@ -15,6 +15,7 @@ from zkv.core.shard.atomic_batch import (
     EndUpload,
     ExtendTtl,
     IncrementWithTtl,
+    PutBlock,
     PutLarge,
     PutPiece,
     PutWithTtl,
@@ -22,6 +23,7 @@ from zkv.core.shard.atomic_batch import (
     ReleaseLocks,
     appended_key,
 )
+from zkv.core.shard.block_puts import unpacked
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.key_layout import FLAGS_AT, NEVER_EVICTED
 from zkv.core.shard.large_values.messages import HEADER_BYTES
@@ -62,7 +64,7 @@ class Growth:
         self._weights: dict[bytes, Weight] = {}
         self._priorities = {Priority.VITAL}
         self._extended = {one.key for one in operations if isinstance(one, ExtendTtl) and one.ttl_ms}
-        for operation in operations:
+        for operation in unpacked(operations):
             self._add(operation)
 
     @property
@@ -81,6 +83,7 @@ class Growth:
     def _add(self, one: AtomicOperation) -> None:
         if isinstance(one, CheckVersion | CheckRange | ReleaseLocks | RaiseVersion | EndUpload):
             return
+        assert not isinstance(one, PutBlock), "it is unpacked"
         layout = self._layout.of_group(one.key)
         if isinstance(one, Delete):
             self._replace(one.key, Weight(), 0)

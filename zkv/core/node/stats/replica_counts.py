@@ -7,6 +7,7 @@ An exact count makes each write read its old row. So only three kinds of replica
 - A small replica keeps it during few writes. After many writes, it is counted again, but not during a bulk load.
 """
 
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from zkv import limits
@@ -20,7 +21,6 @@ from zkv.core.shard.key_counts import encode_counts
 from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.large_values.rows import owner_of
 from zkv.core.shard.records import ReplicaRecord
-from zkv.core.shard.space_map import Discard
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import partition_of, user_key_of
@@ -164,10 +164,13 @@ def count_keys(host: MultiRaft[ShardStateMachine], hosted: LocalReplica[ShardSta
     return counts_of(hosted.machine).page(group, host.now_ms)
 
 
-def counted_machine(rows: KvReader, discard: Discard, replica: ReplicaId, record: ReplicaRecord) -> ShardStateMachine:
-    """Build the state machine of one replica from its rows, with its stored counts."""
+def counted_machine(
+    rows: KvReader, host: Callable[[], MultiRaft[ShardStateMachine]], replica: ReplicaId, record: ReplicaRecord
+) -> ShardStateMachine:
+    """Build the state machine of one replica from its rows, with its stored counts. The host can be built later."""
     partitioner = Partitioner(record.descriptor.partitioner)
     machine = ShardStateMachine(replica, record, rows, partition_of(partitioner), user_key_of(partitioner))
-    machine.discard = discard
+    machine.discard = lambda turn, old: host().discard(turn, old)
+    machine.rows.on_block = lambda block: host().note_block(block)
     machine.local_counts = ReplicaCounts(machine)
     return machine

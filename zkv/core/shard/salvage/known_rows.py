@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from zkv.core.shard import atomic_batch as a
+from zkv.core.shard.block_puts import rows_of
 from zkv.core.shard.commands import Delete, Put, PutIf
 from zkv.core.shard.key_layout import SPACE_BYTES, WriteBatch, unpack_row
 from zkv.core.shard.large_values.rows import is_piece
@@ -76,6 +77,8 @@ class KnownRows:
         if isinstance(operation, a.Append):
             last = self._machine.counter if self.exact_to is None else self.exact_to
             return a.appended_key(key, last + 1), a.appended_key(key, self._unused)
+        if isinstance(operation, a.PutBlock):
+            return key, rows_of(operation).keys[-1] + b"\0"
         if isinstance(operation, a.DeleteOnward):
             return onward_range(operation, self._machine.descriptor, self._machine.partition) or only(key)
         return only(key)
@@ -112,7 +115,7 @@ class KnownRows:
             return not (is_part or self.lacks_state or self._machine.rows.keeps_changes)
         if isinstance(operation, a.PutWithTtl | a.PutLarge) or (type(operation) is Delete and not is_part):
             return operation.version == a.ANY_VERSION
-        return isinstance(operation, Put | a.PutPiece | a.EndUpload | a.RaiseVersion | a.ReleaseLocks)
+        return isinstance(operation, Put | a.PutBlock | a.PutPiece | a.EndUpload | a.RaiseVersion | a.ReleaseLocks)
 
     def _has_lost_upload(self, operation: a.PutLarge) -> bool:
         """Whether the upload is incomplete here, perhaps only because a piece was skipped."""

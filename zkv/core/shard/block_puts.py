@@ -1,0 +1,82 @@
+"""Checks and unpacks a `PutBlock`, in which a restore sends sorted rows (rule 94).
+
+A block that cannot enter the log is *declined*: it becomes a condition that never holds, under the same sequence
+number. So if an earlier attempt has taken effect, the client gets its result. Otherwise the client sends ordinary puts.
+"""
+
+from collections.abc import Callable, Iterable
+
+from msgspec.structs import replace
+
+from zkv import limits
+from zkv.core.shard.atomic_batch import AtomicGroup, AtomicOperation, CheckVersion, PutBlock
+from zkv.core.shard.blocks import BlockRows, check_block
+from zkv.core.shard.commands import Put
+from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.unique_appends import NO_VERSION
+from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.partitioner import partition_of, user_key_of
+
+
+def with_valid_blocks(group: AtomicGroup, own: ShardDescriptor) -> AtomicGroup:
+    """Decline the blocks that are damaged, or have a row that this shard would refuse in a put."""
+    return _keeping(group, lambda put: _is_valid(put, own))
+
+
+def without_blocks(group: AtomicGroup) -> AtomicGroup:
+    """Decline all blocks, for a node that may not know them."""
+    return _keeping(group, lambda put: False)
+
+
+def rows_of(put: PutBlock, start: bytes = b"", end: bytes = b"") -> BlockRows:
+    """Return the partition keys and values of a block that a leader has accepted for the range [start, end).
+
+    The block is checked again. A replica that skipped it would differ from the others, so damage ends the process.
+    """
+    found = check_block(put.block, start, end)
+    if found is None:
+        raise AssertionError("a block of restored rows was damaged after the leader had checked it")
+    return found
+
+
+def puts_of(put: PutBlock) -> list[Put]:
+    """Return a Put for each row of an accepted block, for checks of keys and values. The TTLs are left out."""
+    keys, values = rows_of(put)
+    slot_bytes = len(keys[0]) - len(put.key)
+    return list(map(Put, [key[slot_bytes:] for key in keys], values))
+
+
+def unpacked(operations: Iterable[AtomicOperation]) -> list[AtomicOperation]:
+    """Return accepted operations with `puts_of` in place of each block."""
+    found: list[AtomicOperation] = []
+    for operation in operations:
+        if isinstance(operation, PutBlock):
+            found += puts_of(operation)
+        else:
+            found.append(operation)
+    return found
+
+
+def _is_valid(put: PutBlock, own: ShardDescriptor) -> bool:
+    found = check_block(put.block, own.start, own.end)
+    if found is None or len(found.keys) > limits.BATCH_OPERATIONS_MAX or len(put.ttls_ms) not in (0, len(found.keys)):
+        return False
+    partitioner = Partitioner(own.partitioner)
+    keys = list(map(user_key_of(partitioner), found.keys))
+    if not all(keys) or max(map(len, keys)) > limits.KEY_BYTES_MAX:
+        return False
+    if max(map(len, found.rows)) > limits.VALUE_BYTES_MAX:
+        return False
+    return keys[0] == put.key and list(map(partition_of(partitioner), keys)) == found.keys
+
+
+def _keeping(group: AtomicGroup, is_kept: Callable[[PutBlock], bool]) -> AtomicGroup:
+    batches = []
+    for batch in group.batches:
+        is_alone = len(batch.operations) == 1 and not batch.is_part
+        operations = list(batch.operations)
+        for place, one in enumerate(operations):
+            if isinstance(one, PutBlock) and not (is_alone and is_kept(one)):
+                operations[place] = CheckVersion(one.key, NO_VERSION)
+        batches.append(replace(batch, operations=tuple(operations)))
+    return replace(group, batches=tuple(batches))

@@ -9,7 +9,7 @@ from tempfile import TemporaryFile
 from typing import BinaryIO, Protocol
 
 from zkv.backup.encryption import Keys, decrypting
-from zkv.backup.format import Content, Header, read_archive
+from zkv.backup.format import Content, Header, NeedsRows, PieceSize, read_archive, skim_archive
 from zkv.backup.locations import Location, locate
 from zkv.backup.names import backups_in, named
 from zkv.backup.points.timeline import shown_time
@@ -51,10 +51,19 @@ class FileArchive:
 
     def read(self) -> tuple[Header, Iterator[Content]]:
         header, contents = read_archive(decrypting(self._file, self._keys))
+        self._check_time(header)
+        return header, contents
+
+    def skim(self, needs_rows: NeedsRows) -> tuple[Header, Iterator[Content | PieceSize]]:
+        """Read the backup from its beginning, as `skim_archive` does."""
+        header, contents = skim_archive(decrypting(self._file, self._keys), needs_rows)
+        self._check_time(header)
+        return header, contents
+
+    def _check_time(self, header: Header) -> None:
         if self._keys and header.created_s < self._named_s:
             what = f"the backup is older than its name says: it was saved at {shown_time(header.created_s * 1_000)}"
             raise InvalidRequest(what, advice=f"delete or rename {self.name}, or give that path to restore it anyway")
-        return header, contents
 
     def tell(self) -> int:
         return self._file.tell()

@@ -5,15 +5,19 @@ msgpack, compressed by zlib. The checksum is a CRC-32 that continues from the pi
 moved piece is found, too. The first message is the Header, the last one the End. All others have rows.
 
 Version 2 can also have quotas, and large values, each as a sequence of `LargePart`. Other backups stay version 1.
+
+If _HAS_SIZES follows the compressed Header within its piece, each later piece ends with a PieceSize. A check of the
+backup then need not decompress the rows. Older releases ignore what follows a compressed message.
 """
 
 import zlib
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from importlib import import_module
 from importlib.util import find_spec
-from typing import Annotated, BinaryIO, Final
+from struct import Struct
+from typing import Annotated, BinaryIO, Final, NamedTuple, cast
 
 import msgspec
 from msgspec import Meta
@@ -23,6 +27,7 @@ from zkv.core.access.rules import AnyUser, Role
 from zkv.core.message import Message
 from zkv.core.protocol.quotas import Quota
 from zkv.core.shard.commands import Bound, Count, Key, Value
+from zkv.core.shard.key_layout import ROW_HEADER_BYTES
 from zkv.core.shardmap.messages import Name, Partitioner
 from zkv.errors import InvalidRequest
 
@@ -36,6 +41,8 @@ _THREADS: Final = 2  # that compress; more would wait for the thread that reads 
 _WAITING_MAX: Final = 2 * _THREADS  # pieces in memory
 _FIELD_BYTES: Final = 4
 _PIECE_BYTES_MAX: Final = 16 * 1024 * 1024  # before and after compression
+_HAS_SIZES: Final = b"sizes"
+_SIZE: Final = Struct(">III")
 _ADVICE: Final = "use another backup"
 
 
@@ -122,7 +129,19 @@ class LargePart(Message, tag=4, frozen=True, gc=False):
         return self.start + len(self.row.value) == self.size
 
 
+class PieceSize(NamedTuple):
+    """Stands for a piece of Rows: the index of its table, its number of rows, and its `bytes_in`.
+
+    The other pieces end with zeros instead.
+    """
+
+    table: int
+    rows: int
+    size: int
+
+
 Content = Rows | LargePart
+NeedsRows = Callable[[ArchivedTable], bool]
 # isal has the format of zlib and is faster, but not every platform has its wheel.
 _codec = import_module("isal.isal_zlib") if find_spec("isal") else zlib
 _encode = msgspec.msgpack.Encoder().encode
@@ -177,11 +196,11 @@ class ArchiveWriter:
         self._file.flush()
 
     def _write(self, message: Header | Content | End) -> None:
-        data = _encode(message)
+        data, suffix = _encode(message), _suffix(message)
         if len(data) < _SAMPLE_BYTES and not self._waiting:
-            self._store(_compressed(data))
+            self._store(_compressed(data) + suffix)
         else:
-            self._waiting.append(self._threads.submit(_compressed, data))
+            self._waiting.append(self._threads.submit(lambda: _compressed(data) + suffix))
             self._store_waiting(_WAITING_MAX)
 
     def _store_waiting(self, left: int) -> None:
@@ -189,9 +208,15 @@ class ArchiveWriter:
             self._store(self._waiting.popleft().result())
 
     def _store(self, piece: bytes) -> None:
-        self._checksum = zlib.crc32(piece, self._checksum)
+        self._checksum = _codec.crc32(piece, self._checksum)
         self._file.write(len(piece).to_bytes(_FIELD_BYTES, "big") + self._checksum.to_bytes(_FIELD_BYTES, "big"))
         self._file.write(piece)
+
+
+def _suffix(message: Header | Content | End) -> bytes:
+    if isinstance(message, Rows):
+        return _SIZE.pack(message.table, len(message.rows), bytes_in(message))
+    return _HAS_SIZES if isinstance(message, Header) else bytes(_SIZE.size)
 
 
 def _compressed(data: bytes) -> bytes:
@@ -206,6 +231,12 @@ def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Content]]:
     This call and the iterator raise InvalidRequest if the file is damaged or incomplete. So an iterator that ends
     without an error has verified the whole backup.
     """
+    header, pieces = skim_archive(file, lambda table: True)
+    return header, cast(Iterator[Content], pieces)
+
+
+def skim_archive(file: BinaryIO, needs_rows: NeedsRows) -> tuple[Header, Iterator[Content | PieceSize]]:
+    """As `read_archive`, but a piece whose rows are not needed can be a PieceSize. Its checksum is still verified."""
     magic = file.read(len(MAGIC))
     if magic not in (MAGIC, MAGIC_2):
         is_other = magic.startswith(_NAME)
@@ -216,37 +247,48 @@ def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Content]]:
             else "give a file that `zkv backup` has written"
         )
         raise InvalidRequest(what, advice=advice)
-    messages = _messages(file)
+    messages = _messages(file, needs_rows)
     header = next(messages)
     if not isinstance(header, Header):
         raise InvalidRequest("the backup is damaged: it does not begin with its tables", advice=_ADVICE)
     return header, _rows(header, messages)
 
 
-def rows_in(content: Content) -> int:
+def rows_in(content: Content | PieceSize) -> int:
     """Return the number of rows in a piece. A large value counts as one row, at its last part."""
+    if isinstance(content, PieceSize):
+        return content.rows
     return len(content.rows) if isinstance(content, Rows) else int(content.is_last)
 
 
-def _rows(header: Header, messages: Iterator[Header | Content | End]) -> Iterator[Content]:
+def bytes_in(content: Content | PieceSize) -> int:
+    """Return a lower bound of the bytes that a quota counts for a piece."""
+    if isinstance(content, PieceSize):
+        return content.size
+    if isinstance(content, LargePart):
+        return len(content.row.value)
+    return sum([len(row.key) + len(row.value) for row in content.rows]) + ROW_HEADER_BYTES * len(content.rows)
+
+
+def _rows(header: Header, messages: Iterator[Header | Content | PieceSize | End]) -> Iterator[Content | PieceSize]:
     count, open_part = 0, None
     for message in messages:
         if isinstance(message, End) and message.rows == count and open_part is None:
             return
-        if not isinstance(message, Content) or message.table >= len(header.tables) or not _follows(open_part, message):
+        if isinstance(message, Header | End) or message.table >= len(header.tables) or not _follows(open_part, message):
             raise InvalidRequest("the backup is damaged: its pieces do not fit together", advice=_ADVICE)
         count += rows_in(message)
         open_part = message if isinstance(message, LargePart) and not message.is_last else None
         yield message
 
 
-def _follows(before: LargePart | None, content: Content) -> bool:
+def _follows(before: LargePart | None, content: Content | PieceSize) -> bool:
     """Return whether the piece `content` may come next.
 
     `before` is the previous part of an unfinished large value, which `content` must continue. If it is None, `content`
     must have ordinary rows or begin a large value.
     """
-    if isinstance(content, Rows):
+    if not isinstance(content, LargePart):
         return before is None
     if before is None:
         return content.start == 0
@@ -254,9 +296,10 @@ def _follows(before: LargePart | None, content: Content) -> bool:
     return (content.table, content.row.key, content.start, content.size) == expected
 
 
-def _messages(file: BinaryIO) -> Iterator[Header | Content | End]:
+def _messages(file: BinaryIO, needs_rows: NeedsRows) -> Iterator[Header | Content | PieceSize | End]:
     """Yield all messages of a file. Raises InvalidRequest if the file is cut or damaged, or continues after the End."""
     checksum, number = 0, 0
+    skipped: set[int] = set()  # indexes of tables
     while True:
         number += 1
         frame = file.read(2 * _FIELD_BYTES)
@@ -264,13 +307,26 @@ def _messages(file: BinaryIO) -> Iterator[Header | Content | End]:
         piece = file.read(size) if size <= _PIECE_BYTES_MAX else b""
         if len(frame) < 2 * _FIELD_BYTES or (len(piece) < size <= _PIECE_BYTES_MAX):
             raise InvalidRequest(f"the backup is incomplete: the file ends in piece {number}", advice=_ADVICE)
-        checksum = zlib.crc32(piece, checksum)
+        checksum = _codec.crc32(piece, checksum)
         if checksum != int.from_bytes(frame[_FIELD_BYTES:], "big"):
             raise InvalidRequest(f"the backup is damaged: piece {number} has another checksum", advice=_ADVICE)
+        if skipped and len(piece) > _SIZE.size:
+            stated = PieceSize(*_SIZE.unpack(piece[-_SIZE.size :]))
+            if stated.rows and stated.table in skipped:
+                yield stated
+                continue
         message = _decoded(piece, number)
+        if isinstance(message, Header) and _after_message(piece) == _HAS_SIZES:
+            skipped = {place for place, table in enumerate(message.tables) if not needs_rows(table)}
         if isinstance(message, End) and file.read(1):
             raise InvalidRequest("the backup is damaged: other bytes follow its last piece", advice=_ADVICE)
         yield message
+
+
+def _after_message(piece: bytes) -> bytes:
+    stream = zlib.decompressobj()
+    stream.decompress(piece, _PIECE_BYTES_MAX)
+    return stream.unused_data
 
 
 def _decoded(piece: bytes, number: int) -> Header | Content | End:

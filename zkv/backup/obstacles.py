@@ -14,11 +14,10 @@ import msgspec
 
 import zkv
 from zkv import limits
-from zkv.backup.format import ArchivedTable, Content, LargePart
+from zkv.backup.format import ArchivedTable, Content, PieceSize, bytes_in
 from zkv.core.protocol.quotas import Quota
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
-from zkv.core.shard.key_layout import ROW_HEADER_BYTES
 from zkv.core.shardmap.copies import DAMAGE_ADVICE
 from zkv.core.shardmap.lost_disks import is_lost
 from zkv.core.shardmap.messages import MapSnapshot
@@ -43,13 +42,10 @@ class TableSize:
     rows: int = 0
     saved: int = 0
 
-    def add(self, piece: Content, saved: int) -> None:
+    def add(self, piece: Content | PieceSize, saved: int) -> None:
         """Count a piece of the table that took `saved` bytes in the backup's file."""
         self.saved += saved
-        if isinstance(piece, LargePart):
-            self.rows += len(piece.row.value)
-        else:
-            self.rows += sum([len(row.key) + len(row.value) + ROW_HEADER_BYTES for row in piece.rows])
+        self.rows += bytes_in(piece)
 
     @property
     def on_disk(self) -> int:

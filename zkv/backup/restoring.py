@@ -8,10 +8,20 @@ from typing import Final, NamedTuple
 import zkv
 from zkv.backup import obstacles
 from zkv.backup.app_writer import AppWriter, SavedApp
-from zkv.backup.archives import Archive
+from zkv.backup.archives import Archive, FileArchive
 from zkv.backup.cached_results import RestoredResults
 from zkv.backup.collection_writer import CollectionWriter, namespace_of, require_writable
-from zkv.backup.format import ArchivedAccess, ArchivedRow, ArchivedTable, Content, Header, LargePart, Rows, rows_in
+from zkv.backup.format import (
+    ArchivedAccess,
+    ArchivedRow,
+    ArchivedTable,
+    Content,
+    Header,
+    LargePart,
+    PieceSize,
+    Rows,
+    rows_in,
+)
 from zkv.backup.gateway_reports import describes_gateway, keeping_reports
 from zkv.backup.obstacles import TableSize
 from zkv.backup.page_order import PageOrder
@@ -26,7 +36,7 @@ from zkv.client import documents
 from zkv.core.client.app_start import create_documents_table
 from zkv.core.formats.apps import app_prefix
 from zkv.core.formats.documents import RESTORE_MARK
-from zkv.core.formats.queues import PAUSED
+from zkv.core.formats.queues import DELIMITER, PAUSED
 from zkv.core.formats.redis import is_redis_database
 from zkv.core.protocol.quotas import Quota
 from zkv.documents.store.layout.collection import Namespace
@@ -85,7 +95,7 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
     selection.check()
     names = {namespace_of(selection.new_name or name): namespace_of(name) for name in selection.collections}
     apps = [SavedApp(name, selection.new_name or name) for name in dict.fromkeys(selection.apps)]
-    header, pieces = archive.read()
+    header, pieces = archive.skim(_needs_rows) if isinstance(archive, FileArchive) else archive.read()
     tables, catalogue, rows = selection.tables_of(header), SavedCatalogue(), 0
     sizes, passed = {table.name: TableSize() for table in tables.values()}, archive.tell()
     clocks: dict[str, list[ArchivedRow]] = {name: [] for name in sizes}
@@ -93,8 +103,13 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
     pauses: set[bytes] = set()
     for piece in pieces:
         before, passed = passed, archive.tell()
+        rows += rows_in(piece)
+        report(rows)
         if piece.table in tables:
             sizes[tables[piece.table].name].add(piece, passed - before)
+        if isinstance(piece, PieceSize):
+            continue
+        if piece.table in tables:
             clocks[tables[piece.table].name] += saved_clocks(tables[piece.table], piece)
             pauses |= pauses_for(tables[piece.table], piece, pauses_all=selection.pauses_tasks)
             if tables[piece.table].name == DOCUMENTS and tables[piece.table].delimiter and isinstance(piece, Rows):
@@ -103,14 +118,25 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
             catalogue.add((row.key, row.value) for row in (piece.rows if isinstance(piece, Rows) else [piece.row]))
             for app in apps:
                 app.add(header.tables[piece.table], piece, pauses_all=selection.pauses_tasks)
-        rows += rows_in(piece)
-        report(rows)
     collections = {new: catalogue.find(old) for new, old in names.items()}
     for app in apps:
         collections |= app.find_collections(catalogue)
     access = header.access if users else ArchivedAccess()
     quotas = selection.quotas_of(header)
     return Checked(header, tables, collections, quotas, access, sizes, archive.name, clocks, apps, ids, pauses)
+
+
+def _needs_rows(table: ArchivedTable) -> bool:
+    """Whether a table can have queues or collections, which `check` must find."""
+    return table.name == DOCUMENTS or table.delimiter == DELIMITER
+
+
+def check_rows(archive: Archive, report: Report) -> None:
+    """Decode all rows, also those of which `check` has verified only the checksums. Raises InvalidRequest."""
+    rows = 0
+    for piece in archive.read()[1]:
+        rows += rows_in(piece)
+        report(rows)
 
 
 class Restore:

@@ -68,18 +68,19 @@ def counted(rows: Iterable[T], report: ReportProgress) -> Iterator[T]:
 def progress(what: str, source: Position | None, size: int | None) -> Iterator[ReportProgress]:
     """Show a progress bar on stderr, and provide the function that updates it with the number of rows so far.
 
-    `what` is the label after that number. The bar is full when `size` bytes of `source` are read. If stderr is no
-    terminal, nothing is shown.
+    `what` is the label after that number. The bar is full when `size` bytes of `source` are read, which also
+    gives the time left. If stderr is no terminal, nothing is shown.
     """
     if not is_terminal(sys.stderr):
         yield lambda rows: None
         return
     from rich.console import Console
-    from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
+    from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn, TimeRemainingColumn
 
     columns = (BarColumn(), TextColumn("{task.fields[rows]:,} {task.description}, {task.fields[rate]:,}/s"))
+    left = () if source is None or size is None else (TextColumn("elapsed,"), TimeRemainingColumn(), TextColumn("left"))
     started = time.monotonic()
-    with Progress(*columns, TimeElapsedColumn(), console=Console(stderr=True)) as bar:
+    with Progress(*columns, TimeElapsedColumn(), *left, console=Console(stderr=True)) as bar:
         task = bar.add_task(what, total=size, rows=0, rate=0)
 
         def report(rows: int) -> None:

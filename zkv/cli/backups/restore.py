@@ -17,7 +17,7 @@ from zkv.backup.names import named
 from zkv.backup.owners.duties import after_restore, check_choice
 from zkv.backup.owners.inventory import Inventory
 from zkv.backup.owners.marks import cluster_name
-from zkv.backup.restoring import Checked, Restore, check
+from zkv.backup.restoring import Checked, Restore, check, check_rows
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.selection import Selection
 from zkv.cli import options as o
@@ -28,6 +28,7 @@ from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import is_terminal, note, print_json
 from zkv.client.callback_client import CallbackClient
 from zkv.errors import InvalidRequest
+from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, tune_malloc
 
 
 def restore(
@@ -72,6 +73,7 @@ def restore(
     """
     selection = Selection(table or (), collection or (), new_name, app or (), pause_tasks)
     selection.check()
+    tune_malloc(SERVER_MMAP_THRESHOLD_BYTES)  # so that each piece reuses the memory of the last
     keys = load_keys(encryption_key)
     location, name = (None, path) if path == "-" else locate(path, keys)
     backup = named(name)
@@ -150,6 +152,8 @@ def restore_archive(
                 note(f"zkv: the index {name} of {saved.namespace} is not restored: it was still being built")
         if job.why_drops_first:
             note(f"zkv: the old tables are dropped first, and are lost if the restore fails: {job.why_drops_first}")
+            with progress("rows decoded", archive, archive.size) as report:
+                check_rows(archive, report)
         if replace and not yes:
             _confirm(job, checked)
         job.restore_users()

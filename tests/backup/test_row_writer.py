@@ -2,8 +2,10 @@
 
 import pytest
 
+from tests.core.node.three_nodes import Trio
 from zkv.backup.format import ArchivedRow
 from zkv.backup.row_writer import RowWriter
+from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import Timeout
 from zkv.gateway.redis.model import rows as r
 
@@ -60,3 +62,21 @@ def test_rows_with_different_ttls_share_one_request() -> None:
     rows = [ArchivedRow(key, b"", 1, ttl_ms) for key, ttl_ms in ((b"a", 5), (b"b", 0), (b"c", 7), (b"d", 0))]
     RowWriter(cluster, lambda: False).write("orders", rows)
     assert cluster.events == [[b"a", b"c"], [b"b", b"d"]]
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_stored", "events"),
+    [
+        ([b"a", b"b"], True, [[b"a"], "reply"]),
+        ([b"a", b"b"], False, [[b"a"], "reply", [b"a", b"b"], "reply"]),
+        ([b"b", b"a"], True, [[b"b", b"a"], "reply"]),
+    ],
+)
+def test_unsorted_rows_and_declined_blocks_become_ordinary_puts(keys, is_stored, events) -> None:
+    cluster = SlowCluster(is_stored)
+    cluster.known_map = ShardMap(Trio().map())
+    writer = RowWriter(cluster, lambda: False)
+    writer.whole_tables = ["default"]
+    writer.write("default", [ArchivedRow(key, b"", 1, 0) for key in keys])
+    writer.finish()
+    assert cluster.events == events

@@ -6,6 +6,46 @@ _WHY = "the simulator has no files of backups"
 
 FAULTS = (
     Mutant(
+        "leader accepts a block beyond its range",
+        "94",
+        "after a split, a block stops all replicas",
+        (
+            Edit(
+                "zkv/core/shard/block_puts.py",
+                "check_block(put.block, own.start, own.end)",
+                'check_block(put.block, b"", b"")',
+            ),
+        ),
+        tests=("tests/core/node/test_restored_blocks.py",),
+        include=("crossed", "restored blocks", "split"),
+    ),
+    Mutant(
+        "block loses its TTLs",
+        "94",
+        "a restored row never expires",
+        (Edit("zkv/core/shard/shard_rows.py", "list(put.ttls_ms)", "[]"),),
+        tests=("tests/core/node/test_restored_blocks.py",),
+        include=("crossed", "restored blocks", "split"),
+    ),
+    Mutant(
+        "block passes locks",
+        "94",
+        "a restored row replaces a locked one",
+        (Edit("zkv/core/shard/transactions/locks.py", "puts_of(operation), own", "puts_of(operation)[:1], own"),),
+        tests=("tests/core/node/test_restored_blocks.py",),
+        seeds=0,
+        why="the simulated restore meets no locks, caches or older nodes",
+    ),
+    Mutant(
+        "block enters the log of an older node",
+        "94",
+        "a replica cannot decode its log",
+        (Edit("zkv/core/node/optional_writes.py", "group = without_blocks(group)", "pass"),),
+        tests=("tests/core/node/test_restored_blocks.py",),
+        seeds=0,
+        why="the simulated restore meets no locks, caches or older nodes",
+    ),
+    Mutant(
         "restore keeps the cached results of replaced documents",
         "backups",
         "an app shows a stale page after a restore",

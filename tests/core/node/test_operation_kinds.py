@@ -6,6 +6,7 @@ from tests.core.node.quotas import Limited
 from tests.core.node.requests import results
 from zkv.core.protocol.quotas import WhenFull
 from zkv.core.shard import atomic_batch as a
+from zkv.core.shard.blocks import pack_block
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.large_values.messages import LargeValue, encode
 
@@ -38,6 +39,7 @@ def example(kind: type, version: int) -> a.AtomicOperation:
         a.PutPiece(NEW, 1, 0, VALUE),
         a.EndUpload(NEW, 1),
         a.PutLarge(TEMPORARY, HEADER),
+        a.PutBlock(NEW, pack_block([NEW], [VALUE])),
     ]
     return {type(one): one for one in examples}[kind]
 
@@ -56,4 +58,4 @@ def test_the_traits_agree_with_the_fields(kind: type) -> None:
     one, traits = example(kind, 1), a.TRAITS[kind]
     assert (a.Trait.HAS_VALUE in traits) == isinstance(getattr(one, "value", None), bytes)
     assert (a.Trait.SETS_TTL in traits) == bool(getattr(one, "ttl_ms", 0))
-    assert (a.Trait.GROWS | a.Trait.WRITES in traits) == (hasattr(one, "value") or hasattr(one, "by"))
+    assert (a.Trait.GROWS | a.Trait.WRITES in traits) == any(hasattr(one, name) for name in ("value", "by", "block"))

@@ -13,6 +13,7 @@ from zkv.lab.sim.crossed.gateways.shard_keys import SHARD_KEYS
 from zkv.lab.sim.crossed.managed_jobs import MANAGED_JOBS, ManagedJobs
 from zkv.lab.sim.crossed.native import last_copy
 from zkv.lab.sim.crossed.native.load import NativeLoad, native_limits
+from zkv.lab.sim.crossed.restored_blocks import RESTORED_BLOCKS, RestoredBlocks
 from zkv.lab.sim.crossed.scene import Load, Scene
 from zkv.lab.sim.plan import Plan
 
@@ -39,6 +40,7 @@ KINDS: Final = (
 _ON_REQUEST: Final = {  # a run has one of these only if its plan includes that name
     last_copy.LAST_COPY: LoadKind(last_copy.USES, 4, 1, native_limits, last_copy.LastCopyLoad),
     MANAGED_JOBS: LoadKind((MANAGED_JOBS,), 1, 1, app_limits, ManagedJobs),
+    RESTORED_BLOCKS: LoadKind((RESTORED_BLOCKS,), 1, 1, native_limits, RestoredBlocks),
     SHARD_KEYS: LoadKind((SHARD_KEYS,), 1, 1, gateway_limits, GatewayLoad),
     MIGRATIONS: LoadKind((MIGRATIONS,), 1, 1, gateway_limits, GatewayLoad),
     DOCUMENT_TRANSACTIONS: LoadKind((DOCUMENT_TRANSACTIONS,), 1, 1, transaction_limits, DocumentTransactionLoad),

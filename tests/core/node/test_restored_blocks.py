@@ -1,0 +1,111 @@
+"""A block of a restore acts as its puts would, and a leader declines one that no replica may store (rule 94)."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.core.node.requests import results
+from tests.core.node.shard_clocks import batch
+from tests.core.node.three_nodes import SHARD, Trio
+from tests.core.shard.shards import ALICE, Shard
+from zkv import limits
+from zkv.core.access.rules import Right
+from zkv.core.node.grants.changed_keys import changed_by_groups
+from zkv.core.protocol.earlier_forms import in_form_for
+from zkv.core.protocol.required_rights import right_for
+from zkv.core.raft.messages import EntryKind
+from zkv.core.shard import records
+from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckVersion, PutBlock
+from zkv.core.shard.block_puts import with_valid_blocks
+from zkv.core.shard.blocks import pack_block
+from zkv.core.shard.commands import Failed, Put
+from zkv.core.shard.key_layout import SPACE_BYTES, unpack_row_with_ttl
+from zkv.core.shard.transactions.locks import LOCKED
+from zkv.core.shard.transactions.records import CommitShard
+from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.partitioner import hash_partition
+
+
+def block(*keys: bytes, value: bytes = b"value") -> PutBlock:
+    return PutBlock(keys[0], pack_block(list(keys), [value] * len(keys)))
+
+
+GOOD = block(b"a", b"b")
+DAMAGED = replace(GOOD, block=replace(GOOD.block, data=GOOD.block.data.replace(b"value", b"valud")))
+INVALID = {
+    "flipped bit": [DAMAGED],
+    "unsorted": [block(b"b", b"a")],
+    "beyond the shard": [block(b"a", b"m")],
+    "other first key": [replace(GOOD, key=b"b")],
+    "long key": [block(b"a", b"b" * (limits.KEY_BYTES_MAX + 1))],
+    "long value": [block(b"a", value=bytes(limits.VALUE_BYTES_MAX + 1))],
+    "many rows": [block(*[b"%04d" % number for number in range(limits.BATCH_OPERATIONS_MAX + 1)])],
+    "few TTLs": [replace(GOOD, ttls_ms=(5,))],
+    "not alone": [GOOD, Put(b"c", b"")],
+}
+
+
+def stored(trio: Trio) -> dict:
+    trio.pass_ms(500, 25)
+    copies = [{key[SPACE_BYTES:]: row for key, row in one.rows.scan(b"r", b"s")} for one in trio.machines.values()]
+    assert copies[0] == copies[1] == copies[2]
+    return {key: unpack_row_with_ttl(row) for key, row in copies[0].items()}
+
+
+def test_each_replica_stores_a_repeated_block_once_with_new_versions_and_ttls() -> None:
+    trio, noted = Trio(), []
+    trio.watch = lambda name, turn: noted.extend([name] * len(turn.effects.blocks))
+    group = batch(1, replace(GOOD, ttls_ms=(0, 60_000)))
+    (last,) = results(trio.answer(trio.leader(), group)[0])
+    for repeated in (group, in_form_for(7, group)):
+        assert list(results(trio.answer(trio.leader(), repeated)[0])) == [last]
+    rows = stored(trio)
+    assert rows == {b"a": ((last - 1, b"value"), None), b"b": ((last, b"value"), pytest.approx(60_000, abs=5_000))}
+    assert sorted(noted) == sorted(trio.machines)
+
+
+def test_leader_declines_invalid_blocks() -> None:
+    trio = Trio()
+    trio.split(b"m")
+    own = trio.machines[trio.leader()].node.host.hosted[SHARD].machine.descriptor
+    for place, (name, operations) in enumerate(INVALID.items()):
+        group = replace(batch(1 + 2 * place, *operations), range_version=own.range_version)
+        assert type(results(trio.answer(trio.leader(), group)[0])[0]) is Failed, name
+    assert stored(trio) == {}
+
+
+def test_no_older_node_gets_a_block() -> None:
+    trio = Trio()
+    trio.machines[trio.others(trio.leader())[0]].protocol = 7
+    trio.pass_ms(1_000, 25)
+    assert type(results(trio.answer(trio.leader(), batch(1, GOOD))[0])[0]) is Failed
+    assert [type(in_form_for(protocol, batch(1, GOOD)).operations[0]) for protocol in (7, 8)] == [
+        CheckVersion,
+        PutBlock,
+    ]
+
+
+@pytest.mark.parametrize(("key", "kind"), [(hash_partition(b"a"), PutBlock), (b"\0\0a", CheckVersion)])
+def test_key_of_a_hash_table_needs_its_own_slot(key: bytes, kind: type) -> None:
+    group = batch(1, replace(block(key), key=b"a"))
+    assert type(with_valid_blocks(group, Shard(Partitioner.HASH).machine.descriptor).operations[0]) is kind
+
+
+def apply(shard: Shard, one: AtomicBatch):
+    return shard.entry(EntryKind.BATCH, records.encode([AtomicGroup(9, 1, 3, 1_000, ALICE, 1, -1, False, (one,))]))[0]
+
+
+def test_replica_stores_no_block_that_was_damaged_on_its_way() -> None:
+    with pytest.raises(AssertionError, match="damaged"):
+        apply(Shard(Partitioner.RANGE), AtomicBatch(1, (DAMAGED,)))
+
+
+def test_block_waits_for_the_lock_of_any_row() -> None:
+    shard = Shard(Partitioner.RANGE)
+    apply(shard, AtomicBatch(1, (Put(b"b", b""),), CommitShard(table=1, key=b"z", sequence=1, map_version=1)))
+    assert apply(shard, AtomicBatch(2, (GOOD,))) is LOCKED
+
+
+def test_block_needs_the_right_to_write_and_ends_the_grants_of_all_its_rows() -> None:
+    keys = sorted(map(hash_partition, [b"a", b"b"]))
+    group = batch(1, replace(block(*keys), key=keys[0][2:]))
+    assert (right_for(group), changed_by_groups([group]).keys) == (Right.WRITE, {b"a", b"b"})

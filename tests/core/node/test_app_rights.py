@@ -18,6 +18,7 @@ from zkv.core.node.app_rights import catalogue_index
 from zkv.core.node.app_rights.request_needs import GROUPS, OPERATIONS
 from zkv.core.protocol.owners import OWNER_LEASE_MS, OwnerAnswer
 from zkv.core.shard import atomic_batch as atomic
+from zkv.core.shard.blocks import pack_block
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import Delete, Increment, Put, Reason, ScanGroup
 from zkv.core.shard.grants.messages import CachedRead
@@ -165,6 +166,7 @@ def test_a_range_must_have_one_owner(nodes: AppNodes, prefix: bytes) -> None:
         Put(apps.queues_prefix("shop") + b"mail/e", b""),
         atomic.DeleteOnward(OWN + b"/d1", -1, len(OWN) - 1),
         atomic.RaiseVersion(JOB, 2**62),
+        atomic.PutBlock(JOB, pack_block([JOB], [b""])),
     ],
     ids=lambda operation: repr(operation.key),
 )

@@ -87,7 +87,8 @@ def test_no_older_node_gets_a_block() -> None:
 @pytest.mark.parametrize(("key", "kind"), [(hash_partition(b"a"), PutBlock), (b"\0\0a", CheckVersion)])
 def test_key_of_a_hash_table_needs_its_own_slot(key: bytes, kind: type) -> None:
     group = batch(1, replace(block(key), key=b"a"))
-    assert type(with_valid_blocks(group, Shard(Partitioner.HASH).machine.descriptor).operations[0]) is kind
+    machine = Shard(Partitioner.HASH).machine
+    assert type(with_valid_blocks(group, machine.descriptor, machine.partition, machine.user).operations[0]) is kind
 
 
 def apply(shard: Shard, one: AtomicBatch):

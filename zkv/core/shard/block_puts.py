@@ -14,13 +14,13 @@ from zkv.core.shard.blocks import BlockRows, check_block
 from zkv.core.shard.commands import Put
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.unique_appends import NO_VERSION
-from zkv.core.shardmap.messages import Partitioner
-from zkv.core.shardmap.partitioner import partition_of, user_key_of
+
+_Convert = Callable[[bytes], bytes]  # from a user key to its partition key, or back
 
 
-def with_valid_blocks(group: AtomicGroup, own: ShardDescriptor) -> AtomicGroup:
+def with_valid_blocks(group: AtomicGroup, own: ShardDescriptor, partition: _Convert, user: _Convert) -> AtomicGroup:
     """Decline the blocks that are damaged, or have a row that this shard would refuse in a put."""
-    return _keeping(group, lambda put: _is_valid(put, own))
+    return _keeping(group, lambda put: _is_valid(put, own, partition, user))
 
 
 def without_blocks(group: AtomicGroup) -> AtomicGroup:
@@ -57,17 +57,16 @@ def unpacked(operations: Iterable[AtomicOperation]) -> list[AtomicOperation]:
     return found
 
 
-def _is_valid(put: PutBlock, own: ShardDescriptor) -> bool:
+def _is_valid(put: PutBlock, own: ShardDescriptor, partition: _Convert, user: _Convert) -> bool:
     found = check_block(put.block, own.start, own.end)
     if found is None or len(found.keys) > limits.BATCH_OPERATIONS_MAX or len(put.ttls_ms) not in (0, len(found.keys)):
         return False
-    partitioner = Partitioner(own.partitioner)
-    keys = list(map(user_key_of(partitioner), found.keys))
+    keys = list(map(user, found.keys))
     if not all(keys) or max(map(len, keys)) > limits.KEY_BYTES_MAX:
         return False
     if max(map(len, found.rows)) > limits.VALUE_BYTES_MAX:
         return False
-    return keys[0] == put.key and list(map(partition_of(partitioner), keys)) == found.keys
+    return keys[0] == put.key and list(map(partition, keys)) == found.keys
 
 
 def _keeping(group: AtomicGroup, is_kept: Callable[[PutBlock], bool]) -> AtomicGroup:

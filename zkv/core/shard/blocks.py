@@ -1,7 +1,9 @@
 """Blocks: sorted runs of stored rows, in which shard transfers and restores move them.
 
-The sender calls `pack_block`. Each replica calls `check_block`, and then `write_block` for a space that nobody serves
-yet. No files travel, because RocksDB ingests a damaged file without complaint.
+The sender calls `pack_block`. Each replica calls `check_block`, and in a transfer then `write_block` for a space that
+nobody serves yet. The block of a restore has values without versions, and is applied as puts (`block_puts`).
+
+No files travel, because RocksDB ingests a damaged file without complaint.
 """
 
 from collections.abc import Callable

@@ -9,6 +9,7 @@ import zmq
 
 from zkv import limits
 from zkv.core.multiraft.link_monitor import RAFT_LINK, SILENT_MS, LinkMonitor
+from zkv.core.protocol.cluster_recovery import RecoveryNotice
 from zkv.core.protocol.frames import PeerFrame
 from zkv.core.raft.messages import AppendRequest, Entry
 from zkv.ids import NodeId
@@ -116,4 +117,18 @@ def test_follower_that_catches_up_gets_one_large_append_in_each_turn(
         frames = [codec.decode_to_node(body) for _, body in socket_io.receive_all_from_router(router)]
         turns.append(sum(len(frame.messages) for frame in frames))
     assert max(turns) == 1
+    links.close(clean=False)
+
+
+def test_links_are_checked_for_notices_only_now_and_then(
+    context: zmq.Context[zmq.Socket[bytes]], peer: tuple[str, zmq.Socket[bytes]]
+) -> None:
+    address, router = peer
+    links, notice = PeerLinks(context, ONE, LinkMonitor()), RecoveryNotice(1, 2, 5, {})
+    links.learn({TWO: (address, 5)})
+    connection = reach(links, router)
+    assert links.recovery_notices(1, 1_000) == []
+    socket_io.send_to_peer(router, connection, codec.encode(notice))
+    assert links._links[TWO, RAFT_LINK].socket.poll(WITHIN_MS)
+    assert [links.recovery_notices(1, at_ms) for at_ms in (1_099, 1_100)] == [[], [notice]]
     links.close(clean=False)

@@ -50,7 +50,7 @@ class PeerLinks:
     def __init__(self, context: zmq.Context[zmq.Socket[bytes]], me: NodeId, monitor: LinkMonitor) -> None:
         self.round_trips = RoundTrips()
         self._monitor = monitor
-        self._maintain_at_ms = 0
+        self._maintain_at_ms = self._notices_at_ms = 0
         self._connector = Connector(context)
         self._me = me
         self._greeted: set[NodeId] = set()
@@ -129,7 +129,11 @@ class PeerLinks:
         """Return the notices with which peers have replied (rule 84).
 
         Each peer gets one empty frame when it is first connected, so that its notice need not wait for an election.
+        The check costs system calls for each link, so it runs at most every _MAINTAIN_MS.
         """
+        if now_ms < self._notices_at_ms:
+            return []
+        self._notices_at_ms = now_ms + _MAINTAIN_MS
         replies: list[codec.FromCoordinator] = []
         for (node, kind), link in list(self._links.items()):
             for body in socket_io.receive_all(link.socket) if has_message(link.socket) else ():

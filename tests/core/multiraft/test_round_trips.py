@@ -43,3 +43,12 @@ def test_unknown_and_removed_peers_take_no_memory() -> None:
     trips.sent(PEER, 1, 1.0)
     trips.retain([])
     assert trips.latencies() == {}
+
+
+def test_another_frame_replaces_the_immediate_answer() -> None:
+    trips = RoundTrips()
+    trips.sent(PEER, 1, 0.0)
+    trips.received(PEER, 1, 0.1)
+    assert trips.to_answer == [PEER]
+    trips.sent(PEER, 100, 0.1)
+    assert trips.take_peers_to_answer() == []

@@ -1,7 +1,8 @@
 """Round trips to the other nodes, measured from the timestamps that every `PeerFrame` returns.
 
 A peer returns a timestamp with its next frame, which may be due much later. Each node therefore answers one frame per
-second and peer at once, with an empty frame. The shortest time in each second is the round trip.
+second and peer at once, with an empty frame if its turn sends no other. The shortest time in each second is the round
+trip.
 """
 
 from collections import deque
@@ -37,6 +38,8 @@ class RoundTrips:
 
     def sent(self, peer: NodeId, timestamp_ms: int, now_s: float) -> None:
         """Remember when a frame with this timestamp was sent to the peer, to measure the time until it returns."""
+        if peer in self.to_answer:
+            self.to_answer.remove(peer)
         link = self._peers.get(peer)
         if link is None:
             link = self._peers[peer] = _Peer()

@@ -2,6 +2,7 @@
 
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -268,4 +269,20 @@ def test_unexpected_error_in_thread_is_raised_by_done(log: Log) -> None:
     ticket = flusher.submit(payload(1))
     with pytest.raises(FlushFailed, match="bad file descriptor"):
         finished(flusher, ticket)
+    flusher.close()
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_awaited_flush_wakes_only_a_loop_that_has_not_seen_its_end(
+    log: Log, disk: GatedDisk, monkeypatch: pytest.MonkeyPatch, is_full: bool
+) -> None:
+    monkeypatch.setattr("zkv.server.flusher.WAIT_S", WAIT_S)
+    flusher = Flusher(log, inline_below_s=WAIT_S)
+    flusher.has_other_clients, disk.full = True, is_full
+    ticket = flusher.submit(payload(1, size=5_000))
+    assert not is_readable(flusher, 0)
+    flusher.signal()
+    assert is_readable(flusher, 0)
+    with pytest.raises(DiskFull) if is_full else nullcontext():
+        assert flusher.done() == ticket
     flusher.close()

@@ -160,6 +160,7 @@ class Flusher:
         self._needs_signal = False  # a flush in `submit` has ended since the last `done`
         self._jobs: SimpleQueue[tuple[Callable[[bytes], None], bytes, int, bool] | None] = SimpleQueue()
         self._awaited: SimpleQueue[int] = SimpleQueue()  # finished tickets for which `submit` waits or has waited
+        self._waits_for = 0  # the ticket for which `submit` waits now; its end needs no wakeup
         self._submitted = 0
         self._done = 0
         self._cost_s = 0.0
@@ -218,10 +219,10 @@ class Flusher:
         if is_short and not self.has_other_clients and not (self._busy_until_s and self._is_disk_busy()):
             self._needs_signal = True
             self._execute(job, payload, self._submitted)
+        elif is_short:
+            self._run_and_wait(job, payload, self._submitted)
         else:
-            self._jobs.put((job, payload, self._submitted, is_short))
-            if is_short:
-                self._wait_for(self._submitted)
+            self._jobs.put((job, payload, self._submitted, False))
         return self._submitted
 
     def _is_disk_busy(self) -> bool:
@@ -229,12 +230,18 @@ class Flusher:
             self._busy_until_s = 0.0
         return bool(self._busy_until_s)
 
-    def _wait_for(self, ticket: int) -> None:
+    def _run_and_wait(self, job: Callable[[bytes], None], payload: bytes, ticket: int) -> None:
+        self._waits_for = ticket
+        self._jobs.put((job, payload, ticket, True))
         try:
             while self._awaited.get(timeout=WAIT_S) < ticket:
                 continue  # an earlier ticket: its wait has timed out
         except Empty:
-            return  # the loop polls `fileno`
+            pass  # the loop polls `fileno`
+        # The thread stores its result before it reads `_waits_for`. Here the order is the reverse, so one side signals.
+        self._waits_for = 0
+        if self._done == ticket or self._error is not None:
+            self._needs_signal = True
 
     def _run(self) -> None:
         while (call := self._jobs.get()) is not None:
@@ -248,7 +255,8 @@ class Flusher:
         try:
             self._execute(job, payload, ticket)
         finally:
-            self._wake()
+            if ticket != self._waits_for:
+                self._wake()
 
     def _execute(self, job: Callable[[bytes], None], payload: bytes, ticket: int) -> None:
         started_s = self._clock()

@@ -5,6 +5,7 @@ An exact count makes each write read its old row. So only three kinds of replica
 - Those of a table with a quota, and large ones of a Redis database, keep it permanently, also as followers.
 - A leader keeps it for an hour after a client has asked for its number of keys.
 - A small replica keeps it during few writes. After many writes, it is counted again, but not during a bulk load.
+  While the writes go on, a follower counts less often than the leader, which reports the shard's size.
 """
 
 from collections.abc import Callable
@@ -29,6 +30,7 @@ from zkv.ids import ReplicaId, ShardId
 _ASKED_MS: Final = 3_600_000
 _BUSY_MS: Final = 2_000  # between two counts of a small replica under constant writes, plus:
 _BUSY_MS_PER_ROW: Final = 4
+_FOLLOWER_MS: Final = 60_000  # a follower waits so much longer
 _BULK_WRITES: Final = 500  # between two plans; with more, a count would be outdated within seconds
 _NOISE_SAMPLES: Final = 3  # a smaller change of the sample may come from a few small rows
 _SPREAD_PART: Final = 32  # the distribution is computed again when this part of the sample has changed
@@ -88,12 +90,13 @@ class ReplicaCounts:
                 self._spread.add(owner_of(key), bytes_per_sample(size))
         return self._spread
 
-    def plan(self, turn: WriteBatch, now_ms: int, table: QuotaTable | None, *, is_redis: bool) -> None:
+    def plan(self, turn: WriteBatch, now_ms: int, table: QuotaTable | None, *, is_redis: bool, leads: bool) -> None:
         """Begin or stop the exact count, as the replica needs it now. `table` is None if it has no quota."""
         machine, count = self.machine, self.count
         is_small = self.has_sample and machine.rows.sample.is_small
         writes, self._counter = machine.counter - self._counter, machine.counter
         is_bulk = writes > _BULK_WRITES and len(machine.rows.sample.sizes) > _NOISE_SAMPLES
+        is_due = now_ms >= self._again_ms + (0 if leads else _FOLLOWER_MS)
         if count is not None and count.garbage.unstored and count.is_current:  # a request has counted rows
             count.store(turn)
         if count is not None and table is None:
@@ -105,7 +108,7 @@ class ReplicaCounts:
             self._again_ms = now_ms + _BUSY_MS + count.rows * _BUSY_MS_PER_ROW
             if not is_small:
                 count.stop(turn)
-        elif is_small and not is_bulk and (not writes or now_ms >= self._again_ms or self.size().rows < 0):
+        elif is_small and not is_bulk and (not writes or is_due or self.size().rows < 0):
             self._again_ms = now_ms + _BUSY_MS + self.size().rows * _BUSY_MS_PER_ROW
             self._begin(None)
 

@@ -11,6 +11,7 @@ from zkv.core.formats.apps import digits_of
 from zkv.core.shard.descriptor import ShardDescriptor
 
 _WAIT_S_MAX: Final = 120
+_BALANCE_S_MAX: Final = 30
 _POLL_S: Final = 0.3
 
 
@@ -22,12 +23,13 @@ def shards_of(client: zkv.Client, table: str) -> list[ShardDescriptor]:
 
 
 def wait_for_balance(client: zkv.Client, quiet_s: float) -> None:
-    """Return when no shard has split, moved or changed its leader for `quiet_s`."""
+    """Return when no shard has split, moved or changed its leader for `quiet_s`, or warn if that takes long."""
     began = changed = time.monotonic()
     known = None
     while (now := time.monotonic()) < changed + quiet_s:
-        if now > began + _WAIT_S_MAX:
-            raise TimeoutError(f"shards still move after {_WAIT_S_MAX} s")
+        if now > began + _BALANCE_S_MAX + quiet_s:
+            print(f"  shards still move after {_BALANCE_S_MAX} s, which can raise the costs", flush=True)
+            return
         places = {one.shard: (one.membership, one.leader_member()) for one in client.shard_map().shards}
         if places != known:
             known, changed = places, now

@@ -16,6 +16,7 @@ from zkv.lab.bench import worker
 from zkv.lab.bench.clients import in_tasks, pin_to_one_processor
 from zkv.lab.bench.plan import Plan, Workload
 
+TABLE: Final = "rows"  # a hash table, which is created when all nodes are up
 KEYS: Final = 50_000
 VALUE: Final = b"x" * 100
 TIMEOUT_S: Final = 30
@@ -30,7 +31,7 @@ class Load(NamedTuple):
     """What one operation of a load is, and which table it uses."""
 
     title: str
-    table: str = "default"
+    table: str = TABLE
 
 
 LOADS: Final = {
@@ -119,14 +120,14 @@ async def _caller(task: Task) -> Call:
             events = client.documents("log")["events"]
             return lambda: events.insert_one({"tenant": random.randrange(_TENANTS), "note": "x" * 100})
         case "hot_put":
-            return lambda: client.put("hot", VALUE)
+            return lambda: client.put("hot", VALUE, table=TABLE)
         case "ascending":
             return lambda: client.put(b"%020d" % time.time_ns(), VALUE, table="series")
     weights = [rank**-0.99 for rank in range(1, KEYS + 1)] if task.load.startswith("zipf") else None
     numbers = itertools.cycle(random.choices(range(KEYS), weights, k=KEYS))
     if task.load.endswith("get"):
-        return lambda: client.get(b"key%d" % next(numbers))
-    return lambda: client.put(b"key%d" % next(numbers), VALUE)
+        return lambda: client.get(b"key%d" % next(numbers), table=TABLE)
+    return lambda: client.put(b"key%d" % next(numbers), VALUE, table=TABLE)
 
 
 async def _serve(task: Task) -> None:

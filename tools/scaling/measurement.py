@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 import zkv
 from tools.scaling import layout
-from tools.scaling.loads import KEYS, LOADS, VALUE, Task
+from tools.scaling.loads import KEYS, LOADS, TABLE, VALUE, Task
 from zkv.core.client import admin
 from zkv.lab.bench.plan import Outcome
 from zkv.lab.bench.resource_usage import cpu_s_of, sample, usage
@@ -47,8 +47,10 @@ class Measurement:
         self._nodes = cluster.names[1:]
         client.ask(admin.set_gathering(is_on=False)).result()  # as if each node had its own machine
         client.ask(admin.set_load_split(0)).result()
+        client.drop_table("default")  # its shards depend on when each node has joined
+        client.create_table(TABLE)
         for first in range(0, KEYS, 1_000):
-            client.mput({b"key%d" % number: VALUE for number in range(first, first + 1_000)})
+            client.mput({b"key%d" % number: VALUE for number in range(first, first + 1_000)}, table=TABLE)
         layout.wait_for_balance(client, quiet_s)
         rests = [self._use_at_rest() for _ in range(_REST_SAMPLES)]
         self._cores_at_rest = {node: min(rest[node] for rest in rests) for node in self._nodes}

@@ -39,7 +39,7 @@ def example(kind: type, version: int) -> a.AtomicOperation:
         a.PutPiece(NEW, 1, 0, VALUE),
         a.EndUpload(NEW, 1),
         a.PutLarge(TEMPORARY, HEADER),
-        a.PutBlock(NEW, pack_block([NEW], [VALUE])),
+        a.PutBlock(NEW, pack_block([NEW], [VALUE]), 1),
     ]
     return {type(one): one for one in examples}[kind]
 

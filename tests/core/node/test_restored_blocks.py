@@ -26,7 +26,7 @@ from zkv.core.shardmap.partitioner import hash_partition
 
 
 def block(*keys: bytes, value: bytes = b"value") -> PutBlock:
-    return PutBlock(keys[0], pack_block(list(keys), [value] * len(keys)))
+    return PutBlock(keys[0], pack_block(list(keys), [value] * len(keys)), len(keys))
 
 
 GOOD = block(b"a", b"b")
@@ -38,7 +38,7 @@ INVALID = {
     "other first key": [replace(GOOD, key=b"b")],
     "long key": [block(b"a", b"b" * (limits.KEY_BYTES_MAX + 1))],
     "long value": [block(b"a", value=bytes(limits.VALUE_BYTES_MAX + 1))],
-    "many rows": [block(*[b"%04d" % number for number in range(limits.BATCH_OPERATIONS_MAX + 1)])],
+    "more rows than stated": [replace(GOOD, row_count=1)],
     "few TTLs": [replace(GOOD, ttls_ms=(5,))],
     "not alone": [GOOD, Put(b"c", b"")],
 }

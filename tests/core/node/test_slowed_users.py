@@ -9,8 +9,10 @@ from tests.core.node.single_turns import READ, at_rest, put
 from tests.core.node.three_nodes import CLIENT, CLUSTER, SHARD, Trio
 from tests.core.node.users import POLICY, REVOKED, TOKEN, adopt, reason_of
 from zkv import limits
+from zkv.backup.format import ArchivedRow
 from zkv.core.access.changes import changed_user
 from zkv.core.access.rules import Rate
+from zkv.core.client.block_writes import BlockRequest
 from zkv.core.node.clients.slowed_users import SlowedUsers
 from zkv.core.protocol.access_messages import UserRequest
 from zkv.core.protocol.frames import RequestFrame
@@ -59,6 +61,15 @@ def test_a_hundred_callers_share_the_rate_in_their_order(rate: Rate) -> None:
     slowed.set_rates({})
     assert released(slowed, 1) == list(range(50, 100))
     assert (slowed.lines, slowed.memory) == ({}, 0)
+
+
+def test_each_row_of_a_restored_block_counts_for_the_rate() -> None:
+    rows = [ArchivedRow(bytes([number]), b"", 1, 0) for number in range(50)]
+    block = AtomicBatch(1, BlockRequest("default", [row.key for row in rows], rows).items)
+    slowed = slowed_to(Rate(50))
+    send(slowed, AtomicGroup(1, SHARD, 1, 5_000, bytes(16), 1, MAJORITY, False, (block,)), put(2, b""))
+    assert released(slowed, 900) == [1]
+    assert released(slowed, 1_300) == [2]
 
 
 def test_a_hello_waits_only_behind_requests_of_its_connection() -> None:

@@ -37,7 +37,8 @@ class BlockRequest(AtomicRequest[bool]):
 
     def __init__(self, table: str, keys: list[bytes], rows: Sequence[RestoredRow]) -> None:
         ttls_ms = tuple([row.ttl_ms for row in rows])
-        put = PutBlock(rows[0].key, pack_block(keys, [row.value for row in rows]), ttls_ms if any(ttls_ms) else ())
+        block = pack_block(keys, [row.value for row in rows])
+        put = PutBlock(rows[0].key, block, len(rows), ttls_ms if any(ttls_ms) else ())
         super().__init__(WRITE, table, MAJORITY, (put,), _is_stored, block_bytes(put) + OPERATION_BYTES)
         self.rows = rows
 

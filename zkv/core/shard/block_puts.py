@@ -59,7 +59,7 @@ def unpacked(operations: Iterable[AtomicOperation]) -> list[AtomicOperation]:
 
 def _is_valid(put: PutBlock, own: ShardDescriptor, partition: _Convert, user: _Convert) -> bool:
     found = check_block(put.block, own.start, own.end)
-    if found is None or len(found.keys) > limits.BATCH_OPERATIONS_MAX or len(put.ttls_ms) not in (0, len(found.keys)):
+    if found is None or len(found.keys) != put.row_count or len(put.ttls_ms) not in (0, put.row_count):
         return False
     keys = list(map(user, found.keys))
     if not all(keys) or max(map(len, keys)) > limits.KEY_BYTES_MAX:

@@ -5,7 +5,7 @@ A request group is one message with operations of one client for one shard. It i
 
 from collections.abc import Iterable
 
-from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, batch_overhead_bytes
+from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, PutBlock, batch_overhead_bytes
 from zkv.core.shard.changefeed.messages import CausedChanges, Changes, ReadChanges
 from zkv.core.shard.commands import (
     GROUP_BYTES,
@@ -76,6 +76,17 @@ def entry_bytes(group: WritingGroup) -> int:
     if isinstance(group, AtomicGroup):
         size += sum([batch_overhead_bytes(batch.commit_shard, batch.participants) for batch in group.batches])
     return size
+
+
+def requests_in(group: Group) -> int:
+    """Return the number of requests that rate limits and `zkv top` count. Each row of a block is one."""
+    count: int = group.count
+    if isinstance(group, AtomicGroup):
+        for batch in group.batches:
+            first = batch.operations[0]  # a block that is not alone is declined
+            if type(first) is PutBlock:
+                count += first.row_count - 1
+    return count
 
 
 def sequences_of(group: WritingGroup) -> Iterable[int]:

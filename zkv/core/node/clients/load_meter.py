@@ -11,7 +11,7 @@ from zkv.core.node.clients.connection_owners import ConnectionOwners
 from zkv.core.node.stats.request_latencies import RequestLatencies
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.grants.messages import ReleaseGrants
-from zkv.core.shard.request_groups import Group, GroupReply
+from zkv.core.shard.request_groups import Group, GroupReply, requests_in
 from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import ShardId
@@ -56,7 +56,7 @@ class LoadMeter:
     def begin(self, origin: bytes, group: Group) -> None:
         """Count a request group that this turn begins."""
         tally = self.tallies[origin, group.shard]
-        tally.requests += group.count
+        tally.requests += requests_in(group)
         tally.size += len(_encode(group))
         began_s = 0.0 if isinstance(group, _UNTIMED) else self._latencies.turn_began_s
         self._open[origin, group.id] = (group.shard, began_s)

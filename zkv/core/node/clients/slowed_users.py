@@ -32,7 +32,7 @@ from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.messages import Hello
 from zkv.core.shard.grants.reservations import EndReservation, Reserve
 from zkv.core.shard.read_views.messages import PauseWrites, PinnedRequest
-from zkv.core.shard.request_groups import Group
+from zkv.core.shard.request_groups import Group, requests_in
 
 SWEEP_MS: Final = 100
 _NEVER: Final = 1 << 62
@@ -58,7 +58,7 @@ class Delayed:
         self.frame = 0  # the number of the frame that has given it its urgency
         self.subjects = None if group is None else subjects_of(group)
         self.size = 0 if group is None else len(_encode(group))
-        self.count: int = 0 if group is None else group.count
+        self.count: int = 0 if group is None else requests_in(group)
         self.memory = self.size + _ITEM_BYTES + _OPERATION_BYTES * self.count
         self.late_ms = _NEVER if group is None else now_ms + max(group.budget_ms, _WAIT_MS_MIN) - 2 * SWEEP_MS
 

@@ -85,12 +85,15 @@ def _commit(rows: QueueRows, action: Action, found: Sequence[Found], wall_ms: in
     if not found:
         return {}
     operations = [operation for one in found for operation in _change(rows, action, one, wall_ms)]
+    refusal: ZkvError | None = None
     try:
         results = yield rows.batch(*operations)
-    except (QuotaExceeded, OutOfDiskSpace):  # without its old record, a move looks like a new job
-        if None not in (yield ops.mget([one.row[0] for one in found], table=rows.table)).values():
-            raise
-        results = None
+    except (QuotaExceeded, OutOfDiskSpace) as error:
+        results, refusal = None, error
+    if refusal is not None:  # without its old record, a move looks like a new job
+        records = yield ops.mget([one.row[0] for one in found], table=rows.table)
+        if None not in records.values():
+            raise refusal
     if results is not None:
         puts = [place for place, one in enumerate(operations) if isinstance(one, Put | PutWithTtl | Append)]
         return dict.fromkeys([one.record.id for one in found], results[puts[0]] if puts else 0)

@@ -25,7 +25,7 @@ FAULTS = (
         "delay counts from the time 0 of the queue",
         "52",
         "a job is claimed before its delay has passed",
-        (Edit(_QUEUES + "rows.py", "self._start_ms()) + delay_ms + 1", "self._start_ms()) * 0 + delay_ms"),),
+        (Edit(_QUEUES + "rows.py", "self.timed_key(now_ms + delay_ms + 1)", "self.timed_key(delay_ms)"),),
         seeds=2,
         include=("queue", "quiet"),
     ),

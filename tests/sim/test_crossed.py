@@ -22,8 +22,11 @@ _SEEDS_MAX = 30  # to fill the cells of one event
 
 @pytest.mark.parametrize("uses", [matrix.NATIVE_USES[:5], matrix.NATIVE_USES[5:]], ids=["rows", "services"])
 def test_uses_pass_under_events(uses: tuple[str, ...]) -> None:
-    report = simulate(4, Plan(crossed=True, include=(*uses, matrix.SPLIT, matrix.MOVE, matrix.QUOTA)))
-    assert (report.result, report.failures) == ("passed", [])
+    for seed in range(5, 10):  # the few events of a short run can miss all uses
+        report = simulate(seed, Plan(crossed=True, include=(*uses, matrix.SPLIT, matrix.MOVE, matrix.QUOTA)))
+        assert (report.result, report.failures) == ("passed", [])
+        if report.coverage:
+            break
     assert [use for use in uses if f"{use} done" not in report.outcomes] == []
     assert report.coverage
 

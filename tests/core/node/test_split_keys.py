@@ -75,6 +75,10 @@ def test_pipelines_are_divided_only_beside_much_other_work(table: str) -> None:
     assert split_key([SLOTS, *[[slot] for slot in SLOTS] * 50], table=table)
 
 
+def test_descending_keys_mean_nothing_outside_redis() -> None:
+    assert split_key([SLOTS[::-1]], table="t") == b""
+
+
 def test_commits_with_two_phases_get_no_further_shard(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(AtomicBatch, "is_part", True)
     assert split_key([SLOTS], table="redis-0") == b""

@@ -5,6 +5,7 @@ import asyncio
 import hiredis
 import pytest
 
+from tests.core.node.test_split_keys import split_key
 from tests.gateway.redis.memory_rows import MemoryRows
 from tests.gateway.redis.shortcut_client import ShortcutClient
 from tests.gateway.redis.transport import Transport
@@ -41,7 +42,7 @@ class Gateway:
 
 
 def names_in(commit):
-    return "".join([put.key[SLOT_BYTES + 1 :].decode() for _, put in commit.items])
+    return "".join(sorted([put.key[SLOT_BYTES + 1 :].decode() for _, put in commit.items]))
 
 
 def run(pipeline, client, **options):
@@ -154,3 +155,12 @@ def test_part_of_a_closed_connection_is_not_executed():
         assert (await gateway.replies(), errors, gateway.statistics.commands) == ([], [], {})
 
     asyncio.run(exchange())
+
+
+@pytest.mark.parametrize("mode", [STANDALONE, BY_SHARD])
+@pytest.mark.parametrize("options", ["", " EX 100"])
+def test_only_pipelines_by_shard_let_load_split_their_shard(mode, options) -> None:
+    commits = []
+    run("|".join([f"SET k{n} v{options}" for n in range(40)]), ShortcutClient(commits.append), mode=mode, starts=())
+    keys = [[put.key for _, put in commit.items] for commit in commits]
+    assert bool(split_key(keys, table="redis-0")) == mode.writes_by_shard

@@ -1,7 +1,8 @@
 """What nodes know of the rows of a Redis database. Tests compare it with `zkv.gateway.redis.model.rows`."""
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
+from operator import gt
 from typing import Final
 
 import msgspec
@@ -121,6 +122,20 @@ def are_redis_metadata(keys: Iterable[bytes], prefix_bytes: int) -> bool:
 def is_redis_key_or_page(key: bytes) -> bool:
     """Whether the key of a row in any table has the form of a Redis metadata row or page."""
     return _KEY_OR_PAGE.match(key) is not None
+
+
+def as_divisible(rows: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
+    """Order the rows of a commit so that `is_divisible` holds for their keys."""
+    return {key: rows[key] for key in sorted(rows, reverse=True)}
+
+
+def is_divisible(keys: Sequence[bytes]) -> bool:
+    """Whether a gateway would write these keys of one commit in separate commits if they lay in several shards.
+
+    The gateway says so by descending keys, which nodes of any version accept. It is only a hint for splits by load,
+    because the keys of another commit can descend by chance.
+    """
+    return is_redis_key_or_page(keys[0]) and all(map(gt, keys, keys[1:]))
 
 
 def is_redis_string(key: bytes, first: bytes) -> bool:

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from zkv.core.formats.documents import DOCUMENTS
+from zkv.core.formats.redis import is_divisible
 from zkv.core.node.stats.key_sampler import KeySample, KeySampler, Sampled
 from zkv.core.node.stats.load_split import ENOUGH, READ, TWO_PHASES, WRITE, Work, load_split_key
 from zkv.core.shard.atomic_batch import (
@@ -154,10 +155,12 @@ class RequestSampler:
             start, end = end, end + len(batch.operations)
             if place >= end:
                 continue
-            lowest, highest = _span(batch, machine)
+            span = _span(batch, machine)
             if_divided = WRITE if batch.is_part else TWO_PHASES
             while 0 <= place < end:
-                lot.add(_key_of(batch.operations[place - start], machine), lowest, highest, WRITE, if_divided)
+                key = _key_of(batch.operations[place - start], machine)
+                lowest, highest = span or (key, key)
+                lot.add(key, lowest, highest, WRITE, if_divided)
                 place = self._next_place(lot, count)
 
 
@@ -165,10 +168,12 @@ def _key_of(operation: AtomicOperation, machine: ShardStateMachine) -> bytes:
     return operation.start if isinstance(operation, CheckRange) else machine.partition(operation.key)
 
 
-def _span(batch: AtomicBatch, machine: ShardStateMachine) -> tuple[bytes, bytes]:
-    """The lowest and the highest partition key of a batch."""
+def _span(batch: AtomicBatch, machine: ShardStateMachine) -> tuple[bytes, bytes] | None:
+    """The lowest and the highest partition key of a batch, or None if its keys need not stay together."""
     if machine.descriptor.partitioner == Partitioner.RANGE:
         keys = [one.start if isinstance(one, CheckRange) else one.key for one in batch.operations]
+        if not batch.is_part and is_divisible(keys):
+            return None
     else:
         keys = [_key_of(one, machine) for one in batch.operations[:_HASHED_KEYS_MAX]]
     return min(keys), max(keys)

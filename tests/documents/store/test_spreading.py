@@ -13,6 +13,7 @@ from tests.documents.store.cut_memory import CutMemory
 from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.request import CommitRequest
+from zkv.core.formats.apps import queue_prefix
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
@@ -64,6 +65,20 @@ def test_both_kinds_of_new_sharded_collections_are_spread_alike(shop: Shop) -> N
     shop.run(shop.client.create_collection(created, is_sharded=True))
     shop.run(shop.client.shard_collection(sharded, {"_id": "hashed"}))
     assert [len(shop.run(shop.client.distribution(one))) for one in (created, sharded)] == [2, 2]
+
+
+def test_a_transaction_that_never_commits_its_sharded_collection_leaves_no_shards(shop: Shop) -> None:
+    before, transaction = [*shop.memory.cuts], shop.client.begin_transaction()
+    shop.run(transaction.within(transaction.store.create_collection(Namespace("shop", "new"), is_sharded=True)))
+    assert shop.memory.cuts == before
+
+
+def test_a_new_sharded_collection_separates_no_other_one_from_the_jobs_of_its_app(shop: Shop) -> None:
+    before = {*shop.memory.cuts}
+    for number in range(12):
+        shop.run(shop.client.create_collection(Namespace("shop", f"c{number}"), is_sharded=number % 3 == 0))
+    plain = [one.id for one in shop.run(shop.client.collections()) if not one.is_sharded]
+    assert max(queue_prefix("shop", b"mail"), *plain) < min({*shop.memory.cuts} - before)
 
 
 def test_a_client_that_knew_the_collection_in_one_shard_reads_and_writes_it(shop: Shop) -> None:

@@ -6,6 +6,7 @@ from typing import Final
 from zkv.core.formats import apps
 
 ID_BYTES: Final = 16
+_VARIANTS: Final = 1_024
 
 
 def new_id(database: str, uuid: bytes) -> bytes:
@@ -13,5 +14,17 @@ def new_id(database: str, uuid: bytes) -> bytes:
 
     Nodes accept no other new id from the user of an app. So that user cannot choose the id of existing rows.
     """
-    digest = blake2b(database.encode() + b"\0" + uuid, digest_size=(ID_BYTES - apps.DIGITS) // 2)
-    return apps.digits_of(database) + digest.hexdigest().encode()
+    return apps.digits_of(database) + _hash(database, uuid).encode()
+
+
+def with_high_id(database: str, uuid: bytes) -> bytes:
+    """Return a variant of a random `uuid` whose id is above that of almost every other collection of the database.
+
+    Borders inside this collection then do not separate the others from each other, or from the jobs of their app.
+    """
+    variants = [uuid[:-2] + number.to_bytes(2, "big") for number in range(_VARIANTS)]
+    return max(variants, key=lambda variant: _hash(database, variant))
+
+
+def _hash(database: str, uuid: bytes) -> str:
+    return blake2b(database.encode() + b"\0" + uuid, digest_size=(ID_BYTES - apps.DIGITS) // 2).hexdigest()

@@ -45,12 +45,12 @@ class Administration:
         """Create a collection, or a view if the options define one. Raises DocumentError if the name is taken.
 
         With `is_sharded`, the hash of `_id` spreads the collection's documents over 16 buckets, which are spread over
-        the nodes as after `shardCollection`.
+        the nodes as after `shardCollection`. A transaction splits no shard, because an abort would not undo that.
         """
         yield from collection_commands.create_collection(
             self._writing(namespace), namespace, options, is_sharded=is_sharded
         )
-        if is_sharded:
+        if is_sharded and not self._state.is_in_transaction:
             yield from cut_requests.spread_created(self._state.catalogue, namespace)
 
     def modify_collection(self, namespace: Namespace, command: Mapping[str, Any]) -> Steps[Document]:

@@ -459,6 +459,8 @@ class Catalogue:
     ) -> Collection:
         """Define a new collection with a random id. A sharded one with a global index gets bucket roots at once."""
         uuid = random_bytes(self._environment(), 16)
+        if is_sharded:
+            uuid = collection_ids.with_high_id(namespace.database, uuid)
         collection_id = collection_ids.new_id(namespace.database, uuid)
         prefixes = bucket_prefixes(collection_id, is_sharded=is_sharded)
         new = Collection(

@@ -8,7 +8,7 @@ from zkv.documents.store.layout.keys import CATALOGUE_DROPPED, HAS_ROOT, INDEXES
 def unused_id_checks(collection_id: bytes) -> list[CheckVersion]:
     """Build the conditions that no collection has this id, and that no dropped one still has rows under it.
 
-    An id has only 48 random bits. The first bucket of each collection has an index row, or else the mark of a root.
+    An id has at most 48 random bits. The first bucket of each collection has an index row, or else the mark of a root.
     """
     buckets = [bucket_prefixes(collection_id, is_sharded=is_sharded)[0] for is_sharded in (False, True)]
     keys = [bucket + kind for bucket in buckets for kind in (INDEXES, HAS_ROOT)]

@@ -237,7 +237,7 @@ def _replicas(changeset: Changeset) -> int:
 def _balancer_nodes(changeset: Changeset, eligibility: NodeEligibility) -> list[BalancerNode]:
     nodes = sorted((node for node in changeset.nodes() if eligibility.keeps_replicas(node)), key=lambda node: node.node)
     zones = ring_of(nodes).zones if nodes else {}
-    return [BalancerNode(node.node, node.weight, zones[node.node], node.accepts_replicas) for node in nodes]
+    return [BalancerNode(node.node, node.weight, zones[node.node], eligibility.receives(node.node)) for node in nodes]
 
 
 def _plans(changeset: Changeset) -> tuple[dict[ShardId, list[ReplacePlan]], Counter[NodeId]]:

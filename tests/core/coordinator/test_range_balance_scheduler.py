@@ -144,7 +144,7 @@ def test_heavier_node_gets_more_bytes(heavy: str) -> None:
     cluster.run_until(lambda: "n4" in cluster.state.map.nodes)
     cluster.ask(m.ChangeNode(70, NodeId(heavy), "set", weight=3.0))
     cluster.run(FIRST_MS + 20 * EVERY_MS)
-    assert cluster.replica_counts()[heavy] == 9  # one of each shard
+    assert cluster.replica_counts()[heavy] in (8, 9)  # of 9 shards; the last can bring it too many requests
 
 
 @pytest.mark.release

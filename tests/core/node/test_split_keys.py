@@ -1,43 +1,21 @@
 """Split keys keep the key groups of a commit together, and prefer a border between apps."""
 
-from collections.abc import Sequence
 from itertools import product
 
 import pytest
 
-from tests.core.shard.shards import ALICE, Shard
+from tests.core.node.sampled_loads import SHARD, split_key
+from tests.core.shard.shards import Shard
 from zkv.core.node.stats.request_sampler import REMEMBERED_INTERVALS, RequestSampler
 from zkv.core.node.stats.size_histogram import SizeHistogram
-from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup
-from zkv.core.shard.commands import MAJORITY, Page, Put, ReadGroup
-from zkv.ids import ShardId
+from zkv.core.shard.atomic_batch import AtomicBatch
+from zkv.core.shard.commands import Page
 
-SHARD = ShardId(1)
 QUEUE, PAGE, ORDERS, USERS = b"1111.a.q.mail/", b"1111.a.r.page/", b"1111000000000000/", b"1111ffffffffffff/"
 OTHER_QUEUE, OTHER_ORDERS = b"2222.b.q.mail/", b"2222000000000000/"
 SLOTS = [b"%02d/" % number for number in range(20)]
 ORDER = [ORDERS] * 4 + [QUEUE] * 2 + [PAGE]
 WORK = [[QUEUE] * 3] * 2 + [[PAGE]] * 3  # a claim, an acknowledgement and a miss
-
-
-def split_key(
-    commits: Sequence[Sequence[bytes]],
-    reads: Sequence[bytes] = (),
-    table: str = "documents",
-    asked: RequestSampler | None = None,
-) -> bytes:
-    """The split key after many rounds of commits and reads. Each names the key group of each operation."""
-    machine, asked = Shard().machine, asked or RequestSampler()
-    batches = [AtomicBatch(1, tuple(Put(group + b"%d" % n, b"") for n, group in enumerate(one))) for one in commits]
-    group = AtomicGroup(1, SHARD, 1, 1_000, ALICE, 1, MAJORITY, False, tuple(batches))
-    for _ in range(5):
-        for _ in range(4_000 // group.count):
-            asked.take(group, machine)
-            asked.take(ReadGroup(1, SHARD, 1, 1_000, False, tuple(reads)), machine)
-        asked.look({SHARD: 1})
-    count, key = asked.split_key(SHARD, table, b"/", ())
-    assert count
-    return key
 
 
 @pytest.mark.parametrize(("work", "hits"), [(0, 0), (1, 0), (4, 10), (1, 300)])

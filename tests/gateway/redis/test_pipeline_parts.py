@@ -5,7 +5,7 @@ import asyncio
 import hiredis
 import pytest
 
-from tests.core.node.test_split_keys import split_key
+from tests.core.node.sampled_loads import split_key
 from tests.gateway.redis.memory_rows import MemoryRows
 from tests.gateway.redis.shortcut_client import ShortcutClient
 from tests.gateway.redis.transport import Transport

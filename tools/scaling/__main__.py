@@ -4,7 +4,8 @@
     python -m tools.scaling --nodes 12 --loads redis_pipeline --adapt 15    # do zkv's own splits help this load?
 
 Capacity is one second divided by the busiest node's CPU time for an operation: what the cluster would serve if each
-node had a core of its own. The callers grow with the nodes. The exit status is 1 if a measured operation has failed.
+node had a core of its own. The callers grow with the nodes, unless the load has one leader.
+The exit status is 1 if a measured operation has failed.
 """
 
 import argparse

@@ -32,6 +32,7 @@ class Load(NamedTuple):
 
     title: str
     table: str = TABLE
+    has_one_leader: bool = False
 
 
 LOADS: Final = {
@@ -40,10 +41,10 @@ LOADS: Final = {
     "get": Load("get, uniform keys"),
     "zipf_put": Load("put, Zipfian keys"),
     "zipf_get": Load("get, Zipfian keys"),
-    "hot_put": Load("put, one hot key"),
-    "ascending": Load("put, ascending keys", "series"),
-    "queue": Load("job added to one queue", "documents"),
-    "app": Load("order of one app", "documents"),
+    "hot_put": Load("put, one hot key", has_one_leader=True),
+    "ascending": Load("put, ascending keys", "series", has_one_leader=True),
+    "queue": Load("job added to one queue", "documents", has_one_leader=True),
+    "app": Load("order of one app", "documents", has_one_leader=True),
     "app_parts": Load("order, an app for each node", "documents"),
     "sharded": Load("insert, sharded collection", "documents"),
     "redis_pipeline": Load("pipeline of ten Redis SETs", "redis-0"),

@@ -17,6 +17,7 @@ from zkv.lab.bench.worker import Worker, begin_together
 from zkv.testing import Cluster
 
 NODES_PER_PROCESS: Final = 3  # so many nodes get one load process, and one gateway
+_PROCESSES_OF_ONE_LEADER: Final = 4  # for any number of nodes, or larger batches would look like a gain from nodes
 _WARM_UP_S: Final = 0.5  # for each load process
 _REST_SAMPLES: Final = 3  # the lowest counts, because background work can follow the first writes
 _REST_PART_MAX: Final = 0.5  # of a node's CPU time in a run
@@ -59,6 +60,8 @@ class Measurement:
     def processes(self, load: str) -> Iterator[list[Worker]]:
         """Prepare the load, and yield its processes after a warm-up."""
         cluster, count = self._cluster, len(self._nodes) // NODES_PER_PROCESS
+        if LOADS[load].has_one_leader:
+            count = _PROCESSES_OF_ONE_LEADER
         layout.prepare(self._client, load, self._nodes)
         ports: list[int | None] = [None] * count
         if load.startswith("redis"):

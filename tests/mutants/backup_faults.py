@@ -12,8 +12,8 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/shard/block_puts.py",
-                "check_block(put.block, own.start, own.end)",
-                'check_block(put.block, b"", b"")',
+                "check_block(put.block, own.start, own.end,",
+                'check_block(put.block, b"", b"",',
             ),
         ),
         tests=("tests/core/node/test_restored_blocks.py",),

@@ -21,7 +21,7 @@ FAULTS = (
     _unchecked(
         "checksum",
         "a replica stores a wrong row",
-        "crc32(block.data) != block.checksum",
+        "_checksum(block.data, ttls_ms) != block.checksum",
         "False",
         "few runs flip a bit in a row that is not overwritten",
     ),

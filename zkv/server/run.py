@@ -9,6 +9,7 @@ import os
 from collections.abc import Callable
 from functools import partial
 
+from zkv.core.shard.block_puts import DamagedBlock
 from zkv.errors import StartError, StorageError, ZkvError
 from zkv.exit_codes import Exit
 from zkv.net.clock import now_ms
@@ -23,7 +24,7 @@ from zkv.server.probes import Probes
 from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, raise_open_files_limit, tune_malloc
 from zkv.server.settings import CoordinatorSettings, NodeSettings
 from zkv.storage.data_dir import further_directories
-from zkv.storage.errors import DamagedRows, DiskFull, RecordedDamage
+from zkv.storage.errors import REJOIN_ADVICE, CorruptionError, DamagedRows, DiskFull, RecordedDamage
 from zkv.storage.salvage import record_finding
 
 log = logging.getLogger("zkv")
@@ -67,6 +68,9 @@ def _run_and_repair(settings: NodeSettings, probes: Probes) -> None:
         process = NodeProcess(settings)
         stable_at_ms = now_ms() + STABLE_MS
         _run(process, probes)
+    except DamagedBlock as error:
+        advice = f"check the memory and the network, and restart; if the error returns, then {REJOIN_ADVICE}"
+        raise CorruptionError(error.what, advice=advice) from error
     except DamagedRows as error:
         if not isinstance(error, RecordedDamage):
             record_finding(settings.data, error.what)

@@ -15,7 +15,7 @@ from zkv.core.protocol.required_rights import right_for
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard import records
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckVersion, PutBlock
-from zkv.core.shard.block_puts import with_valid_blocks
+from zkv.core.shard.block_puts import DamagedBlock, with_valid_blocks
 from zkv.core.shard.blocks import pack_block
 from zkv.core.shard.commands import Failed, Put
 from zkv.core.shard.key_layout import SPACE_BYTES, unpack_row_with_ttl
@@ -25,13 +25,17 @@ from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import hash_partition
 
 
-def block(*keys: bytes, value: bytes = b"value") -> PutBlock:
-    return PutBlock(keys[0], pack_block(list(keys), [value] * len(keys)), len(keys))
+def block(*keys: bytes, value: bytes = b"value", ttls_ms: tuple[int, ...] = ()) -> PutBlock:
+    return PutBlock(keys[0], pack_block(list(keys), [value] * len(keys), ttls_ms), len(keys), ttls_ms)
 
 
 GOOD = block(b"a", b"b")
 DAMAGED = replace(GOOD, block=replace(GOOD.block, data=GOOD.block.data.replace(b"value", b"valud")))
+EXPIRING = block(b"a", b"b", ttls_ms=(0, 60_000))
+OTHER_TTL = replace(EXPIRING, ttls_ms=(1, 60_000))
 INVALID = {
+    "flipped bit in a TTL": [OTHER_TTL],
+    "lost TTLs": [replace(EXPIRING, ttls_ms=())],
     "flipped bit": [DAMAGED],
     "unsorted": [block(b"b", b"a")],
     "beyond the shard": [block(b"a", b"m")],
@@ -39,7 +43,7 @@ INVALID = {
     "long key": [block(b"a", b"b" * (limits.KEY_BYTES_MAX + 1))],
     "long value": [block(b"a", value=bytes(limits.VALUE_BYTES_MAX + 1))],
     "more rows than stated": [replace(GOOD, row_count=1)],
-    "few TTLs": [replace(GOOD, ttls_ms=(5,))],
+    "few TTLs": [block(b"a", b"b", ttls_ms=(5,))],
     "not alone": [GOOD, Put(b"c", b"")],
 }
 
@@ -54,7 +58,7 @@ def stored(trio: Trio) -> dict:
 def test_each_replica_stores_a_repeated_block_once_with_new_versions_and_ttls() -> None:
     trio, noted = Trio(), []
     trio.watch = lambda name, turn: noted.extend([name] * len(turn.effects.blocks))
-    group = batch(1, replace(GOOD, ttls_ms=(0, 60_000)))
+    group = batch(1, EXPIRING)
     (last,) = results(trio.answer(trio.leader(), group)[0])
     for repeated in (group, in_form_for(7, group)):
         assert list(results(trio.answer(trio.leader(), repeated)[0])) == [last]
@@ -95,9 +99,10 @@ def apply(shard: Shard, one: AtomicBatch):
     return shard.entry(EntryKind.BATCH, records.encode([AtomicGroup(9, 1, 3, 1_000, ALICE, 1, -1, False, (one,))]))[0]
 
 
-def test_replica_stores_no_block_that_was_damaged_on_its_way() -> None:
-    with pytest.raises(AssertionError, match="damaged"):
-        apply(Shard(Partitioner.RANGE), AtomicBatch(1, (DAMAGED,)))
+@pytest.mark.parametrize("put", [DAMAGED, OTHER_TTL])
+def test_replica_stores_no_block_that_was_damaged_on_its_way(put: PutBlock) -> None:
+    with pytest.raises(DamagedBlock):
+        apply(Shard(Partitioner.RANGE), AtomicBatch(1, (put,)))
 
 
 def test_block_waits_for_the_lock_of_any_row() -> None:

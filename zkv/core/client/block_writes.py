@@ -37,8 +37,10 @@ class BlockRequest(AtomicRequest[bool]):
 
     def __init__(self, table: str, keys: list[bytes], rows: Sequence[RestoredRow]) -> None:
         ttls_ms = tuple([row.ttl_ms for row in rows])
-        block = pack_block(keys, [row.value for row in rows])
-        put = PutBlock(rows[0].key, block, len(rows), ttls_ms if any(ttls_ms) else ())
+        if not any(ttls_ms):
+            ttls_ms = ()
+        block = pack_block(keys, [row.value for row in rows], ttls_ms)
+        put = PutBlock(rows[0].key, block, len(rows), ttls_ms)
         super().__init__(WRITE, table, MAJORITY, (put,), _is_stored, block_bytes(put) + OPERATION_BYTES)
         self.rows = rows
 

@@ -14,8 +14,13 @@ from zkv.core.shard.blocks import BlockRows, check_block
 from zkv.core.shard.commands import Put
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.unique_appends import NO_VERSION
+from zkv.errors import StorageError
 
 _Convert = Callable[[bytes], bytes]  # from a user key to its partition key, or back
+
+
+class DamagedBlock(StorageError):
+    """An accepted block fails its check. The node stops, as for any damage of its log (rule 4)."""
 
 
 def with_valid_blocks(group: AtomicGroup, own: ShardDescriptor, partition: _Convert, user: _Convert) -> AtomicGroup:
@@ -31,11 +36,11 @@ def without_blocks(group: AtomicGroup) -> AtomicGroup:
 def rows_of(put: PutBlock, start: bytes = b"", end: bytes = b"") -> BlockRows:
     """Return the partition keys and values of a block that a leader has accepted for the range [start, end).
 
-    The block is checked again. A replica that skipped it would differ from the others, so damage ends the process.
+    The block is checked again. A replica that skipped it would differ from the others, so damage raises DamagedBlock.
     """
-    found = check_block(put.block, start, end)
+    found = check_block(put.block, start, end, put.ttls_ms)
     if found is None:
-        raise AssertionError("a block of restored rows was damaged after the leader had checked it")
+        raise DamagedBlock("a block of restored rows in this node's log was damaged after the leader had checked it")
     return found
 
 
@@ -58,7 +63,7 @@ def unpacked(operations: Iterable[AtomicOperation]) -> list[AtomicOperation]:
 
 
 def _is_valid(put: PutBlock, own: ShardDescriptor, partition: _Convert, user: _Convert) -> bool:
-    found = check_block(put.block, own.start, own.end)
+    found = check_block(put.block, own.start, own.end, put.ttls_ms)
     if found is None or len(found.keys) != put.row_count or len(put.ttls_ms) not in (0, put.row_count):
         return False
     keys = list(map(user, found.keys))

@@ -20,7 +20,7 @@ from zkv.core.shard.key_layout import WriteBatch, row_key
 
 
 class Block(Message, frozen=True, gc=False):
-    """`data` is a BlockRows in msgpack, and `checksum` is its CRC-32."""
+    """`data` is a BlockRows in msgpack, and `checksum` is the CRC-32 of it and of any TTLs that go with it."""
 
     data: bytes
     checksum: int
@@ -41,23 +41,28 @@ class WrittenBlock(NamedTuple):
 
 
 # isal computes the same number faster, but not every platform has its wheel.
-crc32: Final[Callable[[bytes], int]] = import_module("isal.isal_zlib" if find_spec("isal") else "zlib").crc32
+crc32: Final[Callable[[bytes, int], int]] = import_module("isal.isal_zlib" if find_spec("isal") else "zlib").crc32
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(BlockRows).decode
 
 
-def pack_block(keys: list[bytes], rows: list[bytes]) -> Block:
-    """Return the block of at least one row."""
+def pack_block(keys: list[bytes], rows: list[bytes], ttls_ms: tuple[int, ...] = ()) -> Block:
+    """Return the block of at least one row. It passes `check_block` only with the same `ttls_ms`."""
     data = _encode((keys, rows))
-    return Block(data, crc32(data))
+    return Block(data, _checksum(data, ttls_ms))
 
 
-def check_block(block: Block, start: bytes, end: bytes) -> BlockRows | None:
+def _checksum(data: bytes, ttls_ms: tuple[int, ...]) -> int:
+    checksum = crc32(data, 0)
+    return crc32(_encode(ttls_ms), checksum) if ttls_ms else checksum
+
+
+def check_block(block: Block, start: bytes, end: bytes, ttls_ms: tuple[int, ...] = ()) -> BlockRows | None:
     """Return the block's rows. None: it is damaged or empty, or its keys do not ascend within [start, end).
 
     An `end` of b"" means no end.
     """
-    if crc32(block.data) != block.checksum:
+    if _checksum(block.data, ttls_ms) != block.checksum:
         return None
     try:
         found = _decode(block.data)

@@ -171,6 +171,11 @@ def _saved_rows(table: str, rng: Random) -> list[_Row]:
 def _flip_bit(request: BlockRequest, rng: Random) -> None:
     (put,) = request.items
     assert isinstance(put, PutBlock)
+    if put.ttls_ms and rng.random() < 0.5:
+        ttls_ms = list(put.ttls_ms)
+        ttls_ms[rng.randrange(len(ttls_ms))] ^= 1 << rng.randrange(8)
+        request.items = (replace(put, ttls_ms=tuple(ttls_ms)),)
+        return
     data = bytearray(put.block.data)
     data[rng.randrange(len(data))] ^= 1 << rng.randrange(8)
     request.items = (replace(put, block=replace(put.block, data=bytes(data))),)

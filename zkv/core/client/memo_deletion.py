@@ -22,7 +22,7 @@ from zkv.core.shard.commands import Delete
 from zkv.core.shard.large_values.messages import StoredValue
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.errors import Conflict, TooLarge
+from zkv.errors import Conflict, InvalidRequest, TooLarge
 
 IsWanted = Callable[[bytes, StoredValue], bool]
 _ATTEMPTS_MAX: Final = 20
@@ -30,10 +30,13 @@ _PAUSE_S: Final = 0.02  # after the first attempt; it grows, because a leader pa
 
 
 def drop_results(table: str, prefix: bytes, is_wanted: IsWanted, attempts: int = _ATTEMPTS_MAX) -> Steps[None]:
-    """Delete the wanted results, claims and generations with this prefix. After an error, some of them are left."""
+    """Delete the wanted results, claims and generations with this prefix. After an error, some of them are left.
+
+    Raises InvalidRequest for a hash table, before it deletes anything.
+    """
     for attempt in range(1, attempts + 1):
-        partitioner = yield from _drop_by_pages(table, prefix, is_wanted)
-        if partitioner != Partitioner.RANGE or (yield from _drop_at_once(table, prefix, is_wanted)):
+        yield from _drop_by_pages(table, prefix, is_wanted)
+        if (yield from _drop_at_once(table, prefix, is_wanted)):
             return
         yield Pause(attempt * _PAUSE_S)
     what = "other callers have stored cached results during each attempt to drop them all, so some can be outdated"
@@ -45,14 +48,16 @@ def drop_results_of_app(app: str) -> Steps[None]:
     return drop_results(apps.TABLE, apps.results_prefix(app), lambda _key, _value: True)
 
 
-def _drop_by_pages(table: str, prefix: bytes, is_wanted: IsWanted) -> Steps[Partitioner]:
+def _drop_by_pages(table: str, prefix: bytes, is_wanted: IsWanted) -> Steps[None]:
     scan = Scan(table, prefix=prefix, page_size=limits.DELETED_PAGE_ROWS, headers=True)
     while (request := scan.next_request()) is not None:
         page = yield from result_of(request)
+        if page.partitioner != Partitioner.RANGE:
+            what = f"a scan of the hash table {table} could miss a result that is derived from an outdated one"
+            raise InvalidRequest(what, advice="give memoize `group=True`, or use an app or a range table")
         scan.add_page(page)
         if keys := [key for key, _, value in page.rows if is_wanted(key, value)]:
             yield ops.mdelete(keys, table=table)
-    return page.partitioner
 
 
 def _drop_at_once(table: str, prefix: bytes, is_wanted: IsWanted) -> Steps[bool]:

@@ -70,7 +70,7 @@ class MemoizedCalls:
         covered = [keys for keys in self._calls if key in keys]
         self._counter = counter = self._counter + 1
         with worker.using(self._rows):
-            if (way := worker.rng.random()) < 0.15:
+            if (way := worker.rng.random()) < 0.15 and self._table != TABLES[1]:  # a hash table refuses the scan
                 yield from drop_results(self._table, key, lambda found, _: found == key)
             elif way < 0.5:
                 yield op.delete(key, table=self._table)

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta
+from time import time
 from typing import Any
 
 import pytest
@@ -53,3 +54,22 @@ def test_hash_is_not_hashed_again() -> None:
 def test_derived_date_is_stored_and_timestamps_are_kept() -> None:
     stored = {"_id": 1, "sent": PAST, "due": PAST, "saved": PAST, "notes": [{"saved": PAST}]}
     assert migrated(Invoice, stored) == stored | {"due": PAST + timedelta(30)}
+
+
+@pytest.mark.parametrize("form", [1, 1.0, 1_000, "%Y-%m-%dT%H:%M", "%d.%m.%Y", "%a, %d %b %Y %H:%M"])
+def test_timestamp_in_a_number_or_a_text_is_kept(form: Any) -> None:
+    @dataclass
+    class Stamped:
+        sent: Any
+        copy: Any
+        saved: Any
+
+        def __post_init__(self) -> None:
+            self.copy, self.saved = self.sent, now
+
+    if isinstance(form, str):
+        past, now = PAST.strftime(form), TODAY.strftime(form)
+    else:
+        past, now = 1_600_000_000 * form, int(time()) * form
+    stored = {"_id": 1, "sent": now, "copy": past, "saved": past}
+    assert migrated(Stamped, stored) == stored | {"copy": now}

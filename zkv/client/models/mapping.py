@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cached_property
+from time import time
 from typing import Any, Final, Generic, TypeVar, get_args
 from uuid import UUID, uuid4
 
@@ -206,7 +207,7 @@ class ModelMapping(Generic[M]):
         stored, probe = self.declared(document), read
         with suppress(CodecError, Refused):  # if the model refuses the earlier dates, all stored dates stay
             probe = self._store(self.read(with_earlier_dates(document)), Values(self.read_times))
-        read = with_stored_timestamps(stored, read, probe)
+        read = with_stored_timestamps(stored, read, probe, time())
         return [one for one in fields if _not_kept(_MISSING, stored.get(one.stored), read.get(one.stored), one.name)]
 
     def _as_read(self, document: Document) -> Document:

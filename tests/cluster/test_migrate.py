@@ -7,7 +7,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
 from itertools import count
 from pathlib import Path
@@ -391,3 +391,18 @@ def test_uuid_meets_its_text_in_any_shard(release: NewRelease, sharding: Any) ->
                 write(thing)
     assert things.replace_one({"id": taken}, model(id=taken, key=taken)).modified_count == 1
     assert app.migrate().passed
+
+
+def test_transactions_record_a_rename_and_refuse_the_old_name(release: NewRelease) -> None:
+    app, older = release(), release()
+    model = make_dataclass("Old", [("id", int), ("note", str, "")])
+    new, old = app.collection("things", Renamed), older.collection("things", model)
+    old.insert_one(model(0))
+    with app.client.transaction() as txn:
+        assert new.within(txn).find_one({"id": 1}) is None
+        new.within(txn).insert_one(Renamed(id=1, remark="a"))
+    with pytest.raises(zkv.DocumentError, match="renamed"):
+        older.client.transact(lambda txn: old.within(txn).update_one({"id": 1}, {"$set": {"note": "b"}}))
+    app.migrate()
+    with pytest.raises(zkv.DocumentError, match="renamed"):
+        release().collection("things", model).update_one({"id": 1}, {"$unset": {"note": 1}})

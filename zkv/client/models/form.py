@@ -15,6 +15,7 @@ from bson import Binary, Decimal128, Int64, ObjectId
 from zkv.client.models.deviations import deviations, selector
 from zkv.client.models.form_checks import FieldChecks
 from zkv.client.models.mapping import ModelMapping
+from zkv.client.models.old_names import renames_in
 from zkv.client.models.shapes import Field, Refused, converts_objects
 from zkv.client.models.stored_tests import LOGICAL, OF_STORED, both_versions, has_any, split, stored_paths, with_stored
 from zkv.client.models.undeclared import MOVED, RESIZED, SAVED, Merge
@@ -128,9 +129,19 @@ class ModelForm(Generic[M]):
     def merged(self, stored: Document, shown: Document, new: Document, written: Any) -> Document:
         """Return the document to store after a write has made `new` of `shown`. Raises Refused."""
         mapping = self.mapping
-        merge = Merge(Values(mapping.times))
+        merge = Merge(Values(mapping.times), self.renames - self.own_renames)
         merged = merge.fields((stored, shown, new), mapping.model, mapping.fields, written, mapping.load)
         return {"_id": None} | merged | {"_id": stored["_id"]}
+
+    @cached_property
+    def own_renames(self) -> set[tuple[str, str]]:
+        """The old and the new name of each field that this model has renamed."""
+        return renames_in(self.mapping.fields)
+
+    @cached_property
+    def renames(self) -> set[tuple[str, str]]:
+        """The `own_renames`, and those that writes have found in the collection."""
+        return set(self.own_renames)
 
     @cached_property
     def names(self) -> frozenset[str]:
@@ -245,7 +256,8 @@ class _FormUpdate(NamedTuple):
         if self._is_usual(document):
             return self.usual.apply(document, environment, position=position)
         try:
-            shown = self.lens.shown_to_write(document)
+            needs_all = self.is_replacement and self._has_new_name(document)  # to see which fields a save changes
+            shown = (self.form.lens(None, False) if needs_all else self.lens).shown_to_write(document)
             for path in stored_paths(self.spec, self.array_filters):
                 shown = with_stored(document, shown, path)
             operators = self._operators(shown)
@@ -267,7 +279,14 @@ class _FormUpdate(NamedTuple):
             return False
         if not self.lens.other_names.isdisjoint(document):
             return False
+        if self.form.renames and self._has_new_name(document):
+            return False
         return self.lens.passes((document,))
+
+    def _has_new_name(self, document: Document) -> bool:
+        """Whether the document has, at any depth, a name to which another model has renamed a field."""
+        names = frozenset([new for _, new in self.form.renames - self.form.own_renames])
+        return bool(names) and has_any(document, names)
 
     def _operators(self, shown: Document) -> list[tuple[str, list[str]]]:
         """List each operator with a path that it writes. A `$rename` writes two, or none if its source is missing."""

@@ -3,13 +3,17 @@
 If a document has a field only under an old name such as `note`, a write stores it under both names. It also stores the
 mark `_zkv_copy_note`, which is a digest of the value. The mark tells a copy from a leftover or an unrelated field of
 that name, and it shows whether an older release has changed or removed the copy.
+
+An object that began with the new name has no copy and no mark, so a later old name would look like a leftover.
+Therefore the collection records its renames, and a model that knows only the old name is refused such a write.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from hashlib import blake2b
 from typing import Any, Final
 
-from zkv.client.models.shapes import Field, Refused
+from zkv.client.models.shapes import Field, Refused, Shape, fields_in
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.values import MISSING, sort_key
 
@@ -61,6 +65,33 @@ def unread_names(stored: Mapping[str, Any], field: Field) -> Iterator[str]:
                 yield name
         elif mark == _digest(value):
             yield name
+
+
+def renames_in(fields: Sequence[Field]) -> set[tuple[str, str]]:
+    """Return each alias that is only read, with the stored name of its field. This includes the nested models."""
+    found = [one for one in fields if one.stored != "_id"]
+    shapes: list[Shape] = [one.shape for one in found]
+    seen = []
+    while shapes:
+        if (shape := shapes.pop()).annotations in seen:
+            continue
+        seen.append(shape.annotations)
+        with suppress(Refused, NameError):  # an annotation that cannot be resolved matters only if it has a value
+            inner = [one for kind in shape.models for one in fields_in(kind)]
+            found += inner
+            shapes += [shape.items, shape.entries, *(one.shape for one in inner)]
+    return {(old, one.stored) for one in found for old in one.other_names if old != one.name}
+
+
+def require_noticed(stored: Document, old: str, new_names: Iterable[str], value: Any) -> None:
+    """Raise Refused if a model that reads one of the new names would miss that `old` gets this value, or MISSING."""
+    if value is not MISSING and _MARK + old in stored:  # see `require_unchanged_copies`
+        return
+    for new in new_names:
+        if new in stored and (value is MISSING or sort_key(value) != sort_key(stored[new])):
+            what = f"another model has renamed `{old}` to `{new}`, and would miss this change of `{old}`"
+            advice = f"write with that model; after a rollback, `$rename` `{new}` to `{old}` through `raw`"
+            raise Refused(what, advice)
 
 
 def without_unused_marks(stored: Any) -> Any:

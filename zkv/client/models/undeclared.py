@@ -5,12 +5,12 @@ the `new` one that the write has made of that. All are BSON.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Collection, Hashable, Sequence
 from functools import partial
 from typing import Any, Final
 
 from zkv.client.models.building import build
-from zkv.client.models.old_names import held_names, with_field
+from zkv.client.models.old_names import held_names, require_noticed, with_field
 from zkv.client.models.shapes import Field, Refused, Shape, extra_of, fields_in, has_hooks
 from zkv.client.models.values import Values
 from zkv.documents.store.layout.bson_codec import Document
@@ -48,8 +48,9 @@ def declared_fields(values: Values, stored: Document, shape: Shape, fields: Sequ
 class Merge:
     """Puts the undeclared parts of a stored value into the new one. Its methods raise Refused."""
 
-    def __init__(self, values: Values) -> None:
+    def __init__(self, values: Values, renames: Collection[tuple[str, str]]) -> None:
         self._values = values
+        self._renames = renames  # those of other models
 
     def fields(
         self,
@@ -70,12 +71,21 @@ class Merge:
         merged = {name: one for name, one in stored.items() if name in names or name in others}
         for field in fields:
             part = _part(written, field.stored)
+            if part is not None and self._renames:
+                self._require_noticed(versions, field.stored, names, is_named=isinstance(written, dict))
             if part is not None and (field.stored in shown or field.stored in new):
                 old = next((stored[name] for name in field.names if name in stored), MISSING)
                 value = self._value(old, shown.get(field.stored), new.get(field.stored, MISSING), field.shape, part)
                 merged = with_field(merged, field, value, keeps_copies=extra_of(kind) != "forbid")
         merged |= {name: one for name, one in new.items() if name not in names}
         return {name: merged[name] for name in new} if merged.keys() == new.keys() else merged
+
+    def _require_noticed(self, versions: Sequence[Document], name: str, own: set[str], *, is_named: bool) -> None:
+        """Check a write of a field that another model may have renamed. A save of an unchanged value is none."""
+        stored, shown, new = versions
+        if is_named or sort_key(shown.get(name)) != sort_key(new.get(name)):
+            new_names = [one for old, one in self._renames if old == name and one not in own]
+            require_noticed(stored, name, new_names, new.get(name, MISSING))
 
     def _value(self, stored: Any, shown: Any, new: Any, shape: Shape, written: Any) -> Any:
         if written is None:

@@ -73,10 +73,16 @@ class Form(Protocol):
 
     `postponed` has the guard indexes that transactions or writes have lacked, which the caller builds later.
     `unbuildable` has those that it could not build. The keys of both are a collection's id and the index's name.
+    `renames` begins with those of its own model. A write runs only when they equal `Collection.renames`.
     """
 
     postponed: dict[tuple[bytes, str], Index]
     unbuildable: set[tuple[bytes, str]]
+
+    @property
+    def renames(self) -> set[tuple[str, str]]:
+        """The old and the new name of each renamed field that the caller knows of."""
+        ...
 
     @property
     def deviations(self) -> Callable[[str], Sequence[Deviation]]:

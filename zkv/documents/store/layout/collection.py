@@ -167,6 +167,7 @@ class Collection(NamedTuple):
     - `declared_key`: the shard key that `shardCollection` was given.
     - `placement`: the fields of that key whose hash chooses a document's bucket. If it is empty, that of `_id` does.
     - `cleared_at`: the value of `next_index` when all indexes were last dropped at once.
+    - `renames`: the old and the new name of each field that a writing model has renamed.
     """
 
     namespace: Namespace
@@ -186,6 +187,7 @@ class Collection(NamedTuple):
     is_shard_key_unique: bool = False
     placement: tuple[str, ...] = ()
     cleared_at: int = 0
+    renames: frozenset[tuple[str, str]] = frozenset()
 
     @property
     def roots(self) -> tuple[bytes, ...]:
@@ -345,6 +347,7 @@ def encode_indexes(collection: Collection) -> bytes:
         {
             **placed,
             **({"cleared": collection.cleared_at} if collection.cleared_at else {}),
+            **({"renames": sorted(collection.renames)} if collection.renames else {}),
             "next": collection.next_index,
             "validation": collection.validation,
             "placed" if placed else "indexes": [
@@ -441,6 +444,7 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
         indexes=_without_decoys(indexes),
         next_index=content["next"],
         cleared_at=content.get("cleared", 0),
+        renames=frozenset((old, new) for old, new in content.get("renames", ())),
         versions=tuple(versions),
         validation=content.get("validation", b""),
     )

@@ -24,7 +24,7 @@ from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.changes.descriptions import commit_fields
 from zkv.documents.store.changes.transaction_steps import commit_number
 from zkv.documents.store.layout import limits, requests
-from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.collection import Collection, Index, Namespace
 from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, SESSION, SLASH, holds_id, key_group_of, kind_of
 from zkv.documents.store.layout.moves import Move, listing_of
 from zkv.documents.store.layout.requests import LOCKED, Steps
@@ -155,6 +155,9 @@ def until_done(
                 collection = yield from state.catalogue.find_to_write(namespace)
             if collection is not None and retry is not None and not retry.knows_former(collection):
                 yield from read_former(state, collection, retry)
+            if state.form is not None and collection is not None and state.form.renames != collection.renames:
+                yield from _share_renames(state, collection, state.form.renames)
+                continue
             try:
                 steps = attempt(collection) if collection is not None else if_missing()
                 return (yield from contention.within(collection, steps) if contention and collection else steps)
@@ -517,6 +520,20 @@ def mark_multikey(state: StoreState, collection: Collection, found: NewMultikey)
         index.as_multikey(found.index.array_places or ()) if index.number == found.index.number else index
         for index in collection.indexes
     ]
+    yield from _store_mark(state, collection, indexes)
+
+
+def _share_renames(state: StoreState, collection: Collection, known: set[tuple[str, str]]) -> Steps[None]:
+    """Add the collection's renames to `known`. If it lacks some, try once to store them."""
+    known.update(collection.renames)
+    if known != collection.renames:
+        try:
+            yield from _store_mark(state, collection._replace(renames=frozenset(known)), collection.indexes)
+        except (ChangedCollection, NoSuchTable):
+            state.catalogue.forget(collection.namespace)
+
+
+def _store_mark(state: StoreState, collection: Collection, indexes: Sequence[Index]) -> Steps[None]:
     batches = state.journal.batches if state.journal is not None else 0
     yield from state.catalogue.change_indexes(collection, indexes)
     if state.journal is not None:  # the mark changes no result, so it can be committed without the document

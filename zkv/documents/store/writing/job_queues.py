@@ -374,6 +374,8 @@ def _run_briefly(documents: Documents, job: Job, *, is_new_slice: bool = False) 
 
 def _fits(collection: Collection, first: Job, job: Job) -> bool:
     """Whether a job can be in the commit of the first one."""
+    if job.form is not None and job.form.renames != collection.renames:
+        return False
     if job.retry is not None and not job.retry.knows_former(collection):
         return False
     if job.retry is None and job.meter is not first.meter and first.meter.has_time_limit:

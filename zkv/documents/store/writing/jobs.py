@@ -5,7 +5,6 @@ from typing import Final
 from zkv.documents.meter import CURRENT
 from zkv.documents.query import Filter
 from zkv.documents.store.catalogue.state import StoreState
-from zkv.documents.store.catalogue.validators import WriteCheck
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.placement import named_bucket
 from zkv.documents.store.layout.retryable_writes import Answer, OutdatedNumber, RetryableWrite, StoredRefusal
@@ -26,6 +25,7 @@ class Job:
     """
 
     __slots__ = (
+        "form",
         "has_left",
         "is_taken",
         "meter",
@@ -46,7 +46,7 @@ class Job:
         retry: RetryableWrite | None,
         statement: int,
         *,
-        validates: bool | WriteCheck,
+        state: StoreState,
         shape: Shape | None = None,
     ) -> None:
         self.target = target
@@ -54,7 +54,8 @@ class Job:
         self.modification = modification
         self.retry = retry
         self.statement = statement
-        self.validates = validates
+        self.validates = state.validates
+        self.form = state.form
         self.meter = CURRENT.get()
         self.outcome: Answer | ZkvError | None = None
         self.sharing: Sharing | None = None

@@ -198,7 +198,7 @@ def _jobs_of(
             break
         encoded = modification.query.only_id
         shape = Shape() if encoded is None else None
-        jobs.append(Job(encoded or b"", modification, retry, place, validates=state.validates, shape=shape))
+        jobs.append(Job(encoded or b"", modification, retry, place, state=state, shape=shape))
     return jobs
 
 

@@ -32,13 +32,13 @@ def modify(
     if encoded is not None:
         if state.reads is not None:
             state.reads.add_id(namespace)
-        job = Job(encoded, modification, retry, statement, validates=state.validates)
+        job = Job(encoded, modification, retry, statement, state=state)
         if state.is_in_transaction and (answer := (yield from _try_alone(state, namespace, job))) is not None:
             return answer
         if (answer := (yield from run_job(state, namespace, job))) is not None:
             return answer
     shape = shape_of(state, modification.query)
-    job = Job(shape.name, modification, retry, statement, validates=state.validates, shape=shape)
+    job = Job(shape.name, modification, retry, statement, state=state, shape=shape)
     answer = yield from run_job(state, namespace, job)
     assert answer is not None
     return answer

@@ -216,7 +216,7 @@ FAULTS = (
         (
             Edit(
                 "zkv/documents/store/joined_documents.py",
-                "documents.conflict or documents.assumed",
+                "documents.conflict or has_assumed",
                 "documents.conflict",
             ),
         ),

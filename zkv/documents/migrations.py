@@ -17,7 +17,7 @@ from zkv.documents.store.catalogue.validators import require_valid
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.duplicates import DuplicateFinder
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
-from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, Namespace
 from zkv.documents.store.layout.document_size import require_size
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.query_execution import Matches, Query
@@ -165,6 +165,11 @@ def finders_of_existing(store: DocumentStore, namespace: Namespace) -> Steps[lis
             rule = yield from without_optional_nulls(collection, index)
             finders.append(DuplicateFinder(rule, store._state.required_disk))
     return finders
+
+
+def finder_of_ids(store: DocumentStore) -> DuplicateFinder:
+    """Return a finder for `_id`s that a model reads as equal. It takes documents with that value in `id`."""
+    return DuplicateFinder(Index(0, ID_INDEX, (("id", False),), {}), store._state.required_disk)
 
 
 def _store(state: StoreState, namespace: Namespace, update: _PageUpdate, changed: list[bytes]) -> Steps[None]:

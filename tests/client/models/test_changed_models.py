@@ -8,15 +8,13 @@ from unittest.mock import ANY
 from uuid import UUID
 
 import pytest
-from pydantic import BaseModel, model_validator
+from pydantic import BaseModel, create_model, model_validator
 
 import zkv
 from tests.client.models.carts import Bill, Card, Cart, Line, Renamed
 from tests.client.models.memory_database import database, holding
 from tests.client.models.orders import AT, DAY, DOCUMENT, ID, ORDERS, VALUES, models
 from tests.documents.store.shop import Shop
-from zkv.client.migrations.forms import in_form
-from zkv.documents.migrations import Rejected
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.reading.intercepted_requests import with_requests
 
@@ -129,25 +127,18 @@ def test_query_that_changes_its_index_finds_older_documents() -> None:
 
 
 @pytest.mark.parametrize("is_sharded", [False, True])
-@pytest.mark.parametrize("text", [str(ID), ID.hex, str(ID).upper()])
+@pytest.mark.parametrize("text", [str(ID), ID.hex, ID.urn, f"{{{ID}}}", str(ID).title()])
 def test_id_that_is_stored_as_text_is_found(text: str, is_sharded: bool) -> None:
-    shop, model = Shop(), models(id=UUID, n=int)[1]
+    shop, model = Shop(), create_model("Thing", id=UUID, n=int)
     shop.run(shop.client.create_collection(THINGS, is_sharded=is_sharded))
     things = holding(model, {"_id": text, "n": 1}, shop=shop)
     for query in ({"id": ID}, {"id": ID, "n": 1}, {"id": {"$in": [ID]}}, {"id": {"$gte": ID}}):
-        assert (things.find_one(query), things.count_documents(query)) == (model(ID, 1), 1)
-    things.replace_one({"id": ID}, model(ID, 2), upsert=True)
+        assert (things.find_one(query), things.count_documents(query)) == (model(id=ID, n=1), 1)
+    things.replace_one({"id": ID}, model(id=ID, n=2), upsert=True)
     things.update_one({"id": ID}, {"$inc": {"n": 1}}, upsert=True)
     assert things.raw.find().to_list() == [{"_id": text, "n": 3}]
-    assert things.find_one_and_delete({"id": ID}) == model(ID, 3)
+    assert things.find_one_and_delete({"id": ID}) == model(id=ID, n=3)
     assert things.find_one({"id": ID}) is None
-
-
-def test_migration_lists_a_text_id_that_equality_cannot_find() -> None:
-    declared = holding(models(id=UUID, n=int)[1], {})._declared
-    assert in_form([declared], {"_id": str(ID), "n": 1}) == {"_id": str(ID), "n": 1}
-    with pytest.raises(Rejected, match="unusual text"):
-        in_form([declared], {"_id": ID.hex.upper(), "n": 1})
 
 
 @pytest.mark.parametrize("indexes", [[], ["remark"]])

@@ -9,6 +9,7 @@ from typing import Any
 import pymongo
 import pytest
 from bson import CodecOptions
+from pydantic import create_model
 
 import zkv
 from tests.client.models.orders import DOCUMENT, ORDERS, VALUES
@@ -200,3 +201,32 @@ def test_a_migration_stores_the_second_none(cluster: Cluster) -> None:
         assert not app.migrate(check=True).problems
         assert not app.migrate().problems
         assert contacts.count_documents({"phone": None}) == 3
+
+
+@pytest.mark.parametrize("writes_text_itself", [False, True])
+def test_transaction_meets_an_id_in_text(app: zkv.App, writes_text_itself: bool) -> None:
+    model = create_model("Agent", id=int)
+    agents = app.collection(f"agents{writes_text_itself}", model)
+    agents.insert_one(model(id=1))
+    if not writes_text_itself:
+        agents.raw.insert_one({"_id": "007"})
+
+    def add(txn: zkv.Transaction) -> None:
+        if writes_text_itself:
+            agents.within(txn).raw.insert_one({"_id": "007"})
+        agents.within(txn).insert_one(model(id=7))
+
+    with pytest.raises(zkv.DocumentError, match="E11000"):
+        app.transact(add)
+    app.transact(lambda txn: agents.within(txn).insert_one(model(id=8)))
+    assert agents.raw.distinct("_id", {"_id": {"$gt": 0}}) == [1, 8]
+
+
+def test_check_lists_the_duplicates_that_an_old_model_has_written(app: zkv.App) -> None:
+    model = create_model("Spy", id=int, key=int)
+    spies = app.collection("spies", model, indexes=[zkv.Index("key", unique=True)])
+    spies.insert_one(model(id=7, key=1))
+    spies.raw.insert_many([{"_id": "007", "key": 2}, {"_id": "008", "key": "01"}])
+    with pytest.raises(zkv.DocumentError, match="E11000"):
+        spies.insert_one(model(id=8, key=3))
+    assert [(one.kind, one.count) for one in app.migrate(check=True).problems] == [("duplicates", 2)] * 2

@@ -1,6 +1,9 @@
 """Unique values and ids that an older release has stored as text."""
 
+from datetime import UTC, datetime
+from decimal import Decimal
 from functools import partial
+from random import Random
 from typing import Any
 from uuid import UUID
 
@@ -14,7 +17,14 @@ from tests.documents.store.shop import Shop
 from zkv.documents.store.layout.collection import Namespace
 
 OTHER = UUID(int=99)
-TEXTS = pytest.mark.parametrize(("value", "text"), [(ID, str(ID)), (ID, ID.hex), (DAY, str(DAY))])
+SPELLINGS = [
+    *[(ID, text) for text in (str(ID), ID.hex.upper(), ID.urn, f"{{{ID}}}")],
+    *[(DAY, text) for text in (str(DAY), f"{DAY}T00:00:00Z")],
+    *[(70, text) for text in ("70", "0070", " +7_0.0")],
+    *[(Decimal("1.50"), text) for text in ("1.5", "0.015E+2", "1.\u0665")],
+    *[(datetime(2030, 1, 1, tzinfo=UTC), text) for text in ("2029-12-31T23:00:00-01:00", "1893456000")],
+]
+TEXTS = pytest.mark.parametrize(("value", "text"), SPELLINGS)
 duplicate = partial(pytest.raises, zkv.DocumentError, match="E11000")
 
 
@@ -98,3 +108,77 @@ def test_bulk_insert_meets_text_that_a_shard_key_has_placed_elsewhere(name: str)
     with duplicate():
         things.insert_many(new, ordered=False)
     assert things.count_documents({}) == 10
+
+
+@pytest.mark.parametrize("is_sharded", [False, True])
+def test_bulk_insert_meets_the_first_text_at_once(is_sharded: bool) -> None:
+    model, base = create_model("Thing", id=int), database(Shop())
+    base.create_collection("things", sharded=is_sharded)
+    things = base.collection("things", model)
+    things.insert_many([model(id=id) for id in range(10)])
+    things.raw.insert_one({"_id": "014"})
+    with duplicate():
+        things.insert_many([model(id=id) for id in range(10, 20)], ordered=False)
+    assert sorted(one.id for one in things.find()) == list(range(20))
+
+
+@pytest.mark.parametrize("options", [{}, {"collation": {"locale": "en", "strength": 2}}])
+@pytest.mark.parametrize("direction", [1, -1])
+@pytest.mark.slow
+def test_search_skips_no_spelling(direction: int, options: dict[str, Any]) -> None:
+    model, random = create_model("Thing", id=int, key=int, name=(str, "a")), Random(1)
+    numbers = random.sample(range(-20, 130), 50)
+    texts = [random.choice(["{}", "{:04}", "{:+}", " {}", "{}.0"]).format(one) for one in numbers[:40]]
+    things = holding(model, *[{"_id": text, "key": text, "name": "a"} for text in texts])
+    things.raw.create_index({"key": direction, "name": 1}, unique=True, **options)
+    assert {one.id for one in things.find({"id": {"$in": numbers}})} == set(numbers[:40])
+    for number in numbers[: 3 if options else 40]:
+        with duplicate():
+            things.insert_one(model(id=999, key=number))
+    things.insert_many([model(id=one, key=one) for one in numbers[40:]])
+
+
+@pytest.mark.slow
+def test_search_does_not_read_all_texts() -> None:
+    model, shop, random = create_model("Thing", id=UUID), Shop(), Random(1)
+    things = holding(model, *[{"_id": str(UUID(bytes=random.randbytes(16)))} for _ in range(2_000)], shop=shop)
+    assert shop.requests_of(partial(things.find_one, {"id": ID})) < 20
+
+
+def test_insert_without_text_takes_one_request() -> None:
+    model, shop = create_model("Thing", id=int, key=int), Shop()
+    things = holding(model, {"key": 0}, indexes=[zkv.Index("key", unique=True)], shop=shop)
+    assert [shop.requests_of(partial(things.insert_one, model(id=id, key=id))) for id in (1, 2, 3)][-1] == 1
+
+
+def test_text_of_another_model_is_no_duplicate() -> None:
+    model = create_model("Thing", id=int, name=str)
+    assert holding(model, {"_id": "7"}).insert_one(model(id=7, name="a")).inserted_id == 7
+
+
+def test_one_update_cannot_make_both_forms_equal() -> None:
+    model, index = create_model("User", tenant=int, name=str), zkv.Index({"tenant": 1, "name": 1}, unique=True)
+    users = holding(model, {"tenant": "07", "name": "a"}, {"tenant": 7, "name": "b"}, indexes=[index])
+    with duplicate():
+        users.update_many({}, {"$set": {"name": "c"}})
+
+
+def test_filters_return_a_duplicate_that_an_old_model_has_written() -> None:
+    model, indexes = create_model("Thing", id=int, key=int), [zkv.Index("key", unique=True)]
+    things = holding(model, {"_id": 7, "key": 1}, {"_id": "7", "key": "01"}, indexes=indexes)
+    for query in ({"key": 1}, {"id": 7}, {"id": {"$in": [7, 8]}}):
+        assert (len(things.find(query).to_list()), things.count_documents(query)) == (2, 2)
+
+
+@pytest.mark.parametrize("key", [None, "_id", "name"])
+def test_each_call_finds_an_unusual_id(key: str | None) -> None:
+    model, shop = create_model("Thing", id=int, name=str, count=(int, 0)), Shop()
+    if key:
+        shop.run(shop.client.shard_collection(Namespace("shop", "things"), {key: "hashed"}, is_unique=False))
+    things = holding(model, {"_id": "007", "name": "a"}, shop=shop)
+    for query in ({"id": 7}, {"id": 7, "name": "a"}, {"$or": [{"id": 7}, {"id": 8}]}):
+        assert (things.count_documents(query), things.distinct("name", query)) == (1, ["a"])
+        assert things.find(query).to_list() == [things.find_one(query, sort={"name": 1})]
+        for update in (things.update_one, things.update_many):
+            assert update(query, {"$inc": {"count": 1}}).modified_count == 1
+    assert things.delete_many({"id": 7}).deleted_count == 1

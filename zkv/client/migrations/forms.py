@@ -30,9 +30,6 @@ def in_form(models: Sequence[Declaration[Any]], document: Document) -> Document:
     if models and not forms:
         names = " or ".join(one.mapping.model.__name__ for one in models)
         raise Rejected(f"no valid {names}", "; ".join(reasons), is_invalid=True)
-    if not all(one.form.finds_id(document) for one in forms):
-        advice = "its `_id` is an unusual text for that value; insert the model, and delete this document through `raw`"
-        raise Rejected("no filter on its id finds it", advice)
     if len(forms) == 1 or len({encode(form) for form in forms.values()}) == 1:
         return next(iter(forms.values()))
     return _in_common_form(document, forms)

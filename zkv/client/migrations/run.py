@@ -17,7 +17,7 @@ from zkv.core.client.memo_deletion import drop_results_of_app
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
-from zkv.documents.migrations import Outcome, finders_of_existing, migrate_documents
+from zkv.documents.migrations import Outcome, finder_of_ids, finders_of_existing, migrate_documents
 from zkv.documents.scalars.types import shown
 from zkv.documents.store.catalogue.view import IsView
 from zkv.documents.store.document_store import DocumentStore
@@ -72,7 +72,10 @@ class _CollectionRun:
         store, report = self._store, self._report
         existing: Sequence[DuplicateFinder] = ()
         new: Sequence[DuplicateFinder] = ()
+        of_ids = {}
         if report.is_check:
+            forms = {one.mapping.model: one.form for one in self._declared.models if one.form.reads_text_ids}
+            of_ids = {one: finder_of_ids(store) for one in forms.values()}
             existing = yield from finders_of_existing(store, self._namespace)
             with suppress(DocumentError):  # `indexes` reports it
                 new = yield from self._indexes.duplicate_finders()
@@ -84,6 +87,9 @@ class _CollectionRun:
                 self._count(outcome)
                 for finder in (*existing, *new):
                     self._add_to(finder, outcome.document)
+                for reader, finder in of_ids.items():
+                    id = reader.without_text(outcome.document, ["_id"])["_id"]
+                    finder.add({"_id": outcome.document["_id"], "id": id})
             read += len(outcomes)
             progress(self._name, read, max(read, total))
 
@@ -94,7 +100,7 @@ class _CollectionRun:
         # Without a step, they could only find a key that has moved to another document during the scan.
         if any(step.subject == self._name for step in report.steps):
             self._add_duplicates(existing, "existing unique index")
-        self._add_duplicates(new, "unique index")
+        self._add_duplicates([*new, *of_ids.values()], "unique index")
 
     def _add_duplicates(self, finders: Sequence[DuplicateFinder], title: str) -> None:
         for finder in finders:

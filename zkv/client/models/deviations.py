@@ -89,6 +89,25 @@ def selector(mapping: ModelMapping[Any], path: str, place: int) -> bytes:
     return encode({"$and": [deviates, *_required(mapping.model, mapping.fields, "")]})
 
 
+class TextField(NamedTuple):
+    """A field that reads text as another type. `kind` is that class, or `object` if a validator reads the text."""
+
+    shape: Shape
+    kind: type
+
+
+def text_field(mapping: ModelMapping[Any], path: str) -> TextField | None:
+    """Describe the values or items at a stored path, if the model stores no text there but can read it."""
+    _, steps, shape = _follow(mapping, path)
+    shape = _indexed(shape)
+    for one in deviations(mapping, path):
+        if one.cause is Cause.NO_UUID or (one.cause is Cause.TYPE and STRING in one.values):
+            return TextField(shape, object if steps[-1].field.converts else shape.only)
+        if one.cause is Cause.VALIDATOR and str not in (stored_types(shape, Values(mapping.times)) or {str}):
+            return TextField(shape, object)
+    return None
+
+
 def _follow(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, list[_Step], Shape]:
     """Return what all deviations at a path share, the fields on the path, and the shape at its end."""
     first, *rest = path.split(".")

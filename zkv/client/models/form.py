@@ -9,14 +9,16 @@ from contextlib import suppress
 from datetime import date, datetime
 from functools import cached_property, lru_cache, partial
 from typing import Any, Final, Generic, NamedTuple, TypeVar
+from uuid import UUID
 
 from bson import Binary, Decimal128, Int64, ObjectId
 
-from zkv.client.models.deviations import deviations, selector
+from zkv.client.models.deviations import TextField, deviations, selector, text_field
 from zkv.client.models.form_checks import FieldChecks
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.old_names import renames_in
 from zkv.client.models.shapes import Field, Refused, converts_objects
+from zkv.client.models.spellings import may_begin
 from zkv.client.models.stored_tests import LOGICAL, OF_STORED, both_versions, has_any, split, stored_paths, with_stored
 from zkv.client.models.undeclared import MOVED, RESIZED, SAVED, Merge
 from zkv.client.models.values import Values
@@ -24,11 +26,10 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths, filter_paths
-from zkv.documents.store.catalogue.forms import Cause, Deviation
+from zkv.documents.store.catalogue.forms import Deviation
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.updates.update import Targets, Update
-from zkv.documents.values.order import STRING
 from zkv.errors import CodecError
 
 M = TypeVar("M")
@@ -43,6 +44,7 @@ class ModelForm(Generic[M]):
         self.mapping = mapping
         self.deviations: Callable[[str], Sequence[Deviation]] = lru_cache(_CACHED)(partial(deviations, mapping))
         self.lens: Callable[[Paths, bool], ModelLens] = lru_cache(_CACHED)(partial(ModelLens, self))
+        self.text_field: Callable[[str], TextField | None] = lru_cache(_CACHED)(partial(text_field, mapping))
         self.postponed: dict[tuple[bytes, str], Index] = {}
         self.unbuildable: set[tuple[bytes, str]] = set()
         self.guarded: Collection | None = None  # a write has listed the usual guard indexes of this state
@@ -93,7 +95,7 @@ class ModelForm(Generic[M]):
 
     def other_ids(self, id: Any) -> Sequence[str]:
         """Return the usual texts that the model reads as this `_id`."""
-        if not self._reads_text_ids:
+        if not self.reads_text_ids:
             return ()
         if type(id) is Binary:
             text = id.hex()
@@ -104,13 +106,36 @@ class ModelForm(Generic[M]):
             return (value.isoformat(),) if isinstance(value, date) else ()
         return (str(id),) if type(id) in (int, Int64, Decimal128, ObjectId) else ()
 
-    def finds_id(self, document: Document) -> bool:
-        """Whether equality with the id that the model reads finds this valid document."""
-        stored = document["_id"]
-        if type(stored) is not str or not self._reads_text_ids or self.mapping.id is None:
-            return True
-        (own,) = self.stored_fields(self.mapping.read(document), [self.mapping.id]).values()
-        return own == stored or stored in self.other_ids(own)
+    def may_begin(self, path: str, value: Any, text: bytes) -> bool:
+        """Whether a text that the model reads as this stored value can begin so."""
+        field = self.text_field(path)
+        return field is None or may_begin(field.kind, value, text)
+
+    def without_text(self, document: Document, paths: Sequence[str]) -> Document:
+        """Return the document with the values that its texts at these paths stand for.
+
+        In a document that is no valid model, only UUIDs and dates count. Its "7" can be the text of another model.
+        """
+        lens = self.lens(frozenset(paths), True)
+        if lens.passes((document,)):
+            return document
+        with suppress(DocumentError):  # a value that cannot be stored equals no stored one
+            document = lens.shown(document)
+        for path in paths:
+            if (field := self.text_field(path)) and field.shape.only in (UUID, date):
+                document = self._parsed(document, path.split("."), field)
+        return document
+
+    def _parsed(self, value: Any, path: Sequence[str], field: TextField) -> Any:
+        if isinstance(value, list):
+            return [self._parsed(one, path, field) for one in value]
+        if isinstance(value, dict) and path and path[0] in value:
+            return value | {path[0]: self._parsed(value[path[0]], path[1:], field)}
+        if isinstance(value, str) and not path:
+            with suppress(CodecError, Refused):
+                parsed = self.mapping.read_part(value, field.shape)
+                return Values(self.mapping.times).store(parsed, field.shape, "a text")
+        return value
 
     def stored_fields(self, model: Any, fields: Sequence[Field]) -> Document:
         """Return these fields of a model as BSON. Raises Refused."""
@@ -158,8 +183,9 @@ class ModelForm(Generic[M]):
         return frozenset(["_id", *nested])
 
     @cached_property
-    def _reads_text_ids(self) -> bool:
-        return any(one.cause is Cause.TYPE and STRING in one.values for one in self.deviations("_id"))
+    def reads_text_ids(self) -> bool:
+        """Whether the model reads a text in `_id` as a value of another type."""
+        return self.text_field("_id") is not None
 
 
 class ModelLens(FieldChecks):

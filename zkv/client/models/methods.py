@@ -27,6 +27,7 @@ from zkv.documents.methods import (
     UpdateResult,
 )
 from zkv.documents.python_types import PythonTypes
+from zkv.documents.store.catalogue.forms import TextSearch
 from zkv.documents.store.index_builds.guard_builds import postpone_usual
 from zkv.documents.store.joined_documents import join
 from zkv.documents.store.layout.bson_codec import Document, decode
@@ -231,15 +232,15 @@ class ModelMethods(Generic[M]):
         """Run a write of documents. `inserted` is the number of those of an insert, which are valid models."""
         store, without_text = self._scope.client_store(), frozenset[str]()
         cached = store.cached(self._namespace)
-        if cached is not None and (inserted >= BULK_DOCUMENTS or not cached.is_in_one_shard):
+        if cached is not None and not cached.is_in_one_shard and inserted < BULK_DOCUMENTS:
             search = self._duplicates.paths_without_text(store, cached)
             without_text = yield from search if self._scope.buffer is None else outside_transaction(search)
 
-        def check(collection: Collection, before: Document | None, after: Document) -> list[bytes]:
+        def check(collection: Collection, before: Document | None, after: Document) -> list[TextSearch]:
             self._upkeep.check(collection, before, after)
             if not inserted:
                 self._mapping.check_update(before, after)
-            return self._duplicates.keys(collection, before, after, without_text)
+            return self._duplicates.searches(collection, before, after, without_text)
 
         plain = CollectionMethods(self._store.checking(check, self._form), self._namespace, _AS_SENT)
         return (yield from self._upkeep.write(lambda: self._after_guard_indexes(write(plain))))

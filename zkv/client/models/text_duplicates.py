@@ -1,32 +1,32 @@
-"""Lets a UUID or date in `_id` or a unique index meet its text, which an older release can have stored.
+"""Lets a new `_id` or unique value meet its text, which an older release can have stored.
 
-The commit that stores a new such value requires that the keys of its other spellings are absent. That is costly for the
-ids of a bulk insert, and if the value chooses the shard. There, a client leaves the keys out while its last search has
-found no text.
+This module builds the searches, and `writing.text_conditions` makes a commit depend on them. On several shards, a text
+in `_id` or the shard key can lie on any of them. So a small write leaves these out while the last search found no text.
 """
 
-from collections.abc import Sequence
-from datetime import date, datetime
-from functools import cache
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, Final
-from uuid import UUID
-
-from bson import Binary
 
 from zkv.client.models.form import ModelForm
-from zkv.client.models.queries import Translation
-from zkv.client.models.shapes import Refused
 from zkv.core.client.steps import Steps
+from zkv.documents.store.catalogue.forms import TextSearch
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.indexes.entries import has_same_entries
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Index
-from zkv.documents.store.layout.placement import bucket_of_document, locator_key
-from zkv.documents.store.layout.stored_documents import document_key
+from zkv.documents.store.layout.placement import bucket_of_document
+from zkv.documents.store.sources.text_searches import id_search
 from zkv.documents.store.writing.row_operations import stored_entries
 from zkv.documents.values import encode_key
+from zkv.documents.values.index_entries import index_values
+from zkv.documents.values.keys import encoded_size
 
 BULK_DOCUMENTS: Final = 10
+_NULLS: Final = {descending: encode_key(None, descending=descending) for descending in (False, True)}
+_TEXTS: Final = {descending: encode_key("", descending=descending)[:1] for descending in (False, True)}
+_FLIPPED: Final = bytes(reversed(range(256)))
+_EXACT_BYTES: Final = 900  # before or after a text; in a longer entry, a hash can replace the end
 _SEARCH_PAUSE_MS: Final = 10_000
 
 
@@ -35,23 +35,21 @@ class TextDuplicates:
 
     def __init__(self, form: ModelForm[Any]) -> None:
         self._form = form
-        self._has_text = cache(self._is_uuid_or_date)
+        self._has_text = form.text_field
 
-    def keys(
+    def searches(
         self, collection: Collection, before: Document | None, after: Document, skipped: frozenset[str]
-    ) -> list[bytes]:
-        """Return the keys that must be absent for this write. No document has text at the `skipped` paths."""
-        keys = []
-        if before is None and self._has_text("_id") and "_id" not in skipped:
-            keys = [_id_key(collection, encode_key(text)) for text in self._form.other_ids(after["_id"])]
+    ) -> list[TextSearch]:
+        """Return the searches that must find nothing for this write. No document has text at the `skipped` paths."""
+        searches = []
+        if before is None and self._form.reads_text_ids and "_id" not in skipped:
+            searches.append(id_search(self._form, collection, after["_id"]))
         for index in collection.indexes:
             if not index.is_unique or (before is not None and has_same_entries(index, before, after)):
                 continue
             if paths := [path for path, _ in index.fields if self._has_text(path) and path not in skipped]:
-                own = [after] if before is None else [after, before, *self._spellings(before, paths)]
-                others = _entry_keys(collection, index, self._spellings(after, paths))
-                keys += sorted(others - _entry_keys(collection, index, own))
-        return keys
+                searches += _IndexSearches(self._form, collection, index, paths, after).of_new_entries(before)
+        return searches
 
     def paths_without_text(self, store: DocumentStore, collection: Collection) -> Steps[frozenset[str]]:
         """Return those of `_id` and the shard key that have no text, as far as one read of an index shows that."""
@@ -67,41 +65,60 @@ class TextDuplicates:
                     known.without_text |= {path}
         return known.without_text
 
-    def _is_uuid_or_date(self, path: str) -> bool:
-        try:
-            stored, shape = Translation(self._form.mapping).path(path)
-        except Refused:  # the index is of another model
+
+class _IndexSearches:
+    """The searches in one unique index for a written document. The fields at `paths` can have text."""
+
+    def __init__(
+        self, form: ModelForm[Any], collection: Collection, index: Index, paths: list[str], written: Document
+    ) -> None:
+        self._form, self._index, self._paths = form, index, paths
+        self._written, self._typed = written, form.without_text(written, paths)
+        if collection.is_global(index):
+            buckets: Sequence[int] = [0]
+        elif set(paths).isdisjoint(collection.placement):
+            buckets = [bucket_of_document(collection, written, b"")]
+        else:
+            buckets = range(len(collection.prefixes))
+        self._prefixes = [collection.entry_prefix(bucket, index) for bucket in buckets]
+
+    def of_new_entries(self, before: Document | None) -> Iterator[TextSearch]:
+        """Yield a search for each entry that the document gains, and each field that can be the first with text."""
+        index, keeps_text = self._index, self._typed != self._written
+        can_move = len(index.fields) > 1 or index.partial_filter is not None
+        entries = stored_entries(index, self._typed)
+        for entry in sorted(entries if before is None else entries - self._entries(before)):
+            accepts, key = partial(self._is_duplicate, entry), self._prefixes[0] + entry
+            for start, may_begin in [*self._text_ranges(entry), *([(entry, _any_key)] if keeps_text else [])]:
+                yield TextSearch([one + start for one in self._prefixes], may_begin, accepts, key, can_move, keeps_text)
+
+    def _text_ranges(self, entry: bytes) -> Iterator[tuple[bytes, Callable[[bytes], bool]]]:
+        at = 0
+        for path, descending in self._index.fields:
+            if at > _EXACT_BYTES:
+                yield entry[:_EXACT_BYTES], _any_key
+                return
+            end = at + encoded_size(entry[at:], descending=descending)
+            if path in self._paths and entry[at:end] != _NULLS[descending]:
+                later = entry[end:][:_EXACT_BYTES] if path == self._paths[-1] else b""
+                yield entry[:at] + _TEXTS[descending], partial(self._may_begin, path, descending, later)
+            at = end
+
+    def _may_begin(self, path: str, descending: bool, later: bytes, key: bytes) -> bool:
+        """Whether a key can begin with a text for the path's value, and continue with the `later` fields."""
+        if self._index.collation is not None:
+            return True
+        text = (key.translate(_FLIPPED) if descending else key).partition(b"\0\0")[0]
+        if not later.startswith(key[len(text) + 2 :][: len(later)]):
             return False
-        return stored == path and (shape.only in (UUID, date) or shape.items.only in (UUID, date))
+        return any(self._form.may_begin(path, one, text) for one in index_values(self._typed, path))
 
-    def _spellings(self, document: Document, paths: Sequence[str]) -> list[Document]:
-        """Return the document with each combination of its value and its texts at the paths."""
-        found = [self._form.lens(frozenset(paths), True).shown(document)]
-        for path in paths:
-            found += [_as_text(one, path.split("."), is_hex=is_hex) for one in found for is_hex in (False, True)]
-        return found
+    def _entries(self, document: Document) -> frozenset[bytes]:
+        return stored_entries(self._index, self._form.without_text(document, self._paths))
 
-
-def _as_text(value: Any, path: Sequence[str], *, is_hex: bool) -> Any:
-    if isinstance(value, list):
-        return [_as_text(one, path, is_hex=is_hex) for one in value]
-    if isinstance(value, dict) and path and path[0] in value:
-        return value | {path[0]: _as_text(value[path[0]], path[1:], is_hex=is_hex)}
-    if isinstance(value, Binary) and len(value) == 16:
-        return value.hex() if is_hex else str(UUID(bytes=value))
-    return value.date().isoformat() if isinstance(value, datetime) else value
+    def _is_duplicate(self, entry: bytes, document: Document) -> bool:
+        return encode_key(document["_id"]) != encode_key(self._written["_id"]) and entry in self._entries(document)
 
 
-def _id_key(collection: Collection, encoded: bytes) -> bytes:
-    if collection.placement:
-        return locator_key(collection, encoded)
-    return document_key(collection, collection.bucket(encoded), encoded)
-
-
-def _entry_keys(collection: Collection, index: Index, documents: Sequence[Document]) -> set[bytes]:
-    keys: set[bytes] = set()
-    for document in documents:
-        bucket = 0 if collection.is_global(index) else bucket_of_document(collection, document, b"")
-        prefix = collection.entry_prefix(bucket, index)
-        keys.update([prefix + values for values in stored_entries(index, document)])
-    return keys
+def _any_key(_: bytes) -> bool:
+    return True

@@ -12,6 +12,7 @@ from bson.binary import UUID_SUBTYPE
 
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths
+from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Index
 from zkv.documents.updates.update import Update
 from zkv.documents.values import encode_key, order
@@ -54,6 +55,25 @@ class Deviation(NamedTuple):
     values: tuple[Any, ...] = ()
     has_nulls: bool = False
     has_arrays: bool = False
+
+
+class TextSearch(NamedTuple):
+    """A search for the documents that have one value as text: see `sources.text_searches`.
+
+    - `prefixes`: those of the keys with text, in each bucket that can have the value.
+    - `may_begin`: whether a wanted key can continue so after its prefix. If not, no longer key can.
+    - `accepts`: whether a stored document has the value.
+    - `entry`: the key of the value in its unique index. It is empty for an `_id`.
+    - `can_move`: a write of another field can bring a text into these keys.
+    - `keeps_text`: the write that asks for this search does so.
+    """
+
+    prefixes: Sequence[bytes]
+    may_begin: Callable[[bytes], bool]
+    accepts: Callable[[Document], bool]
+    entry: bytes = b""
+    can_move: bool = False
+    keeps_text: bool = False
 
 
 class Lens(Protocol):
@@ -106,12 +126,30 @@ class Form(Protocol):
         """Return an update that takes and returns stored documents, and changes them in this form."""
         ...
 
-    def other_ids(self, id: Any) -> Sequence[str]:
-        """Return the stored `_id`s that the caller also sees as this one."""
+    @property
+    def reads_text_ids(self) -> bool:
+        """Whether the caller can see a text in `_id` as a value of another type."""
         ...
+
+    def other_ids(self, id: Any) -> Sequence[str]:
+        """Return the usual texts that the caller sees as this `_id`. To read them is faster than a `TextSearch`."""
+        ...
+
+    def may_begin(self, path: str, value: Any, text: bytes) -> bool:
+        """Whether a text that the caller sees as this value can begin so."""
+        ...
+
+    def without_text(self, document: Document, paths: Sequence[str]) -> Document:
+        """Return the document with the values that its texts at these paths stand for."""
+        ...
+
+
+def required_id(filter: Mapping[str, Any]) -> Any:
+    """Return the `_id` of a filter that requires one."""
+    id = filter["_id"]
+    return id.get("$eq") if type(id) is dict else id
 
 
 def encoded_other_ids(form: Form, filter: Mapping[str, Any]) -> list[bytes]:
     """Return `Form.other_ids` as keys, for a filter that requires one `_id`."""
-    id = filter["_id"]
-    return list(map(encode_key, form.other_ids(id.get("$eq") if type(id) is dict else id)))
+    return list(map(encode_key, form.other_ids(required_id(filter))))

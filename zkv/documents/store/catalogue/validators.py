@@ -14,12 +14,13 @@ from zkv.documents.query import compile_filter
 from zkv.documents.query.conditions import is_operators
 from zkv.documents.query.json_schema import compile_schema
 from zkv.documents.scalars.sizes import size_of
+from zkv.documents.store.catalogue.forms import TextSearch
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import Collection
 
 # A caller's own rule. It gets the document before and after a write, and refuses that by a DocumentError.
-# It returns further keys of `_id`s and unique entries. If one of them exists, the document is a duplicate.
-WriteCheck = Callable[[Collection, Document | None, Document], list[bytes]]
+# It returns searches for its `_id` and unique values. If one of them finds any, the document is a duplicate.
+WriteCheck = Callable[[Collection, Document | None, Document], list[TextSearch]]
 IMAGES: Final = "changeStreamPreAndPostImages"
 OPTIONS: Final = ("validator", "validationLevel", "validationAction", IMAGES)
 _CHOICES: Final = {"validationLevel": ("off", "moderate", "strict"), "validationAction": ("error", "warn")}

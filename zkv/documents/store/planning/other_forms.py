@@ -254,8 +254,11 @@ def _paths_tested_as_stored(spec: Spec) -> Iterator[str]:
             yield name
 
 
-def widened(form: Form, spec: Spec, deviations: Sequence[Deviation]) -> Spec:
-    """Return a filter for the planner that also selects the stored values of matches with these deviations."""
+def widened(form: Form, spec: Spec, deviations: Sequence[Deviation], text_ids: Sequence[str] | None = None) -> Spec:
+    """Return a filter for the planner that also selects the stored values of matches with these deviations.
+
+    `text_ids` has the stored texts for its `named_ids` beside the usual ones, if they are known.
+    """
     wide: dict[str, Any] = {}
     more: list[Spec] = []
     for name, condition in spec.items():
@@ -263,15 +266,25 @@ def widened(form: Form, spec: Spec, deviations: Sequence[Deviation]) -> Spec:
         if not own:
             wide[name] = condition
         elif name in ("$and", "$or"):
-            wide[name] = [widened(form, part, own) for part in condition]
+            wide[name] = [widened(form, part, own, text_ids) for part in condition]
         elif name == "$expr" or any(one.cause in _WITHOUT_RANGE for one in own):
             continue
-        elif name == "_id" and (ids := _points(intervals({name: condition}).get(name))):
-            wide[name] = {"$in": [*ids, *[other for one in ids for other in form.other_ids(one)]]}
+        elif name == "_id" and text_ids is not None and (ids := _points(intervals({name: condition}).get(name))):
+            wide[name] = {"$in": [*ids, *text_ids, *[other for one in ids for other in form.other_ids(one)]]}
         else:
             stored = [{one.path: test} for one in own for test in _stored_tests(one, {name: condition})]
             more.append({"$or": [{name: condition}, *stored]})
     return wide | {"$and": [*wide.get("$and", ()), *more]} if more else wide
+
+
+def named_ids(spec: Spec) -> Iterator[Any]:
+    """Yield the `_id`s to which a filter, or a branch of it, is limited."""
+    for name, condition in spec.items():
+        if name in ("$and", "$or"):
+            for part in condition:
+                yield from named_ids(part)
+        elif name == "_id":
+            yield from _points(intervals({name: condition}).get(name))
 
 
 def with_defaults_in_order(plan: Plan, guards: Sequence[Guard], deviation: Deviation) -> Plan | None:

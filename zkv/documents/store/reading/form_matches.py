@@ -8,7 +8,7 @@ from zkv.core.client.scan import ScanPage
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query.used_paths import sort_paths
-from zkv.documents.store.catalogue.forms import Deviation, Form, encoded_other_ids
+from zkv.documents.store.catalogue.forms import Deviation, Form, encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, decode
@@ -17,7 +17,13 @@ from zkv.documents.store.layout.keys import DOCUMENT
 from zkv.documents.store.layout.page_decoding import decoded_page, exact_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.planning.other_forms import Risks, safe_from_rewrites, widened, with_defaults_in_order
+from zkv.documents.store.planning.other_forms import (
+    Risks,
+    named_ids,
+    safe_from_rewrites,
+    widened,
+    with_defaults_in_order,
+)
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.reading.added_requests import with_guards
 from zkv.documents.store.reading.query import Query
@@ -25,6 +31,7 @@ from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.store.reading.read_consistency import Guarded
 from zkv.documents.store.sources.dropped_collection_checks import NeedsOtherPlan, OpenCollection
 from zkv.documents.store.sources.sources import KeyRange, Scan
+from zkv.documents.store.sources.text_searches import missing_ids, with_text_id
 from zkv.documents.text.fields import ALL_FIELDS
 
 T = TypeVar("T")
@@ -47,6 +54,7 @@ class FormMatches(Matches):
 
     _absent: Sequence[Deviation] = ()  # a scan has shown that the search misses no document with these
     _earlier: Sequence[_Range] = ()  # guards that were read before this attempt, and so before all of its requests
+    _text_ids: list[str] | None = None  # the unusual texts for the filter's `_id`s; None before the search for them
 
     def __init__(self, state: StoreState, namespace: Namespace, query: Query, form: Form) -> None:
         super().__init__(state, namespace, query._replace(form=form))
@@ -63,13 +71,33 @@ class FormMatches(Matches):
 
     def guard(self, opened: OpenCollection) -> Guarded | None:
         """Return the function that adds the guards of the current plan to a read."""
-        return lambda steps, is_checked: self._guarded(
-            opened.collection, [self._risks[id(self.plan)]], steps, is_checked
-        )
+
+        def guarded(steps: "Steps[T]", is_checked: "Callable[[], bool]") -> "Steps[T]":
+            steps = self._guarded(opened.collection, [self._risks[id(self.plan)]], steps, is_checked)
+            if "_id" in self._query.filter and self._text_ids is None and self._query.only_id is not None:
+                return self._searching_after_miss(opened.collection, steps)
+            return steps
+
+        return guarded
+
+    def _searching_after_miss(self, collection: Collection, steps: Steps[T]) -> Steps[T]:
+        """Run a read of one `_id`, which covers only its usual texts. Raises NeedsOtherPlan if it has another one."""
+        result = yield from steps
+        if not self._found and self._form.reads_text_ids:
+            yield from self._search_ids(collection, [required_id(self._query.filter)])
+            if self._text_ids:
+                self._present += self._form.deviations("_id")
+                self._planned_for = None
+                raise NeedsOtherPlan
+        return result
+
+    def _search_ids(self, collection: Collection, ids: Sequence[Any]) -> Steps[None]:
+        found = yield from with_text_id(self._form, collection, ids, self._state.run_all)
+        self._text_ids = [one.document["_id"] for one in found]
 
     def _plans_of(self, collection: Collection, spec: Mapping[str, Any]) -> Sequence[Plan]:
         """Plan until the plans allow for all deviations that they must. Each repetition knows of more."""
-        self._may_switch = None
+        self._may_switch, self._planned_spec = None, spec
         while True:
             known = self._present + self._assumed
             wide = self._widened(spec, known) if known else spec
@@ -81,7 +109,7 @@ class FormMatches(Matches):
 
     def _widened(self, spec: Mapping[str, Any], known: list[Deviation]) -> Mapping[str, Any]:
         self._beside_ids, self._query = None, self._query._replace(distinct="")
-        return widened(self._form, spec, known)
+        return widened(self._form, spec, known, self._text_ids)
 
     def _assessed(self, collection: Collection, plan: Plan, spec: Mapping[str, Any], known: list[Deviation]) -> Plan:
         """Note the risks of a plan, and return it as it can run with the `known` deviations."""
@@ -90,7 +118,13 @@ class FormMatches(Matches):
             list(query.sort) if plan.is_sorted else [str(query.distinct)] if query.distinct and plan.reader else []
         )
         risks = Risks(self._form, collection, plan, spec, ordered)
-        if risks.guards and plan.ids and collection.is_in_one_shard and query.only_id is not None:
+        if (
+            risks.guards
+            and plan.ids
+            and self._text_ids is None
+            and collection.is_in_one_shard
+            and query.only_id is not None
+        ):
             ids = (*plan.ids, *encoded_other_ids(self._form, query.filter))  # to read these costs less than a guard
             plan, risks.guards = plan._replace(ids=ids, is_exact=False), []
         for one in risks.assumed:
@@ -181,6 +215,9 @@ class FormMatches(Matches):
         """Make the next plans allow for these deviations. Raises DocumentError if a search would miss a document."""
         for deviation in found:
             search = next((one for one in risks if deviation.path in one.searched), None)
+            if deviation.path == "_id":
+                ids = yield from missing_ids(self._form, collection, list(named_ids(self._planned_spec)))
+                yield from self._search_ids(collection, ids)
             if search is None:
                 self._present.append(deviation)
             else:

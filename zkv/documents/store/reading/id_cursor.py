@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 from zkv.core.client.request import KeyRequest
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store.catalogue.catalogue import is_current
-from zkv.documents.store.catalogue.forms import encoded_other_ids
+from zkv.documents.store.catalogue.forms import encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import encode
@@ -22,6 +22,7 @@ from zkv.documents.store.reading.intercepted_requests import with_answers
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection, read_checked
 from zkv.documents.store.sources.large_documents import complete_some, read_documents
+from zkv.documents.store.sources.text_searches import with_text_id
 
 T = TypeVar("T")
 
@@ -30,7 +31,7 @@ class IdCursor:
     """The `Cursor` of a query by `_id`.
 
     It returns at most one document. The exception is a collection with an approximate index of `_id`, in which several
-    `_id`s can be equal in the default collation.
+    `_id`s can be equal in the default collation. A caller's form can also see a text as the same `_id`.
     """
 
     def __init__(
@@ -74,6 +75,10 @@ class IdCursor:
             self._rest = None if is_unique else cursor
             return (yield from cursor.next_batch(count, byte_limit))
         found = yield from (self._read_placed(opened) if opened.collection.placement else self._read_row(opened))
+        if not found and (form := self._state.form) is not None and form.reads_text_ids:
+            ids = [required_id(self._query.filter)]
+            others = yield from with_text_id(form, opened.collection, ids, self._state.run_all)
+            found = self._limited(others)
         if self._project is None or not found:
             return found
         if self._state.reads is not None:
@@ -84,9 +89,9 @@ class IdCursor:
         read = IdRead(self._state, opened.collection, self._encoded_id, self._other_ids)
         rows = yield read.request
         yield from opened.confirm(read.bucket, rows[read.index_key])
+        if self._other_ids and (rows[read.key] is None or self._query.limit != 1) and read.may_have_other_id(rows):
+            return (yield from self._read_other_ids(opened))
         if (batch := read.whole_batch(rows)) is not None:
-            if not batch and read.may_have_other_id(rows):
-                return (yield from self._read_other_ids(opened))
             if not batch:
                 yield from opened.confirm_absence([read.bucket])
             return batch
@@ -99,13 +104,15 @@ class IdCursor:
         bucket = recent.take_bucket(collection_id, encoded)
         found = yield from read_documents(opened, [encoded], None if bucket is None else {encoded: bucket})
         recent.learn_bucket(collection_id, encoded, found[0].bucket if found else None)
-        if not found and self._other_ids:
+        if self._other_ids and (not found or self._query.limit != 1):
             return (yield from self._read_other_ids(opened))
         return [stored.row.value for stored in found]
 
     def _read_other_ids(self, opened: OpenCollection) -> Steps[list[bytes]]:
-        found = yield from read_documents(opened, self._other_ids)
-        return [stored.row.value for stored in found[:1]]
+        return self._limited((yield from read_documents(opened, [self._encoded_id, *self._other_ids])))
+
+    def _limited(self, found: list[Stored]) -> list[bytes]:
+        return [stored.row.value for stored in found[: self._query.limit or None]]
 
 
 def reads_other_ids_at_once(state: StoreState, collection: Collection, key: bytes) -> bool:
@@ -117,10 +124,11 @@ class IdRead:
     """The one `request` of a query by `_id`: it reads the document's row and the index row of its bucket.
 
     The caller sees the encoded `others` as the same `_id`. The request also reads them if that adds no request.
+    None says that it sees no text as this `_id`.
     """
 
     def __init__(
-        self, state: StoreState, collection: Collection, encoded_id: bytes, others: Sequence[bytes] = ()
+        self, state: StoreState, collection: Collection, encoded_id: bytes, others: Sequence[bytes] | None = None
     ) -> None:
         self._state = state
         self._collection = collection
@@ -134,7 +142,7 @@ class IdRead:
 
     def may_have_other_id(self, rows: Mapping[bytes, Row | None]) -> bool:
         """Whether the reply to `request` leaves it possible that the document has one of the other `_id`s."""
-        keys = [document_key(self._collection, self.bucket, one) for one in self._others]
+        keys = [document_key(self._collection, self.bucket, one) for one in self._others or ()]
         return any(key not in rows or rows[key] is not None for key in keys)
 
     def checked_batch(self, rows: Mapping[bytes, Row | None]) -> list[bytes] | None:
@@ -142,7 +150,7 @@ class IdRead:
 
         That is so if the cached collection may be out of date, or if the document is stored in pieces.
         """
-        if rows[self.key] is None and (self._collection.has_roots or (self._others and self.may_have_other_id(rows))):
+        if rows[self.key] is None and (self._collection.has_roots or self._others is not None):
             return None
         return self.whole_batch(rows) if is_current(self._collection, self.bucket, rows[self.index_key]) else None
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
+from operator import attrgetter
 from typing import Final, NamedTuple, TypeVar
 
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
@@ -55,11 +56,13 @@ from zkv.documents.store.writing.row_operations import (
     shared_entries,
 )
 from zkv.documents.store.writing.second_nulls import SecondNull
+from zkv.documents.store.writing.text_conditions import text_conditions
 from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.errors import NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
 
 T = TypeVar("T")
 _FEW: Final = 16  # operations; a transaction buffers so many without checking the limits of one log entry
+_SEARCHES: Final = attrgetter("searches")
 _LOCKED_READ: Final = 20  # rows
 
 
@@ -276,6 +279,11 @@ def _commit_all(
     in_parts: bool,
 ) -> Steps[None]:
     """Build the row operations for the changes and commit them. A failure becomes Refused, Contended or Interfered."""
+    if any(map(_SEARCHES, changes)):
+        of_text = yield from text_conditions(state, collection, changes)
+        if isinstance(of_text, DocumentError):
+            raise Refused(of_text)
+        conditions = [*conditions, *of_text]
     if changes and (departure := changes[0].departure) is not None:
         [arrival] = changes
         changes = [departure, arrival]
@@ -316,6 +324,8 @@ def _commit_all(
         for change in changes:
             if change.after is not None and result.key in change.new_keys:
                 raise Refused(duplicate(collection, result.key, change.after.document), result.key)
+    if result is CommitStatus.OUTDATED and any(map(_SEARCHES, changes)):  # the next attempt must know of any text
+        yield from text_conditions(state, collection, changes, may_assume=False)
     read = {change.key: change.before for change in changes if change.before is not None}
     raise Contended(read) if result is CommitStatus.CONTENDED and read and not state.is_in_transaction else Interfered
 
@@ -470,7 +480,7 @@ def _failure(
         state.catalogue.forget(collection.namespace)
     elif kind == SESSION:
         yield from read_sessions([(item.write, item.key) for item in recorded])
-    elif _needs_new_key(failed, batch[:place]):
+    elif isinstance(failed, PutIf) and not failed.version:
         earlier = (yield from _first_failed(batch[:place])) if collection.has_roots or collection.placement else None
         if earlier is None:
             return DuplicateRow(failed.key)
@@ -478,13 +488,6 @@ def _failure(
             state.catalogue.forget(collection.namespace)
         return CommitStatus.OUTDATED if earlier.version else DuplicateRow(earlier.key)
     return CommitStatus.CONTENDED if kind == DOCUMENT else CommitStatus.OUTDATED
-
-
-def _needs_new_key(operation: AtomicOperation, earlier: Sequence[AtomicOperation]) -> bool:
-    """Whether it is for one of `Change.new_keys`. A check that precedes all documents only confirms a read."""
-    if isinstance(operation, CheckVersion) and not operation.version:
-        return any(isinstance(one, PutIf) and kind_of(one.key) == DOCUMENT for one in earlier)
-    return isinstance(operation, PutIf) and not operation.version
 
 
 def _only_deletes(operations: Sequence[AtomicOperation]) -> bool:

@@ -9,7 +9,7 @@ from zkv.documents.collation.scopes import run_in
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import EVERYTHING, Filter, is_plain
-from zkv.documents.store.catalogue.forms import Form, encoded_other_ids
+from zkv.documents.store.catalogue.forms import Form, encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.placement import named_bucket
@@ -21,6 +21,7 @@ from zkv.documents.store.reading.id_cursor import reads_other_ids_at_once
 from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import read_documents
+from zkv.documents.store.sources.text_searches import with_text_id
 from zkv.documents.store.writing.jobs import Job
 from zkv.documents.store.writing.query_shapes import widest
 from zkv.documents.store.writing.row_operations import Change, change_of
@@ -71,6 +72,9 @@ class DocumentsById:
         found = yield from read_documents(opened, [job.target, *at_once], guesses)
         if not found and others and not at_once:
             found = yield from read_documents(opened, others)
+        if not found and query.form is not None and query.form.reads_text_ids:
+            ids = [required_id(query.filter)]
+            found = yield from with_text_id(query.form, self._collection, ids, self._state.run_all)
         self._stored = {found[0].encoded_id: found[0]} if found else {}
         self._form, self._other = query.form, found[0] if found and found[0].encoded_id != job.target else None
 

@@ -11,6 +11,7 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.catalogue.forms import TextSearch
 from zkv.documents.store.catalogue.index_library_versions import OtherLibrary
 from zkv.documents.store.catalogue.validators import WriteCheck, keeps_before, require_valid
 from zkv.documents.store.changes.descriptions import DELETE, INSERT, describe, with_key
@@ -35,7 +36,7 @@ from zkv.documents.store.writing.unique_keys import entry_key, put_entry
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
 from zkv.limits import VALUE_BYTES_MAX
 
-EntryOperation = Put | PutIf | Delete | CheckVersion  # the last is for a key that a WriteCheck has returned
+EntryOperation = Put | PutIf | Delete
 
 
 class NewMultikey(Exception):
@@ -68,11 +69,12 @@ class Change(NamedTuple):
     description: bytes
     entries: Sequence[EntryOperation]
     departure: "Change | None" = None
+    searches: Sequence[TextSearch] = ()  # those of a WriteCheck
 
     @property
     def new_keys(self) -> list[bytes]:
         """The keys that must not exist yet: new entries of unique indexes, and for an insert the document's own key."""
-        keys = [entry.key for entry in self.entries if isinstance(entry, (PutIf, CheckVersion))]
+        keys = [entry.key for entry in self.entries if isinstance(entry, PutIf)]
         return [self.key, *keys] if self.before is None else keys
 
 
@@ -87,15 +89,15 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool | Write
         return None
     if validates and collection.validation and new is not None:
         require_valid(collection.validation, old.document if old is not None else None, new.document)
-    absent = None
+    searches = None
     if callable(validates) and new is not None:
-        absent = validates(collection, old.document if old is not None else None, new.document)
+        searches = validates(collection, old.document if old is not None else None, new.document)
     encoded = document.encoded_id
     if collection.placement:
         change = _placed_change(collection, effect, encoded)
     else:
         change = _change_in(collection, collection.bucket(encoded), encoded, effect, [])
-    return change._replace(entries=[*change.entries, *[CheckVersion(key, 0) for key in absent]]) if absent else change
+    return change._replace(searches=searches) if searches else change
 
 
 def _placed_change(collection: Collection, effect: Effect, encoded: bytes) -> Change:
@@ -197,7 +199,7 @@ def operations_of(
     has_repetitions = len(first) < len(changes)
     needs_journal, is_described = has_repetitions or bool(shared or commit), False
     for key, before in first.items():
-        bucket, _, _, _, after, description, _, _ = last[key]
+        bucket, _, _, _, after, description, _, _, _ = last[key]
         version = before.row.version if before is not None else 0
         writes[key] = PutIf(key, after.content, version) if after is not None else Delete(key, version)
         if description:
@@ -227,7 +229,7 @@ def record(journal: Journal, collection: Collection, changes: Sequence[Change]) 
     roots = collection.roots
     for home in homes_of(collection, changes):
         journal.pass_home(roots[home])
-    for bucket, _, key, _, after, description, _, _ in changes:
+    for bucket, _, key, _, after, description, _, _, _ in changes:
         journal.add(roots[bucket], key, description, after.content if after is not None else None)
 
 
@@ -281,9 +283,7 @@ def _merged_entries(changes: Sequence[Change], owners: Mapping[bytes, Row | None
     written: dict[bytes, bytes | None] = {}  # the owners after the operations so far
     for encoded, entry in [(change.encoded_id, entry) for change in changes for entry in change.entries]:
         key = entry.key
-        if isinstance(entry, CheckVersion):
-            unique.append(entry)
-        elif kind_of(key) != UNIQUE_ENTRY:
+        if kind_of(key) != UNIQUE_ENTRY:
             if others.pop(key, None) is None:
                 others[key] = entry
         elif not isinstance(entry, Delete):

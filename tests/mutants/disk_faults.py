@@ -151,7 +151,7 @@ FAULTS = (
         (
             Edit(
                 "zkv/storage/segment_format.py",
-                "if len(body) != length or crc32(body) != expected:",
+                "if len(body) != length or crc32(body, 0) != expected:",
                 "if len(body) != length:",
             ),
         ),

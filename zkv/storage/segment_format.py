@@ -21,7 +21,8 @@ The salt is random and seeds the CRCs of record headers, so that no stored value
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
-from zlib import crc32
+
+from zkv.core.shard.blocks import crc32
 
 _MAGIC = b"zkvlog\x00\x01"
 _HEADER = struct.Struct("<8sIIQQ")
@@ -34,7 +35,7 @@ _POSITION = struct.Struct("<Q")
 HEADER_BYTES = _HEADER.size + _CRC.size
 RECORD_BYTES = _PREFIX.size + _BODY.size
 BODY_BYTES_MAX = 1 << 30
-END_MARK = _BODY.pack(crc32(b""), 0)  # as a sealed body
+END_MARK = _BODY.pack(crc32(b"", 0), 0)  # as a sealed body
 END_MARK_BYTES = RECORD_BYTES
 
 
@@ -50,7 +51,7 @@ class SegmentHeader:
     def encode(self) -> bytes:
         """The first HEADER_BYTES bytes of the file."""
         fields = _HEADER.pack(_MAGIC, self.salt, self.head, self.number, self.base)
-        return fields + _CRC.pack(crc32(fields))
+        return fields + _CRC.pack(crc32(fields, 0))
 
     def position_of(self, offset: int) -> int:
         """The position in the log of the record at this file offset."""
@@ -63,7 +64,7 @@ def decode_header(data: bytes) -> SegmentHeader | None:
         return None
     fields = data[: _HEADER.size]
     magic, salt, head, number, base = _HEADER.unpack(fields)
-    if magic != _MAGIC or _CRC.unpack_from(data, _HEADER.size)[0] != crc32(fields):
+    if magic != _MAGIC or _CRC.unpack_from(data, _HEADER.size)[0] != crc32(fields, 0):
         return None
     return SegmentHeader(salt, bool(head), number, base)
 
@@ -71,7 +72,7 @@ def decode_header(data: bytes) -> SegmentHeader | None:
 def seal(body: bytes) -> bytes:
     """Return the body with its CRC and length before it: the part of a record that is independent of position."""
     assert len(body) < BODY_BYTES_MAX, "the batch of one turn is far smaller"
-    return _BODY.pack(crc32(body), len(body)) + body
+    return _BODY.pack(crc32(body, 0), len(body)) + body
 
 
 def room_for(sealed: bytes) -> int:
@@ -97,7 +98,7 @@ def records(data: bytes, header: SegmentHeader) -> Iterator[tuple[int, bytes]]:
         start = offset + RECORD_BYTES
         body = data[start : start + length]
         (expected,) = _CRC.unpack_from(data, offset + _PREFIX.size)
-        if len(body) != length or crc32(body) != expected:
+        if len(body) != length or crc32(body, 0) != expected:
             return
         offset = start + length
         yield offset, body

@@ -3,7 +3,6 @@
 To measure another release, run this file by its path with that release's Python. Each release restores its own backup.
 The times are those of all processes, with their periodic work. A step ends when the files of the engines have
 stopped changing, so a join includes the clean-up of the old replicas. A GB counts keys and values once.
-While a node's files have under 256 MiB, each clean-up rewrites all of them, so a small join costs more for each GB.
 """
 
 import argparse

@@ -4,8 +4,8 @@ RocksDB compacts only when writes fill its levels. A full disk gets no writes, s
 """
 
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from itertools import groupby
 from pathlib import Path
@@ -21,6 +21,7 @@ from zkv.storage.rocks_garbage import LARGE, Garbage, Span
 from zkv.storage.rocks_manifest import extend_copy
 
 LEVELS_PER_COMPACTION: Final = 3  # a compaction below the first level reads at most this multiple of its size
+_OVERLAPS_PER_LEVEL: Final = 32  # a narrow file ends once it overlaps this fraction of the first level's size
 _MIB: Final = 1024 * 1024
 _GARBAGE_KEY: Final = PRIVATE_PREFIX + b"garbage"
 _STORED_BYTES_MIN: Final = _MIB  # less garbage is forgotten at a restart
@@ -173,8 +174,7 @@ class RocksSpace:
     def adapt(self, free: int, pressure: Pressure) -> None:
         option = self.compaction_option(free)
         if option:
-            with suppress(Exception):  # the option holds, also if RocksDB finds no space for its file of options
-                self._db.set_options(option)
+            self._set_options(option)
         self.backlog = self._measure_backlog()
         self._pressure = pressure
         self._checks += 1
@@ -238,12 +238,35 @@ class RocksSpace:
     def _compact(self, spans: list[Span]) -> None:
         """Compact the spans, in the job's own thread. `compact_range` releases the GIL, and reports no error itself."""
         errors = self._db.property_int_value("rocksdb.background-errors")
-        for span in spans:
-            if not self.is_stopped and _succeeds(self.check_writable):
-                _succeeds(self.store_garbage)  # the compaction flushes the tombstones, and a crash may interrupt it
-                self._db.compact_range(span.start, span.end)
+        has_large_range = any(span.size == LARGE for span in spans)
+        with self._narrow_files() if has_large_range and self._pressure is Pressure.NONE else nullcontext():
+            for span in spans:
+                if not self.is_stopped and _succeeds(self.check_writable):
+                    _succeeds(self.store_garbage)  # the compaction flushes the tombstones, and a crash may interrupt it
+                    self._db.compact_range(span.start, span.end)
         has_new_errors = self._db.property_int_value("rocksdb.background-errors") != errors
         self._failed = has_new_errors or not _succeeds(self.check_writable)
+
+    @contextmanager
+    def _narrow_files(self) -> Iterator[None]:
+        """Let compactions cut the flushed files, so that only the files of a deleted range are rewritten below them.
+
+        A flushed file spans all keys. RocksDB cuts it only on its way into a level above the last, and only where it
+        overlaps more than one compaction may read. Such a level exists if the first level is smaller than the last.
+        """
+        half_of_last = max(self._level_sizes()[-1] // 2, _MIB)
+        self._set_sizes(min(self._level_bytes, half_of_last), self._level_bytes // _OVERLAPS_PER_LEVEL)
+        try:
+            yield
+        finally:
+            self._set_sizes(self._level_bytes, LEVELS_PER_COMPACTION * self._level_bytes)
+
+    def _set_sizes(self, level_bytes: int, compaction_bytes: int) -> None:
+        self._set_options({"max_bytes_for_level_base": str(level_bytes), "max_compaction_bytes": str(compaction_bytes)})
+
+    def _set_options(self, options: dict[str, str]) -> None:
+        with suppress(Exception):  # the options hold, also if RocksDB finds no space for its file of options
+            self._db.set_options(options)
 
     def _end_job(self, now_ms: int) -> None:
         spans, self._compacting = self._compacting, []

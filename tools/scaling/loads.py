@@ -99,7 +99,7 @@ async def _redis_caller(task: Task) -> Call:
             raise zkv.Unavailable(f"the gateway has replied {replies}")
 
     def write() -> bytes:
-        return b"*3\r\n$3\r\nSET\r\n$9\r\ns%08d\r\n$%d\r\n%b\r\n" % (random.randrange(10**6), len(VALUE), VALUE)
+        return b"*3\r\n$3\r\nSET\r\n$9\r\ns%08d\r\n$%d\r\n%b\r\n" % (random.randrange(KEYS), len(VALUE), VALUE)
 
     await send([b"SELECT %b\r\n" % LOADS[task.load].table.removeprefix("redis-").encode(), write()])
     if task.load == "redis_get":  # the keys are absent, and too many for the gateway's cache

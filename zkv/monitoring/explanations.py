@@ -5,6 +5,7 @@ from collections.abc import Collection
 from zkv.core.coordinator.schedulers.hash_borders import serving_nodes
 from zkv.core.coordinator.schedulers.merges import bytes_together_max
 from zkv.core.coordinator.schedulers.splits import split_size
+from zkv.core.formats.redis import is_redis_database
 from zkv.core.placement.shard_counts import spread_size
 from zkv.core.placement.table_placement import ring_of, shard_token
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
@@ -168,7 +169,8 @@ class Explanations:
         if table.partitioner == Partitioner.RANGE and self._map.tuning.balance:
             shards, nodes = self._map.shard_count(table.table), serving_nodes(self._map.nodes.values())
             early = self._state.threshold("early_split_bytes") or threshold
-            above = spread_size(split_size(early, self._map), above, shards, nodes)
+            if not is_redis_database(table.name):
+                above = spread_size(split_size(early, self._map), above, shards, nodes)
             threshold = spread_size(early, threshold, shards - 1, nodes)
         text += f"; it splits above {above} bytes" if above else "; automatic splits by size are off"
         merged_max = bytes_together_max(self._state.threshold("merge_bytes") or 0, threshold)

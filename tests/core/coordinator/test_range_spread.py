@@ -108,17 +108,26 @@ def test_stored_size_applies_even_if_it_equals_the_default() -> None:
     ],
 )
 def test_only_the_full_split_size_divides_an_app(key: bytes, mib: int, shards: int) -> None:
+    assert shards_after_report("documents", key, mib) == shards
+
+
+@pytest.mark.parametrize(("mib", "shards"), [(200, 1), (1_100, 2)])
+def test_only_the_full_split_size_divides_a_redis_database(mib: int, shards: int) -> None:
+    assert shards_after_report("redis-0", b"2000/", mib) == shards
+
+
+def shards_after_report(table: str, key: bytes, mib: int) -> int:
     cluster = FakeCluster("n1", "n2", "n3")
     cluster.run_until(lambda: cluster.serves("default"))
-    command = admin.create_table("documents", 1, partitioner="range", delimiter="/").command
+    command = admin.create_table(table, 1, partitioner="range", delimiter="/").command
     assert isinstance(command, m.CreateTable)
     cluster.ask(command)
-    cluster.run_until(lambda: cluster.serves("documents"))
-    [info] = cluster.shards_of("documents")
+    cluster.run_until(lambda: cluster.serves(table))
+    [info] = cluster.shards_of(table)
     leader = info.leader_member()
     assert leader is not None
     report = m.ShardStatsReport(leader.node, (m.ShardStats(info.shard, info.range_version, key, mib << 20, 0),))
     cluster.coordinator.receive(cluster.nodes[leader.node].source, report)
     for _ in range(10):
         cluster.turn(500)
-    assert len(cluster.shards_of("documents")) == shards
+    return len(cluster.shards_of(table))

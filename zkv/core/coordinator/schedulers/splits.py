@@ -2,7 +2,8 @@
 
 The split size doubles as the cluster gets more shards (`split_size`), so that the map stays small. A shard above
 `early_size` is still split if it is written so fast that a copy of it could not catch up. A range table with
-few shards for the nodes splits at a smaller size (`spread_size`), unless balancing is off or that divides an app.
+few shards for the nodes splits at a smaller size (`spread_size`), unless balancing is off. That does not divide an
+app or a Redis database, whose transactions and pipelines would then need two phases.
 
 A shard is hot if its request rate exceeds both `split_requests` and HOT_SHARE of the average rate of a node. It must be
 hot in every report of its leader for `hot_ms`, so a short burst causes no split. An evenly loaded table is split until
@@ -33,6 +34,7 @@ from zkv.core.coordinator.state.replace_plan import Cause, roll_back
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.formats.app_borders import can_divide_app
 from zkv.core.formats.documents import DOCUMENTS
+from zkv.core.formats.redis import is_redis_database
 from zkv.core.placement.shard_counts import spread_size
 from zkv.core.protocol import settings
 from zkv.core.protocol.messages import ShardStats
@@ -241,7 +243,8 @@ class SplitScheduler:
         info = shard_map.shards.get(size.shard) if size.size_split_key and shard_map.tuning.balance else None
         if info is None or info.partitioner != Partitioner.RANGE:
             return False
-        if final_name(shard_map.tables[info.table].name) == DOCUMENTS and can_divide_app(size.size_split_key):
+        name = final_name(shard_map.tables[info.table].name)
+        if is_redis_database(name) or (name == DOCUMENTS and can_divide_app(size.size_split_key)):
             return False
         shards = _planned_shard_count(planned, info.table) if planned else shard_map.shard_count(info.table)
         above = spread_size(self._early_size, self._split_size, shards, shard_map.accepting_nodes)

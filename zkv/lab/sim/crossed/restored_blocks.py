@@ -143,7 +143,7 @@ class RestoredBlocks:
                 yield ops.put(row.key, (yield from upload.finish()), table=name, ttl_s=row.ttl_ms / 1_000 or None)
 
     def _check_rows(self, table: str) -> Steps[None]:
-        yield Pause(4 * _SHORT_TTL_MS / 1_000)
+        yield Pause(1 + 4 * _SHORT_TTL_MS / 1_000)  # a new leader can start the shard clock a second late
         rows, passed_ms = self._written[table], self._scene.world.now_us // 1_000
         entries = (yield Together([ops.get_entry(row.key, table=table) for row in rows])) if rows else []
         for row, first in zip(rows, entries, strict=True):

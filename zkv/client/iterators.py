@@ -127,6 +127,7 @@ class ChangeIterator(_Feed[Prefetch[ChangeBatch]]):
     def __init__(
         self, feed: Changefeed, timeout_s: Duration | None, fetch: Fetch[ChangeBatch, Prefetch[ChangeBatch]]
     ) -> None:
+        feed.is_awaited = True
         super().__init__(feed, timeout_s, fetch)
         self._receive()
 
@@ -160,6 +161,10 @@ class AsyncChangeIterator(_Feed[Awaitable[ChangeBatch]]):
 
     async def begin(self) -> None:
         """Return when the feed has begun: it returns every later change. The first iteration does this, too."""
+        self._feed.is_awaited = True  # the start is sent once the caller of `watch` yields to the event loop
+        await self._begin()
+
+    async def _begin(self) -> None:
         if not self._has_begun:
             if self._pending is None:
                 self._pending = self._request_start()
@@ -170,7 +175,7 @@ class AsyncChangeIterator(_Feed[Awaitable[ChangeBatch]]):
         return self
 
     async def __anext__(self) -> Change:
-        await self.begin()
+        await self._begin()
         while not self._changes:
             if self._pending is None:
                 self._pending = self._request_next()

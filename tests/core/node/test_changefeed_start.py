@@ -1,5 +1,6 @@
-"""A changefeed of documents begins after each transaction that had committed before (rule 32)."""
+"""A changefeed begins after each transaction that had committed before (rule 32)."""
 
+import pytest
 from msgspec.structs import replace
 
 from tests.core.node.shard_clocks import batch
@@ -7,7 +8,7 @@ from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import as_part
 from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.raft.messages import EntryKind
-from zkv.core.shard.changefeed.messages import Changes, ReadChanges
+from zkv.core.shard.changefeed.messages import BeginChanges, Changes, ReadChanges
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.commands import Put, Reason, Written
 from zkv.core.shard.transactions.records import CommitShard, ResolveTransactions, encode
@@ -33,8 +34,8 @@ class Locked(Trio):
         part = as_part(batch(number, Put(key, b"")), commit_shard=CommitShard(TableId(2), b"z", number + 9, 1))
         assert isinstance(self.answer(self.name, part)[0], Written)
 
-    def begin(self, prefix):
-        self.ask(self.name, ReadChanges(99, SHARD, 1, 700, b"", b"", prefix, b"", 20_000))
+    def begin(self, prefix, kind=ReadChanges):
+        self.ask(self.name, kind(99, SHARD, 1, 700, b"", b"", prefix, b"", 20_000))
         return self.replies()
 
     def replies(self, wait_ms=100):
@@ -42,9 +43,10 @@ class Locked(Trio):
         return [reply for reply in self.answers[self.name] if reply.id == 99]
 
 
-def test_feed_begins_after_a_committed_transaction_and_ignores_later_ones():
-    shard = Locked()
-    assert shard.begin(b"a/") == []
+@pytest.mark.parametrize(("table", "kind"), [(DOCUMENTS, ReadChanges), ("default", BeginChanges)])
+def test_feed_begins_after_a_committed_transaction_and_ignores_later_ones(table, kind):
+    shard = Locked(table)
+    assert shard.begin(b"a/", kind) == []
     shard.lock(2, b"a/2")
     replica = shard.node.host.activate(shard.node.host.hosted[SHARD])
     replica.propose(EntryKind.RESOLVE, encode(ResolveTransactions(((shard.transaction, True),))))
@@ -65,6 +67,6 @@ def test_feed_does_not_begin_while_the_outcome_is_unknown():
     assert [reply.reason for reply in shard.replies(700)] == [Reason.TIMEOUT]
 
 
-def test_feeds_of_other_prefixes_and_tables_do_not_wait():
+def test_feeds_of_other_prefixes_and_unawaited_feeds_do_not_wait():
     for shard, prefix in ((Locked(), b"b/"), (Locked(), b"0/"), (Locked("default"), b"a/")):
         assert shard.begin(prefix) == [Changes(99, (), position_of(1))]

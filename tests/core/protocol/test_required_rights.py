@@ -28,7 +28,7 @@ from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutPiece
-from zkv.core.shard.changefeed.messages import ReadChanges
+from zkv.core.shard.changefeed.messages import BeginChanges, ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease, RenewWithHits
@@ -172,6 +172,7 @@ GROUP_REQUESTS += [
     (ScanGarbage(*GROUP, False, b"", b"", b"", 1, False), READERS),
     (ScanKeys(*GROUP, False, b"", b"", b"", 1, False), READERS),
     (ReadKeys(*GROUP, False, (b"k",)), READERS),
+    (BeginChanges(*GROUP, b"", b"", b"", b"", 1), READERS),
     (ReadCauses(*GROUP, b"", b"", b"", b"", 1), READERS),
     (ReadPiece(*GROUP, False, (b"k",), 1, 0), READERS),
     (CachedRead(*GROUP, False, (b"k",), ID, 1), READERS),

@@ -8,6 +8,7 @@ from zkv.core.message import Message
 from zkv.core.protocol.features import READ_STAMPS, RESTORED_BLOCKS
 from zkv.core.shard.atomic_batch import AtomicGroup, PutBlock
 from zkv.core.shard.block_puts import without_blocks
+from zkv.core.shard.changefeed.messages import BeginChanges, ReadChanges
 from zkv.core.shard.grants.reservations import Reserve
 from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.large_values.read_groups import ReadHeaders, ScanHeaders
@@ -17,6 +18,7 @@ from zkv.core.shard.stamped_reads import StampedRead, StampedReserve, StampedSca
 # These requests have the same protocol as READ_STAMPS. Each earlier form lacks only the last fields.
 _EARLIER: Final[dict[type[Message], type[Message]]] = {
     StampedRead: ReadHeaders,
+    BeginChanges: ReadChanges,
     ScanJobs: ScanHeaders,
     StampedScan: ScanHeaders,
     StampedReserve: Reserve,

@@ -30,7 +30,7 @@ from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
-from zkv.core.shard.changefeed.messages import ReadChanges
+from zkv.core.shard.changefeed.messages import BeginChanges, ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease, RenewWithHits
@@ -160,6 +160,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     WaitForChange: Right.READ,
     WaitInLine: Right.WRITE,  # it delays those behind it
     ReadChanges: Right.READ,
+    BeginChanges: Right.READ,
     PauseWrites: Right.READ,
     PinChanges: Right.READ,
     PinChangesAndClock: Right.READ,

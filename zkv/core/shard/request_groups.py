@@ -6,7 +6,7 @@ A request group is one message with operations of one client for one shard. It i
 from collections.abc import Iterable
 
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, PutBlock, batch_overhead_bytes
-from zkv.core.shard.changefeed.messages import CausedChanges, Changes, ReadChanges
+from zkv.core.shard.changefeed.messages import BeginChanges, CausedChanges, Changes, ReadChanges
 from zkv.core.shard.commands import (
     GROUP_BYTES,
     OPERATION_BYTES,
@@ -57,7 +57,7 @@ from zkv.core.shard.waiting.messages import Changed, WaitForChange, WaitInLine
 WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
 _Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage | ScanJobs | StampedScan
 _Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead | StampedRead
-ReadingGroup = _Reads | _Scans | WaitForChange | WaitInLine | ReadChanges | HeaderReads
+ReadingGroup = _Reads | _Scans | WaitForChange | WaitInLine | ReadChanges | BeginChanges | HeaderReads
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites | PinChanges | PinChangesAndClock  # for the leader of the shard
 _OfPins = PinnedGroup | SnapshotHeaders | SpareGroup
 ReservationGroup = Reserve | StampedReserve | EndReservation | RenewReservation | CompareAgeClock

@@ -95,6 +95,7 @@ class ChangeWindow(NamedTuple):
     table: int
     is_retry: bool = False
     wants_causes: bool = False
+    is_awaited: bool = False  # see Changefeed
 
 
 class ChangePage(NamedTuple):
@@ -135,6 +136,9 @@ class Changefeed:
 
     `ranges` covers all partition keys in order, without gaps. The position of a range passes a change only when
     `take_batch` hands that change to the caller.
+
+    `is_awaited` says that the caller waits for the start before it writes. Only then may the start wait for
+    transactions: otherwise the feed could begin after such a write, and miss it.
     """
 
     def __init__(
@@ -162,6 +166,7 @@ class Changefeed:
         self.table_id, ranges = (0, (RangePosition(b"", b"", b""),)) if after is None else decode_cursor(after)
         self.ranges = [FeedRange(*key_range) for key_range in ranges]
         self.is_resumed = after is not None
+        self.is_awaited = False
         self._only: bytes | None = None
 
     def start_request(self) -> "ChangesRequest":

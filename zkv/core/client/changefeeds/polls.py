@@ -125,6 +125,7 @@ class ChangefeedPolls:
             feed.table_id,
             is_retry,
             feed.wants_causes,
+            feed.is_awaited,
         )
         if feed.is_resumed and not key_range.position:
             what = "the cursor is of a changefeed with another prefix"

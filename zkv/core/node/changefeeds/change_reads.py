@@ -11,7 +11,7 @@ from zkv.core.node.changefeeds.history_cleaner import HistoryCleaner
 from zkv.core.node.changefeeds.retention import RetentionKeeper
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.raft.replica import Role
-from zkv.core.shard.changefeed.messages import Changes, ReadChanges
+from zkv.core.shard.changefeed.messages import BeginChanges, Changes, ReadChanges
 from zkv.core.shard.changefeed.page import common_range, read_changes
 from zkv.core.shard.changefeed.records import has_all, position_of
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
@@ -21,6 +21,7 @@ from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.core.shardmap.map_follower import MapFollower
+from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.ids import ShardId
 
@@ -80,11 +81,16 @@ class ChangeReads:
     def holders_at_start(self, machine: ShardStateMachine, group: ReadChanges) -> set[TransactionId]:
         """The transactions whose outcome a new changefeed must wait for, before `accept` gets it (rule 32).
 
-        A change stream must not show a write that was acknowledged before it was opened. Feeds of other tables do not
-        wait: an asyncio client can write before its feed has begun, and a later start would miss that write.
+        A feed must not show a part of a transaction that was acknowledged before it was opened. Outside the table
+        `documents`, only BeginChanges waits: the sender of a ReadChanges may write before its feed has begun, and a
+        later start would miss that write.
         """
-        if group.position or not machine.transactions.prepared or not has_documents(self._follower, machine):
+        if group.position or not machine.transactions.prepared:
             return set()
+        if not isinstance(group, BeginChanges) and not has_documents(self._follower, machine):
+            return set()
+        if machine.descriptor.partitioner == Partitioner.HASH:
+            return machine.transactions.writers_in(group.start, group.end)
         return machine.transactions.writers_in(group.prefix, after_prefix(group.prefix))
 
     def accept(self, hosted: Hosted, machine: ShardStateMachine, group: ReadChanges, route: ReplyRoute) -> None:

@@ -43,6 +43,13 @@ class ReadChanges(Message, tag=6, frozen=True, gc=False):
         return 1
 
 
+class BeginChanges(ReadChanges, tag=59, frozen=True, gc=False):
+    """As ReadChanges without a position, but the feed begins after all committed transactions. Protocol version 8.
+
+    The start can wait for locks, and writes that are sent meanwhile can precede it.
+    """
+
+
 class Changes(Message, tag=6, frozen=True, gc=False):
     """Changes: user key, version, and the new value; None: the row was deleted, or has expired.
 

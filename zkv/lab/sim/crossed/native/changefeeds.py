@@ -49,6 +49,7 @@ class Consumer:
         """Run one round: begin the feed if necessary, and read its next changes."""
         if self._reading is None:
             feed = Changefeed(self._table, prefix=None, keep_s=_KEEP_S, after=None)
+            feed.is_awaited = True
             reading = _Reading(feed, self._scene.now_ns())
             try:
                 yield feed.start_request()
@@ -83,6 +84,8 @@ class Consumer:
             return
         value = stored.first if isinstance(stored, LargeValue) else stored
         if (writer := self._model.writer_of(value)) is not None:
+            if writer.effect == "done" and writer.ended_ns is not None and writer.ended_ns < reading.asked_ns:
+                raise InvariantViolation(f"a changefeed of {self._table} has returned the earlier write of {writer}")
             reading.writes.add((change.key, writer))
             value = (writer.writes.get(row) or b"") if isinstance(stored, LargeValue) else value  # its pieces are gone
         operation = self._model.add("change", 0)  # a change may be read at any later time

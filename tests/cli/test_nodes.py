@@ -127,12 +127,18 @@ def test_tune_changes_and_shows_settings(zkv: Zkv) -> None:
     defaults = {"balance": "on", "grace_s": 60.0, "moves_per_node": 1, "bytes_per_s": 64 * mib}
     defaults |= {"split_bytes": 1024 * mib, "split_requests": 1_000, "merge_bytes": 16 * mib}
     defaults |= {"hot_s": 20.0, "cold_s": 3_600.0, "gather": "on", "spread": "on"}
-    defaults |= {"scrub_bytes_per_s": mib, "scrub_every_s": 86_400, "election_s": 0.6}
+    defaults |= {"scrub_bytes_per_s": mib, "scrub_every_s": 86_400, "election_s": 0.6, "history_bytes": 64 * mib}
     assert json.loads(zkv("tune", "--json")[1]) == defaults
     words = "--balance off --grace 5 --moves 3 --rate 2000000 --split off --merge off --hot off --hot-for 5 --cold 60"
     code, output, _ = zkv("tune", *words.split(), "--gather", "off", "--scrub", "off", "--json")
     changed = {"balance": "off", "grace_s": 5.0, "moves_per_node": 3, "bytes_per_s": 2_000_000, "gather": "off"}
-    changed |= {"spread": "on", "scrub_bytes_per_s": 0, "scrub_every_s": 86_400, "election_s": 0.6}
+    changed |= {
+        "spread": "on",
+        "scrub_bytes_per_s": 0,
+        "scrub_every_s": 86_400,
+        "election_s": 0.6,
+        "history_bytes": 64 * mib,
+    }
     assert (code, json.loads(output)) == (
         0,
         changed | {"split_bytes": 0, "split_requests": 0, "merge_bytes": 0, "hot_s": 5, "cold_s": 60},

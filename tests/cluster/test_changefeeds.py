@@ -169,3 +169,30 @@ def test_ctrl_c_ends_the_watch_command(client: zkv.Client, zkv_cluster: Cluster)
             client.put("k", "v", table=TABLE)
         process.send_signal(signal.SIGINT)
         assert "Traceback" not in process.stderr.read()
+
+
+def test_feed_has_no_part_of_an_acknowledged_transaction(zkv_cluster: Cluster) -> None:
+    keys = [f"key{number}" for number in range(12)]
+
+    async def first_keys() -> list[bytes]:
+        async with await zkv.connect_async(zkv_cluster.address, timeout_s=20) as own:
+            async with own.transaction() as txn:
+                for key in keys:
+                    txn.put(key, "", table="spread")
+            awaited = own.watch(table="spread")
+            await awaited.begin()
+            unawaited = own.watch(table="spread")
+            await own.put("later", "", table="spread")
+            return [(await anext(feed)).key for feed in (unawaited, awaited)]
+
+    with zkv_cluster.client(timeout_s=20) as client:
+        client.create_table("spread", shards=4)
+        for _ in range(10):
+            with client.transaction() as txn:
+                for key in keys:
+                    txn.put(key, "", table="spread")
+            feed = client.watch(table="spread")
+            client.put("later", "", table="spread")
+            assert next(feed).key == b"later"
+            assert asyncio.run(first_keys()) == [b"later"] * 2
+        client.drop_table("spread")

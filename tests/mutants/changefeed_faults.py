@@ -63,4 +63,39 @@ FAULTS = (
         tests=("tests/core/node/test_changefeeds.py",),
         why=_UNTRIED,
     ),
+    Mutant(
+        "changefeed ignores dropped changes of app rows",
+        "36",
+        "a backup point lacks jobs without an error",
+        (
+            Edit(
+                "zkv/core/shard/changefeed/history.py", "self.sequences if with_apps else [self._main]", "[self._main]"
+            ),
+        ),
+        seeds=0,
+        tests=("tests/core/shard/test_app_history.py",),
+        why=_UNTRIED,
+    ),
+    Mutant(
+        "app rows share the history of documents",
+        "36",
+        "cached results end a change stream",
+        (
+            Edit(
+                "zkv/core/shard/changefeed/history.py", "if self.separates_apps and kind_of(key) else", "if False else"
+            ),
+        ),
+        seeds=0,
+        tests=("tests/core/shard/test_app_history.py",),
+        why=_UNTRIED,
+    ),
+    Mutant(
+        "native changefeed begins without asking for locks",
+        "32",
+        "a feed shows a part of an earlier transaction",
+        (Edit("zkv/core/node/changefeeds/change_reads.py", "not isinstance(group, BeginChanges) and ", ""),),
+        seeds=0,
+        tests=("tests/core/node/test_changefeed_start.py",),
+        why=_UNTRIED,
+    ),
 )

@@ -19,7 +19,7 @@ FAULTS = (
         "point ignores dropped changes",
         "70",
         "a restore lacks acknowledged writes",
-        (Edit(_PINNED, "and has_all(machine.history.parts, start, end, position_of(counter + 1))", ""),),
+        (Edit(_PINNED, "and machine.history.has_all(start, end, position_of(counter + 1))", ""),),
         seeds=0,
         tests=_TESTS,
         why="few seeds have enough changes between two points",

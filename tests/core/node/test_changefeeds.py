@@ -3,12 +3,18 @@
 from itertools import count
 
 import pytest
+from msgspec.structs import replace
 
 from tests.core.node.three_nodes import NAMES, RIGHT, SHARD, Trio
+from zkv import limits
+from zkv.core.formats import apps
+from zkv.core.protocol.cluster_recovery import SettingsCopy
+from zkv.core.shard.changefeed.history import ChangeHistory
 from zkv.core.shard.changefeed.messages import Changes, ReadChanges
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.commands import MAJORITY, Delete, Operation, Put, Reason, Rejected, WriteGroup, Written
 from zkv.core.shard.request_groups import GroupReply
+from zkv.core.shardmap.messages import MapSnapshot
 from zkv.ids import ClientId, ShardId
 
 KEEP_MS = 20_000
@@ -18,8 +24,8 @@ CLIENT = ClientId(b"\0\0\0\0\0\x09" + b"a" * 10)
 class Feed:
     """A cluster with one client that writes and reads changes at the leader."""
 
-    def __init__(self) -> None:
-        self.trio = Trio()
+    def __init__(self, trio: Trio | None = None) -> None:
+        self.trio = trio or Trio()
         self.numbers = count(1)
         self.range_version = 1
 
@@ -146,3 +152,54 @@ def test_longest_retention_that_is_still_needed_applies(feed: Feed) -> None:
     machine = feed.trio.machines[feed.leader()].node.host.hosted[SHARD].machine
     assert machine is not None
     assert machine.history.keep_ms == KEEP_MS // 2
+
+
+class Documents(Trio):
+    def map(self) -> MapSnapshot:
+        snapshot = super().map()
+        return replace(snapshot, tables=(replace(snapshot.tables[0], name=apps.TABLE),))
+
+
+def histories(feed: Feed) -> list[ChangeHistory]:
+    return [feed.trio.machines[name].node.host.hosted[SHARD].machine.history for name in NAMES]
+
+
+def test_cached_results_are_dropped_and_deleted_without_documents(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "KEPT_CHANGES_BYTES", 3_200)
+    feed = Feed(Documents())
+    start = feed.changes(b"").position
+    feed.write(Put(b"0123456789abcdef/d1", b"order"), *[Put(apps.result_key("shop", b"page"), bytes(1_000))] * 20)
+    feed.trio.run(lambda: all(feed.stored(name) == 4 for name in NAMES), step_ms=50)
+    (page,) = feed.trio.answer(feed.leader(), replace(feed.request(start), prefix=b"0123456789abcdef"))
+    assert page == Changes(9, ((b"0123456789abcdef/d1", 1, b"order"),), position_of(22))
+    assert feed.read(start).reason == Reason.HISTORY_GONE
+    assert [version for _, version, _ in feed.changes(position_of(19)).changes] == [19, 20, 21]
+
+
+def test_app_rows_are_kept_apart_once_all_replicas_are_upgraded() -> None:
+    feed = Feed(Documents())
+    old = feed.trio.machines[feed.trio.others(feed.leader())[0]]
+    old.protocol = 7
+    feed.write(Put(b"a", b""))
+    start = feed.changes(b"").position
+    feed.write(Put(apps.result_key("shop", b"page"), b"1"))
+    feed.trio.pass_ms(1_500, step_ms=50)
+    assert not any(one.separates_apps for one in histories(feed))
+    old.protocol = 8
+    feed.write(Put(b"a", b"2"))
+    feed.trio.run(lambda: all(one.separates_apps for one in histories(feed)), step_ms=50)
+    feed.write(Put(apps.result_key("shop", b"page"), b"3"))
+    assert [value for _, _, value in feed.changes(start).changes] == [b"1", b"2", b"3"]
+
+
+def test_size_reaches_all_replicas_and_outlasts_a_leader_with_older_settings(feed: Feed) -> None:
+    first = feed.leader()
+    feed.changes(b"")
+    for name in NAMES:
+        version = 2 if name == first else 1
+        feed.trio.machines[name].node._settings.copy = SettingsCopy(version, b"", {"history_bytes": version * 1_000})
+    feed.trio.run(lambda: all(one.size.bytes_max == 2_000 for one in histories(feed)), step_ms=50)
+    feed.trio.machines[first].paused = True
+    feed.write(Put(b"a", b""))
+    feed.trio.pass_ms(1_500, step_ms=50)
+    assert [one.size.bytes_max for one in histories(feed)] == [2_000] * 3

@@ -18,7 +18,8 @@ def keep(shard: Shard, keep_ms: int = 1_000, drop_to: int = 0) -> None:
 
 
 def seen(shard: Shard, position: bytes = b"") -> list[Seen]:
-    found = shard.machine.kept_changes(position)
+    info = shard.machine.descriptor
+    found = shard.machine.history.read(info.start, info.end, position)
     changes = [unpack_change(key[SPACE_BYTES:], value) for key, value in found]
     return [change[:3] for change in changes if not change.is_only_ttl]
 

@@ -223,4 +223,4 @@ def test_recent_changes_in_memory_equal_the_stored_ones(monkeypatch: pytest.Monk
         shard.write(number, Put(b"d%d" % (number % 3), b""))
         stored = list(stored_changes(shard))
         for first in range(1, number + 2):
-            assert list(shard.machine.kept_changes(position_of(first))) == stored[first - 1 :]
+            assert list(shard.machine.history.read(b"", b"", position_of(first))) == stored[first - 1 :]

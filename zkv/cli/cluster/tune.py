@@ -35,6 +35,10 @@ ScrubOption = Annotated[
 ScrubEveryOption = Annotated[
     int | None, typer.Option(metavar="SECONDS", min=0, help="Least time between the starts of two scrubs of a node.")
 ]
+HistoryOption = Annotated[
+    int | None,
+    typer.Option(metavar="BYTES", help="Changes that a shard keeps for streams and backups: 16 MiB to 16 GiB."),
+]
 
 
 def tune(
@@ -71,6 +75,7 @@ def tune(
     scrub: ScrubOption = None,
     scrub_every: ScrubEveryOption = None,
     election: ElectionOption = None,
+    history: HistoryOption = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
     as_json: o.JsonOption = False,
@@ -100,6 +105,7 @@ def tune(
         s.SCRUB_RATE: _number_or_off("--scrub", scrub),
         s.SCRUB_EVERY_S: scrub_every,
         s.ELECTION_MS: election,
+        s.HISTORY_BYTES: history,
     }
     requests = [admin.set_settings(wanted)] if any(value is not None for value in wanted.values()) else []
     if spread is not None:

@@ -25,6 +25,7 @@ CLOCK_IN_BATCH: Final = Feature(7, "the shard clock in the log entry of the writ
 SNAPSHOT_BLOCKS: Final = Feature(8, "the rows of a snapshot as blocks")
 USER_RATES: Final = Feature(7, "the rate limit of a user")
 READ_STAMPS: Final = Feature(8, "a reply that says since when its rows are unchanged")
+AWAITED_FEEDS: Final = Feature(8, "a changefeed that begins after the committed transactions")
 RESTORED_BLOCKS: Final = Feature(8, "a block of restored rows")
 
 

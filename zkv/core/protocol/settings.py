@@ -125,6 +125,9 @@ ELECTION_MS: Final = _declare(
         "election_ms", "the election timeout", limits.ELECTION_MS_MIN, b"ch", 6, limits.ELECTION_MS_MIN, ELECTION_MS_MAX
     )
 )
+HISTORY_BYTES: Final = _declare(
+    Setting("history_bytes", "the size of the history", limits.KEPT_CHANGES_BYTES, b"c_history_bytes", 8, 2**24, 2**34)
+)
 
 # The highest ELECTION_MS so far. It is stored like a setting, but only the coordinator sets it (rule 78).
 LONGEST_ELECTION_MS: Final = ELECTION_MS._replace(name="longest_election_ms")

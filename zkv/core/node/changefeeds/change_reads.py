@@ -8,12 +8,13 @@ from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node import refusals
 from zkv.core.node.changefeeds.document_changes import has_documents, with_document_headers
 from zkv.core.node.changefeeds.history_cleaner import HistoryCleaner
+from zkv.core.node.changefeeds.history_options import HistoryOptions
 from zkv.core.node.changefeeds.retention import RetentionKeeper
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.raft.replica import Role
 from zkv.core.shard.changefeed.messages import BeginChanges, Changes, ReadChanges
-from zkv.core.shard.changefeed.page import common_range, read_changes
-from zkv.core.shard.changefeed.records import has_all, position_of
+from zkv.core.shard.changefeed.page import common_range, read_changes, wants_apps
+from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.large_values.read_groups import KnowsHeaders, in_pieces
@@ -57,7 +58,8 @@ class ChangeReads:
         self._follower = follower
         self._host = host
         self._reply = reply
-        self._retention = RetentionKeeper(host)
+        self.options = HistoryOptions(follower)
+        self._retention = RetentionKeeper(host, self.options)
         self._cleaner = HistoryCleaner(host)
         self.waiting: dict[ShardId, list[WaitingRead]] = {}
         self._seen: dict[ShardId, ShardState] = {}  # when the waiting reads were last looked at
@@ -168,7 +170,7 @@ class ChangeReads:
         if not group.position:
             self._reply(read.route, _beginning(machine, read, now))
             return True
-        if not has_all(machine.history.parts, *common_range(machine, group), read.position):
+        if not machine.history.has_all(*common_range(machine, group), read.position, with_apps=wants_apps(group)):
             detail = "the shard has dropped changes after the cursor"
             self._reply(read.route, Rejected(group.id, Reason.HISTORY_GONE, EFFECT_NONE, detail))
             return True
@@ -199,7 +201,7 @@ class ChangeReads:
 
 def _beginning(machine: ShardStateMachine, read: WaitingRead, now: bytes) -> Changes | Rejected:
     """Where a new changefeed begins: at its arrival, or now if the shard has not kept all changes since then."""
-    if read.position > position_of(max(part.dropped for part in machine.history.parts)):
+    if read.position > position_of(max(part.dropped for one in machine.history.sequences for part in one.parts)):
         return Changes(read.group.id, (), read.position)
     return _amid_parts(read.group) if machine.transactions.is_applying_parts else Changes(read.group.id, (), now)
 

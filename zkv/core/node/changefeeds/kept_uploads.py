@@ -1,9 +1,9 @@
 """Keeps the pieces of replaced documents for change streams, because a change has only the header of a large value."""
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from zkv import limits
 from zkv.core.shard.key_layout import unpack_row
 from zkv.core.shard.large_values.rows import piece_key
 from zkv.core.shard.large_values.uploads import UploadKey, UploadRecord
@@ -20,8 +20,9 @@ class Versions(NamedTuple):
 
 
 class KeptUploads:
-    """Chooses the unused uploads of one shard that a kept change may name: the newest, up to about KEPT_CHANGES_BYTES.
+    """Chooses the unused uploads of one shard that a kept change may name: the newest, up to the history's size.
 
+    Each sequence of changes has this limit, so large cached results do not displace documents.
     Nothing is stored. A new leader notes later versions, and so keeps an upload longer.
     """
 
@@ -35,12 +36,13 @@ class KeptUploads:
         for key in [key for key in records if key not in known][:_READS_MAX]:
             known[key] = _versions(machine, records[key])
         others: list[UploadRecord] = []
-        size = 0
+        sizes: Counter[int] = Counter()  # by the offset of the sequence
         for versions, key in sorted([(known[key], key) for key in records if key in known], reverse=True):
-            if versions.unused < machine.history.dropped or size >= limits.KEPT_CHANGES_BYTES:
+            sequence = machine.history.sequence_of(records[key].key)
+            if versions.unused < sequence.dropped or sizes[sequence.offset] >= machine.history.size.bytes_max:
                 others.append(records[key])
             else:
-                size += records[key].size
+                sizes[sequence.offset] += records[key].size
         return others
 
 

@@ -8,6 +8,7 @@ from collections import deque
 from typing import Final
 
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.node.changefeeds.history_options import HistoryOptions
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
@@ -71,8 +72,9 @@ class Ages:
 class RetentionKeeper:
     """Proposes the entries that set how long each led shard keeps its changes, and that drop old changes."""
 
-    def __init__(self, host: MultiRaft[ShardStateMachine]) -> None:
+    def __init__(self, host: MultiRaft[ShardStateMachine], options: HistoryOptions) -> None:
         self._host = host
+        self._options = options
         self._demands: dict[ShardId, Demands] = {}
         self._ages: dict[ShardId, Ages] = {}
         self._proposed: dict[ShardId, EntryId] = {}
@@ -120,8 +122,7 @@ class RetentionKeeper:
             return
         longest = self._demands_of(hosted, machine).longest(now_ms)
         version = ages.reached_before(now_ms - keep_ms, machine.history.dropped)
-        if version or longest != keep_ms:
-            self._propose(hosted, machine, longest, version)
+        self._propose(hosted, machine, longest, version)
 
     def _demands_of(self, hosted: Hosted, machine: ShardStateMachine) -> Demands:
         known, term = self._demands.get(hosted.shard), hosted.replica.term
@@ -134,7 +135,10 @@ class RetentionKeeper:
         is_pending = proposed.term == replica.term and proposed.index > replica.applied
         if is_pending or not replica.is_current or machine.merging.state.frozen is not None:
             return
-        payload = encode(SetChangeRetention(machine.descriptor.range_version, keep_ms, drop_to))
-        entry = self._host.activate(hosted).propose(EntryKind.CHANGE_RETENTION, payload)
+        range_version = machine.descriptor.range_version
+        wanted = self._options.added_to(SetChangeRetention(range_version, keep_ms, drop_to), replica, machine)
+        if wanted == SetChangeRetention(range_version, machine.history.keep_ms, 0):  # it would change nothing
+            return
+        entry = self._host.activate(hosted).propose(EntryKind.CHANGE_RETENTION, encode(wanted))
         if entry is not None:
             self._proposed[hosted.shard] = EntryId(entry.index, entry.term)

@@ -7,7 +7,7 @@ from typing import Final
 from zkv import limits
 from zkv.core.node.read_views.pinned_shard import PinnedShard, StoredRows
 from zkv.core.raft.ready import EntryId
-from zkv.core.shard.changefeed.records import has_all, position_of, unpack_change
+from zkv.core.shard.changefeed.records import position_of, unpack_change
 from zkv.core.shard.key_layout import SPACE_BYTES, PinningReader, pack_row, unpack_row_with_ttl, with_expiry
 from zkv.core.shard.large_values.messages import StoredValue
 from zkv.core.shard.large_values.rows import with_flags
@@ -37,7 +37,7 @@ def knows_changes(machine: ShardStateMachine, group: PinChanges) -> bool:
     starts = [own.start, *[start for start, _ in since[1:]]]
     return all(
         0 <= machine.counter - counter < COUNTER_STEP // 2
-        and has_all(machine.history.parts, start, end, position_of(counter + 1))
+        and machine.history.has_all(start, end, position_of(counter + 1))
         for start, end, (_, counter) in zip(starts, [*starts[1:], own.end], since, strict=True)
     )
 
@@ -61,7 +61,9 @@ class PinnedChanges(PinnedShard):
 
     def _open_scans(self, machine: ShardStateMachine, rows: PinningReader) -> list[StoredRows]:
         first = min([counter for _, counter in self._since]) + 1
-        return [machine.kept_changes(position_of(first))] if first <= machine.counter else []
+        if first > machine.counter:
+            return []
+        return [machine.history.read(self._own.start, self._own.end, position_of(first))]
 
     def _with_prepared(self, writes: Mapping[bytes, StoredValue | None]) -> StoredRows:
         starts = [start for start, _ in self._since[1:]]

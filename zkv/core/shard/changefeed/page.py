@@ -1,6 +1,7 @@
 """Reads one page of a shard's changes, as of its last finished turn."""
 
 from zkv import limits
+from zkv.core.formats import apps
 from zkv.core.shard.changefeed.messages import CausedChanges, Changes, ReadChanges
 from zkv.core.shard.changefeed.records import position_after, position_of, unpack_change
 from zkv.core.shard.key_layout import SPACE_BYTES
@@ -15,6 +16,11 @@ def common_range(machine: ShardStateMachine, group: ReadChanges) -> tuple[bytes,
     return max(own.start, group.start), min(filter(None, (own.end, group.end)), default=b"")
 
 
+def wants_apps(group: ReadChanges) -> bool:
+    """Whether the request can return app rows, if it reads the table `documents`."""
+    return group.prefix[apps.DIGITS : apps.DIGITS + 1] in (b"", b".")
+
+
 def read_changes(machine: ShardStateMachine, group: ReadChanges, position: bytes) -> Changes:
     """The next changes from `position` on. The page does not end within an atomic batch."""
     found: list[tuple[bytes, int, StoredValue | None]] = []
@@ -22,7 +28,8 @@ def read_changes(machine: ShardStateMachine, group: ReadChanges, position: bytes
     start, end = common_range(machine, group)
     size = last = 0
     is_full = False
-    for count, (engine_key, stored) in enumerate(machine.kept_changes(position), 1):
+    kept = machine.history.read(machine.descriptor.start, machine.descriptor.end, position, with_apps=wants_apps(group))
+    for count, (engine_key, stored) in enumerate(kept, 1):
         change = unpack_change(engine_key[SPACE_BYTES:], stored)
         if is_full and change.version > last:
             break

@@ -18,6 +18,9 @@ from zkv.core.shard.key_layout import TTL_BYTES, VERSION_BYTES
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue, decode_header
 
 RETENTION_RECORD: Final = b"k"  # key in the shard metadata
+APP_RETENTION_RECORD: Final = b"ka"  # the same for the changes of app rows, once the shard keeps them apart
+SIZE_RECORD: Final = b"kz"  # HistorySize
+APP_OFFSET: Final = 1 << 63  # is added to the version in the engine key of a change that is kept apart
 _TOGETHER_BYTES: Final = 2
 _DELETED: Final = b"\0"
 _STORED: Final = b"\1"
@@ -39,6 +42,23 @@ class SetChangeRetention(Message, frozen=True, gc=False):
     range_version: int
     keep_ms: Annotated[int, Meta(ge=0, le=limits.KEEP_CHANGES_MS_MAX)]
     drop_to: Count
+
+
+class HistorySize(Message, frozen=True, gc=False):
+    """The setting `history_bytes`, as of this version of the shard map."""
+
+    version: int
+    bytes_max: int
+
+
+class SetHistoryOptions(SetChangeRetention, frozen=True, gc=False):
+    """The same log entry with the fields of protocol 8. Their defaults change nothing.
+
+    With `separates_apps`, the shard keeps the further changes of app rows apart from those of documents.
+    """
+
+    separates_apps: bool = False
+    size: HistorySize | None = None
 
 
 class KeptPart(Message, frozen=True, gc=False):
@@ -84,7 +104,8 @@ class StoredChange(NamedTuple):
 
 
 encode = msgspec.msgpack.Encoder().encode
-_set_retention = msgspec.msgpack.Decoder(SetChangeRetention)
+_set_retention = msgspec.msgpack.Decoder(SetHistoryOptions)
+decode_size = msgspec.msgpack.Decoder(HistorySize).decode
 _retention = msgspec.msgpack.Decoder(ChangeRetention)
 
 

@@ -84,7 +84,7 @@ class Consumer:
             return
         value = stored.first if isinstance(stored, LargeValue) else stored
         if (writer := self._model.writer_of(value)) is not None:
-            if writer.effect == "done" and writer.ended_ns is not None and writer.ended_ns < reading.asked_ns:
+            if writer.effect == "done" and writer.ended_ns < reading.asked_ns:
                 raise InvariantViolation(f"a changefeed of {self._table} has returned the earlier write of {writer}")
             reading.writes.add((change.key, writer))
             value = (writer.writes.get(row) or b"") if isinstance(stored, LargeValue) else value  # its pieces are gone

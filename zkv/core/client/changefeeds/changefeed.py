@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import ClassVar, Final, NamedTuple
 
 from zkv import limits
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
@@ -10,6 +10,7 @@ from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes, plain_bytes
 from zkv.core.client.request import LINEARIZABLE, WATCH, AtomicRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanWindow, bounds
+from zkv.core.protocol.features import AWAITED_FEEDS
 from zkv.core.shard.changefeed.records import position_after
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue, size_of
 from zkv.core.shardmap.messages import Partitioner
@@ -236,9 +237,17 @@ class ChangesRequest(Request[ChangeBatch]):
         self.is_start = is_start
 
 
+class AwaitedStart(AtomicRequest[ChangePage]):
+    """The request that is sent as BeginChanges."""
+
+    __slots__ = ()
+    protocol: ClassVar[int] = AWAITED_FEEDS.since
+
+
 def page_request(table: str, window: ChangeWindow) -> AtomicRequest[ChangePage]:
     """The request for the next changes of one shard."""
-    return AtomicRequest(WATCH, table, LINEARIZABLE, (window,), _only, _REQUEST_BYTES, single=False)
+    kind = AwaitedStart if window.is_awaited and not window.position else AtomicRequest
+    return kind(WATCH, table, LINEARIZABLE, (window,), _only, _REQUEST_BYTES, single=False)
 
 
 def _only(results: Sequence[object], reply: ReplyInfo) -> object:

@@ -18,7 +18,6 @@ from zkv.core.client.changefeeds.changefeed import (
 from zkv.core.client.request import InnerToken
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.state import ClientState
-from zkv.core.protocol.features import AWAITED_FEEDS
 from zkv.core.shard.changefeed.messages import CausedChanges, Changes
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import TableInfo
@@ -133,8 +132,6 @@ class ChangefeedPolls:
             self._ended(feed, key_range, InvalidRequest(what))
             return
         request = page_request(feed.table, window)
-        if window.is_awaited and not window.position:
-            request.protocol = AWAITED_FEEDS.since
         key_range.is_asked, request.keeps_headers = True, feed.headers
         request.token, request.submitted_ms = Poll(feed, key_range), now_ms
         request.deadline_ms = now_ms + (_RETRY_MS if is_retry else POLL_MS)

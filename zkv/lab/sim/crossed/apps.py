@@ -28,9 +28,9 @@ _PLACES: Final = (Place(apps.TABLE),)
 
 
 def app_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
-    """Draw the lowered limits: in some runs, the head of the queue has only a part of its jobs."""
+    """Draw the lowered limits: in some runs, the queue's head has only a part of its jobs, or the history is short."""
     del uses
-    return {"QUEUE_HEAD_KEYS": rng.choice([1, 100])}
+    return {"QUEUE_HEAD_KEYS": rng.choice([1, 100]), "KEPT_CHANGES_BYTES": rng.choice([8_000, 1 << 26])}
 
 
 class _AimedOrders(AppOrders):

@@ -72,7 +72,7 @@ class _Line:
             frame = decode_to_client(self.dealer.recv(NOW))
         except (zmq.Again, BadFrame):
             return _NO_REPLIES
-        return frame if type(frame) is ReplyFrame else _NO_REPLIES
+        return frame if isinstance(frame, ReplyFrame) else _NO_REPLIES
 
 
 class _Lane:

@@ -25,6 +25,11 @@ def readings_in(statuses: Iterable[Mapping[str, object] | None]) -> list[Reading
     return list({one.process: one for one in found}.values())
 
 
+def reading_in(status: Mapping[str, object]) -> Reading | None:
+    """Return the reading in one status, if it has one."""
+    return next(iter(readings_in([status])), None)
+
+
 def largest_agreement(readings: Sequence[Reading], took_s: float) -> list[Reading]:
     """Return the agreeing readings of the most machines, and then of the most processes.
 

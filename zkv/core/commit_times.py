@@ -1,8 +1,8 @@
 """The format of commit times, which come from a hybrid logical clock (docs/internals/rules/commit-times.md).
 
 A time is a BSON timestamp as one number. From the highest bits down, it has the second, the millisecond, a counter, the
-last ten bits of the shard's id, and five bits that are 1 in each commit time. So a time plus or minus 1 is no other
-commit's time. Gateways use the five bits to mark the times of reads. The time 0 means that there is none.
+last ten bits of the shard's id, and five bits that are 1 or 9 in a commit time. So a time plus or minus 1 is no other
+commit's time. Gateways mark the times of reads with other values of these bits. The time 0 means that there is none.
 """
 
 from typing import Annotated, Final
@@ -11,8 +11,9 @@ from msgspec import Meta
 
 Time = Annotated[int, Meta(ge=0)]
 
-SPACING: Final = 32  # two commit times differ by a multiple of this
+SPACING: Final = 32  # the number of values of the lowest five bits
 EARLIEST: Final = 1  # before each commit
+_PARTIAL: Final = 8
 _SHARDS: Final = 1_024
 _STEP: Final = SPACING * _SHARDS  # between two values of the counter
 _PER_MS: Final = 64 * _STEP  # a shard with more commits runs ahead of the clock
@@ -38,3 +39,13 @@ def later_by(time: int, ms: int) -> int:
 def commit_time_after(time: int, shard: int) -> int:
     """Return the shard's commit time with the next value of the counter."""
     return (time // _STEP + 1) * _STEP + shard % _SHARDS * SPACING + 1
+
+
+def as_partial(time: int) -> int:
+    """Mark a commit time as that of a transaction whose writes in other shards can have other times."""
+    return time | _PARTIAL
+
+
+def is_partial(time: int) -> bool:
+    """Whether this commit time is a result of `as_partial`."""
+    return time % SPACING == _PARTIAL + 1

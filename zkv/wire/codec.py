@@ -22,7 +22,7 @@ from zkv.core.protocol.coordinator_group import (
 )
 from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.election_time import ElectionSetting
-from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
+from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame, TimedReplyFrame, TimedRequestFrame
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import KeyStepAnswer, SetKeyStep
 from zkv.core.protocol.leaders import SpeedReport
@@ -45,7 +45,7 @@ from zkv.wire.version_handshake import decode_incompatible_hello
 ClientFrame = (
     RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | m.LossRequest | Login | UserRequest
 )
-ToNode: TypeAlias = ClientFrame | Introduction | LoadRequest | SurveyRequest | PeerFrame
+ToNode: TypeAlias = ClientFrame | TimedRequestFrame | Introduction | LoadRequest | SurveyRequest | PeerFrame
 ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion | ClosedShards
 StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport | SpeedReport
 _QuotaReply = UseReply | UpgradedUseReply | WeightedUseReply
@@ -60,7 +60,8 @@ FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | _QuotaReply | Scrub
 AdminReply = (
     m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | SpreadAnswer | PolicyAnswer | NotLeader
 )
-ToClient = ReplyFrame | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer | NodeAddresses | Survey
+_Replies = ReplyFrame | TimedReplyFrame
+ToClient = _Replies | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer | NodeAddresses | Survey
 Broadcast = MapDelta | MapVersion | CoordinatorAddresses
 
 ToProcess = SetKeyStep  # to a coordinator or a node, but not to its core

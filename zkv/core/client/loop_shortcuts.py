@@ -9,6 +9,8 @@ shortcut, because in the router's queues they share request groups and frames. N
 from collections.abc import Sequence
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.request import WRITE, KeyRequest, Request
 from zkv.core.client.results import Finished
@@ -147,7 +149,7 @@ class LoopShortcuts:
         Returns False if the router has got a part of the message, and so needs a turn. A message that is no reply frame
         makes the router adopt all open calls.
         """
-        if type(message) is not ReplyFrame:
+        if not isinstance(message, ReplyFrame):
             self.hand_over(now_ms)
             self._router.receive(address, message, now_ms)
             return False
@@ -156,7 +158,7 @@ class LoopShortcuts:
             call = self.open.get(reply.id)
             if call is None:
                 is_usual = False
-                self._router.receive(address, ReplyFrame(message.map_version, message.node, (reply,)), now_ms)
+                self._router.receive(address, replace(message, replies=(reply,)), now_ms)
                 continue
             path, token, _ = call
             result = path.end(reply, message)

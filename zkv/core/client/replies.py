@@ -25,7 +25,7 @@ from zkv.core.client.sending.read_groups import details_of
 from zkv.core.client.shard_lookup import restart
 from zkv.core.client.state import ClientState
 from zkv.core.client.transactions.reservation_calls import ReservationCalls
-from zkv.core.protocol.frames import ReplyFrame
+from zkv.core.protocol.frames import ReplyFrame, TimedReplyFrame
 from zkv.core.shard.changefeed.messages import Changes
 from zkv.core.shard.commands import (
     ABOVE_QUOTA,
@@ -37,6 +37,7 @@ from zkv.core.shard.commands import (
     Page,
     Reason,
     Rejected,
+    TimedWritten,
     Values,
     Written,
 )
@@ -73,6 +74,7 @@ class ReplyHandler:
         self._reads_in_pieces = state.reads_in_pieces
         self._holder = state.holder
         self._window = state.window
+        self._seen = state.seen
         self.unexpected = 0
 
     def handle(self, address: str, message: ReplyFrame, now_ms: int) -> None:
@@ -81,6 +83,8 @@ class ReplyHandler:
         The frame's other replies go to the reservations, the read cache or the snapshots.
         """
         self._map_cache.version_seen(message.map_version, address, now_ms)
+        if type(message) is TimedReplyFrame:
+            self._seen.note(message.time)
         attempts = self._in_flight.attempts
         sent_ms, of_holder = now_ms, 0
         for reply in message.replies:
@@ -117,7 +121,7 @@ class ReplyHandler:
             self._rejected(attempt, reply, now_ms)
             return True
         shard = attempt.info.shard
-        if type(reply) is Written and attempt.kind == WRITE:
+        if isinstance(reply, Written) and attempt.kind == WRITE:
             results: tuple[object, ...] = reply.results
             info = ReplyInfo(shard, node, reply.holders, reply.committed, -1)
         elif attempt.cached_read is not None and isinstance(reply, Values):
@@ -149,7 +153,7 @@ class ReplyHandler:
             part, count = attempt.spans[0]
             if len(part.request.items) > 1:
                 self._window.note_rows(part.request, reply.rows[:count])
-        self._results.group_done(attempt, results, info)
+        self._results.group_done(attempt, results, info, reply.times if type(reply) is TimedWritten else None)
         return True
 
     def _need_pieces(self, attempt: Attempt, now_ms: int) -> bool:

@@ -25,8 +25,10 @@ class Results:
         self.inner: list[tuple[InnerToken, object]] = []  # results of the steps of transactions
         self.polls: list[tuple[InnerToken, object]] = []  # results of the requests of changefeeds
 
-    def group_done(self, attempt: Attempt, results: Sequence[object], reply: ReplyInfo) -> None:
-        """End each live part of an answered attempt with its share of `results`, converted for the caller."""
+    def group_done(
+        self, attempt: Attempt, results: Sequence[object], reply: ReplyInfo, times: dict[int, int] | None = None
+    ) -> None:
+        """End each live part of an answered attempt with its share of `results` and of the commit `times`."""
         position = 0
         finished = self.finished
         for part, count in attempt.spans:
@@ -36,6 +38,8 @@ class Results:
             part.done = True
             if part.sequences is not None:
                 part.sequences.unanswered -= count
+                if times:
+                    reply = ReplyInfo(reply.shard, reply.node, reply.holders, time=times.get(part.first, 0))
             request = part.request
             if request.single:
                 self.awaited -= 1

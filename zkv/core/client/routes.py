@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from zkv.core.client.endpoints import Endpoint, Endpoints, RequestTarget
 from zkv.core.client.retry_policy import attempt_ms
-from zkv.core.protocol.features import OLDEST_PROTOCOL
+from zkv.core.protocol.features import COMMIT_TIMES, OLDEST_PROTOCOL
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.shard_map import ShardMap
@@ -17,12 +17,13 @@ from zkv.ids import NodeId, ShardId
 class Route:
     """The connection for a shard's requests, with the node's `protocol` and the timeout of a first attempt."""
 
-    __slots__ = ("address", "attempt_ms", "forwarding", "protocol")
+    __slots__ = ("address", "attempt_ms", "forwarding", "knows_times", "protocol")
 
     def __init__(self, endpoint: Endpoint, target: RequestTarget) -> None:
         self.address: Final = target.address
         self.forwarding: Final = target.forwarding
         self.protocol: Final = endpoint.protocol
+        self.knows_times: Final = endpoint.protocol >= COMMIT_TIMES.since
         self.attempt_ms: Final = attempt_ms(endpoint.reply_ms, 0)
 
 

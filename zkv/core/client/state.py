@@ -7,6 +7,7 @@ from zkv.core.client.endpoints import Endpoints
 from zkv.core.client.liveness import Liveness
 from zkv.core.client.map_cache import MapCache
 from zkv.core.client.results import Results
+from zkv.core.client.seen_time import SeenTime
 from zkv.core.client.sending.in_flight import BackoffQueue, InFlight
 from zkv.core.client.sending.outbox import Outbox
 from zkv.core.client.sending.window import ByteWindow
@@ -40,6 +41,7 @@ class ClientState:
         "results",
         "rng",
         "routing",
+        "seen",
         "sessions",
         "window",
     )
@@ -52,7 +54,8 @@ class ClientState:
         self.endpoints = Endpoints(addresses, direct=direct, now_ms=now_ms)
         self.results = Results()
         self.reads_in_pieces: list[tuple[SubRequest | PageRequest, int]] = []
-        self.outbox = Outbox()
+        self.seen = SeenTime()
+        self.outbox = Outbox(self.seen, self.endpoints)
         self.liveness = Liveness(self.endpoints, self.outbox)
         self.cache = ReadCache(cache)
         self.holder = Holder(self.cache, self.outbox, self.endpoints, rng)

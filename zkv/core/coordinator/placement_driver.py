@@ -140,6 +140,7 @@ class PlacementDriver:
         self._settings = SettingsPublisher(state, self.liveness)
         self._gauges = gauges
         self.read_clock: Callable[[], dict[str, object]] = dict  # returns the metric `clock`
+        self.node_registry.read_clock = lambda: self.read_clock()
         self._statuses = SlowReplies()
         self._plans = SlowReplies()
         self._leading = False

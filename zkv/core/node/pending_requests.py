@@ -13,7 +13,17 @@ from zkv import limits
 from zkv.core.message import Message
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.multiraft.turn_state import Effects
-from zkv.core.protocol.frames import Forward, ForwardReply, PeerMessage, ReplyFrame, UserForward
+from zkv.core.node.times.node_clock import NodeClock
+from zkv.core.protocol.frames import (
+    Forward,
+    ForwardReply,
+    PeerMessage,
+    ReplyFrame,
+    TimedForward,
+    TimedForwardReply,
+    TimedReplyFrame,
+    UserForward,
+)
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import ReadTicket
 from zkv.core.shard.commands import Result, WriteGroup
@@ -32,18 +42,22 @@ class ReplyRoute(NamedTuple):
 
 
 def to_clients(
-    answers: dict[ReplyRoute, list[GroupReply]], map_version: int, me: NodeId
+    answers: dict[ReplyRoute, list[GroupReply]], map_version: int, me: NodeId, clock: NodeClock
 ) -> list[tuple[bytes, Message]]:
     """Remove the replies to this node's own clients from `answers`. Returns one frame for each client."""
     frames: list[tuple[bytes, Message]] = []
     for route in [*answers]:
-        if not route.node:
+        if route.node:
+            continue
+        if route in clock.read_times:
+            frames.append((route.origin, TimedReplyFrame(map_version, me, tuple(answers.pop(route)), clock.highest)))
+        else:
             frames.append((route.origin, ReplyFrame(map_version, me, tuple(answers.pop(route)))))
     return frames
 
 
 def to_leaders(
-    forwards: dict[NodeId, dict[bytes, list[Group]]], map_version: int, users: Mapping[bytes, str]
+    forwards: dict[NodeId, dict[bytes, list[Group]]], map_version: int, users: Mapping[bytes, str], clock: NodeClock
 ) -> Iterator[tuple[NodeId, Forward]]:
     """Yield each leader with a message that forwards one client's request groups to it.
 
@@ -55,11 +69,13 @@ def to_leaders(
         for origin, groups in origins.items():
             for first in range(0, len(groups) or 1, groups_max):  # without requests, the leader only acknowledges it
                 some = tuple(groups[first : first + groups_max])
-                user = users.get(origin)
-                yield (
-                    leader,
-                    UserForward(origin, map_version, some, user) if user else Forward(origin, map_version, some),
-                )
+                user, read_time = users.get(origin, ""), clock.read_times.get((NodeId(""), origin))
+                if read_time is not None and clock.is_known_to(leader):
+                    yield leader, TimedForward(origin, map_version, some, user, clock.highest, read_time)
+                elif user:
+                    yield leader, UserForward(origin, map_version, some, user)
+                else:
+                    yield leader, Forward(origin, map_version, some)
 
 
 def add_to_peers(
@@ -68,16 +84,20 @@ def add_to_peers(
     forwards: dict[NodeId, dict[bytes, list[Group]]],
     shard_map: ShardMap | None,
     users: Mapping[bytes, str],
+    clock: NodeClock,
 ) -> None:
     """Move the `replies` to forwarded requests, and the `forwards` for other leaders, into `effects.messages`.
 
     Both are empty afterwards. `to_clients` must have removed the replies to this node's own clients before. `users` has
     the user of each connection that has one.
     """
-    messages: list[tuple[NodeId, PeerMessage]] = [
-        (route.node, ForwardReply(route.origin, tuple(own))) for route, own in replies.items()
-    ]
-    messages += to_leaders(forwards, shard_map.version if shard_map is not None else 0, users)
+    messages: list[tuple[NodeId, PeerMessage]] = []
+    for route, own in replies.items():
+        if route in clock.read_times:
+            messages.append((route.node, TimedForwardReply(route.origin, tuple(own), clock.highest)))
+        else:
+            messages.append((route.node, ForwardReply(route.origin, tuple(own))))
+    messages += to_leaders(forwards, shard_map.version if shard_map is not None else 0, users, clock)
     for node, message in messages:
         effects.messages.setdefault(peer_address(shard_map, node), []).append(message)
     replies.clear()
@@ -141,6 +161,7 @@ class PendingReplication(NamedTuple):
     entry: EntryId
     copies: int
     results: tuple[Result, ...] | None
+    times: dict[int, int] | None = None  # see TimedWritten
 
 
 class ShardRequestQueue:

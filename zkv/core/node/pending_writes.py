@@ -13,6 +13,7 @@ from zkv.core.node.pending_requests import (
     ShardRequestQueue,
 )
 from zkv.core.node.stats.request_latencies import RequestLatencies
+from zkv.core.node.times.node_clock import NodeClock
 from zkv.core.raft.messages import Entry
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
@@ -25,9 +26,11 @@ from zkv.core.shard.commands import (
     Reason,
     Rejected,
     Result,
+    TimedWritten,
     Written,
 )
 from zkv.core.shard.key_layout import WriteBatch
+from zkv.core.shard.records import TIMED
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.locks import LOCKED
@@ -52,6 +55,7 @@ class PendingWrites:
         self.writes_applied = 0
         self.latencies = RequestLatencies()
         self.owners = ConnectionOwners()
+        self.clock = NodeClock()
 
     def queue(self, shard: ShardId) -> ShardRequestQueue:
         """The queue of a shard; created if there is none."""
@@ -71,6 +75,8 @@ class PendingWrites:
         term, writes = _NOT_PROPOSED if queue is None else queue.proposed.pop(entry.index, _NOT_PROPOSED)
         if not writes or term != entry.term:
             machine.apply(entry, changes, None)
+            if machine.times.last:
+                self.clock.follow(machine.times.last)
             for write in writes:
                 self.leadership_lost(write, EFFECT_NONE)
             return
@@ -78,8 +84,21 @@ class PendingWrites:
         assert queue is not None
         self.latencies.applied(writes[0].received_s, len(writes))
         holders = hosted.replica.holders(entry.index)
+        given = None
+        if entry.payload[0] == TIMED:
+            self.clock.follow(machine.times.last)
+            given = iter(machine.times.given)
         for write, outcome in zip(writes, outcomes, strict=True):
-            self._applied(queue, entry, write, outcome, holders)
+            self._applied(queue, entry, write, outcome, holders, None if given is None else next(given, None))
+
+    def written(
+        self, write: PendingWrite, results: tuple[Result, ...], holders: tuple[int, ...], times: dict[int, int] | None
+    ) -> None:
+        """Answer a committed write, with its commit times if its client knows them."""
+        if times and write.route in self.clock.read_times:
+            self.finish(write, TimedWritten(write.group.id, results, True, holders, times))
+        else:
+            self.finish(write, Written(write.group.id, results, True, holders))
 
     def _applied(
         self,
@@ -88,6 +107,7 @@ class PendingWrites:
         write: PendingWrite,
         outcome: list[Result] | Rejected,
         holders: tuple[int, ...],
+        times: dict[int, int] | None,
     ) -> None:
         copies = write.group.copies
         if outcome is LOCKED:
@@ -101,12 +121,12 @@ class PendingWrites:
         self.writes_applied += len(outcome)
         is_there = copies == MAJORITY or 0 < copies <= len(holders)
         if is_there or all(type(result) is Failed for result in outcome):  # a failed condition has written no copies
-            self.finish(write, Written(write.group.id, tuple(outcome), True, holders))
+            self.written(write, tuple(outcome), holders, times)
         else:
             self.waiting_bytes -= write.size
             self.has_waiting = True
             queue.copies.append(
-                PendingReplication(write.done(), EntryId(entry.index, entry.term), copies, tuple(outcome))
+                PendingReplication(write.done(), EntryId(entry.index, entry.term), copies, tuple(outcome), times)
             )
 
     def sweep(self, hosted: Mapping[ShardId, LocalReplica[ShardStateMachine]], now_ms: int) -> None:

@@ -15,6 +15,7 @@ from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.node.deleted_versions import DeletedVersions
 from zkv.core.node.stats.cpu_reporter import CpuReporter
 from zkv.core.node.stats.shard_stats import ShardStatsCollector
+from zkv.core.node.times.node_clock import NodeClock
 from zkv.core.protocol import versions
 from zkv.core.protocol.messages import (
     DAMAGED_ROWS,
@@ -64,7 +65,9 @@ class CoordinatorSession:
         shard_stats: ShardStatsCollector,
         deleted_versions: DeletedVersions,
         cpu: CpuReporter,
+        clock: NodeClock,
     ) -> None:
+        self._clock = clock
         self.cpu = cpu
         self.identity = identity
         self.deleted_versions = deleted_versions
@@ -200,9 +203,10 @@ class CoordinatorSession:
             oldest, following = list(self._sent)[:2]
             self._sent[following] = self._sent.pop(oldest) | self._sent[following]
         fields = (self.identity.node, self.identity.incarnation, self._number, tuple(reports))
+        times = (self._clock.read_own(), self._clock.highest)
         if self._first_number is not None and self.deleted_versions.highest:
-            return VersionedHeartbeat(*fields, self.deleted_versions.highest)
-        return NodeHeartbeat(*fields)
+            return VersionedHeartbeat(*fields, self.deleted_versions.highest, *times)
+        return NodeHeartbeat(*fields, 0, *times)
 
     def _stats_report(self, now_ms: int) -> list[Message]:
         if now_ms < self._stats_at_ms:

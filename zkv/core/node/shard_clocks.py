@@ -10,8 +10,9 @@ from typing import NamedTuple
 
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.expiry.expiry_search import ExpirySearch
-from zkv.core.node.pending_requests import ReplyRoute
+from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
 from zkv.core.node.refusals import reject_reason
+from zkv.core.node.times.leader_times import LeaderTimes
 from zkv.core.node.write_admission import ProtocolOf, all_members_know
 from zkv.core.protocol.features import CLOCK_IN_BATCH
 from zkv.core.raft.messages import Entry, EntryKind
@@ -21,7 +22,6 @@ from zkv.core.shard.atomic_batch import AtomicGroup, sets_ttls
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.expiry.records import Expire, encode
 from zkv.core.shard.expiry.visibility import NEVER_MS
-from zkv.core.shard.records import ClockedBatch
 from zkv.core.shard.request_groups import GroupReply, ReadingGroup, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ShardId
@@ -70,6 +70,7 @@ class ShardClocks:
         reply: Callable[[ReplyRoute, GroupReply], None],
         paused: Container[ShardId],
         protocol_of: ProtocolOf,
+        times: LeaderTimes,
     ) -> None:
         """The clocks of `paused` shards do not move."""
         self.search = ExpirySearch(host)
@@ -78,6 +79,7 @@ class ShardClocks:
         self._reply = reply
         self._protocol_of = protocol_of
         self.paused = paused
+        self.times = times
         self._readings: dict[ShardId, ClockReading] = {}
         self._proposed: dict[ShardId, EntryId] = {}
         self.delayed: list[DelayedRead] = []
@@ -126,7 +128,7 @@ class ShardClocks:
         if machine.expirations.is_running:
             self._advance(hosted, machine)
 
-    def propose_writes(self, hosted: Hosted, machine: ShardStateMachine, groups: list[WritingGroup]) -> Entry | None:
+    def propose_writes(self, hosted: Hosted, machine: ShardStateMachine, writes: list[PendingWrite]) -> Entry | None:
         """Propose a batch of writes, with the present clock if a row may still expire or the writes set a TTL.
 
         If a member may not know such an entry, the clock gets an entry of its own first. Return None if the replica
@@ -134,14 +136,16 @@ class ShardClocks:
         """
         replica = self._host.activate(hosted)
         if not machine.expirations.is_running and hosted.shard not in self._setting_ttls:
-            return replica.propose(EntryKind.BATCH, encode(groups))
+            return replica.propose(EntryKind.BATCH, self.times.payload(machine, writes))
         if not self._can_advance(hosted, machine):
-            return None if hosted.shard in self._setting_ttls else replica.propose(EntryKind.BATCH, encode(groups))
+            if hosted.shard in self._setting_ttls:
+                return None
+            return replica.propose(EntryKind.BATCH, self.times.payload(machine, writes))
         clock_ms = self._next_clock_ms(hosted, machine)
         if clock_ms is not None and all_members_know(CLOCK_IN_BATCH, replica, self._protocol_of):
-            entry = self._log_clock(hosted, machine, clock_ms, groups)
+            entry = self._log_clock(hosted, machine, clock_ms, writes)
         elif clock_ms is None or self._log_clock(hosted, machine, clock_ms) is not None:
-            entry = replica.propose(EntryKind.BATCH, encode(groups))
+            entry = replica.propose(EntryKind.BATCH, self.times.payload(machine, writes))
         else:
             return None
         if entry is not None:
@@ -301,10 +305,10 @@ class ShardClocks:
         return clock_ms
 
     def _log_clock(
-        self, hosted: Hosted, machine: ShardStateMachine, clock_ms: int, groups: list[WritingGroup] | None = None
+        self, hosted: Hosted, machine: ShardStateMachine, clock_ms: int, writes: list[PendingWrite] | None = None
     ) -> Entry | None:
         """Call `_propose`. If that succeeds, the estimate of the clock continues from `clock_ms`."""
-        entry = self._propose(hosted, machine, clock_ms, groups)
+        entry = self._propose(hosted, machine, clock_ms, writes)
         if entry is not None:
             range_version = machine.descriptor.range_version
             self._readings[hosted.shard] = ClockReading(clock_ms, self._host.now_ms, range_version, entry.term)
@@ -312,9 +316,9 @@ class ShardClocks:
         return entry
 
     def _propose(
-        self, hosted: Hosted, machine: ShardStateMachine, clock_ms: int, groups: list[WritingGroup] | None
+        self, hosted: Hosted, machine: ShardStateMachine, clock_ms: int, writes: list[PendingWrite] | None
     ) -> Entry | None:
-        """Propose an entry that advances the clock, and then applies the writes in `groups`, if any.
+        """Propose an entry that advances the clock, and then applies the `writes`, if any.
 
         It also names the rows that are due, so that constant writes do not delay their deletion.
         """
@@ -322,10 +326,10 @@ class ShardClocks:
         due = self.search.of(hosted, machine)
         keys = due.take(clock_ms)
         clock = Expire(clock_ms, clock_ms, keys)
-        if groups is None:
+        if writes is None:
             entry = replica.propose(EntryKind.EXPIRE, encode(clock))
         else:
-            entry = replica.propose(EntryKind.BATCH, encode(ClockedBatch(clock, tuple(groups))))
+            entry = replica.propose(EntryKind.BATCH, self.times.payload(machine, writes, clock))
         if entry is None:
             for key in keys:
                 due.awaited(key, clock_ms)  # not `add`: the index has no entry with this time

@@ -45,7 +45,7 @@ class NodeShortcuts:
         Return False if the message is not the usual case: the caller must then handle it in a full turn.
         """
         sender, frame = request
-        if type(frame) is RequestFrame:
+        if isinstance(frame, RequestFrame):
             reply = self._node.read_by_shortcut(sender, frame)
             if reply is None:
                 return False

@@ -16,7 +16,7 @@ from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.cluster_recovery import RecoverCluster, SurveyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ForceDrop
-from zkv.core.protocol.frames import RequestFrame
+from zkv.core.protocol.frames import RequestFrame, TimedRequestFrame
 from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.load import LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
@@ -150,7 +150,15 @@ SettingFrame = (
 StagingFrame = StageTable | RenewStaging | SwitchTables
 AdminFrame = TableFrame | StagingFrame | SettingFrame | m.PlanRequest | MoveReplica | MoveLeadership | PolicyFrame
 ClientRequest = (
-    RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | m.LossRequest | LoadRequest | AdminFrame
+    RequestFrame
+    | TimedRequestFrame
+    | m.Hello
+    | m.MapRequest
+    | m.StatsRequest
+    | m.ClockRequest
+    | m.LossRequest
+    | LoadRequest
+    | AdminFrame
 )
 
 

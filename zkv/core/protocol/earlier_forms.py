@@ -9,9 +9,10 @@ from zkv.core.protocol.features import READ_STAMPS, RESTORED_BLOCKS
 from zkv.core.shard.atomic_batch import AtomicGroup, PutBlock
 from zkv.core.shard.block_puts import without_blocks
 from zkv.core.shard.changefeed.messages import BeginChanges, ReadChanges
+from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
 from zkv.core.shard.grants.reservations import Reserve
 from zkv.core.shard.job_scan import ScanJobs
-from zkv.core.shard.large_values.read_groups import ReadHeaders, ScanHeaders
+from zkv.core.shard.large_values.read_groups import ReadHeaderChanges, ReadHeaders, ScanHeaders
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.stamped_reads import StampedRead, StampedReserve, StampedScan
 
@@ -22,6 +23,7 @@ _EARLIER: Final[dict[type[Message], type[Message]]] = {
     ScanJobs: ScanHeaders,
     StampedScan: ScanHeaders,
     StampedReserve: Reserve,
+    ReadTimedChanges: ReadHeaderChanges,
 }
 
 

@@ -27,6 +27,7 @@ USER_RATES: Final = Feature(7, "the rate limit of a user")
 READ_STAMPS: Final = Feature(8, "a reply that says since when its rows are unchanged")
 AWAITED_FEEDS: Final = Feature(8, "a changefeed that begins after the committed transactions")
 RESTORED_BLOCKS: Final = Feature(8, "a block of restored rows")
+COMMIT_TIMES: Final = Feature(8, "the times of commits")
 
 
 def older_coordinator(feature: Feature) -> str:

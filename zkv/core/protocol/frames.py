@@ -5,11 +5,12 @@ from typing import Annotated
 import msgspec
 
 from zkv import limits
+from zkv.core.commit_times import Time
 from zkv.core.message import Message
 from zkv.core.protocol.catch_up import CatchUpMessage
 from zkv.core.protocol.owners import OwnerAnswer, OwnerQuestion
 from zkv.core.protocol.repairs import RepairMessage
-from zkv.core.protocol.transaction_status import TransactionStatus
+from zkv.core.protocol.transaction_status import TimedStatus, TransactionStatus
 from zkv.core.raft.messages import RaftMessage
 from zkv.core.shard.merge.messages import MergeMessage
 from zkv.core.shard.request_groups import Group, GroupReply
@@ -31,12 +32,28 @@ class RequestFrame(Message, tag=1, frozen=True, gc=False):
     forwarding: bool = True
 
 
+class TimedRequestFrame(RequestFrame, tag=4, frozen=True, gc=False):
+    """A RequestFrame whose commits get times after `time`, and whose reads see all commits up to `read_time`.
+
+    Protocol version 8, as for the other messages with times.
+    """
+
+    time: Time = 0
+    read_time: Time = 0
+
+
 class ReplyFrame(Message, tag=2, frozen=True, gc=False):
     """Node to client: all replies of one turn, each with the id of its request group. `node` is the sender."""
 
     map_version: int
     node: NodeId
     replies: tuple[GroupReply, ...]
+
+
+class TimedReplyFrame(ReplyFrame, tag=5, frozen=True, gc=False):
+    """The replies to TimedRequestFrames. No commit that they show is later than `time`."""
+
+    time: Time
 
 
 class Forward(Message, tag=25, frozen=True, gc=False):
@@ -53,11 +70,24 @@ class UserForward(Forward, tag=29, frozen=True, gc=False):
     user: str
 
 
+class TimedForward(UserForward, tag=30, frozen=True, gc=False):
+    """The Forward of a TimedRequestFrame. `user` is "" if the client needs no login."""
+
+    time: Time
+    read_time: Time
+
+
 class ForwardReply(Message, tag=26, frozen=True, gc=False):
     """The replies to a Forward, to the node that sent it."""
 
     origin: bytes
     replies: tuple[GroupReply, ...]
+
+
+class TimedForwardReply(ForwardReply, tag=31, frozen=True, gc=False):
+    """The replies to a TimedForward, with the time for the TimedReplyFrame."""
+
+    time: Time
 
 
 class ReplicaRemoved(Message, tag=27, frozen=True, gc=False):
@@ -129,12 +159,15 @@ WholeMessage = (
     | Forward
     | UserForward
     | ForwardReply
+    | TimedForward
+    | TimedForwardReply
     | CatchUpMessage
     | RepairMessage
     | SnapshotMessage
     | ReplicaRemoved
     | MergeMessage
     | TransactionStatus
+    | TimedStatus
     | OwnerQuestion
     | OwnerAnswer
 )

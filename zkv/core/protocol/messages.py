@@ -8,6 +8,8 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from zkv import limits
+from zkv.core.cluster_clock import Reading
+from zkv.core.commit_times import Time
 from zkv.core.message import Message, Report
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -327,6 +329,9 @@ class NodeHeartbeat(Report, tag=63, frozen=True, gc=False):
     incarnation: int
     number: int  # counts this node's messages; returned in HeartbeatAck
     reports: tuple[ShardReport, ...] = ()
+    highest_version: int = 0  # only in a VersionedHeartbeat
+    clock: Reading | None = None  # of the node's machine
+    time: Time = 0  # the highest that the node has seen
 
 
 class VersionedHeartbeat(NodeHeartbeat, tag=106, frozen=True, gc=False):
@@ -334,8 +339,6 @@ class VersionedHeartbeat(NodeHeartbeat, tag=106, frozen=True, gc=False):
 
     A node sends these after each registration until one is acknowledged, because the coordinator may have lost its map.
     """
-
-    highest_version: int = 0
 
 
 _Key = bytes  # within the class below, `bytes` is a field; annotations are evaluated there from Python 3.14 on
@@ -392,6 +395,8 @@ class HeartbeatAck(Report, tag=64, frozen=True, gc=False):
 
     number: int
     known: bool
+    wall_ms: int = 0  # the cluster's time of day; 0: it is not known, or a process does not know commit times
+    time: Time = 0  # the highest that a node has reported
 
 
 class CreateReplica(Message, tag=65, frozen=True, gc=False):

@@ -19,7 +19,7 @@ from zkv.core.protocol.coordinator_group import (
     RemovedFromGroup,
 )
 from zkv.core.protocol.drops import ClosedShards, ForceDrop
-from zkv.core.protocol.frames import PeerFrame, RequestFrame
+from zkv.core.protocol.frames import PeerFrame, RequestFrame, TimedRequestFrame
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import SetKeyStep
 from zkv.core.protocol.leaders import SetLeaderZone, SpeedReport
@@ -31,6 +31,7 @@ from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import BeginChanges, ReadChanges
+from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease, RenewWithHits
@@ -84,6 +85,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     QuotaRequest: Sender.USER,
     SpreadRequest: Sender.USER,
     RequestFrame: Sender.USER,  # each request group needs its own right
+    TimedRequestFrame: Sender.USER,
     LoadRequest: Right.READ,
     m.CreateTable: Right.ADMIN,
     m.DropTable: Right.ADMIN,
@@ -181,6 +183,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     large.ScanHeaders: Right.READ,
     large.ReadHeaderChanges: Right.READ,
     large.ReadCauses: Right.READ,
+    ReadTimedChanges: Right.READ,
     large.SnapshotHeaders: Right.READ,
     large.ReadPiece: Right.READ,
     CachedRead: Right.READ,

@@ -4,6 +4,7 @@ They decide nothing: each follows from the applied entries of the shard that sen
 or duplicated.
 """
 
+from zkv.core.commit_times import Time
 from zkv.core.message import Message
 from zkv.core.shard.transactions.records import Outcome, Participant, TransactionId
 from zkv.ids import TableId
@@ -53,3 +54,14 @@ class TransactionStatus(Message, tag=90, frozen=True, gc=False):
     replies: tuple[OutcomeReply, ...] = ()
     commits: tuple[ParticipantNotice, ...] = ()
     releases: tuple[ParticipantNotice, ...] = ()
+
+
+class TimedStatus(TransactionStatus, tag=91, frozen=True, gc=False):
+    """A TransactionStatus about transactions on documents. Protocol version 8.
+
+    - `commit_times`: of the committed transactions in `replies` and `commits`.
+    - `read_times`: for `questions`. The reply UNDECIDED promises that the commit gets a later time (rule 96).
+    """
+
+    commit_times: tuple[tuple[TransactionId, Time], ...] = ()
+    read_times: tuple[tuple[TransactionId, Time], ...] = ()

@@ -14,7 +14,7 @@ class EntryKind(IntEnum):
     """The type of an entry's payload. The number is the wire format; 14 is reserved."""
 
     NOOP = 0  # empty: the first entry of a leader, or of a leader transfer
-    BATCH = 1  # list[WriteGroup] or ClockedBatch, see `core.shard.records`
+    BATCH = 1  # list[WriteGroup], ClockedBatch or TimedBatch, see `core.shard.records`
     MEMBERSHIP = 2  # Membership: one voter or learner added or removed
     EVICT = 3  # Evict: client sessions to evict, see `core.shard.commands`
     SPLIT = 4  # Split: part of the range becomes a new shard, see `core.shard.split`

@@ -232,6 +232,15 @@ class Written(Message, tag=1, frozen=True, gc=False):
     holders: tuple[int, ...]
 
 
+class TimedWritten(Written, tag=65, frozen=True, gc=False):
+    """As Written, with the commit time of each write or atomic batch by its first sequence number. Protocol version 8.
+
+    A repeated write that gets its stored result has no time.
+    """
+
+    times: dict[int, int]
+
+
 class Values(Message, tag=2, frozen=True, gc=False):
     """The requested rows, in order, in stored format (`key_layout.unpack_row`). None: there is no row.
 

@@ -18,6 +18,7 @@ from zkv.ids import ReplicaId, ShardId
 
 SECOND_COPY: Final = b"z"  # the prefix of its engine key
 CLOCKED: Final = 0x82  # the first byte of a ClockedBatch: in msgpack, a map with two keys
+TIMED: Final = 0x85  # that of a TimedBatch. Each array begins with a higher byte.
 
 
 class _BatchClock(msgspec.Struct, frozen=True, gc=False):
@@ -31,6 +32,21 @@ class ClockedBatch(_BatchClock, frozen=True, forbid_unknown_fields=True, gc=Fals
 
     It is encoded as a map, whereas a batch without a clock is an array of its request groups.
     """
+
+    groups: tuple[WritingGroup, ...] = msgspec.field(name="g")
+
+
+class BatchHead(msgspec.Struct, frozen=True, gc=False):
+    """Decodes a TimedBatch without its request groups."""
+
+    clock: Expire | None = msgspec.field(name="c")
+    time: int = msgspec.field(name="t")
+    horizon: int = msgspec.field(name="h")
+    old_clients: tuple[bytes, ...] = msgspec.field(name="o")  # the ids of those that pass no times on
+
+
+class TimedBatch(BatchHead, frozen=True, forbid_unknown_fields=True, gc=False):
+    """The payload of a BATCH entry whose commits get times after `time`. For `horizon`, see ShardTimes."""
 
     groups: tuple[WritingGroup, ...] = msgspec.field(name="g")
 
@@ -91,6 +107,8 @@ _session = msgspec.msgpack.Decoder(SessionRecord)
 _batch = msgspec.msgpack.Decoder(tuple[WritingGroup, ...])
 _clocked_batch = msgspec.msgpack.Decoder(ClockedBatch)
 _batch_clock = msgspec.msgpack.Decoder(_BatchClock)
+decode_batch_head = msgspec.msgpack.Decoder(BatchHead).decode
+decode_timed_batch = msgspec.msgpack.Decoder(TimedBatch).decode
 
 
 def decode_applied(data: bytes) -> Applied:
@@ -151,12 +169,16 @@ def decode_session(data: bytes) -> SessionRecord:
 
 def decode_batch(payload: bytes) -> tuple[WritingGroup, ...]:
     """Decode the request groups of a BATCH entry, which were validated before they entered the log (rule 16)."""
-    return _clocked_batch.decode(payload).groups if payload and payload[0] == CLOCKED else _batch.decode(payload)
+    if not payload or payload[0] > TIMED:
+        return _batch.decode(payload)
+    return decode_timed_batch(payload).groups if payload[0] == TIMED else _clocked_batch.decode(payload).groups
 
 
 def expire_of(entry: Entry) -> Expire | None:
     """Return the Expire that an entry applies, alone or ahead of its writes; None if it has none."""
     if entry.kind == EntryKind.BATCH:
+        if entry.payload and entry.payload[0] == TIMED:
+            return decode_batch_head(entry.payload).clock
         return _batch_clock.decode(entry.payload).clock if entry.payload and entry.payload[0] == CLOCKED else None
     return decode_expire(entry.payload) if entry.kind == EntryKind.EXPIRE else None
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, PutBlock, batch_overhead_bytes
 from zkv.core.shard.changefeed.messages import BeginChanges, CausedChanges, Changes, ReadChanges
+from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges, TimedChanges
 from zkv.core.shard.commands import (
     GROUP_BYTES,
     OPERATION_BYTES,
@@ -15,6 +16,7 @@ from zkv.core.shard.commands import (
     ReadGroup,
     Rejected,
     ScanGroup,
+    TimedWritten,
     Values,
     WriteGroup,
     Written,
@@ -57,17 +59,18 @@ from zkv.core.shard.waiting.messages import Changed, WaitForChange, WaitInLine
 WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
 _Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage | ScanJobs | StampedScan
 _Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead | StampedRead
-ReadingGroup = _Reads | _Scans | WaitForChange | WaitInLine | ReadChanges | BeginChanges | HeaderReads
+_OfChanges = ReadChanges | BeginChanges | ReadTimedChanges
+ReadingGroup = _Reads | _Scans | WaitForChange | WaitInLine | _OfChanges | HeaderReads
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites | PinChanges | PinChangesAndClock  # for the leader of the shard
 _OfPins = PinnedGroup | SnapshotHeaders | SpareGroup
 ReservationGroup = Reserve | StampedReserve | EndReservation | RenewReservation | CompareAgeClock
 _OfCaches = RenewLease | RenewWithHits | ReleaseGrants
 Group = LeaderGroup | _OfPins | _OfCaches | ReservationGroup
-_Changes = Changes | CausedChanges
+_Changes = Changes | CausedChanges | TimedChanges
 _OfGrants = Granted | Renewed | WantsHits | Invalidate | Reserved | AgeClock
 PinReply = SnapshotReply | StatePinned | Digest
 _Stamped = StampedValues | StampedPage | StampedReserved
-GroupReply = Written | Values | Page | _Stamped | Changed | _Changes | PinReply | Rejected | _OfGrants
+GroupReply = Written | TimedWritten | Values | Page | _Stamped | Changed | _Changes | PinReply | Rejected | _OfGrants
 
 
 def entry_bytes(group: WritingGroup) -> int:

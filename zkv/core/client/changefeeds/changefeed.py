@@ -25,9 +25,10 @@ class Change:
     """A change of one row: its `key`, `value` and `version`.
 
     `cursor` continues a changefeed after this change. It is computed when it is read.
+    In a feed with times, `time` is its commit time or 0, and `last` the highest version of its batch.
     """
 
-    __slots__ = ("_place", "_position", "_ranges", "_table", "key", "stored", "version")
+    __slots__ = ("_place", "_position", "_ranges", "_table", "key", "last", "stored", "time", "version")
 
     def __init__(
         self,
@@ -38,6 +39,7 @@ class Change:
         position: bytes,
     ) -> None:
         self.key, self.version, self.stored = change
+        self.time = self.last = 0
         self._table = table
         self._ranges = ranges
         self._place = place
@@ -97,6 +99,9 @@ class ChangeWindow(NamedTuple):
     is_retry: bool = False
     wants_causes: bool = False
     is_awaited: bool = False  # see Changefeed
+    wants_times: bool = False  # see ReadTimedChanges, also for the next fields
+    since: int = 0
+    until: int = 0
 
 
 class ChangePage(NamedTuple):
@@ -108,6 +113,10 @@ class ChangePage(NamedTuple):
     table: int
     partitioner: Partitioner
     causes: bytes = b""  # see CausedChanges
+    is_timed: bool = False  # see TimedChanges, also for the next fields
+    times: tuple[tuple[int, int], ...] = ()
+    resolved: int = 0
+    kept_after: int = 0
 
 
 @dataclass(slots=True, eq=False)
@@ -116,6 +125,9 @@ class FeedRange:
 
     `position` lies after the last change that the caller has got. `page` has changes that have arrived but are not
     handed out yet. `is_asked` means that a request is in flight, and `error` that the last one has failed.
+
+    In a feed with times, `resolved` is the resolved time at `position`. `is_resolving` means that a second request is
+    in flight, which asks for a later one. `pages` counts the replies that outdate the other request.
     """
 
     start: bytes
@@ -124,12 +136,24 @@ class FeedRange:
     page: ChangePage | None = None
     error: ZkvError | None = None
     is_asked: bool = False
+    is_resolving: bool = False
+    pages: int = 0
+    is_needed: bool = True  # it can have keys with the prefix
+    is_timed: bool = True  # until a shard replies without times
+    resolved: int = 0
+    kept_after: int = 0
 
     def cut(self, at: bytes) -> "FeedRange":
         """Keep the keys below `at`. Returns the range of the others, with the same position."""
-        rest = FeedRange(at, self.end, self.position)
+        rest = FeedRange(at, self.end, self.position, resolved=self.resolved, kept_after=self.kept_after)
         self.end = at
+        self.pages += 1
         return rest
+
+    def pass_page(self, page: ChangePage) -> None:
+        """Continue after this page."""
+        self.position, self.page = page.position, None
+        self.resolved = max(self.resolved, page.resolved)
 
 
 class Changefeed:
@@ -151,13 +175,19 @@ class Changefeed:
         after: object,
         headers: bool = False,
         causes: bool = False,
+        times: bool = False,
+        since: int = 0,
     ) -> None:
         """Check the arguments of `watch`. `after` is a cursor, or None to begin now.
 
         With `headers`, large values are not loaded, and `Change.stored` has their headers. `causes` asks for
         `ChangeBatch.causes`; it implies `headers`.
+        `times` asks for commit times, and implies it too. With `since`, the feed begins before that time, if it can.
         """
-        self.headers = headers or causes
+        self.headers = headers or causes or times
+        self.wants_times = times
+        self.since = since
+        self.until = 0
         self.wants_causes = causes
         self.table = table
         self.prefix = plain_bytes(prefix, "prefix") if prefix is not None else b""
@@ -170,17 +200,37 @@ class Changefeed:
         self.is_awaited = False
         self._only: bytes | None = None
 
+    @property
+    def resolved(self) -> int:
+        """The caller has got all changes with a time up to this one."""
+        return min([key_range.resolved for key_range in self.ranges if key_range.is_needed])
+
+    @property
+    def kept_after(self) -> int:
+        """A feed that was opened without a cursor has all changes with a later time."""
+        return max([key_range.kept_after for key_range in self.ranges])
+
+    @property
+    def is_timed(self) -> bool:
+        """Whether the last reply of each shard had times."""
+        return all(key_range.is_timed for key_range in self.ranges if key_range.is_needed)
+
+    def lags(self, key_range: FeedRange) -> bool:
+        """Whether the last request waits for the resolved time of this range."""
+        return key_range.is_needed and key_range.is_timed and key_range.resolved < self.until
+
     def start_request(self) -> "ChangesRequest":
         """Return the request that opens the feed. It ends when each shard that can have the prefix has a position."""
         return ChangesRequest(self, is_start=True)
 
-    def next_request(self, only: bytes | None = None) -> "ChangesRequest":
+    def next_request(self, only: bytes | None = None, *, until: int = 0) -> "ChangesRequest":
         """Return the request that waits for the next changes.
 
         At its deadline, its result is an empty batch, or the error of a shard whose last poll has failed.
         With a partition key in `only`, it takes only the changes of that key's range. The others wait in their pages.
+        With `until`, it takes only those of ranges whose resolved time is earlier, and also ends if none is left.
         """
-        self._only = only
+        self._only, self.until = only, until
         return ChangesRequest(self, is_start=False)
 
     def add_page(self, place: int, page: ChangePage) -> None:
@@ -192,13 +242,17 @@ class Changefeed:
         if page.end and page.end != key_range.end:
             self.ranges.insert(place + 1, key_range.cut(page.end))
         self.table_id = page.table
+        key_range.is_timed, key_range.kept_after = page.is_timed, max(key_range.kept_after, page.kept_after)
         if page.changes:
             key_range.page = page
-        else:
-            key_range.position = page.position
+            key_range.pages += 1
+        elif page.position >= key_range.position:  # the other request can have come further
+            key_range.pass_page(page)
 
     def is_wanted(self, key_range: FeedRange) -> bool:
         """Whether the last request takes the changes of this range."""
+        if 0 < self.until <= key_range.resolved:
+            return False
         key = self._only
         return key is None or (key_range.start <= key and (not key_range.end or key < key_range.end))
 
@@ -210,7 +264,7 @@ class Changefeed:
             if key_range.page is not None and self.is_wanted(key_range):
                 causes += key_range.page.causes.ljust(len(key_range.page.changes), b"\0") if self.wants_causes else b""
                 changes += self._changes(place, key_range.page)
-                key_range.position, key_range.page = key_range.page.position, None
+                key_range.pass_page(key_range.page)
         return ChangeBatch(changes, encode_cursor(self.table_id, self._positions()), causes)
 
     def _positions(self) -> tuple[RangePosition, ...]:
@@ -220,10 +274,13 @@ class Changefeed:
         ranges = self._positions()
         positions = [position_after(version, partition_key(page.partitioner, key)) for key, version, _ in page.changes]
         positions[-1] = page.position
-        return [
+        changes = [
             Change(change, self.table_id, ranges, place, position)
             for change, position in zip(page.changes, positions, strict=True)
         ]
+        for change, times in zip(changes, page.times, strict=False):
+            change.time, change.last = times
+        return changes
 
 
 class ChangesRequest(Request[ChangeBatch]):

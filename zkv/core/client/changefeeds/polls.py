@@ -19,6 +19,7 @@ from zkv.core.client.request import InnerToken
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.state import ClientState
 from zkv.core.shard.changefeed.messages import CausedChanges, Changes
+from zkv.core.shard.changefeed.timed_messages import TimedChanges
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import TableInfo
 from zkv.errors import InvalidRequest, Timeout, ZkvError
@@ -32,16 +33,18 @@ class Poll(InnerToken):
 
     is_poll = True
 
-    __slots__ = ("feed", "range")
+    __slots__ = ("feed", "pages", "range", "until")
 
-    def __init__(self, feed: Changefeed, key_range: FeedRange) -> None:
+    def __init__(self, feed: Changefeed, key_range: FeedRange, until: int) -> None:
         super().__init__()
+        self.until = until
+        self.pages = key_range.pages
         self.feed = feed
         self.range = key_range
 
 
 class ChangefeedPolls:
-    """Runs the changefeeds of one client, with at most one request in flight for each range of a feed.
+    """Runs the changefeeds of one client, with one long poll for each range, and one request for its resolved time.
 
     `_requests` has the feeds whose callers wait now. After a temporary error, a range is asked once more before the
     caller gets the error.
@@ -71,7 +74,12 @@ class ChangefeedPolls:
         polls, self._results.polls = self._results.polls, []
         for token, result in polls:
             assert isinstance(token, Poll)
-            self._ended(token.feed, token.range, result)
+            if token.until:
+                token.range.is_resolving = False
+            else:
+                token.range.is_asked = False
+            if token.pages == token.range.pages:
+                self._ended(token.feed, token.range, result)
         for feed in dict.fromkeys(token.feed for token, _ in polls if isinstance(token, Poll)):
             self._advance(feed, now_ms)
         for feed, request in list(self._requests.items()):
@@ -79,7 +87,6 @@ class ChangefeedPolls:
                 self._complete(feed, self._late(request))
 
     def _ended(self, feed: Changefeed, key_range: FeedRange, result: object) -> None:
-        key_range.is_asked = False
         if isinstance(result, ChangePage):
             key_range.error = None
             feed.add_page(feed.ranges.index(key_range), result)
@@ -99,22 +106,24 @@ class ChangefeedPolls:
         request, table = self._requests.get(feed), self._table(feed.table)
         if request is None:
             return
+        self._cut(feed, table)
+        for key_range in feed.ranges:
+            key_range.is_needed = table is None or _is_needed(feed, key_range, table)
         if request.is_start:
-            is_ready = table is not None and self._has_begun(feed, table)
+            is_ready = table is not None and all(one.position or not one.is_needed for one in feed.ranges)
         else:
             is_ready = any(key_range.page is not None and feed.is_wanted(key_range) for key_range in feed.ranges)
+            is_ready = is_ready or (feed.until > 0 and not any(map(feed.lags, feed.ranges)))
         if is_ready:
             self._complete(feed, feed.take_batch())
-        self._cut(feed, table)
         for key_range in list(feed.ranges):
-            if (
-                not key_range.is_asked
-                and key_range.page is None
-                and (table is None or _is_needed(feed, key_range, table))
-            ):
-                self._ask(feed, key_range, now_ms)
+            if key_range.is_needed and key_range.page is None and not key_range.is_resolving:
+                if key_range.position and feed.lags(key_range):
+                    self._ask(feed, key_range, feed.until, now_ms)
+                elif not key_range.is_asked:
+                    self._ask(feed, key_range, 0, now_ms)
 
-    def _ask(self, feed: Changefeed, key_range: FeedRange, now_ms: int) -> None:
+    def _ask(self, feed: Changefeed, key_range: FeedRange, until: int, now_ms: int) -> None:
         is_retry = key_range.error is not None
         window = ChangeWindow(
             key_range.start,
@@ -126,14 +135,21 @@ class ChangefeedPolls:
             is_retry,
             feed.wants_causes,
             feed.is_awaited,
+            feed.wants_times,
+            0 if key_range.position else feed.since,
+            until,
         )
         if feed.is_resumed and not key_range.position:
             what = "the cursor is of a changefeed with another prefix"
             self._ended(feed, key_range, InvalidRequest(what))
             return
         request = page_request(feed.table, window)
-        key_range.is_asked, request.keeps_headers = True, feed.headers
-        request.token, request.submitted_ms = Poll(feed, key_range), now_ms
+        if until:
+            key_range.is_resolving = True
+        else:
+            key_range.is_asked = True
+        request.keeps_headers = feed.headers
+        request.token, request.submitted_ms = Poll(feed, key_range, until), now_ms
         request.deadline_ms = now_ms + (_RETRY_MS if is_retry else POLL_MS)
         self._routing.place(SubRequest(request, request.items, request.size), now_ms)
 
@@ -151,9 +167,6 @@ class ChangefeedPolls:
     def _table(self, name: str) -> TableInfo | None:
         shard_map = self._map_cache.map
         return shard_map.tables_by_name.get(name) if shard_map is not None else None
-
-    def _has_begun(self, feed: Changefeed, table: TableInfo) -> bool:
-        return all(key_range.position or not _is_needed(feed, key_range, table) for key_range in feed.ranges)
 
     def _late(self, request: ChangesRequest) -> object:
         """Return the result of a request at its deadline, which is normally an empty batch.
@@ -175,8 +188,12 @@ class ChangefeedPolls:
 def change_page(window: ChangeWindow, reply: Changes, info: ShardDescriptor, table: TableInfo) -> ChangePage:
     """Convert the reply of the shard `info` into a page, which says up to which key it covers the window."""
     _, high = needed_keys(window, table.partitioner)
-    is_last = not info.end or (high and high <= info.end)
-    end = window.end if is_last else info.end
+    end = reply.end if isinstance(reply, TimedChanges) else info.end
+    if not end or (high and high <= end):
+        end = window.end
+    if isinstance(reply, TimedChanges):
+        times = (reply.times, reply.resolved, reply.kept_after)
+        return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner, b"", True, *times)
     causes = reply.causes if isinstance(reply, CausedChanges) else b""
     return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner, causes)
 
@@ -193,5 +210,6 @@ def _is_inside(key: bytes, key_range: FeedRange) -> bool:
         key_range.start < key
         and (not key_range.end or key < key_range.end)
         and not key_range.is_asked
+        and not key_range.is_resolving
         and key_range.page is None
     )

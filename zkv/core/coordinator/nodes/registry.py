@@ -1,14 +1,17 @@
 """Registrations and heartbeats of nodes, and detection of lost disks (rule 1)."""
 
+from collections.abc import Callable
 from math import isfinite
 from typing import Final
 
 from msgspec import structs
 
 from zkv import limits
+from zkv.core.cluster_clock import reading_in
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.map_sender import MapSender
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
+from zkv.core.coordinator.nodes.time_of_day import TimeOfDay
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.split_plan import shards_being_created
 from zkv.core.coordinator.state.state import CoordinatorState
@@ -16,6 +19,7 @@ from zkv.core.log_lines import warning
 from zkv.core.message import Message
 from zkv.core.protocol import versions
 from zkv.core.protocol.addresses import invalid_advertise_address
+from zkv.core.protocol.features import COMMIT_TIMES
 from zkv.core.protocol.messages import (
     HeartbeatAck,
     NodeHeartbeat,
@@ -129,6 +133,8 @@ class NodeRegistry:
         self._liveness = liveness
         self._reports = reports
         self._maps = maps
+        self.read_clock: Callable[[], dict[str, object]] = dict  # returns the coordinator's metric `clock`
+        self._time = TimeOfDay()
         self.has_changes = False  # a message may require a map change; reset by the placement driver
         self._pending: dict[NodeId, tuple[bytes, Register]] = {}
         self._log_lines: list[str] = []
@@ -196,7 +202,7 @@ class NodeRegistry:
             self.lost_replicas -= {report.replica for report in alive.reports}
         if self._reports.update(alive.node, alive.reports, self._state.map) or was_silent:
             self.has_changes = True
-        replies: Replies = [(source, HeartbeatAck(alive.number, known=True))]
+        replies: Replies = [(source, self._ack(alive))]
         replies += [(source, message) for message in self._state.heartbeat_settings]
         conflict = self._liveness.take_rejected_conflict(alive.node)
         if conflict is not None:
@@ -204,6 +210,17 @@ class NodeRegistry:
             what = f"the id {alive.node} is in use by a node at {current}: choose another id, or stop that node first"
             replies.extend(self._refuse(conflict.source, what))
         return replies
+
+    def _ack(self, alive: NodeHeartbeat) -> HeartbeatAck:
+        """Return the acknowledgement. It has the cluster's time while all processes know commit times."""
+        time, now_ms = self._time, self._liveness.now_ms
+        time.record(alive.node, alive.clock, now_ms)
+        time.highest = max(time.highest, alive.time)
+        if self._state.protocol < COMMIT_TIMES.since:
+            return HeartbeatAck(alive.number, known=True)
+        if time.is_due(now_ms):
+            time.decide(reading_in(self.read_clock()), self._state.map.nodes, now_ms)
+        return HeartbeatAck(alive.number, known=True, wall_ms=time.wall_ms(now_ms), time=time.highest)
 
     def apply_to(self, changeset: Changeset) -> None:
         """Write the pending registrations into the changeset, and mark each node as up or down."""

@@ -11,10 +11,13 @@ from zkv.core.node.changefeeds.history_cleaner import HistoryCleaner
 from zkv.core.node.changefeeds.history_options import HistoryOptions
 from zkv.core.node.changefeeds.retention import RetentionKeeper
 from zkv.core.node.pending_requests import ReplyRoute
+from zkv.core.node.times.leader_times import LeaderTimes
 from zkv.core.raft.replica import Role
 from zkv.core.shard.changefeed.messages import BeginChanges, Changes, ReadChanges
 from zkv.core.shard.changefeed.page import common_range, read_changes, wants_apps
-from zkv.core.shard.changefeed.records import position_of
+from zkv.core.shard.changefeed.records import has_all, position_of
+from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
+from zkv.core.shard.changefeed.timed_page import covered_range, read_timed_changes, seek, wanted_range
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.large_values.read_groups import KnowsHeaders, in_pieces
@@ -27,9 +30,10 @@ from zkv.core.shardmap.partitioner import after_prefix
 from zkv.ids import ShardId
 
 _CHECK_MS: Final = 250  # how often deadlines are looked for
+_MARK_MS: Final = 1_000  # how often shards without their first mark are looked for
 
 Hosted = LocalReplica[ShardStateMachine]
-ShardState = tuple[int, int, int, bool]  # it differs after a change, a new retention, and a change of leader
+ShardState = tuple[int, bool]  # it differs after each entry, and after a change of leader
 
 
 @dataclass(slots=True)
@@ -53,8 +57,14 @@ class ChangeReads:
     """
 
     def __init__(
-        self, host: MultiRaft[ShardStateMachine], reply: Callable[[ReplyRoute, GroupReply], None], follower: MapFollower
+        self,
+        host: MultiRaft[ShardStateMachine],
+        reply: Callable[[ReplyRoute, GroupReply], None],
+        follower: MapFollower,
+        times: LeaderTimes,
     ) -> None:
+        self._times = times
+        self._mark_at_ms = 0
         self._follower = follower
         self._host = host
         self._reply = reply
@@ -130,9 +140,15 @@ class ChangeReads:
         return [(read.route, read.group) for reads in waiting.values() for read in reads]
 
     def run_periodic_work(self) -> None:
-        """Drop the changes that no changefeed needs any more."""
+        """Drop the changes that no changefeed needs any more. Add the first marks after an upgrade or a merge."""
         self._retention.run()
         self._cleaner.run()
+        if self._host.now_ms >= self._mark_at_ms:
+            self._mark_at_ms = self._host.now_ms + _MARK_MS
+            for hosted in self._host.hosted.values():
+                machine = hosted.machine
+                if machine is not None and machine.history.keep_ms and self._times.is_timed(machine):
+                    self._times.demand_marks(hosted, machine)
 
     def _serve_waiting(self, shard: ShardId, *, is_changed: bool) -> None:
         hosted = self._host.hosted.get(shard)
@@ -144,7 +160,7 @@ class ChangeReads:
                 self._reply(read.route, Rejected(read.group.id, Reason.UNAVAILABLE, EFFECT_NONE, detail))
             elif rejection := refusals.reject_reason(read.group, hosted, machine):
                 self._reply(read.route, rejection)
-            elif not is_changed and read.deadline_ms > self._host.now_ms:
+            elif not is_changed and read.deadline_ms > self._host.now_ms and not _may_need_tick(read.group):
                 self._retention.demand(hosted, machine, read.group.keep_ms)
                 left.append(read)
             elif not self._serve(hosted, machine, read):
@@ -161,18 +177,47 @@ class ChangeReads:
         """
         group = read.group
         is_late = read.deadline_ms <= self._host.now_ms
-        if not self._retention.demand(hosted, machine, group.keep_ms):
+        timed = group if isinstance(group, ReadTimedChanges) and self._times.is_timed(machine) else None
+        if timed is not None and timed.since and not machine.history.keep_ms:
+            self._reply(read.route, _history_gone(group, "the shard has kept no changes"))
+            return True
+        is_kept = self._retention.demand(hosted, machine, group.keep_ms)
+        if not is_kept or (timed is not None and not self._times.demand_marks(hosted, machine)):
             if is_late:
                 detail = "the shard could not begin to keep its changes in time"
                 self._reply(read.route, Rejected(group.id, Reason.TIMEOUT, EFFECT_NONE, detail))
             return is_late
-        now = position_of(machine.counter + 1)
+        if timed is None:
+            return self._serve_untimed(machine, read, is_late=is_late)
+        reply = self._timed_reply(hosted, machine, timed, read, is_late=is_late)
+        if reply is not None:
+            self._reply(read.route, reply)
+        return reply is not None
+
+    def _timed_reply(
+        self, hosted: Hosted, machine: ShardStateMachine, group: ReadTimedChanges, read: WaitingRead, *, is_late: bool
+    ) -> Changes | Rejected | None:
+        """Return the reply of a shard with commit times, or None if the read must wait."""
+        if not group.position:
+            return _amid_parts(group) if machine.transactions.is_applying_parts else seek(machine, group)
+        start, end = covered_range(machine, group)
+        if not has_all(machine.history.parts, start, end, read.position):
+            return _history_gone(group)
+        self._times.extend_horizon(hosted, machine, group.until)
+        page = read_timed_changes(machine, group, read.position, self._times.closed(hosted, machine, [(start, end)]))
+        read.position = page.position
+        has_more = page.position < position_of(machine.counter + 1) or end != wanted_range(machine, group)[1]
+        if page.changes or has_more or is_late or 0 < group.until <= page.resolved:
+            return with_document_headers(page)
+        return None
+
+    def _serve_untimed(self, machine: ShardStateMachine, read: WaitingRead, *, is_late: bool) -> bool:
+        group, now = read.group, position_of(machine.counter + 1)
         if not group.position:
             self._reply(read.route, _beginning(machine, read, now))
             return True
         if not machine.history.has_all(*common_range(machine, group), read.position, with_apps=wants_apps(group)):
-            detail = "the shard has dropped changes after the cursor"
-            self._reply(read.route, Rejected(group.id, Reason.HISTORY_GONE, EFFECT_NONE, detail))
+            self._reply(read.route, _history_gone(group))
             return True
         if read.position < now:
             page = read_changes(machine, group, read.position)
@@ -186,6 +231,7 @@ class ChangeReads:
             if page.changes or page.position < now:
                 self._reply(read.route, page)
                 return True
+        is_late = is_late or _may_need_tick(group)  # this shard resolves no time
         if is_late:
             self._reply(read.route, Changes(group.id, (), read.position))
         return is_late
@@ -194,9 +240,17 @@ class ChangeReads:
         hosted = self._host.hosted.get(shard)
         machine = hosted.machine if hosted is not None else None
         if hosted is None or machine is None:
-            return 0, 0, 0, False
+            return 0, False
         is_leader = hosted.replica.role is Role.LEADER
-        return machine.counter, machine.history.keep_ms, machine.descriptor.range_version, is_leader
+        return hosted.replica.applied, is_leader
+
+
+def _may_need_tick(group: ReadChanges) -> bool:
+    return isinstance(group, ReadTimedChanges) and (group.until > 0 or not group.position)
+
+
+def _history_gone(group: ReadChanges, detail: str = "the shard has dropped changes after the cursor") -> Rejected:
+    return Rejected(group.id, Reason.HISTORY_GONE, EFFECT_NONE, detail)
 
 
 def _beginning(machine: ShardStateMachine, read: WaitingRead, now: bytes) -> Changes | Rejected:

@@ -11,7 +11,7 @@ from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.refusals import Refusal, frame_refusal
 from zkv.core.node.request_service import RequestService
 from zkv.core.protocol.access_messages import ClientRequest, Login, UserRequest
-from zkv.core.protocol.frames import Forward, RequestFrame, UserForward
+from zkv.core.protocol.frames import Forward, RequestFrame, TimedForward, TimedRequestFrame, UserForward
 from zkv.core.protocol.messages import Hello
 from zkv.core.shard.commands import ReadGroup, Reason, Values
 from zkv.core.shard.read_views.messages import PauseWrites, PinnedRequest
@@ -44,6 +44,7 @@ class ClientFrames:
         self._follower = follower
         self._access = access
         self._pending = pending
+        self._clock = pending.clock
         self._owners = pending.owners.known
         self._backlogged = service.queued.backlogged = backlogged
 
@@ -54,6 +55,7 @@ class ClientFrames:
         if refusal is not None:
             self._refuse(frame.groups, route, refusal)
             return
+        self._note_times(frame, route)
         for group in frame.groups:
             if self.meter is not None:
                 self.meter.begin(origin, group)
@@ -63,6 +65,7 @@ class ClientFrames:
         """Return the reply to `group`, the frame's only request group, or None if the frame needs `submit`."""
         if frame_refusal(frame, cluster, backlogged=origin in self._backlogged) is not None:
             return None
+        self._note_times(frame, (_THIS_NODE, origin))
         return self._service.read_by_shortcut(group)
 
     def submit_for_user(
@@ -87,6 +90,7 @@ class ClientFrames:
         elif not user:
             self._refuse(frame.groups, route, LOGGED_OUT if message.token else NOT_LOGGED_IN)
         else:
+            self._note_times(frame, route)
             self.users[origin] = user
             owner = self._owners.get(origin)
             if owner is None or owner.user != user:
@@ -146,7 +150,12 @@ class ClientFrames:
     def forwarded(self, message: Forward, sender: NodeId) -> None:
         """Handle requests that another node has forwarded. The rights of their user are checked again."""
         route = ReplyRoute(sender, message.origin)
-        if isinstance(message, UserForward):
+        if isinstance(message, TimedForward):
+            self._clock.follow(message.time)
+            self._clock.on_request(route, message.time, message.read_time)
+        else:
+            self._clock.read_times.pop(route, None)
+        if isinstance(message, UserForward) and message.user:
             self._pending.owners.set_user(route, message.user)
             self._submit_permitted(message.groups, route, message.user, forward=False)
             return
@@ -167,6 +176,12 @@ class ClientFrames:
                 self._service.read_views.masked_table = None
             else:
                 self._submit(admitted, route, forward=forward)
+
+    def _note_times(self, frame: RequestFrame, route: tuple[NodeId, bytes]) -> None:
+        if type(frame) is TimedRequestFrame:
+            self._clock.on_request(route, frame.time, frame.read_time)
+        else:
+            self._clock.read_times.pop(route, None)  # an earlier connection may have had the same id
 
     def _has_line(self, origin: bytes) -> bool:
         return ReplyRoute(_THIS_NODE, origin) in self._service.queued.lines

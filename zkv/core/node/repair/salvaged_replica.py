@@ -92,6 +92,7 @@ class SalvagedReplica:
         for keep_ms in (0, machine.history.keep_ms):  # no change shows the loss, so changefeeds must not continue
             retention = SetChangeRetention(range_version=info.range_version, keep_ms=keep_ms, drop_to=0)
             machine.history.set_retention(retention, info.range_version, machine.counter)
+        machine.times.set_marks([])
         self._store(machine.replica_record(), applied)
         unknown = self._replay.unknown(info.start, info.end)
         doubtful += [one for _, participants in unknown.commits for one in participants]

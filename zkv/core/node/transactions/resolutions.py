@@ -21,7 +21,7 @@ from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shard.transactions.records import Participant, ResolveTransactions, TransactionId, encode
+from zkv.core.shard.transactions.records import Participant, ResolveTransactions, TimedResolve, TransactionId, encode
 from zkv.ids import NodeId, ShardId
 
 K = TypeVar("K")
@@ -39,6 +39,7 @@ class _Pending:
 
     def __init__(self, now_ms: int) -> None:
         self.outcomes: dict[TransactionId, bool] = {}
+        self.times: dict[TransactionId, int] = {}  # of the commits among the outcomes
         self.aborted: dict[TransactionId, None] = {}
         self.released: dict[tuple[TransactionId, Participant], None] = {}
         self.notices: list[tuple[ParticipantNotice, NodeId]] = []
@@ -102,17 +103,21 @@ class Resolutions:
         """Whether an entry waits to be proposed or applied."""
         return bool(self._pending or self._proposed)
 
-    def decided(self, shard: ShardId, transaction: TransactionId, is_committed: bool) -> None:
-        """Apply or drop the prepared writes of a transaction."""
+    def decided(self, shard: ShardId, transaction: TransactionId, is_committed: bool, time: int = 0) -> None:
+        """Apply or drop the prepared writes of a transaction. `time` is its commit time, or 0."""
         pending = self._of(shard)
         pending.outcomes[transaction] = is_committed
+        if time:
+            pending.times[transaction] = time
         pending.until_ms = self._host.now_ms
 
-    def committed(self, shard: ShardId, notice: ParticipantNotice, sender: NodeId) -> None:
+    def committed(self, shard: ShardId, notice: ParticipantNotice, sender: NodeId, time: int) -> None:
         """Apply the prepared writes, then report the release to the sender of the notice."""
         pending = self._of(shard)
         pending.until_ms = min(pending.until_ms, self._host.now_ms + OUTCOMES_MS)
         pending.outcomes[notice.transaction] = True
+        if time:
+            pending.times[notice.transaction] = time
         pending.notices.append((notice, sender))
 
     def abort(self, shard: ShardId, transaction: TransactionId) -> None:
@@ -179,6 +184,10 @@ class Resolutions:
         sets_ttls = any(held.sets_ttls for transaction in committed for held in table.parts_of(transaction))
         if sets_ttls and not self._clocks.before_ttls(hosted, hosted.machine):
             return  # the notice will be repeated
+        if pending.times:
+            times = tuple([(one, pending.times.pop(one)) for one in committed if one in pending.times])
+            if hosted.machine.times.last:  # so all members can apply times
+                resolve = TimedResolve(resolve.outcomes, resolve.aborted, resolve.released, times)
         entry = self._host.activate(hosted).propose(EntryKind.RESOLVE, encode(resolve))
         if entry is not None and part is not None:
             self._parts.append(_ProposedPart(shard, EntryId(entry.index, entry.term), part.size))

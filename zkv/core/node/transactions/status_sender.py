@@ -5,9 +5,17 @@ from typing import Final, TypeVar
 
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.leader_cache import LeaderCache
-from zkv.core.protocol.transaction_status import OutcomeQuestion, OutcomeReply, ParticipantNotice, TransactionStatus
+from zkv.core.node.times.node_clock import NodeClock
+from zkv.core.protocol.transaction_status import (
+    OutcomeQuestion,
+    OutcomeReply,
+    ParticipantNotice,
+    TimedStatus,
+    TransactionStatus,
+)
 from zkv.core.raft.replica import Role
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shard.transactions.records import TransactionId
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, TableId
 
@@ -24,11 +32,15 @@ class StatusSender:
         me: NodeId,
         shard_map: Callable[[], ShardMap | None],
         leaders: LeaderCache,
+        clock: NodeClock,
     ) -> None:
         self.me = me
         self._host = host
         self._shard_map = shard_map
         self._leaders = leaders
+        self._clock = clock
+        self._commit_times: dict[TransactionId, int] = {}  # for the waiting messages; see TimedStatus
+        self._read_times: dict[TransactionId, int] = {}
         self._looked_at = (0, 0)  # the incarnation and version of a map
         self._last_table = 0  # the highest id in the maps of that incarnation
         self._questions: dict[NodeId, list[OutcomeQuestion]] = {}
@@ -76,16 +88,22 @@ class StatusSender:
         self.note_tables()
         return table <= self._last_table
 
-    def ask(self, question: OutcomeQuestion, *, again: bool) -> None:
-        """Ask the commit shard."""
+    def ask(self, question: OutcomeQuestion, read_time: int, *, again: bool) -> None:
+        """Ask the commit shard. Here and below, a time of 0 means none."""
+        if read_time:
+            self._read_times[question.transaction] = read_time
         _add(self._questions, self.nodes_of(question.table, question.key, all_voters=again), question)
 
-    def reply(self, node: NodeId, reply: OutcomeReply) -> None:
+    def reply(self, node: NodeId, reply: OutcomeReply, time: int) -> None:
         """Queue the reply to a question that `node` has asked."""
+        if time:
+            self._commit_times[reply.transaction] = time
         _add(self._replies, (node,), reply)
 
-    def committed(self, notice: ParticipantNotice, *, again: bool) -> None:
+    def committed(self, notice: ParticipantNotice, time: int, *, again: bool) -> None:
         """Notify the leader of a participant."""
+        if time:
+            self._commit_times[notice.transaction] = time
         where = notice.participant
         _add(self._commits, self.nodes_of(where.table, where.start, all_voters=again), notice)
 
@@ -108,12 +126,17 @@ class StatusSender:
             info = shard_map.nodes.get(node) if shard_map is not None else None
             if message is not None and info is not None:
                 self._host.effects.messages.setdefault((node, info.incarnation), []).append(message)
+        if (self._commit_times or self._read_times) and not self.has_messages:
+            self._commit_times, self._read_times = {}, {}
 
     def _take(self, node: NodeId) -> TransactionStatus | None:
         questions, replies = _take_some(self._questions, node), _take_some(self._replies, node)
         commits, releases = _take_some(self._commits, node), _take_some(self._releases, node)
         if not (questions or replies or commits or releases):
             return None
+        if (self._commit_times or self._read_times) and (node == self.me or self._clock.is_known_to(node)):
+            times = _times_of([*replies, *commits], self._commit_times), _times_of(questions, self._read_times)
+            return TimedStatus(questions, replies, commits, releases, *times)
         return TransactionStatus(questions, replies, commits, releases)
 
     def nodes_of(self, table: TableId, key: bytes, *, all_voters: bool) -> Iterable[NodeId]:
@@ -131,6 +154,12 @@ class StatusSender:
             return [voter.node for voter in info.membership.voters]
         leader = self._leaders.find_leader(info)
         return (leader,) if leader else ()
+
+
+def _times_of(
+    items: Iterable[OutcomeQuestion | OutcomeReply | ParticipantNotice], times: dict[TransactionId, int]
+) -> tuple[tuple[TransactionId, int], ...]:
+    return tuple([(one.transaction, times[one.transaction]) for one in items if one.transaction in times])
 
 
 def _add(items: dict[NodeId, list[T]], nodes: Iterable[NodeId], item: T) -> None:

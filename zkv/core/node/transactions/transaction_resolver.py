@@ -13,7 +13,13 @@ from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.request_service import RequestService
 from zkv.core.node.transactions.resolutions import Resolutions
 from zkv.core.node.transactions.status_sender import StatusSender
-from zkv.core.protocol.transaction_status import OutcomeQuestion, OutcomeReply, ParticipantNotice, TransactionStatus
+from zkv.core.protocol.transaction_status import (
+    OutcomeQuestion,
+    OutcomeReply,
+    ParticipantNotice,
+    TimedStatus,
+    TransactionStatus,
+)
 from zkv.core.raft.replica import ReadState, ReadTicket, Role
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import Outcome, TransactionId, parts_ms
@@ -59,6 +65,7 @@ class TransactionResolver:
         self._host = host
         self._sender = sender
         self._reads = service.reads.locked
+        self._times, self._timed_reads = service.times, service.timed_reads
         self._resolutions = Resolutions(host, sender, service.clocks, service.awaits_entry)
         self._new = service.transaction_shards  # those with new parts of transactions
         self._active: set[ShardId] = set()
@@ -119,14 +126,17 @@ class TransactionResolver:
 
     def receive(self, message: TransactionStatus, sender: NodeId) -> None:
         """Handle a message of another node, or of this one."""
+        times, read_times = {}, {}
+        if isinstance(message, TimedStatus):
+            times, read_times = dict(message.commit_times), dict(message.read_times)
         for question in message.questions:
-            self._on_question(question, sender)
+            self._on_question(question, sender, read_times.get(question.transaction, 0))
         for reply in message.replies:
-            self._on_reply(reply)
+            self._on_reply(reply, times.get(reply.transaction, 0))
         for notice in message.commits:
             hosted = self._sender.led_shard(notice.participant.table, notice.participant.start)
             if hosted is not None:
-                self._resolutions.committed(hosted.shard, notice, sender)
+                self._resolutions.committed(hosted.shard, notice, sender, times.get(notice.transaction, 0))
         for notice in message.releases:
             hosted = self._sender.led_shard(notice.table, notice.key)
             if hosted is not None:
@@ -179,12 +189,13 @@ class TransactionResolver:
             record, key = machine.transactions.commits.get(transaction), _RecordKey(shard, transaction, True)
             if record is None or self._due.get(key, 0) > now_ms:
                 continue
+            time = machine.transactions.times.get(transaction, 0)
             for participant in record.participants[:_NOTICES_MAX]:
                 notice = ParticipantNotice(transaction, machine.descriptor.table, record.key, participant)
                 if self._sender.is_gone(participant.table):  # with its locks
                     self._resolutions.released(shard, notice)
                 else:
-                    self._sender.committed(notice, again=key in self._sent)
+                    self._sender.committed(notice, time, again=key in self._sent)
             self._due[key] = now_ms + REPEAT_MS
             self._sent.add(key)
 
@@ -219,12 +230,17 @@ class TransactionResolver:
         held = machine.transactions.prepared.get(transaction)
         if held is not None:
             question = OutcomeQuestion(transaction, held.table, held.key, self._reads.number, is_final)
-            self._sender.ask(question, again=again)
+            needs_promise = machine.times.marks and not is_final
+            self._sender.ask(question, self._timed_reads.latest if needs_promise else 0, again=again)
 
-    def _on_question(self, question: OutcomeQuestion, sender: NodeId) -> None:
+    def _on_question(self, question: OutcomeQuestion, sender: NodeId, read_time: int) -> None:
         hosted = self._sender.led_shard(question.table, question.key)
-        if hosted is None:
+        if hosted is None or hosted.machine is None:
             return
+        if read_time and question.transaction not in hosted.machine.transactions.commits:
+            self._times.clock.follow(read_time)
+            if self._times.delays_read(hosted, hosted.machine, read_time, None):
+                return  # the question will be repeated
         replica = self._host.activate(hosted)
         replica.wake()
         if replica.holds_lease():
@@ -252,16 +268,17 @@ class TransactionResolver:
         if outcome is Outcome.UNDECIDED and question.is_final:
             self._resolutions.abort(hosted.shard, question.transaction)  # the question will be repeated
             return
-        self._sender.reply(sender, OutcomeReply(question.transaction, question.number, outcome))
+        time = hosted.machine.transactions.times.get(question.transaction, 0) if outcome is Outcome.COMMITTED else 0
+        self._sender.reply(sender, OutcomeReply(question.transaction, question.number, outcome), time)
 
-    def _on_reply(self, reply: OutcomeReply) -> None:
+    def _on_reply(self, reply: OutcomeReply, time: int) -> None:
         if reply.outcome is not Outcome.COMMITTED:
             self._reads.not_committed(reply.transaction, reply.number)
         if reply.outcome is Outcome.UNDECIDED:
             return
         for shard, machine in self._led():
             if reply.transaction in machine.transactions.prepared:
-                self._resolutions.decided(shard, reply.transaction, reply.outcome is Outcome.COMMITTED)
+                self._resolutions.decided(shard, reply.transaction, reply.outcome is Outcome.COMMITTED, time)
 
 
 def _has_transactions(hosted: LocalReplica[ShardStateMachine]) -> bool:

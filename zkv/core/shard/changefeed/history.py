@@ -35,6 +35,7 @@ from zkv.core.shard.changefeed.records import (
     has_all,
     pack_change,
     position_of,
+    with_times,
 )
 from zkv.core.shard.changefeed.sequence import ChangeSequence, joined
 from zkv.core.shard.key_layout import SPACE_BYTES, VERSION_BYTES, KvReader, WriteBatch, change_key
@@ -59,6 +60,7 @@ class ChangeHistory:
     def __init__(self, metadata: ShardMetadata, rows: KvReader, space: int, older: Older) -> None:
         self.space = space
         self.older = older
+        self.times = b""  # of the commit that is being applied; ShardTimes sets them
         self._metadata = metadata
         self._rows = rows
         self._prefix = change_key(space, b"")
@@ -109,6 +111,8 @@ class ChangeHistory:
     ) -> None:
         """Keep one change; see StoredChange."""
         stored = pack_change(value, last - version if last > version else 0, cause, expires_at, is_only_ttl=is_only_ttl)
+        if self.times:
+            stored = with_times(stored, self.times)
         engine_key = self._prefix + version.to_bytes(VERSION_BYTES, "big") + key
         sequence = self.sequence_of(key)
         changes[_moved(engine_key, sequence.offset) if sequence.offset else engine_key] = stored

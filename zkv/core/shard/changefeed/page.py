@@ -3,7 +3,8 @@
 from zkv import limits
 from zkv.core.formats import apps
 from zkv.core.shard.changefeed.messages import CausedChanges, Changes, ReadChanges
-from zkv.core.shard.changefeed.records import position_after, position_of, unpack_change
+from zkv.core.shard.changefeed.records import StoredChange, position_after, position_of, unpack_change
+from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
 from zkv.core.shard.key_layout import SPACE_BYTES
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shard.large_values.read_groups import ReadCauses
@@ -18,14 +19,29 @@ def common_range(machine: ShardStateMachine, group: ReadChanges) -> tuple[bytes,
 
 def wants_apps(group: ReadChanges) -> bool:
     """Whether the request can return app rows, if it reads the table `documents`."""
-    return group.prefix[apps.DIGITS : apps.DIGITS + 1] in (b"", b".")
+    return not isinstance(group, ReadTimedChanges) and group.prefix[apps.DIGITS : apps.DIGITS + 1] in (b"", b".")
 
 
 def read_changes(machine: ShardStateMachine, group: ReadChanges, position: bytes) -> Changes:
-    """The next changes from `position` on. The page does not end within an atomic batch."""
+    """The reply with the next changes from `position` on."""
     found: list[tuple[bytes, int, StoredValue | None]] = []
     causes = bytearray()
-    start, end = common_range(machine, group)
+    changes, position = scan_page(machine, group, *common_range(machine, group), position)
+    for change in changes:
+        key = machine.user(change.key)
+        if key.startswith(group.prefix):
+            found.append((key, change.version, change.value))
+            causes.append(change.cause)
+    if isinstance(group, ReadCauses) and any(causes):
+        return CausedChanges(group.id, tuple(found), position, bytes(causes))
+    return Changes(group.id, tuple(found), position)
+
+
+def scan_page(
+    machine: ShardStateMachine, group: ReadChanges, start: bytes, end: bytes, position: bytes
+) -> tuple[list[StoredChange], bytes]:
+    """The next changes of the partition keys [start, end), and the position after them, which is in no atomic batch."""
+    found: list[StoredChange] = []
     size = last = 0
     is_full = False
     kept = machine.history.read(machine.descriptor.start, machine.descriptor.end, position, with_apps=wants_apps(group))
@@ -39,12 +55,9 @@ def read_changes(machine: ShardStateMachine, group: ReadChanges, position: bytes
             last = max(last, change.last)
             is_full = count >= limits.SCAN_PAGE_ROWS_MAX or size >= limits.SCAN_PAGE_BYTES_MAX
         if start <= change.key and (not end or change.key < end) and not change.is_only_ttl:
-            key = machine.user(change.key)
-            if key.startswith(group.prefix):
-                found.append((key, change.version, change.value))
-                causes.append(change.cause)
+            found.append(change)
     else:
         position = position_of(machine.counter + 1)
-    if isinstance(group, ReadCauses) and any(causes):
-        return CausedChanges(group.id, tuple(found), position, bytes(causes))
-    return Changes(group.id, tuple(found), position)
+    if isinstance(group, ReadTimedChanges):
+        found = [change for change in found if not apps.kind_of(change.key)]
+    return found, position

@@ -5,6 +5,7 @@ versions, and a position in them is a prefix of such a key.
 """
 
 from collections.abc import Iterable
+from struct import Struct
 from typing import Annotated, Final, NamedTuple
 
 import msgspec
@@ -29,6 +30,8 @@ _KIND_BITS: Final = 3  # in the byte of these kinds. Protocol 3 knows no other b
 _EXPIRES: Final = 4  # an expiry time follows that byte
 _ONLY_TTL: Final = 8
 _CAUSE_SHIFT: Final = 4
+_HAS_TIMES: Final = 128  # the change ends with its commit time and a resolved time
+_TIMES: Final = Struct(">QQ")
 _SINGLE: Final = bytes(_TOGETHER_BYTES) + _STORED
 _DATA_AT: Final = _TOGETHER_BYTES + 1
 
@@ -92,6 +95,7 @@ class StoredChange(NamedTuple):
     `last`: the highest version of the atomic batch or transaction that the change belongs to.
     `expires_at`: the row's expiry time by the shard clock. `is_only_ttl`: the row has kept its value and its version,
     so only a continuous backup gets the change.
+    `time`: the commit time, or 0. No change of the shard from this one on has a time from 1 up to `resolved`.
     """
 
     version: int
@@ -101,8 +105,11 @@ class StoredChange(NamedTuple):
     cause: int = REQUESTED
     expires_at: int | None = None
     is_only_ttl: bool = False
+    time: int = 0
+    resolved: int = 0
 
 
+pack_times = _TIMES.pack
 encode = msgspec.msgpack.Encoder().encode
 _set_retention = msgspec.msgpack.Decoder(SetHistoryOptions)
 decode_size = msgspec.msgpack.Decoder(HistorySize).decode
@@ -150,15 +157,24 @@ def pack_change(
     return together.to_bytes(_TOGETHER_BYTES, "big") + (_DELETED if value is None else _STORED + value)
 
 
+def with_times(stored: bytes, times: bytes) -> bytes:
+    """Return the encoded change with a result of `pack_times`. Protocol 7 cannot read it."""
+    return b"%b%c%b%b" % (stored[:_TOGETHER_BYTES], stored[_TOGETHER_BYTES] | _HAS_TIMES, stored[_DATA_AT:], times)
+
+
 def unpack_change(position: bytes, stored: bytes) -> StoredChange:
     """Decode a change. `position` is its version and partition key."""
     version = int.from_bytes(position[:VERSION_BYTES], "big")
     last = version + int.from_bytes(stored[:_TOGETHER_BYTES], "big")
     bits, expires_at = stored[_TOGETHER_BYTES], expiry_of_change(stored)
+    time = resolved = 0
+    if bits & _HAS_TIMES:
+        time, resolved = _TIMES.unpack(stored[-_TIMES.size :])
+        bits, stored = bits - _HAS_TIMES, stored[: -_TIMES.size]
     kind, data = bits & _KIND_BITS, stored[_DATA_AT if expires_at is None else _DATA_AT + TTL_BYTES :]
     value = data if kind == _STORED[0] else decode_header(data) if kind == _LARGE[0] else None
     key, is_only_ttl = position[VERSION_BYTES:], bool(bits & _ONLY_TTL)
-    return StoredChange(version, key, value, last, bits >> _CAUSE_SHIFT, expires_at, is_only_ttl)
+    return StoredChange(version, key, value, last, bits >> _CAUSE_SHIFT, expires_at, is_only_ttl, time, resolved)
 
 
 def expiry_of_change(stored: bytes) -> int | None:

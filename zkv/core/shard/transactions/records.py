@@ -27,6 +27,8 @@ from zkv.ids import TableId
 PREPARED: Final = b"h"  # kinds of shard metadata
 COMMITTED_RECORD: Final = b"d"
 DECIDED: Final = b"o"  # the outcome of a large transaction, while the shard has parts of it
+TIME_RECORD: Final = b"W"  # see `TransactionTable.times`
+_TIMED_RESOLVE: Final = b"\x94"  # its first byte: in msgpack, an array of four
 _TRANSACTION_KEY_BYTES: Final = 25
 Sequence = Annotated[int, Meta(ge=1, lt=2**62)]
 
@@ -129,10 +131,17 @@ class ResolveTransactions(Message, frozen=True, gc=False):
     released: tuple[tuple[TransactionId, Participant], ...] = ()
 
 
+class TimedResolve(ResolveTransactions, frozen=True, gc=False):
+    """The same entry with the commit times of its outcomes. Protocol version 8."""
+
+    times: tuple[tuple[TransactionId, int], ...] = ()
+
+
 encode = msgspec.msgpack.Encoder().encode
 _prepared = msgspec.msgpack.Decoder(PreparedWrites)
 _commit = msgspec.msgpack.Decoder(CommitRecord)
 _resolve = msgspec.msgpack.Decoder(ResolveTransactions)
+_timed_resolve = msgspec.msgpack.Decoder(TimedResolve)
 
 
 def decode_prepared(data: bytes) -> PreparedWrites:
@@ -147,7 +156,7 @@ def decode_commit(data: bytes) -> CommitRecord:
 
 def decode_resolve(payload: bytes) -> ResolveTransactions:
     """Decode the payload of a RESOLVE entry. Raises ValueError for anything else."""
-    return _resolve.decode(payload)
+    return _timed_resolve.decode(payload) if payload.startswith(_TIMED_RESOLVE) else _resolve.decode(payload)
 
 
 def metadata_key(kind: bytes, transaction: TransactionId) -> bytes:
@@ -237,7 +246,9 @@ def split_record(key: bytes, value: bytes, at: bytes) -> tuple[bytes | None, byt
 
 
 def merge_record(key: bytes, mine: bytes, other: bytes) -> bytes:
-    """Return the record to keep if two merged shards have one under `key`: prepared writes united, else `other`."""
+    """Return the record to keep if two merged shards have one under `key`. Of most kinds, that is `other`."""
+    if key.startswith(TIME_RECORD):
+        return max(mine, other)
     if key.startswith(PREPARED):
         one, two = decode_prepared(mine), decode_prepared(other)
         return encode(one.united(two))

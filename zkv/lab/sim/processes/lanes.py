@@ -4,6 +4,8 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
+from msgspec.structs import replace
+
 from zkv import limits
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.request import READ, SCAN, KeyRequest, Request
@@ -104,11 +106,11 @@ class SimLanes:
 
     def receive(self, address: str, message: ToClient, now_ms: int) -> None:
         """Handle the replies to shortcuts, and give the rest to the router."""
-        if type(message) is ReplyFrame:
+        if isinstance(message, ReplyFrame):
             rest = tuple([reply for reply in message.replies if not self._takes(reply, message, now_ms)])
             if not rest:
                 return
-            message = ReplyFrame(message.map_version, message.node, rest)
+            message = replace(message, replies=rest)
         self._router.receive(address, message, now_ms)
 
     def advance(self, send: Callable[[str, Message], bool], now_ms: int) -> None:

@@ -1,0 +1,168 @@
+"""Chooses the times in a leader's entries, and says up to which time its shard is closed (rules 95 and 96).
+
+Keys are closed up to a time if no further entry can give them a commit or a prepare with that time or an earlier one.
+"""
+
+from bisect import bisect_left
+from collections.abc import Container, Sequence
+from typing import Final, NamedTuple, cast
+
+from zkv.core.commit_times import later_by, time_at
+from zkv.core.formats.documents import DOCUMENTS
+from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.node.pending_requests import PendingWrite
+from zkv.core.node.times.node_clock import NodeClock
+from zkv.core.raft.messages import Entry, EntryKind
+from zkv.core.raft.ready import EntryId
+from zkv.core.shard.atomic_batch import CHANGING_ROWS, Append, AppendLarge, AtomicGroup, DeleteOnward, PutBlock
+from zkv.core.shard.commands import Put
+from zkv.core.shard.descriptor import members_of
+from zkv.core.shard.expiry.records import Expire
+from zkv.core.shard.records import TIMED, ClockedBatch, TimedBatch, decode_timed_batch, encode
+from zkv.core.shard.request_groups import WritingGroup
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.map_follower import MapFollower
+from zkv.core.staged_names import final_name
+from zkv.ids import ShardId, TableId
+
+HORIZON_MS: Final = 500  # a longer time needs fewer ticks, but a new leader's times are ahead by as much
+_HORIZON_MS_MIN: Final = 10  # above a time that is ahead of the time of day already
+_REMEMBERED_MAX: Final = 256
+_WITH_FURTHER_KEYS: Final = frozenset({Append, AppendLarge, DeleteOnward, PutBlock})
+
+Hosted = LocalReplica[ShardStateMachine]
+Spans = Sequence[tuple[bytes, bytes]] | None  # ranges [start, end) of user keys; None: the whole shard
+
+
+class _Proposed(NamedTuple):
+    """The time of an entry that is not applied yet, and the keys that it can change, in order. None: any key."""
+
+    time: int
+    keys: list[bytes] | None
+
+    def touches(self, spans: Spans) -> bool:
+        if spans is None or self.keys is None:
+            return True
+        for start, end in spans:
+            place = bisect_left(self.keys, start)
+            if place < len(self.keys) and (not end or self.keys[place] < end):
+                return True
+        return False
+
+
+class LeaderTimes:
+    """The commit times of the shards that one node leads. A tick is an entry with a time and without writes."""
+
+    def __init__(
+        self, host: MultiRaft[ShardStateMachine], clock: NodeClock, follower: MapFollower, paused: Container[ShardId]
+    ) -> None:
+        self.clock = clock
+        self._host = host
+        self._follower = follower
+        self._paused = paused
+        self._ticks: dict[ShardId, EntryId] = {}
+        self._proposed: dict[tuple[ShardId, int, int], _Proposed] = {}
+
+    def is_timed(self, machine: ShardStateMachine) -> bool:
+        """Whether each commit of the shard gets a time."""
+        has_documents = self._has_documents(machine.descriptor.table)
+        if has_documents is None:
+            return machine.times.last > 0
+        return has_documents and self._may_log(machine)
+
+    def payload(self, machine: ShardStateMachine, writes: list[PendingWrite], clock: Expire | None = None) -> bytes:
+        """Encode a BATCH entry. It has a time if the shard has documents, or decides a transaction on documents."""
+        groups = [write.group for write in writes]
+        if self.is_timed(machine) or (self._commits_documents(groups) and self._may_log(machine)):
+            time = self._time(machine)
+            horizon = self._horizon() if machine.history.keep_ms else 0
+            old_clients = [write.group.client for write in writes if write.route not in self.clock.read_times]
+            return encode(TimedBatch(clock, time, horizon, tuple(old_clients), tuple(groups)))
+        return encode(groups if clock is None else ClockedBatch(clock, tuple(groups)))
+
+    def closed(self, hosted: Hosted, machine: ShardStateMachine, spans: Spans) -> int:
+        """Return up to which time these keys are closed. That also holds if another replica leads by now."""
+        if not hosted.replica.is_current:
+            return machine.times.last
+        closed, log = min(self.clock.highest, machine.times.horizon), hosted.replica.log
+        for entry in log.slice(log.applied, log.last_index):
+            if entry.kind == EntryKind.BATCH and entry.payload[0] == TIMED:
+                proposed = self._summary(hosted.shard, entry)
+                if proposed.time < closed and proposed.touches(spans):
+                    closed = proposed.time
+        return max(closed, machine.times.last)
+
+    def extend_horizon(self, hosted: Hosted, machine: ShardStateMachine, time: int) -> None:
+        """Propose a tick if the shard needs one to close this time, or will soon for the following times."""
+        horizon = machine.times.horizon
+        if machine.times.last < time <= self.clock.highest:
+            half_ms = HORIZON_MS // 2
+            if horizon < max(time, min(later_by(time, half_ms), time_at(self.clock.wall_ms + half_ms))):
+                self._tick(hosted, machine)
+
+    def delays_read(self, hosted: Hosted, machine: ShardStateMachine, time: int, spans: Spans) -> bool:
+        """Whether a read must wait until these keys are closed up to `time`. A full disk must not stop reads."""
+        replica = hosted.replica
+        if time <= machine.times.last or replica.disk_full or replica.lacks_disk_quorum() or not self._may_log(machine):
+            return False
+        self.extend_horizon(hosted, machine, time)
+        return self.closed(hosted, machine, spans) < time
+
+    def demand_marks(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
+        """Return whether a shard that keeps changes has its first mark. If not, propose the tick that adds it."""
+        if machine.times.has_marks(machine.descriptor):
+            return True
+        self._tick(hosted, machine)
+        return False
+
+    def _tick(self, hosted: Hosted, machine: ShardStateMachine) -> None:
+        replica, tick = hosted.replica, self._ticks.get(hosted.shard)
+        if tick is not None and tick.term == replica.term and tick.index > replica.applied:
+            return
+        if not replica.is_current or machine.merging.state.frozen is not None or hosted.shard in self._paused:
+            return
+        payload = encode(TimedBatch(None, self._time(machine), self._horizon(), (), ()))
+        entry = self._host.activate(hosted).propose(EntryKind.BATCH, payload)
+        if entry is not None:
+            if len(self._ticks) > len(self._host.hosted):
+                self._ticks.clear()
+            self._ticks[hosted.shard] = EntryId(entry.index, entry.term)
+
+    def _time(self, machine: ShardStateMachine) -> int:
+        self.clock.follow(machine.times.last)
+        return self.clock.advance(self._host.now_ms)
+
+    def _horizon(self) -> int:
+        return max(time_at(self.clock.wall_ms + HORIZON_MS), later_by(self.clock.highest, _HORIZON_MS_MIN))
+
+    def _may_log(self, machine: ShardStateMachine) -> bool:
+        """Whether all members can apply an entry with a time. Later ones can too: replicas move to no older node."""
+        if machine.times.last:
+            return True
+        return self.clock.is_agreed and all(self.clock.is_known_to(one.node) for one in members_of(machine.descriptor))
+
+    def _has_documents(self, table: TableId) -> bool | None:
+        """Whether this is the table `documents`, or a restore's replacement for it. None: the node's map lacks it."""
+        shard_map = self._follower.map
+        info = None if shard_map is None else shard_map.tables.get(table)
+        return None if info is None else DOCUMENTS in info.name and final_name(info.name) == DOCUMENTS
+
+    def _commits_documents(self, groups: list[WritingGroup]) -> bool:
+        for group in groups:
+            for batch in group.batches if isinstance(group, AtomicGroup) else ():
+                for participant in batch.participants:
+                    if self._has_documents(participant.table):
+                        return True
+        return False
+
+    def _summary(self, shard: ShardId, entry: Entry) -> _Proposed:
+        name = (shard, entry.term, entry.index)
+        if name not in self._proposed:
+            if len(self._proposed) >= _REMEMBERED_MAX:
+                self._proposed.clear()
+            batch = decode_timed_batch(entry.payload)
+            writes = [one for group in batch.groups for one in group.operations if type(one) in CHANGING_ROWS]
+            keys = sorted([one.key for one in cast(list[Put], writes)])
+            is_exact = _WITH_FURTHER_KEYS.isdisjoint(map(type, writes))
+            self._proposed[name] = _Proposed(batch.time, keys if is_exact else None)
+        return self._proposed[name]

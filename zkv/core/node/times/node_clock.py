@@ -1,0 +1,76 @@
+"""The hybrid logical clock of a node: the cluster's time of day, or the highest time that the node has seen."""
+
+from collections.abc import Callable
+from typing import Final
+
+from zkv.core.cluster_clock import Reading
+from zkv.core.commit_times import later_by, time_at
+from zkv.core.protocol.features import COMMIT_TIMES
+from zkv.core.protocol.messages import HeartbeatAck
+from zkv.ids import NodeId
+
+AHEAD_MS_MAX: Final = 60_000  # a client's time is ignored if it is further ahead of the cluster's time of day
+# If the cluster's times are further ahead already, a client may exceed them by this much. It is less than the interval
+# of heartbeats, so no client can make them run away.
+_EXCESS_MS_MAX: Final = 100
+_ROUTES_MAX: Final = 40_000
+
+
+class NodeClock:
+    """The time that a node puts into log entries and replies. It never comes from the machine's own clock (rule 98).
+
+    - `highest` never falls. No commit that the node has applied is later.
+    - `is_agreed`: the coordinator's last reply had a time, so all processes know commit times.
+    - `read_times` has the connections whose clients know commit times, each with the time that its reads must reach.
+
+    The node sets `read_own`, which reads the machine's clock, and `protocol_of`.
+    """
+
+    def __init__(self) -> None:
+        self.highest = 0
+        self.is_agreed = False
+        self.read_times: dict[tuple[NodeId, bytes], int] = {}
+        self.read_own: Callable[[], Reading | None] = lambda: None
+        self.protocol_of: Callable[[NodeId], int] = lambda node: 0
+        self.wall_ms = 0  # the cluster's time of day at the last `advance`; 0: the node has not learnt it yet
+        self._offset_ms: int | None = None
+        self._cluster_highest = 0
+
+    def on_heartbeat_ack(self, ack: HeartbeatAck, now_ms: int) -> None:
+        """Take the cluster's time of day and its highest time from the coordinator."""
+        self.is_agreed = ack.wall_ms > 0
+        if self.is_agreed:
+            self._offset_ms, self._cluster_highest = ack.wall_ms - now_ms, ack.time
+            self.follow(ack.time)
+            self.advance(now_ms)
+
+    def advance(self, now_ms: int) -> int:
+        """Follow the cluster's time of day, and return `highest`."""
+        if self._offset_ms is not None and self.wall_ms != now_ms + self._offset_ms:
+            self.wall_ms = now_ms + self._offset_ms
+            self.follow(time_at(self.wall_ms))
+        return self.highest
+
+    def follow(self, time: int) -> None:
+        """Follow a time that comes from a node or a coordinator."""
+        self.highest = max(self.highest, time)
+
+    def on_request(self, route: tuple[NodeId, bytes], time: int, read_time: int) -> None:
+        """Note the times in a client's frame."""
+        if time > self.highest and time <= self._limit():
+            self.highest = time
+        routes = self.read_times
+        if routes.pop(route, None) is None and len(routes) >= _ROUTES_MAX:
+            del routes[next(iter(routes))]  # it is silent for the longest time
+        routes[route] = read_time
+
+    def is_known_to(self, peer: NodeId) -> bool:
+        """Whether the peer can decode messages and entries with times."""
+        protocol = self.protocol_of(peer)
+        return protocol >= COMMIT_TIMES.since if protocol else self.is_agreed
+
+    def _limit(self) -> int:
+        wall_ms = self.wall_ms
+        if not wall_ms and (own := self.read_own()) is not None:
+            wall_ms = int(own.wall_s * 1_000)
+        return max(time_at(wall_ms + AHEAD_MS_MAX), later_by(self._cluster_highest, _EXCESS_MS_MAX))

@@ -123,6 +123,7 @@ nav:
           - internals/rules/shards.md
           - internals/rules/transactions.md
           - internals/rules/tables.md
+          - internals/rules/commit-times.md
           - internals/rules/election-times.md
           - internals/rules/recovery.md
           - internals/rules/caches-and-queues.md

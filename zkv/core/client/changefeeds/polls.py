@@ -117,6 +117,8 @@ class ChangefeedPolls:
         if is_ready:
             self._complete(feed, feed.take_batch())
         for key_range in list(feed.ranges):
+            if feed.wants_times and request.is_start and key_range.position:
+                continue  # so the result of the start has no changes
             if key_range.is_needed and key_range.page is None and not key_range.is_resolving:
                 if key_range.position and feed.lags(key_range):
                     self._ask(feed, key_range, feed.until, now_ms)

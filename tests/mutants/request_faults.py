@@ -19,7 +19,7 @@ FAULTS = (
         "no deduplication",
         "12",
         "a retry is applied again",
-        (Edit(_STATE_MACHINE, "if first > session.highest:", "if True:"),),
+        (Edit(_STATE_MACHINE, "if first > session.highest and ", "if "),),
     ),
     Mutant(
         "a shortcut hands over its write as a new one",

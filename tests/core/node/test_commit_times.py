@@ -66,6 +66,12 @@ def test_time_from_the_far_future_is_ignored():
     assert time_at(WALL_MS) < reply.times[1] < time_at(WALL_MS + 1_000)
 
 
+def test_received_time_counts_although_the_read_time_is_ignored():
+    seen = time_at(WALL_MS + 20_000)
+    [reply] = Timed().send(write(1, Put(b"a", b"")), time=seen, read_time=later_by(seen, 600_000))
+    assert seen < reply.times[1] < later_by(seen, 1_000)
+
+
 def test_older_client_gets_the_older_reply_and_its_write_has_a_time():
     shard = Timed()
     [start] = shard.send(poll())

@@ -18,7 +18,7 @@ from zkv.core.protocol.client_access import ClientAccess
 from zkv.core.protocol.cluster_recovery import RecoverCluster, SurveyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
 from zkv.core.protocol.drops import ForceDrop
-from zkv.core.protocol.frames import RequestFrame
+from zkv.core.protocol.frames import RequestFrame, TimedRequestFrame
 from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.load import Introduction, LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
@@ -29,6 +29,7 @@ from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutPiece
 from zkv.core.shard.changefeed.messages import BeginChanges, ReadChanges
+from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease, RenewWithHits
@@ -173,6 +174,7 @@ GROUP_REQUESTS += [
     (ScanKeys(*GROUP, False, b"", b"", b"", 1, False), READERS),
     (ReadKeys(*GROUP, False, (b"k",)), READERS),
     (BeginChanges(*GROUP, b"", b"", b"", b"", 1), READERS),
+    (ReadTimedChanges(*GROUP, b"", b"", b"", b"", 1, 0, 0), READERS),
     (ReadCauses(*GROUP, b"", b"", b"", b"", 1), READERS),
     (ReadPiece(*GROUP, False, (b"k",), 1, 0), READERS),
     (CachedRead(*GROUP, False, (b"k",), ID, 1), READERS),
@@ -206,7 +208,7 @@ def test_each_message_has_a_rule_and_a_case_here() -> None:
     received = {*members_of(codec.ToNode), *members_of(codec.ToCoordinator), codec.ToProcess}
     assert received == set(MESSAGES)
     from_clients = {kind for kind in MESSAGES if MESSAGES[kind] is not Sender.SERVER}
-    assert from_clients - {a.Login, Introduction, a.UserRequest, RequestFrame} == {
+    assert from_clients - {a.Login, Introduction, a.UserRequest, RequestFrame, TimedRequestFrame} == {
         type(request) for request, _ in REQUESTS
     }
     assert set(members_of(Group)) == set(GROUPS) == {type(group) for group, _ in GROUP_REQUESTS}

@@ -4,23 +4,28 @@
 class SeenTime:
     """The times in a client's frames. Any thread may use them.
 
-    `highest` is 0 while the client's map lacks the table `documents`; its frames then have no times.
-    `read_time` is the highest time that was given to `follow`.
+    - `received` is the highest time of a reply. It is 0, and frames have no times, until the map has `documents`.
+    - `read_time` is the highest time that was given to `follow`. Nodes ignore it while it is too far ahead (rule 98).
+      A node that has followed a time returns it, so `received` shows that.
     """
 
-    __slots__ = ("highest", "read_time")
+    __slots__ = ("read_time", "received")
 
     def __init__(self) -> None:
-        self.highest = 0
+        self.received = 0
         self.read_time = 0
+
+    @property
+    def highest(self) -> int:
+        """The later of the two times."""
+        return max(self.received, self.read_time)
 
     def note(self, time: int) -> None:
         """Make the client's further commits later than `time`."""
-        if time > self.highest:
-            self.highest = time
+        if time > self.received:
+            self.received = time
 
     def follow(self, time: int) -> None:
         """As `note`. In shards that keep changes, further reads also see all commits up to `time` (rule 96)."""
-        self.note(time)
         if time > self.read_time:
             self.read_time = time

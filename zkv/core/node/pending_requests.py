@@ -69,13 +69,15 @@ def to_leaders(
         for origin, groups in origins.items():
             for first in range(0, len(groups) or 1, groups_max):  # without requests, the leader only acknowledges it
                 some = tuple(groups[first : first + groups_max])
-                user, read_time = users.get(origin, ""), clock.read_times.get((NodeId(""), origin))
-                if read_time is not None and clock.is_known_to(leader):
-                    yield leader, TimedForward(origin, map_version, some, user, clock.highest, read_time)
-                elif user:
-                    yield leader, UserForward(origin, map_version, some, user)
-                else:
-                    yield leader, Forward(origin, map_version, some)
+                yield leader, _for_leader(Forward(origin, map_version, some), users.get(origin, ""), leader, clock)
+
+
+def _for_leader(plain: Forward, user: str, leader: NodeId, clock: NodeClock) -> Forward:
+    """Return the message with its client's user and times, if it has any."""
+    read_time = clock.read_times.get((NodeId(""), plain.origin))
+    if read_time is not None and clock.is_known_to(leader):
+        return TimedForward(plain.origin, plain.map_version, plain.groups, user, clock.highest, read_time)
+    return UserForward(plain.origin, plain.map_version, plain.groups, user) if user else plain
 
 
 def add_to_peers(

@@ -18,6 +18,7 @@ from zkv.core.raft.messages import Entry
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
 from zkv.core.shard.commands import (
+    ALL,
     EFFECT_DONE,
     EFFECT_NONE,
     EFFECT_UNKNOWN,
@@ -91,7 +92,7 @@ class PendingWrites:
         for write, outcome in zip(writes, outcomes, strict=True):
             self._applied(queue, entry, write, outcome, holders, None if given is None else next(given, None))
 
-    def written(
+    def _written(
         self, write: PendingWrite, results: tuple[Result, ...], holders: tuple[int, ...], times: dict[int, int] | None
     ) -> None:
         """Answer a committed write, with its commit times if its client knows them."""
@@ -121,13 +122,33 @@ class PendingWrites:
         self.writes_applied += len(outcome)
         is_there = copies == MAJORITY or 0 < copies <= len(holders)
         if is_there or all(type(result) is Failed for result in outcome):  # a failed condition has written no copies
-            self.written(write, tuple(outcome), holders, times)
+            self._written(write, tuple(outcome), holders, times)
         else:
             self.waiting_bytes -= write.size
             self.has_waiting = True
             queue.copies.append(
                 PendingReplication(write.done(), EntryId(entry.index, entry.term), copies, tuple(outcome), times)
             )
+
+    def acknowledge_replicated(self, hosted: LocalReplica[ShardStateMachine] | None, queue: ShardRequestQueue) -> None:
+        """Answer the writes that have as many copies by now as they have asked for."""
+        if hosted is None or hosted.machine is None:
+            return
+        voters = len(hosted.machine.descriptor.membership.voters)
+        replications, queue.copies = queue.copies, []
+        for pending in replications:
+            holders = hosted.replica.holders(pending.entry.index)
+            needed, replica = voters if pending.copies == ALL else min(pending.copies, voters), hosted.replica
+            overtaken = pending.results is None and replica.term != pending.entry.term
+            if len(holders) < needed or replica.role is not Role.LEADER or overtaken:
+                queue.copies.append(pending)
+                continue
+            if pending.results is None:
+                group = pending.write.group
+                self.answer(pending.write.route, Written(group.id, (0,) * group.count, False, holders))
+                queue.drop_reply(pending)
+            else:
+                self._written(pending.write, pending.results, holders, pending.times)
 
     def sweep(self, hosted: Mapping[ShardId, LocalReplica[ShardStateMachine]], now_ms: int) -> None:
         """Reject the waiting requests whose deadline has passed, and remove empty queues.

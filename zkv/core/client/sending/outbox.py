@@ -54,9 +54,9 @@ class Outbox:
         messages, self._messages = self._messages, []
         for target, groups in [*self._full, *self._groups.items()]:
             fields, seen = (cluster, map_version, tuple(groups), target.forwarding), self._seen
-            endpoint = self._endpoints.by_address.get(target.address) if seen.highest else None
+            endpoint = self._endpoints.by_address.get(target.address) if seen.received else None
             if endpoint is not None and endpoint.protocol >= COMMIT_TIMES.since:
-                messages.append((target.address, TimedRequestFrame(*fields, seen.highest, seen.read_time)))
+                messages.append((target.address, TimedRequestFrame(*fields, seen.received, seen.read_time)))
             else:
                 messages.append((target.address, RequestFrame(*fields)))
         self._full, self._groups, self._sizes = [], {}, {}

@@ -11,7 +11,17 @@ from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.refusals import Refusal, frame_refusal
 from zkv.core.node.request_service import RequestService
 from zkv.core.protocol.access_messages import ClientRequest, Login, UserRequest
-from zkv.core.protocol.frames import Forward, RequestFrame, TimedForward, TimedRequestFrame, UserForward
+from zkv.core.protocol.frames import (
+    Forward,
+    ForwardReply,
+    ReplyFrame,
+    RequestFrame,
+    TimedForward,
+    TimedForwardReply,
+    TimedReplyFrame,
+    TimedRequestFrame,
+    UserForward,
+)
 from zkv.core.protocol.messages import Hello
 from zkv.core.shard.commands import ReadGroup, Reason, Values
 from zkv.core.shard.read_views.messages import PauseWrites, PinnedRequest
@@ -67,6 +77,12 @@ class ClientFrames:
             return None
         self._note_times(frame, (_THIS_NODE, origin))
         return self._service.read_by_shortcut(group)
+
+    def reply_to(self, frame: RequestFrame, map_version: int, values: Values) -> ReplyFrame:
+        """Return the frame for a result of `read_by_shortcut`."""
+        if type(frame) is TimedRequestFrame:
+            return TimedReplyFrame(map_version, self._service.me, (values,), self._clock.highest)
+        return ReplyFrame(map_version, self._service.me, (values,))
 
     def submit_for_user(
         self, message: Login | UserRequest, origin: bytes, cluster: int, now_ms: int, *, has_waited: bool = False
@@ -161,6 +177,12 @@ class ClientFrames:
             return
         for group in message.groups:
             self._submit(group, route, forward=False)
+
+    def pass_on(self, message: ForwardReply) -> None:
+        """Queue the replies to forwarded requests for their client."""
+        if isinstance(message, TimedForwardReply):
+            self._clock.follow(message.time)
+        self._pending.answers.setdefault(ReplyRoute(_THIS_NODE, message.origin), []).extend(message.replies)
 
     def _submit_permitted(self, groups: Iterable[Group], route: ReplyRoute, user: str, *, forward: bool) -> None:
         for group in groups:

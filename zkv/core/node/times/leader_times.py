@@ -150,9 +150,8 @@ class LeaderTimes:
     def _commits_documents(self, groups: list[WritingGroup]) -> bool:
         for group in groups:
             for batch in group.batches if isinstance(group, AtomicGroup) else ():
-                for participant in batch.participants:
-                    if self._has_documents(participant.table):
-                        return True
+                if batch.participants and any(self._has_documents(one.table) for one in batch.participants):
+                    return True
         return False
 
     def _summary(self, shard: ShardId, entry: Entry) -> _Proposed:

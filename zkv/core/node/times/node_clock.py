@@ -59,6 +59,8 @@ class NodeClock:
         """Note the times in a client's frame."""
         if time > self.highest and time <= self._limit():
             self.highest = time
+        if self.highest < read_time <= self._limit():
+            self.highest = read_time
         routes = self.read_times
         if routes.pop(route, None) is None and len(routes) >= _ROUTES_MAX:
             del routes[next(iter(routes))]  # it is silent for the longest time

@@ -82,6 +82,7 @@ class _MemoryClient:
 
     def __init__(self, rows: MemoryStore) -> None:
         self._rows = rows
+        self.seen = rows.seen
 
     async def ask(self, request: Any, **_: object) -> Any:
         await asyncio.sleep(0)

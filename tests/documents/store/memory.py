@@ -6,7 +6,15 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
-from zkv.core.client.changefeeds.changefeed import ChangeBatch, Changefeed, ChangePage, ChangesRequest
+from tests.documents.store.memory_times import MemoryTimes
+from zkv.core.client.changefeeds.changefeed import (
+    ChangeBatch,
+    Changefeed,
+    ChangePage,
+    ChangesRequest,
+    ChangeWindow,
+    needed_keys,
+)
 from zkv.core.client.request import (
     PIECE,
     READ,
@@ -96,6 +104,9 @@ class MemoryStore:
         self.requests = 0
         self.deletions = RecentDeletions(1, 0)
         self.gives_stamps = True  # a node of protocol 7 does not
+        self.is_timed = True  # commits get times, as they do once all nodes speak protocol 8
+        self.times = MemoryTimes()
+        self.seen = self.times.seen
         self.writes: list[tuple[object, ...]] = []  # the operations of each atomic batch
         self.cuts: list[bytes] = []  # between the shards of changefeeds, which reply in any order
         self.random = random.Random(1)
@@ -136,10 +147,12 @@ class MemoryStore:
             return self.wait(request.pause_s)
         if isinstance(request, TimeLimited):
             batch = self.answer(request.request)
-            if isinstance(batch, ChangeBatch) and not batch.changes:
+            if isinstance(batch, ChangeBatch) and not batch.changes and not request.request.feed.until:
                 self.wait(request.timeout_s)
             return batch
         self.before(request)
+        if self.is_timed:
+            self.times.advance()
         if isinstance(request, AdminRequest):
             return self.administer(request.command)
         if isinstance(request, ReserveCall | ReleaseCall):
@@ -194,7 +207,7 @@ class MemoryStore:
     def on_rows(self, request: Request[Any]) -> Any:
         """The result of a read or write."""
         if isinstance(request, CommitRequest):
-            return request.convert(self.write([operation for _, operation in request.items]), REPLY)
+            return request.convert(self.write([operation for _, operation in request.items]), self._committed())
         assert isinstance(request, KeyRequest)
         if request.kind == READ:
             raws = [_packed(*self.rows[key]) if key in self.rows else None for key in request.items]
@@ -202,7 +215,7 @@ class MemoryStore:
             reply = self.stamped(self.deletions.last_of(absent)) if request.level & STAMPED else REPLY
             return dict(zip(request.items, request.convert(raws, reply), strict=True))
         if request.kind == WATCH:
-            return self._changes_page(*request.items[0][:4])
+            return self._changes_page(request.items[0], _CHANGES_MAX)
         if request.kind == PIECE:
             key, upload, place = request.items[0]
             pieces = self.pieces.get((key, upload))
@@ -217,11 +230,14 @@ class MemoryStore:
             return request.convert(page, self.stamped(self.deletions.last_in(covered.start, covered.end)))
         if request.is_atomic:
             results = self.write(request.items)
-            return request.convert(results[0] if request.single else results, REPLY)
+            return request.convert(results[0] if request.single else results, self._committed())
         results = [self.write([operation])[0] for operation in request.items]
         if request.single:
-            return request.convert(results[0], REPLY)
+            return request.convert(results[0], self._committed())
         return dict(zip([one.key for one in request.items], request.convert(results, REPLY), strict=True))
+
+    def _committed(self) -> ReplyInfo:
+        return REPLY._replace(time=self.times.last) if self.is_timed else REPLY
 
     def upload(self, operation: PutPiece | EndUpload) -> int:
         """Store a piece, or delete those of an upload."""
@@ -259,13 +275,16 @@ class MemoryStore:
         keys = [operation.key for operation in operations if not isinstance(operation, CheckRange)]
         before = {key: self.rows.get(key) for key in keys}
         results: list[object] = []
+        first = self.version + 1
         for place, operation in enumerate(operations):
             result = self.apply(operation)
             if isinstance(result, Failed):
                 for key, row in before.items():
                     self.store(key, row)
+                self._commit(first)
                 return [result if at == place else NOT_APPLIED for at in range(len(operations))]
             results.append(result)
+        self._commit(first)
         self.writes.append(tuple(operations))
         for key, row in before.items():
             if row is not None and isinstance(row[1], LargeValue):
@@ -278,6 +297,10 @@ class MemoryStore:
                     self.changes.append((operation.key, result.version, None))
         return results
 
+    def _commit(self, first: int) -> None:
+        if self.is_timed:
+            self.times.commit(range(first, self.version + 1))
+
     def read_changes(self, feed: Changefeed, *, is_start: bool) -> ChangeBatch:
         """The changes behind the position of a changefeed, of some shards or of all."""
         self.keeps_pieces = True
@@ -286,22 +309,38 @@ class MemoryStore:
                 if one.start < cut and (not one.end or cut < one.end):
                     feed.ranges.insert(place + 1, one.cut(cut))
                     break
-        behind = position_of(self.version + 1)
         pages: list[tuple[int, ChangePage]] = []
         for place, one in enumerate(feed.ranges):
-            found = () if is_start else tuple(self.changes_of(feed.prefix, one.start, one.end, one.position))
-            pages.append((place, ChangePage(found, behind, one.end, 1, Partitioner.RANGE)))
-        full = [page for page in pages if page[1].changes and feed.is_wanted(feed.ranges[page[0]])]
+            window = ChangeWindow(one.start, one.end, feed.prefix, one.position, feed.keep_ms, 1)
+            low, high = needed_keys(window, Partitioner.RANGE)
+            one.is_needed = not high or low < high
+            if one.is_needed:
+                window = window._replace(wants_times=feed.wants_times, since=feed.since, until=feed.until)
+            pages.append((place, self._changes_page(window._replace(position=b"") if is_start else window)))
+        wanted = [page for page in pages if feed.is_wanted(feed.ranges[page[0]])]
+        full = [(place, page) for place, page in wanted if page.changes or feed.lags(feed.ranges[place])]
         some = [page for page in full if self.random.random() < 1 / 2] if self.cuts else full
-        for place, page in pages if is_start else some or full or pages:
+        if not any(page.changes for _, page in some):  # the request ends only with changes, or when no shard lags
+            some = full
+        for place, page in pages if is_start else some or pages:
             feed.add_page(place, page)
         return feed.take_batch()
 
-    def _changes_page(self, start: bytes, end: bytes, prefix: bytes, position: bytes) -> ChangePage:
-        end = next((cut for cut in self.cuts if start < cut and (not end or cut < end)), end)
-        found = tuple(self.changes_of(prefix, start, end, position))
-        last = found[_CHANGES_MAX - 1][1] if len(found) > _CHANGES_MAX else self.version
-        return ChangePage(found[:_CHANGES_MAX], position_of(last + 1), end, 1, Partitioner.RANGE)
+    def _changes_page(self, window: ChangeWindow, most: int | None = None) -> ChangePage:
+        start = window.start
+        end = next((cut for cut in self.cuts if start < cut and (not window.end or cut < window.end)), window.end)
+        found = tuple(self.changes_of(window.prefix, start, end, window.position)) if window.position else ()
+        last = found[most - 1][1] if most and len(found) > most else self.version
+        page = ChangePage(found[:most], position_of(last + 1), end, 1, Partitioner.RANGE)
+        if not (self.is_timed and window.wants_times):
+            return page
+        if window.since and not window.position:
+            version, time = self.times.seek(start, window.since)
+            return page._replace(is_timed=True, position=position_of(version + 1), kept_after=time)
+        self.times.keep(start, end, self.version)
+        if not window.position:
+            return page._replace(is_timed=True, kept_after=self.seen.highest)
+        return self.times.added_to(page, last, window.until)
 
     def changes_of(
         self, prefix: bytes, start: bytes, end: bytes, position: bytes

@@ -21,11 +21,20 @@ class Shop:
     """One store and its clients. `run` executes an operation of one of them."""
 
     def __init__(self) -> None:
-        self.memory = MemoryStore()
         self.now_ms = 1_000_000_000_000
+        self.memory = MemoryStore()
         self.memory.wait = self.wait
         self.random = random.Random(1)
         self.client = self.new_client()
+
+    @property
+    def memory(self) -> MemoryStore:
+        """The rows. Their commit times follow `now_ms`."""
+        return self._memory
+
+    @memory.setter
+    def memory(self, memory: MemoryStore) -> None:
+        self._memory, memory.times.wall_ms = memory, lambda: self.now_ms
 
     def new_client(self) -> DocumentStore:
         """A client that knows nothing yet, as after a change of the gateway."""

@@ -59,6 +59,7 @@ class Secured:
 
     def __init__(self) -> None:
         self.memory = MemoryStore()
+        self.seen = self.memory.seen
         self.loop = asyncio.new_event_loop()
         self._users = {name: User(name, (name,), _VERIFIER) for name in GRANTS}
         self._grants = dict(GRANTS)

@@ -111,7 +111,6 @@ nav:
       - internals/storage.md
       - internals/redis.md
       - internals/documents.md
-      - internals/stream-times.md
       - internals/cold-reads.md
       - internals/rebalancing.md
       - internals/derived-data.md

@@ -102,11 +102,11 @@ class InMemory:
         self.loop = asyncio.new_event_loop()
         client = _MemoryClient(rows or MemoryStore())
         self._gateways = [
-            Gateway(client, ReplicaSet(client, [_ADDRESS]), fail_points=FailPoints()) for _ in range(gateways)
+            Gateway(client, ReplicaSet(client, [_ADDRESS]), fail_points=FailPoints(), seen=client.seen)
+            for _ in range(gateways)
         ]
         for gateway in self._gateways:
             gateway.replica_set.set_topology(Topology((_ADDRESS,), _ADDRESS, 1))
-            gateway.replica_set.has_others = gateways > 1
 
     def link(self, gateway: int = 0) -> Link:
         chosen = self._gateways[gateway % len(self._gateways)]

@@ -51,6 +51,7 @@ class AsyncIo:
         self._sockets = sockets
         self.cache = ClientCache(sockets.router.cache)
         self.map_cache = sockets.router.map_cache
+        self.seen = sockets.router.seen
         self.shard_starts = sockets.router.shard_starts
         self._loop = asyncio.get_running_loop()
         self._process = guards.current_process()

@@ -17,7 +17,6 @@ from weakref import WeakKeyDictionary
 from greenlet import getcurrent, greenlet
 
 from zkv.core.client.request import Request
-from zkv.core.client.steps import Together
 from zkv.documents import limits
 from zkv.documents.errors import LIMITS_OF_PYTHON, refusal_for
 from zkv.documents.meter import CURRENT, Meter, NotBrief
@@ -37,14 +36,14 @@ async def run_metered(
     steps: Steps[T],
     ask: Callable[[Request[Any]], Awaitable[Any]],
     check: Callable[[], object] = bool,
-    on_error: Callable[[ZkvError], object] = bool,
+    before_request: Callable[[Request[Any]], None] | None = None,
     *,
     has_time_limit: bool = False,
 ) -> T:
     """Run an operation in time slices, between which other tasks run, and return its result.
 
     `ask` answers its requests. `check` is called between slices, and raises ZkvError if the operation must end.
-    `on_error` gets the error of each request, even if the operation then handles it.
+    `before_request` gets each request and pause of the operation.
     """
     meter = _LoopMeter(steps, check)
     meter.has_time_limit = has_time_limit
@@ -55,15 +54,13 @@ async def run_metered(
             if meter.request is None:
                 result: T = meter.value
                 return result
+            if before_request is not None:
+                before_request(meter.request)
             try:
                 answer = meter.until_woken() if meter.request is UNTIL_WOKEN else ask(meter.request)
                 meter.value = await (meter.await_for_others(answer) if meter.writes_for_others else answer)
             except ZkvError as error:
                 meter.error = error
-                on_error(error)
-                continue
-            if type(meter.request) is Together:
-                _report_errors(meter.value, on_error)
     except ZkvError as error:
         raise error.with_traceback(None) from error.__cause__  # its frames can have large values
     except LIMITS_OF_PYTHON as error:
@@ -71,12 +68,6 @@ async def run_metered(
     except BaseException:  # a cancelled task keeps this frame, and other updates can wait for the operation
         steps.close()
         raise
-
-
-def _report_errors(answers: list[object], on_error: Callable[[ZkvError], object]) -> None:
-    for answer in answers:
-        if isinstance(answer, ZkvError):
-            on_error(answer)
 
 
 class _LoopMeter(Meter):

@@ -2,10 +2,9 @@
 
 from collections.abc import Callable
 
+from zkv.core.client.changefeeds.changefeed import ChangePage
 from zkv.core.client.seen_time import SeenTime
 from zkv.core.commit_times import commit_time_after, time_at
-
-from zkv.core.client.changefeeds.changefeed import ChangePage
 from zkv.errors import HistoryGone
 from zkv.net import machine
 
@@ -21,8 +20,8 @@ class MemoryTimes:
         self.kept: list[tuple[bytes, bytes, int, int]] = []  # start, end, and the version and time of their first watch
 
     def advance(self) -> None:
-        """Follow the time of day."""
-        self.seen.note(time_at(self.wall_ms()))
+        """Follow the time of day and the client's read time."""
+        self.seen.note(max(time_at(self.wall_ms()), self.seen.read_time))
 
     def commit(self, versions: range) -> None:
         """Give these versions the next time."""

@@ -180,20 +180,23 @@ def test_a_time_is_refused_unless_the_events_since_then_are_known(shop: Shop) ->
     assert refusal(shop, startAtOperationTime=before) == Code.ChangeStreamHistoryLost
     shop.wait(1)
     shop.insert({"_id": 1})  # by a client that does not know of the stream
-    assert refusal(shop, startAtOperationTime=Timestamp(shop.now_ms // 1_000, 1)) == Code.ChangeStreamHistoryLost
+    assert kinds(all_events(shop, watch(shop, startAtOperationTime=Timestamp(shop.now_ms // 1_000, 1)))) == [
+        ("insert", 1)
+    ]
     (event,) = with_times(shop, stream)
-    shop.run(shop.client.learn_of_streams())
     shop.insert({"_id": 2})
-    stamped = timestamp_of(shop.client.clock.last)
+    stamped = timestamp_of(shop.memory.times.last)
     shop.insert({"_id": 3})
-    for time in (stamped, event["clusterTime"]):
-        assert refusal(shop, startAtOperationTime=time) == Code.ChangeStreamHistoryLost
+    for time, first in ((stamped, 2), (event["clusterTime"], 1)):
+        assert kinds(all_events(shop, watch(shop, startAtOperationTime=time))) == [
+            ("insert", n) for n in range(first, 4)
+        ]
     later = watch(shop, startAtOperationTime=Timestamp(stamped.time, stamped.inc + 1))
     assert kinds(all_events(shop, later)) == [("insert", 3)]
 
 
-def test_a_plain_insert_records_nothing_while_no_stream_is_known(shop: Shop) -> None:
+def test_a_plain_insert_records_nothing_for_streams(shop: Shop) -> None:
     shop.insert({"_id": 0})
-    shop.run(shop.client.learn_of_streams())
+    shop.run(shop.client.watch(*USERS, [{"$changeStream": {}}]))
     shop.insert({"_id": 1})
     assert [one.key[17:18] for one in shop.memory.writes[-1]] == [b"c", b"d", b"n"]

@@ -1,4 +1,4 @@
-"""In a collection with a placement, a change stream orders the events of each `_id` by reading its own feed ahead."""
+"""In a collection with a placement, a change stream orders the events of each `_id`, with or without commit times."""
 
 from itertools import count, cycle
 from random import Random
@@ -20,8 +20,9 @@ from zkv.documents.store.layout.placement import bucket_of_values
 from zkv.errors import Unavailable
 
 
-def in_three_shards(*, has_roots: bool = False) -> Shop:
+def in_three_shards(*, is_timed: bool, has_roots: bool = False) -> Shop:
     shop = placed(key={"t": 1})
+    shop.memory.is_timed = is_timed
     if has_roots:
         shop.run(shop.client.create_indexes(USERS, [{"key": {"name": 1}, "unique": True, "sparse": True}]))
     shop.memory.cuts = list(layout(shop).roots[5::6])
@@ -34,9 +35,11 @@ def insert_and_delete(shop: Shop, identity: int, tenant: int) -> None:
 
 
 @pytest.mark.parametrize("is_live", [False, True])
-def test_the_events_of_inserts_and_deletions_need_no_second_feed(is_live: bool) -> None:
-    shop, found, sent = in_three_shards(), [], []
+@pytest.mark.parametrize("is_timed", [False, True])
+def test_the_events_of_inserts_and_deletions_need_no_second_feed(is_timed: bool, is_live: bool) -> None:
+    shop, found, sent = in_three_shards(is_timed=is_timed), [], []
     stream = watch(shop)
+    assert events(shop, stream) == []  # it learns whether there are times
     shop.memory.before = sent.append
     for number in range(20):
         insert_and_delete(shop, number, 7 * number)
@@ -45,13 +48,13 @@ def test_the_events_of_inserts_and_deletions_need_no_second_feed(is_live: bool) 
     assert not [request for request in sent if getattr(request, "kind", None) == WATCH]
     polls = [request for request in sent if isinstance(request, ChangesRequest)]
     assert len({request.feed for request in polls}) == 1
-    assert len(polls) <= (41 if is_live else 4)
+    assert len(polls) <= (41 + 20 * is_timed if is_live else 4)  # a shard without a change is asked for its time
 
 
 @pytest.mark.parametrize("has_roots", [False, True])
-@pytest.mark.parametrize("obstacle", ["no room", "errors", "resumes"])
+@pytest.mark.parametrize("obstacle", ["no room", "errors", "resumes", "resumes with times"])
 def test_the_events_of_an_id_keep_their_order(obstacle: str, has_roots: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    shop, rng, found = in_three_shards(has_roots=has_roots), Random(1), []
+    shop, rng, found = in_three_shards(is_timed="times" in obstacle, has_roots=has_roots), Random(1), []
     stream = watch(shop)
 
     def refuse_to_read_ahead(request: Any) -> None:
@@ -66,7 +69,7 @@ def test_the_events_of_an_id_keep_their_order(obstacle: str, has_roots: bool, mo
         insert_and_delete(shop, tenant % 3, tenant)
         if rng.random() < 0.5:
             found += events(shop, stream, rng.randint(1, 4))
-            stream = watch(shop, resumeAfter=found[-1]["_id"]) if obstacle == "resumes" else stream
+            stream = watch(shop, resumeAfter=found[-1]["_id"]) if "resumes" in obstacle else stream
     found = sorted(found + all_events(shop, stream), key=lambda event: event["documentKey"]["_id"])
     wanted = [(kind, tenant) for first in range(3) for tenant in range(first, 18, 3) for kind in ("insert", "delete")]
     assert [(event["operationType"], event["documentKey"]["t"]) for event in found] == wanted

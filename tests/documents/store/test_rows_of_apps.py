@@ -46,7 +46,6 @@ def test_malformed_rows_do_not_harm_streams_of_others(rest: bytes, value: bytes 
     shop.memory.write([Put(key, value or b"")])
     if value is None:
         shop.memory.write([Delete(key)])
-    shop.run(shop.client.learn_of_streams())
     shop.insert({"_id": 2})
     for one in (stream, watch(shop, collection="", startAtOperationTime=start)):
         assert kinds(all_events(shop, one)) == [("insert", 2)]
@@ -112,7 +111,6 @@ def test_gates_that_name_another_database_do_not_harm_its_streams(fields):
     gate = {"type": "gate", "after": [], "names": [OTHER, USERS], "stamp": 7, "lost": 0} | fields
     for roots in ([b"z"], [root, root]):
         shop.memory.write([Put(root + NOTES, bson.encode(gate | {"heads": roots}))])
-    shop.run(shop.client.learn_of_streams())
     shop.insert({"_id": 2})
     for one in (stream, watch(shop, collection="", startAtOperationTime=start)):
         assert kinds(all_events(shop, one)) == [("insert", 2)]

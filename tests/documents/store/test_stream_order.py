@@ -17,21 +17,23 @@ from zkv.lab.loads.mongo_mirror import apply_event
 
 ORDERS = Namespace("shop", "orders")
 NAMES = [Namespace("shop", name) for name in "abc"]
+CLOCKS = [("times", "one clock"), ("no times", "different clocks")]
 Database = dict[str, dict[Any, Any]]
 
 
-@pytest.fixture
-def shop() -> Shop:
+@pytest.fixture(params=["times", "no times"])
+def shop(request) -> Shop:
     shop = Shop()
     shop.memory = CutMemory()
+    shop.memory.is_timed = request.param == "times"
     shop.memory.wait = shop.wait
     shop.memory.cuts = [b"%x" % digit for digit in range(1, 16)]
     return shop
 
 
-@pytest.fixture(params=["one clock", "different clocks"])
+@pytest.fixture
 def clocks(request, monkeypatch):
-    """With different clocks, each write gets an earlier stamp than the write before it."""
+    """With different clocks, each note gets an earlier stamp than the note before it."""
     if request.param == "different clocks":
         stamp = Clock.stamp
         monkeypatch.setattr(Clock, "stamp", lambda clock, now_ms: 2**63 - stamp(clock, now_ms))
@@ -120,6 +122,7 @@ def mirror_of(found: list[dict[str, Any]]) -> Database:
 
 
 @pytest.mark.parametrize("seed", [*range(2), *[pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 12)]])
+@pytest.mark.parametrize(("shop", "clocks"), CLOCKS, indirect=True)
 @pytest.mark.usefixtures("clocks")
 def test_the_events_of_a_database_build_its_mirror(shop: Shop, seed: int) -> None:
     shop.random.seed(seed)
@@ -136,6 +139,7 @@ def test_the_events_of_a_database_build_its_mirror(shop: Shop, seed: int) -> Non
 
 
 @pytest.mark.parametrize("seed", [*range(2), *[pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 12)]])
+@pytest.mark.parametrize(("shop", "clocks"), CLOCKS, indirect=True)
 @pytest.mark.usefixtures("clocks")
 def test_the_events_of_a_transaction_are_in_order_across_buckets(shop: Shop, seed: int) -> None:
     shop.random.seed(seed)
@@ -221,18 +225,18 @@ def test_a_stream_starts_after_its_end_without_a_gap(shop: Shop, end: str, is_ea
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("shop", ["times"], indirect=True)
 def test_each_drop_of_a_database_is_one_event_with_its_own_time(shop: Shop, seed: int) -> None:
     shop.memory.random.seed(seed)
     everything: dict[str, Any] = {"collection": "", "database": "admin", "allChangesForCluster": True}
     stream = watch(shop, **everything)
-    shop.run(shop.client.learn_of_streams())
     shop.wait(1)
     for count in (1, 3, 2, 3):
         for name in NAMES[:count]:
             insert(shop, name, 0)
         shop.run(shop.client.drop_database("shop"))
     assert kinds(all_events(shop, stream)).count(("dropDatabase", None)) == 4
-    later = watch(shop, startAtOperationTime=timestamp_of(shop.client.clock.last + 1), **everything)
+    later = watch(shop, startAtOperationTime=timestamp_of(shop.memory.times.last + 1), **everything)
     assert all_events(shop, later) == []
 
 

@@ -9,12 +9,12 @@ from tests.documents.store.change_streams import all_events, events, kinds, watc
 from tests.documents.store.placed_shop import layout, placed
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
-from zkv.documents.errors import DocumentError
 from zkv.documents.store.change_streams.resume_tokens import parse_token
-from zkv.documents.store.changes.cluster_time import stamp_of, timestamp_of
+from zkv.documents.store.changes.cluster_time import timestamp_of
 from zkv.documents.store.layout.collection import Namespace
 
 ORDERS = Namespace("shop", "orders")
+MARKS = Namespace("shop", "marks")
 PEOPLE = Namespace("shop", "people")
 
 
@@ -32,9 +32,12 @@ def move_some(shop, rng, count):
 
 def before_each_shard_answers(shop, write):
     """Call `write` before each shard gives its position to the next feed that begins."""
-    read = shop.memory.read_changes
+    read, tried = shop.memory.read_changes, []
 
     def begin(feed, *, is_start):
+        if not shop.memory.is_timed and not tried:  # the stream learns that there are no times, and begins again
+            tried.append(feed)
+            return read(feed, is_start=is_start)
         shop.memory.read_changes, ranges = read, []
         for place in shop.memory.random.sample(range(3), 3):
             write()
@@ -60,8 +63,10 @@ def assert_ends_with(history, found, required):
 
 @pytest.mark.parametrize("collection", ["users", ""])
 @pytest.mark.parametrize("seed", range(4))
-def test_stream_that_is_opened_amid_moves(seed, collection):
+@pytest.mark.parametrize("is_timed", [False, True])
+def test_stream_that_is_opened_amid_moves(is_timed, seed, collection):
     shop, rng = shop_with_documents(seed), Random(seed)
+    shop.memory.is_timed = is_timed
     earlier = watch(shop)
     before_each_shard_answers(shop, lambda: move_some(shop, rng, 2))
     stream, later = watch(shop, collection=collection), watch(shop)
@@ -71,27 +76,20 @@ def test_stream_that_is_opened_amid_moves(seed, collection):
     assert_ends_with(all_events(shop, earlier), found, all_events(shop, later))
 
 
-@pytest.mark.parametrize("has_late_commit", [False, True])
 @pytest.mark.parametrize("seed", range(4))
-def test_stream_that_begins_at_a_time_amid_moves(seed, has_late_commit, monkeypatch):
+def test_stream_that_begins_at_a_time_amid_moves(seed):
     shop, rng = shop_with_documents(seed), Random(seed)
     earlier = shop.run(shop.client.watch(*USERS, [{"$changeStream": {}}]))
     move_some(shop, rng, 8)
-    catalogue = shop.client._state.catalogue
-    early_stamps = [catalogue.stamp() for _ in range(5)][:3]
     later = watch(shop)
     move_some(shop, rng, 1)
     required = [bson.decode(one) for one in shop.run(later.next_batch(1, wait_ms=100))]
-    if has_late_commit:
-        with monkeypatch.context() as patch:
-            patch.setattr(type(catalogue), "stamp", lambda _: early_stamps.pop())
-            move_some(shop, rng, 3)
     later = watch(shop)
     move_some(shop, rng, 12)
     found = all_events(shop, watch(shop, startAtOperationTime=required[0]["clusterTime"]))
     required += all_events(shop, later)
     assert_ends_with(all_events(shop, earlier), found, required)
-    assert len(found) <= len(required) + 1 + 6 * has_late_commit
+    assert len(found) == len(required) + 1
 
 
 @pytest.mark.parametrize("collection", ["users", ""])
@@ -120,89 +118,65 @@ def time_of_insert(shop, namespace):
     return bson.decode(*shop.run(stream.next_batch(1, wait_ms=100)))["clusterTime"]
 
 
-@pytest.mark.parametrize("has_stamp", [False, True])
-def test_earlier_transaction_with_another_collection_repeats_no_drop(has_stamp, monkeypatch):
-    shop = Shop()
-    without_stamps, catalogue = shop.new_client(), shop.client._state.catalogue
-    insert_into_two_collections(shop, without_stamps)
-    shop.run(shop.client.watch("shop", "", [{"$changeStream": {}}]))
-    with monkeypatch.context() as patch:
-        patch.setattr("zkv.documents.store.change_streams.stream.store_checkpoint", lambda *_: iter(()))
-        if has_stamp:  # the transaction and the drop get their stamps before the insert, but commit after it
-            early, *_ = [catalogue.stamp() for _ in range(3)]
-            time = time_of_insert(shop, ORDERS)
-            patch.setattr(type(catalogue), "stamp", lambda _: early)
-        insert_into_two_collections(shop, shop.client if has_stamp else without_stamps)
-        shop.run(shop.client.drop_collection(USERS))
-        if has_stamp:
-            with pytest.raises(DocumentError, match="dropped or renamed around that time"):
-                watch(shop, startAtOperationTime=time)
-        else:
-            stream = watch(shop, startAtOperationTime=time_of_insert(shop, USERS))
-            assert kinds(all_events(shop, stream)) == [("insert", "new")]
+def test_earlier_transaction_with_another_collection_repeats_no_drop(watched_shop):
+    shop, other = watched_shop
+    before = time_of_insert(shop, ORDERS)
+    insert_into_two_collections(shop, other)
+    shop.run(shop.client.drop_collection(USERS))
+    stream = watch(shop, startAtOperationTime=time_of_insert(shop, USERS))
+    assert kinds(all_events(shop, stream)) == [("insert", "new")]
+    found = kinds(all_events(shop, watch(shop, startAtOperationTime=before)))
+    assert [kind for kind, _ in found] == ["insert", "drop", "invalidate"]
 
 
 @pytest.fixture
-def watched_shop(monkeypatch):
-    """A shop with a single checkpoint, and a client whose writes have no stamps."""
+def watched_shop():
+    """A shop that keeps its changes, and a client that knows of no stream."""
     shop = Shop()
-    without_stamps = shop.new_client()
-    insert_into_two_collections(shop, without_stamps)
+    other = shop.new_client()
+    insert_into_two_collections(shop, other)
     shop.run(shop.client.watch("shop", "", [{"$changeStream": {}}]))
-    monkeypatch.setattr("zkv.documents.store.change_streams.stream.store_checkpoint", lambda *_: iter(()))
-    return shop, without_stamps
-
-
-def time_before_slow_writes(shop, monkeypatch):
-    """Return the time of an insert. The client's further writes have taken their stamps before it."""
-    catalogue = shop.client._state.catalogue
-    early = iter([catalogue.stamp() for _ in range(9)])
-    time, stamp = time_of_insert(shop, Namespace("shop", "marks")), type(catalogue).stamp
-    monkeypatch.setattr(type(catalogue), "stamp", lambda one: next(early) if one is catalogue else stamp(one))
-    return time
+    return shop, other
 
 
 @pytest.mark.parametrize("is_transaction", [False, True])
-def test_slow_write_hides_no_write_without_a_stamp(is_transaction, watched_shop, monkeypatch):
-    shop, without_stamps = watched_shop
+def test_stream_has_the_later_writes_of_all_clients(is_transaction, watched_shop):
+    shop, other = watched_shop
     shop.insert({"_id": "before"})
-    time = time_before_slow_writes(shop, monkeypatch)
+    time = time_of_insert(shop, MARKS)
     if is_transaction:
-        insert_into_two_collections(shop, without_stamps)
+        insert_into_two_collections(shop, other)
     else:
-        shop.run(without_stamps.insert(USERS, [{}]))
+        shop.run(other.insert(USERS, [{}]))
     shop.insert({"_id": "slow"})
-    unstamped, slow = kinds(all_events(shop, watch(shop, startAtOperationTime=time)))
-    assert isinstance(unstamped[1], bson.ObjectId)
+    of_other, slow = kinds(all_events(shop, watch(shop, startAtOperationTime=time)))
+    assert isinstance(of_other[1], bson.ObjectId)
     assert slow == ("insert", "slow")
 
 
 @pytest.mark.parametrize("increment", [0, 1])
-def test_write_without_a_stamp_before_the_event_of_the_time_is_not_repeated(increment, watched_shop):
-    shop, without_stamps = watched_shop
-    shop.run(without_stamps.insert(USERS, [{}]))
+def test_write_of_another_client_before_the_event_of_the_time_is_not_repeated(increment, watched_shop):
+    shop, other = watched_shop
+    shop.run(other.insert(USERS, [{}]))
     shop.insert({"_id": "before"})
     time = time_of_insert(shop, USERS)
     stream = watch(shop, startAtOperationTime=bson.Timestamp(time.time, time.inc + increment))
     assert kinds(all_events(shop, stream)) == [("insert", "new")][increment:]
 
 
-def test_slow_rename_hides_no_write_without_a_stamp(watched_shop, monkeypatch):
-    shop, without_stamps = watched_shop
-    time = time_before_slow_writes(shop, monkeypatch)
-    shop.run(without_stamps.insert(USERS, [{}]))
+def test_rename_hides_no_write_of_another_client(watched_shop):
+    shop, other = watched_shop
+    time = time_of_insert(shop, MARKS)
+    shop.run(other.insert(USERS, [{}]))
     shop.run(shop.client.rename_collection(USERS, PEOPLE))
-    with pytest.raises(DocumentError, match="dropped or renamed around that time"):
-        watch(shop, collection="", startAtOperationTime=time)
+    found = kinds(all_events(shop, watch(shop, collection="", startAtOperationTime=time)))
+    assert [kind for kind, _ in found] == ["insert", "insert", "rename"]
 
 
-@pytest.mark.parametrize("has_stamp", [False, True])
-def test_insert_before_a_bucket_gets_its_root_comes_with_its_deletion(has_stamp, watched_shop, monkeypatch):
-    shop, without_stamps = watched_shop
-    time = time_before_slow_writes(shop, monkeypatch)
-    clock = without_stamps._state.catalogue.clock
-    clock.is_wanted, clock.last = has_stamp, stamp_of(time)
-    shop.run(without_stamps.insert(USERS, [{"_id": 1}]))
+def test_insert_before_a_bucket_gets_its_root_comes_with_its_deletion(watched_shop):
+    shop, other = watched_shop
+    time = time_of_insert(shop, MARKS)
+    shop.run(other.insert(USERS, [{"_id": 1}]))
     shop.insert({"_id": 2})
     shop.run(shop.client.shard_collection(USERS, {"_id": "hashed"}))
     shop.run(shop.client.delete(USERS, [{"q": {"_id": 1}, "limit": 1}]))
@@ -211,10 +185,9 @@ def test_insert_before_a_bucket_gets_its_root_comes_with_its_deletion(has_stamp,
 
 
 @pytest.mark.parametrize("loss", ["drop", "rename"])
-def test_loss_of_a_name_comes_with_the_events_of_its_next_collection(loss, watched_shop, monkeypatch):
+def test_loss_of_a_name_comes_with_the_events_of_its_next_collection(loss, watched_shop):
     shop, other = watched_shop
-    time = time_before_slow_writes(shop, monkeypatch)
-    other._state.catalogue.clock.last = stamp_of(time)
+    time = time_of_insert(shop, MARKS)
     shop.run(other.drop_collection(USERS) if loss == "drop" else other.rename_collection(USERS, PEOPLE))
     shop.insert({"_id": 1})
     stream = watch(shop, {"$match": {"ns.coll": "users"}}, collection="", startAtOperationTime=time)
@@ -229,21 +202,18 @@ def test_earlier_rename_repeats_no_event_of_the_next_collection(watched_shop):
     assert kinds(all_events(shop, stream)) == [("insert", "new")]
 
 
-@pytest.mark.parametrize("unstamped", ["never", "before", "after"])
+@pytest.mark.parametrize("of_other", ["never", "before", "after"])
 @pytest.mark.parametrize("seed", range(4))
-def test_rename_of_a_sharded_collection_is_skipped_in_all_buckets_or_refused(seed, unstamped):
+def test_rename_of_a_sharded_collection_is_skipped_in_all_buckets(seed, of_other):
     shop = shop_with_documents(seed)
-    without_stamps = shop.new_client()
+    other = shop.new_client()
     shop.run(shop.client.watch("shop", "", [{"$changeStream": {}}]))
-    if unstamped == "before":
-        shop.run(without_stamps.insert(USERS, [{"_id": 7, "t": 7}]))
+    if of_other == "before":
+        shop.run(other.insert(USERS, [{"_id": 7, "t": 7}]))
     shop.run(shop.client.rename_collection(USERS, PEOPLE))
     shop.run(shop.client.insert(PEOPLE, [{"_id": 8, "t": 7}]))
-    time = timestamp_of(shop.client._state.catalogue.stamp())
-    if unstamped == "after":
-        shop.run(without_stamps.insert(PEOPLE, [{"_id": 7, "t": 7}]))
-    if unstamped == "never":
-        assert all_events(shop, watch(shop, collection="", startAtOperationTime=time)) == []
-    else:
-        with pytest.raises(DocumentError, match="renamed" if unstamped == "before" else "no clusterTime"):
-            watch(shop, collection="", startAtOperationTime=time)
+    time = timestamp_of(shop.memory.times.last + 2)
+    if of_other == "after":
+        shop.run(other.insert(PEOPLE, [{"_id": 7, "t": 7}]))
+    found = kinds(all_events(shop, watch(shop, collection="", startAtOperationTime=time)))
+    assert found == ([("insert", 7)] if of_other == "after" else [])

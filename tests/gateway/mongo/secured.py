@@ -67,7 +67,8 @@ class Secured:
         self._locks: dict[tuple[str, bytes], asyncio.Lock] = {}
         self.access = access_of(self._rules())
         self.gateways = [
-            Gateway(self, ReplicaSet(self, ["a:1"]), access=self.access, fail_points=FailPoints()) for _ in range(2)
+            Gateway(self, ReplicaSet(self, ["a:1"]), access=self.access, fail_points=FailPoints(), seen=self.seen)
+            for _ in range(2)
         ]
 
     async def ask(self, request: Any, **_: object) -> Any:

@@ -1,15 +1,14 @@
-"""A change stream that begins at a time misses no write if the clocks of the gateways differ. It may be refused."""
+"""A change stream that begins at a time misses no write if the clocks of the gateways differ."""
 
 import pytest
 from bson import Timestamp
 
-from tests.gateway.mongo.held_writes import hold_first_write, insert
-from tests.gateway.mongo.secured import Document, Secured, frame
+from tests.gateway.mongo.held_writes import insert
+from tests.gateway.mongo.secured import Document, Secured
 from zkv.core.client.scan import VersionedRow
 from zkv.documents.errors import Code
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.replica_set import ReplicaSet
-from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.net import machine
 
 FIND = {"find": "people"}
@@ -22,7 +21,6 @@ class Hosts:
         self.shop = shop
         self.now_s = machine.wall_s()
         self.offsets_s = [0.0, 0.0]
-        self.running = [0, 1]
         self._active = 0
 
     def wall_s(self) -> float:
@@ -33,18 +31,9 @@ class Hosts:
         self._active = gateway
         return self.shop.run("admin", command, gateway=gateway)
 
-    def only(self, gateway: int) -> None:
-        self.running = [gateway]
-        self.shop.gateways[gateway].replica_set.has_others = False
-
     def wait(self, rounds: int) -> None:
-        """Let rounds of the background work pass. Each takes 10 s."""
-        for _ in range(rounds):
-            for gateway in self.running:
-                self._active = gateway
-                self.now_s += 10 / len(self.running)
-                steps = self.shop.gateways[gateway].store_without_users.learn_of_streams()
-                self.shop.loop.run_until_complete(run_steps(self.shop, steps, Allowance()))
+        """Let rounds of 10 s pass."""
+        self.now_s += 10 * rounds
 
     def watch(self, gateway: int, since: Document | None = None) -> list[int] | str:
         """Return the ids of the events from the time of this reply on, or the message of a refusal."""
@@ -62,35 +51,30 @@ def hosts(secured, monkeypatch):
     secured.insert("shop.people", {"_id": 0})
     hosts = Hosts(secured)
     monkeypatch.setattr(machine, "wall_s", hosts.wall_s)
+    secured.memory.times.wall_ms = lambda: int(hosts.now_s * 1_000)
     return hosts
 
 
 @pytest.mark.parametrize("lag_s", [0.05, 14])
-@pytest.mark.parametrize("is_successor", [False, True])
-def test_a_checkpoint_of_a_lagging_gateway_hides_no_write(hosts, lag_s, is_successor):
+def test_a_stream_of_a_lagging_gateway_hides_no_write(hosts, lag_s):
     hosts.offsets_s[1] = -lag_s
     hosts.watch(0)
     hosts.wait(2)
     written = hosts.run(0, insert(1))
-    if is_successor:
-        hosts.only(1)
     hosts.watch(1)
     assert hosts.watch(0, written) == [1]
 
 
-@pytest.mark.parametrize("is_successor", [False, True])
-def test_the_first_checkpoint_of_a_lagging_gateway_does_not_count_for_an_earlier_read(hosts, is_successor):
+def test_the_first_stream_of_a_lagging_gateway_does_not_count_for_an_earlier_read(hosts):
     hosts.offsets_s[1] = -0.05
     read = hosts.run(0, FIND)
     hosts.run(0, insert(1))
-    if is_successor:
-        hosts.only(1)
     hosts.watch(1)
     assert "no change stream had run" in hosts.watch(0, read)
 
 
-@pytest.mark.parametrize(("reader", "rounds"), [(0, 0), (1, 7)])
-def test_a_checkpoint_counts_at_once_for_its_own_gateway_and_later_for_all(hosts, reader, rounds):
+@pytest.mark.parametrize(("reader", "rounds"), [(0, 0), (1, 0), (1, 7)])
+def test_a_stream_keeps_the_changes_for_the_times_of_all_gateways(hosts, reader, rounds):
     hosts.watch(0)
     hosts.wait(rounds)
     read = hosts.run(reader, FIND)
@@ -118,8 +102,7 @@ def test_no_write_is_missed_after_a_clock_is_set_wrong(hosts, offsets_s, rounds)
     hosts.wait(rounds)
     read = hosts.run(0, FIND)
     hosts.run(1, insert(1))
-    events = hosts.watch(0, read)
-    assert events == [1] or "the clocks of the gateways" in events
+    assert hosts.watch(0, read) == [1]
 
 
 @pytest.mark.parametrize("ahead_s", [29, 3_600])
@@ -133,28 +116,24 @@ def test_a_client_with_a_future_time_hides_no_write(hosts, ahead_s):
     assert hosts.watch(0, written) == [1]
 
 
-@pytest.mark.parametrize("survives", [False, True])
-def test_a_time_from_a_clock_that_was_ahead_between_two_comparisons_is_refused(hosts, survives):
+def test_a_time_from_a_clock_that_was_ahead_for_a_moment_hides_no_write(hosts):
     hosts.watch(0)
     hosts.offsets_s[0] = 100
     written = hosts.run(0, insert(1))
     hosts.offsets_s[0] = 0
-    if not survives:
-        hosts.only(1)
     hosts.watch(1)
     hosts.wait(15)
-    assert "the clocks of the gateways" in hosts.watch(1, written)
+    assert hosts.watch(1, written) == [1]
 
 
-def test_a_lagging_gateway_is_noticed_although_it_ends_after_the_first_checkpoint(hosts):
+def test_a_time_before_the_first_stream_stays_refused(hosts):
     hosts.offsets_s[1] = -100
     hosts.wait(1)
     read = hosts.run(0, FIND)
     hosts.run(0, insert(1))
     hosts.watch(1)
-    hosts.only(0)
     hosts.wait(6)
-    assert "the clocks of the gateways" in hosts.watch(0, read)
+    assert "no change stream had run" in hosts.watch(0, read)
 
 
 def times_of_reads(hosts):
@@ -165,29 +144,30 @@ def times_of_reads(hosts):
 
 
 @pytest.mark.parametrize(("ahead_s", "has_stream"), [(5, False), (100, False), (100, True)])
-def test_no_time_counts_of_a_gateway_that_was_ahead_and_has_ended(hosts, ahead_s, has_stream):
+def test_no_time_of_a_gateway_that_is_ahead_hides_a_write(hosts, ahead_s, has_stream):
     if has_stream:
         hosts.watch(0)
     hosts.offsets_s[0] = ahead_s
     reads = times_of_reads(hosts)
     hosts.run(0, insert(1))
-    hosts.only(1)
     hosts.watch(1)
     hosts.wait(15)
-    assert all("was not possible" in hosts.watch(1, read) for read in reads)
+    assert all(
+        one == [1] if has_stream else "was not possible" in one for one in [hosts.watch(1, read) for read in reads]
+    )
 
 
-def test_a_checkpoint_is_later_than_all_times_that_its_gateway_has_given_out(hosts):
+def test_a_write_is_later_than_all_times_that_a_gateway_has_given_out(hosts):
     hosts.watch(0)
     hosts.wait(1)
     reads = times_of_reads(hosts)
-    hosts.offsets_s[0] = -1  # so that the next stamp follows the last one directly
+    hosts.offsets_s[0] = -1
     hosts.run(1, insert(1))
     hosts.run(0, {"aggregate": 1, "pipeline": [{"$changeStream": {}}], "cursor": {}})
     assert [hosts.watch(0, read) for read in reads] == [[1]] * 3
 
 
-def test_only_the_times_before_the_correction_of_a_clock_stay_refused(hosts):
+def test_the_correction_of_a_clock_hides_no_write(hosts):
     hosts.offsets_s[1] = -600
     hosts.watch(0)
     hosts.wait(2)
@@ -196,11 +176,11 @@ def test_only_the_times_before_the_correction_of_a_clock_stay_refused(hosts):
     hosts.offsets_s[1] = 0
     hosts.wait(7)
     after = hosts.run(1, insert(2))
-    assert "the clocks of the gateways" in hosts.watch(0, before)
+    assert hosts.watch(0, before) == [1, 2]
     assert hosts.watch(0, after) == [2]
 
 
-def test_a_pause_of_all_gateways_refuses_no_time_for_long(hosts):
+def test_a_pause_of_all_gateways_refuses_no_time(hosts):
     hosts.watch(0)
     before = hosts.run(0, insert(1))
     hosts.now_s += 3_600
@@ -211,7 +191,6 @@ def test_a_pause_of_all_gateways_refuses_no_time_for_long(hosts):
 
 
 def test_a_write_is_after_an_earlier_read_although_the_clock_was_set_back(hosts):
-    hosts.only(0)
     hosts.watch(0)
     hosts.now_s += 5
     read = hosts.run(0, FIND)
@@ -219,22 +198,6 @@ def test_a_write_is_after_an_earlier_read_although_the_clock_was_set_back(hosts)
     hosts.run(0, insert(1))
     hosts.wait(1)
     assert hosts.watch(0, read) == [1]
-
-
-def test_two_gateways_that_seem_alone_do_not_keep_the_same_tag(hosts, monkeypatch):
-    shop = hosts.shop
-    for number, gateway in enumerate(shop.gateways):
-        gateway.store.clock.choose_tag(7 + number * 16_380)
-        hosts.only(number)
-        hosts.watch(number)
-    is_sent, may_commit = hold_first_write(shop, monkeypatch)
-    slow = shop.loop.create_task(shop.send("admin", frame(insert(1))))
-    shop.loop.run_until_complete(is_sent.wait())
-    hosts.now_s += 2
-    read = hosts.run(1, FIND)
-    may_commit.set()
-    shop.loop.run_until_complete(slow)
-    assert hosts.watch(1, read) == [1]
 
 
 @pytest.mark.parametrize("increment", [0, 1, 999_999, 2**31 - 1, 2**32 - 1])
@@ -251,10 +214,10 @@ def test_a_stream_begins_at_a_time_that_a_program_has_built(hosts, increment):
 def add_gateway(shop, number):
     """Add a gateway. All numbers give it the same first tag."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(machine, "token_bytes", (7 + number * 8_190).to_bytes)
+        patch.setattr(machine, "token_bytes", (7 + number * 8_192).to_bytes)
         member = ReplicaSet(shop, ["a:1"])
-    shop.gateways.append(Gateway(shop, member, access=shop.access))
-    assert shop.gateways[-1].store.clock.plain_tag() == shop.gateways[0].store.clock.plain_tag()
+    shop.gateways.append(Gateway(shop, member, access=shop.access, seen=shop.seen))
+    assert shop.gateways[-1].times._tag == shop.gateways[0].times._tag
 
 
 def read_list_of_gateways(shop):
@@ -274,6 +237,7 @@ def test_gateways_that_drew_the_same_tag_give_their_snapshots_different_names(ho
     monkeypatch.setattr(machine, "wall_s", lambda: hosts.now_s)
     replies = [hosts.run(number, FIND | {"readConcern": {"level": "snapshot"}}) for number in range(3)]
     assert len({reply["cursor"]["atClusterTime"] for reply in replies}) == 3
+    assert len({gateway.times._tag for gateway in hosts.shop.gateways}) == 3
 
 
 @pytest.mark.parametrize("numbers", [(0, 1), (1, 0)])
@@ -289,3 +253,14 @@ def test_a_joining_gateway_that_drew_the_same_tag_hides_no_write(hosts, numbers)
     hosts.run(0, insert(1))
     hosts.watch(1)
     assert [hosts.watch(0, read) for read in reads] == [[1]] * 3
+
+
+def test_no_reply_has_a_time_that_the_nodes_have_ignored(hosts, monkeypatch):
+    hosts.watch(0)
+    hosts.wait(1)
+    hosts.run(0, FIND)
+    seen = hosts.shop.seen
+    monkeypatch.setattr(hosts.shop.memory.times, "advance", lambda: None)
+    seen.follow(seen.received + (100 << 32))
+    reads = [*times_of_reads(hosts), hosts.run(0, {"ping": 1})]
+    assert all(read["operationTime"].time <= hosts.now_s + 1 for read in reads)

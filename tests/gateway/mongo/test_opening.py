@@ -15,6 +15,7 @@ from tests.gateway.mongo.secured import SESSION, Document, Secured, frame
 from zkv.core.access.rules import Right
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
 from zkv.core.client.request import READ, SCAN, KeyRequest
+from zkv.core.commit_times import later_by
 from zkv.core.shard.changefeed.records import position_after, position_of
 from zkv.core.shard.commands import Put
 from zkv.documents.errors import Code
@@ -24,10 +25,7 @@ from zkv.documents.store.changes.reused_names import watch_row
 from zkv.documents.store.layout.collection import decode_name_row
 from zkv.documents.store.layout.keys import (
     CATALOGUE_CHECKPOINTS,
-    CATALOGUE_CLOCKS,
-    CATALOGUE_LAST_READINGS,
     CATALOGUE_NAMES,
-    CATALOGUE_WRONG_CLOCK,
     name_key,
 )
 
@@ -104,13 +102,17 @@ def test_a_resume_token_does_not_open_another_collection(secured: Secured, on: o
     assert reply.get("code") == Code.InvalidResumeToken
 
 
-def test_a_stream_does_not_follow_a_collection_out_of_the_grant(secured: Secured) -> None:
+@pytest.mark.parametrize("is_merged", [False, True])
+def test_a_stream_does_not_follow_a_collection_out_of_the_grant(secured: Secured, is_merged: bool) -> None:
     """The token says that the stream has returned the event of the rename already."""
     secured.insert("shop.people", {})
     opened = secured.ok("reader", WATCH)
     ahead = RangePosition(b"", b"", position_of(secured.memory.version + 9))
-    stream = secured.ok("reader", resumed(token_of(opened, returned=encode_cursor(1, [ahead]))))
+    later = later_by(secured.seen.highest, 20_000) if is_merged else 0
+    token = parse_token(token_of(opened, returned=encode_cursor(1, [ahead])))
+    stream = secured.ok("reader", resumed(token._replace(time=later, is_merged=is_merged).encode()))
     secured.ok("admin", {"renameCollection": "shop.people", "to": "crm.people", "$db": "admin"})
+    secured.seen.note(later)
     secured.insert("crm.people", *({"text": SECRET} for _ in range(9)))
     reply = secured.run("reader", more(stream))
     assert SECRET not in str(reply)
@@ -294,15 +296,14 @@ def test_no_command_reaches_rows_beyond_the_grant(secured: Secured, user: str) -
         reply = secured.loop.run_until_complete(secured.send(user, random_frame(source)))
         assert SECRET not in str(reply)
     written = {one.key for write in memory.writes[earlier:] for one in write}
-    of_streams = (CATALOGUE_CHECKPOINTS, *(watch_row(one, 0).key for one in ids))  # their positions
+    of_streams = (CATALOGUE_CHECKPOINTS, *(watch_row(one, 0).key for one in ids))  # their registrations
     assert not [key for key in written if not key.startswith(of_streams)]
     assert bool(requests) == (user == "browser")
     reads = [one for one in requests if isinstance(one, KeyRequest) and one.kind in (READ, SCAN)]
     keys = {item if one.kind == READ else item.start for one in reads for item in one.items}
-    # Names are listed for `listDatabases`, and are filtered. The rows of the clocks have no data of users.
+    # Names are listed for `listDatabases`, and are filtered.
     others = {key for key in keys if not key.startswith(own) and b"transactions/" not in key}
-    others -= {key for key in others if key.startswith(CATALOGUE_LAST_READINGS)}
-    assert others <= {CATALOGUE_NAMES, CATALOGUE_CLOCKS, CATALOGUE_WRONG_CLOCK}
+    assert others <= {CATALOGUE_NAMES}
 
 
 def test_a_resume_token_has_no_key_of_another_collection(secured: Secured) -> None:

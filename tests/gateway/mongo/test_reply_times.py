@@ -10,13 +10,10 @@ from bson import Binary, Int64, Timestamp
 from tests.gateway.mongo.held_writes import hold_first_write, insert
 from tests.gateway.mongo.secured import Document, Secured, frame
 from zkv.core.client.request import SCAN, AtomicRequest, CommitRequest, KeyRequest
-from zkv.core.client.scan import VersionedRow
+from zkv.core.commit_times import commit_time_after, later_by
 from zkv.documents.errors import Code
-from zkv.documents.store.changes.cluster_time import Clock, is_before, stamp_of, timestamp_of, wall_ms
-from zkv.documents.store.layout.keys import GATEWAY_MEMBERS
+from zkv.documents.store.changes.cluster_time import timestamp_of
 from zkv.errors import Timeout
-from zkv.gateway.mongo.call import Gateway
-from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.net import machine
 
@@ -32,17 +29,15 @@ def watch(shop: Secured, gateway: int = 0, **options: Any) -> list[int]:
 def shop(secured: Secured) -> Secured:
     secured.insert("shop.people", {"_id": 0})
     for gateway in (0, 1):
-        secured.gateways[gateway].replica_set.has_others = False
         watch(secured, gateway)
     return secured
 
 
-@pytest.mark.parametrize(("reader", "knows_of_others"), [(0, False), (1, True), (1, False)])
+@pytest.mark.parametrize("reader", [0, 1])
 @pytest.mark.slow
 def test_a_write_in_progress_is_not_before_the_time_of_a_reply(
-    shop: Secured, monkeypatch: pytest.MonkeyPatch, reader: int, knows_of_others: bool
+    shop: Secured, monkeypatch: pytest.MonkeyPatch, reader: int
 ) -> None:
-    shop.gateways[1].replica_set.has_others = knows_of_others
     is_sent, may_commit = hold_first_write(shop, monkeypatch)
     slow = shop.loop.create_task(shop.send("admin", frame(insert(1))))
     shop.loop.run_until_complete(is_sent.wait())
@@ -92,34 +87,11 @@ def test_a_write_that_commits_after_its_timeout_is_not_before_the_time_of_a_read
     assert watch(shop, startAtOperationTime=read["operationTime"]) == [1]
 
 
-def test_a_gateway_that_has_not_joined_shares_no_tag_with_one_that_is_alone(
-    shop: Secured, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    shop.gateways[0] = Gateway(shop, ReplicaSet(shop, ["a:1"]), access=shop.access)
-    for gateway in shop.gateways:
-        gateway.store.clock.choose_tag(7)
-    watch(shop)
-    is_sent, may_commit = hold_first_write(shop, monkeypatch)
-    slow = shop.loop.create_task(shop.send("admin", frame(insert(1))))
-    shop.loop.run_until_complete(is_sent.wait())
-    follows = {"insert": "pets", "$clusterTime": shop.ok("admin", {"ping": 1})["$clusterTime"]}
-    shop.ok("admin", insert(2) | follows, gateway=1)
-    read = shop.ok("admin", {"find": "people"}, gateway=1)
-    may_commit.set()
-    shop.loop.run_until_complete(slow)
-    assert watch(shop, startAtOperationTime=read["operationTime"]) == [1]
-
-
-def test_no_snapshot_leaves_out_a_write_that_can_be_in_progress(shop: Secured) -> None:
-    stamp = stamp_of(shop.ok("admin", insert(1))["operationTime"])
-    assert not is_before(stamp, shop.gateways[0].store.clock.time_of_snapshot(wall_ms(stamp) + 10))
-
-
 def test_a_stream_just_after_an_event_has_another_commit_with_the_same_time(
     shop: Secured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    last = max(gateway.store.clock.stamp(int(machine.wall_s() * 1_000)) for gateway in shop.gateways)
-    monkeypatch.setattr(Clock, "stamp", lambda *_: last)
+    last = commit_time_after(later_by(shop.seen.highest, 1_000), 1)
+    monkeypatch.setattr("tests.documents.store.memory_times.commit_time_after", lambda *_: last)
     shop.ok("admin", insert(1))
     shop.ok("admin", insert(2), gateway=1)
     assert 2 in watch(shop, startAtOperationTime=timestamp_of(last + 1))
@@ -151,12 +123,12 @@ def test_a_stream_just_after_an_event_has_the_rest_of_its_command_in_other_bucke
 @pytest.mark.parametrize(
     ("command", "watched", "is_refused"),
     [
-        ({"drop": "people"}, "people", True),
+        ({"drop": "people"}, "people", False),
         ({"drop": "pets"}, "people", False),
         ({"drop": "people"}, 1, False),
         ({"dropDatabase": 1}, 1, True),
-        ({"renameCollection": "shop.people", "to": "shop.new", "$db": "admin"}, "people", True),
-        ({"renameCollection": "shop.people", "to": "shop.new", "$db": "admin"}, "new", True),
+        ({"renameCollection": "shop.people", "to": "shop.new", "$db": "admin"}, "people", False),
+        ({"renameCollection": "shop.people", "to": "shop.new", "$db": "admin"}, "new", False),
     ],
 )
 @pytest.mark.slow
@@ -165,15 +137,24 @@ def test_a_stream_at_the_time_of_a_read_does_not_end_with_what_the_read_has_seen
 ) -> None:
     shop.insert("shop.pets", {"_id": 0})
     shop.ok("admin", {"aggregate": 1, "pipeline": [{"$changeStream": {}}], "cursor": {}})
-    shop.gateways[0].replica_set.has_others = True
     shop.ok("admin", command)
     shop.ok("admin", insert(1))
-    stage = {"$changeStream": {"startAtOperationTime": shop.ok("admin", {"find": "people"})["operationTime"]}}
-    reply = shop.run("admin", {"aggregate": watched, "pipeline": [stage], "cursor": {}})
-    assert reply.get("code") == (Code.ChangeStreamHistoryLost if is_refused else None)
+    read = shop.ok("admin", {"find": "people"})
+    for time in (read["operationTime"], read["$clusterTime"]["clusterTime"]):
+        stage = {"$changeStream": {"startAtOperationTime": time}}
+        reply, found = shop.run("admin", {"aggregate": watched, "pipeline": [stage], "cursor": {}}), []
+        while reply["ok"] and reply["cursor"].get("nextBatch") != []:
+            cursor = reply["cursor"]
+            found += cursor.get("firstBatch", []) + cursor.get("nextBatch", [])
+            more = {"getMore": cursor["id"], "collection": cursor["ns"].partition(".")[2], "maxTimeMS": 20}
+            reply = shop.run("admin", more)
+        if time == read["operationTime"]:
+            assert (reply["ok"], found) == (1, [])
+        else:  # it repeats events
+            assert reply.get("code") == (Code.ChangeStreamHistoryLost if is_refused else None)
 
 
-def test_a_stream_just_after_an_event_has_the_later_events_with_earlier_times(
+def test_a_stream_just_after_an_event_has_a_write_that_was_sent_earlier(
     shop: Secured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     is_sent, may_commit = hold_first_write(shop, monkeypatch)
@@ -182,15 +163,13 @@ def test_a_stream_just_after_an_event_has_the_later_events_with_earlier_times(
     follows = {"$clusterTime": shop.ok("admin", {"ping": 1})["$clusterTime"]}
     time = shop.ok("admin", insert(2) | follows, gateway=1)["operationTime"]
     may_commit.set()
-    assert shop.loop.run_until_complete(slow)["operationTime"] < time
+    assert shop.loop.run_until_complete(slow)["operationTime"] > time
     assert watch(shop, startAtOperationTime=Timestamp(time.time, time.inc + 1)) == [1]
 
 
-@pytest.mark.parametrize("knows_of_others", [False, True])
 def test_a_write_during_a_slow_read_is_not_before_the_time_of_its_reply(
-    shop: Secured, monkeypatch: pytest.MonkeyPatch, knows_of_others: bool
+    shop: Secured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    shop.gateways[1].replica_set.has_others = knows_of_others
     has_read, may_reply, ask, wall_s = asyncio.Event(), asyncio.Event(), shop.ask, machine.wall_s
 
     async def hold_first_scan(request: Any, **options: object) -> Any:
@@ -204,7 +183,7 @@ def test_a_write_during_a_slow_read_is_not_before_the_time_of_its_reply(
     slow = shop.loop.create_task(shop.send("admin", frame({"find": "people", "$db": "shop"}), gateway=1))
     shop.loop.run_until_complete(has_read.wait())
     shop.ok("admin", insert(1))
-    shop.ok("admin", {"aggregate": 1, "pipeline": [{"$changeStream": {}}], "cursor": {}})  # stores a checkpoint
+    shop.ok("admin", {"aggregate": 1, "pipeline": [{"$changeStream": {}}], "cursor": {}})
     monkeypatch.setattr(machine, "wall_s", lambda: wall_s() + 1)
     may_reply.set()
     read = shop.loop.run_until_complete(slow)
@@ -227,9 +206,7 @@ def test_an_expiry_in_progress_is_not_before_the_time_of_a_reply(
     assert watch(shop, startAtOperationTime=read["operationTime"]) == [1]
 
 
-@pytest.mark.parametrize("has_others", [False, True])
-def test_a_stream_begins_with_the_write_whose_time_it_has(shop: Secured, has_others: bool) -> None:
-    shop.gateways[0].replica_set.has_others = has_others
+def test_a_stream_begins_with_the_write_whose_time_it_has(shop: Secured) -> None:
     times = [shop.ok("admin", insert(number))["operationTime"] for number in (1, 2)]
     assert [watch(shop, startAtOperationTime=time) for time in times] == [[1, 2], [2]]
 
@@ -269,39 +246,12 @@ def test_no_stream_begins_at_the_time_of_a_reply_that_can_show_an_earlier_moment
         assert reply.get("code") == Code.ChangeStreamHistoryLost
 
 
-def test_a_gateway_knows_whether_it_is_alone(secured: Secured) -> None:
-    replica_set = secured.gateways[0].replica_set
-    own = [VersionedRow(key, b"a:1", 1) for key in replica_set._own_keys]
-    other = VersionedRow(GATEWAY_MEMBERS + b"other", b"a:1", 1)  # behind a load balancer, it has the same address
-    for rows, has_others in ((own, False), ([*own, other], True)):
-        secured.loop.run_until_complete(replica_set._apply(rows))
-        assert replica_set.has_others == has_others
-
-
 def test_a_write_follows_the_time_that_its_client_has_seen_within_limits(shop: Secured) -> None:
     now = shop.ok("admin", insert(1))["operationTime"]
     ahead = Timestamp(now.time, now.inc + 900_000)  # of a gateway with another clock
     assert shop.ok("admin", insert(2) | {"$clusterTime": {"clusterTime": ahead}}, gateway=1)["operationTime"] > ahead
     wrong = Timestamp(now.time + 86_400, 1)
     assert shop.ok("admin", insert(3) | {"$clusterTime": {"clusterTime": wrong}}, gateway=1)["operationTime"] < wrong
-
-
-def test_a_gateway_with_the_tag_of_an_earlier_one_skips_none_of_its_writes(
-    shop: Secured, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    is_sent, may_commit = hold_first_write(shop, monkeypatch)
-    slow = shop.loop.create_task(shop.send("admin", frame(insert(1))))
-    shop.loop.run_until_complete(is_sent.wait())
-    wall_s = machine.wall_s
-    monkeypatch.setattr(machine, "wall_s", lambda: wall_s() + 3_600)
-    watch(shop, 1)  # drops the first gateway's reading from the shared row
-    later = shop.gateways[1] = Gateway(shop, ReplicaSet(shop, ["a:1"]), access=shop.access)
-    later.replica_set.has_others, later.store.clock.tag = False, shop.gateways[0].store.clock.plain_tag()
-    watch(shop, 1)
-    read = shop.ok("admin", {"find": "people"}, gateway=1)
-    may_commit.set()
-    shop.loop.run_until_complete(slow)
-    assert watch(shop, 1, startAtOperationTime=read["operationTime"]) == [1]
 
 
 @pytest.mark.parametrize("gateway", [0, 1])
@@ -326,9 +276,19 @@ def test_no_stream_begins_at_the_time_of_a_retry_whose_write_is_earlier(shop: Se
 
 
 def test_a_transaction_directly_after_the_first_stream_is_before_the_time_of_a_later_read(secured):
-    secured.gateways[0].replica_set.has_others = False
     watch(secured)
     session = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1), "autocommit": False}
     secured.ok("admin", insert(1) | session | {"startTransaction": True})
     secured.ok("admin", {"commitTransaction": 1, "$db": "admin", **session})
     assert watch(secured, startAtOperationTime=secured.ok("admin", {"find": "people"})["operationTime"]) == []
+
+
+def test_a_stream_at_the_time_of_a_ping_has_a_write_of_a_shard_that_lags(shop, monkeypatch):
+    lagging = commit_time_after(shop.seen.highest, 2)
+    shop.seen.note(later_by(lagging, 900))
+    ping = shop.ok("admin", {"ping": 1})
+    with monkeypatch.context() as patch:
+        patch.setattr("tests.documents.store.memory_times.commit_time_after", lambda *_: lagging)
+        shop.ok("admin", insert(1))
+    for time in (ping["operationTime"], ping["$clusterTime"]["clusterTime"]):
+        assert watch(shop, startAtOperationTime=time) == [1]

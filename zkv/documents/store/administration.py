@@ -37,7 +37,7 @@ class Administration:
 
     def expire(self, schedule: ExpirySchedule | None = None) -> Steps[int]:
         """Run the next round of `schedule`, or the first of a new one. Returns the number of deleted documents."""
-        return (yield from (schedule or ExpirySchedule()).run_round(self._in_background()))
+        return (yield from (schedule or ExpirySchedule()).run_round(self._state))
 
     def create_collection(
         self, namespace: Namespace, options: Mapping[str, Any] = _EMPTY, *, is_sharded: bool = False
@@ -162,7 +162,7 @@ class Administration:
         indexes that need a newer library.
         """
         if namespace is None:
-            yield from housekeeping.finish_builds(self._in_background(), rotation)
+            yield from housekeeping.finish_builds(self._state, rotation)
         elif not self._state.is_in_transaction and (found := (yield from self._state.catalogue.current(namespace))):
             yield from builds.finish_builds(self._state, found)
 
@@ -172,18 +172,12 @@ class Administration:
         In a transaction, this does nothing.
         """
         if not self._state.is_in_transaction:
-            yield from housekeeping.collect_garbage(self._in_background(), rotation)
+            yield from housekeeping.collect_garbage(self._state, rotation)
 
     def collect_permitted_garbage(self, database: str) -> Steps[None]:
         """As `collect_garbage`, for a client that may have a right on only this database."""
         if not self._state.is_in_transaction:
-            yield from housekeeping.collect_permitted_garbage(self._in_background(), database)
-
-    def _in_background(self) -> StoreState:
-        """Return the state for work that belongs to no command, see `Clock.for_background`."""
-        catalogue = self._state.catalogue.acting_for(self._state.catalogue.authority)
-        catalogue.clock = catalogue.clock.for_background()
-        return self._state._replace(catalogue=catalogue)
+            yield from housekeeping.collect_permitted_garbage(self._state, database)
 
     def _writing(self, namespace: Namespace) -> StoreState:
         """Require the right to write, note in a transaction's journal that it has a writer, and return the state.

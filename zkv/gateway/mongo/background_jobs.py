@@ -34,7 +34,6 @@ async def keep_tidy(gateway: Gateway) -> None:
         _repeat(gateway, partial(store.finish_builds, rotation=builds), "finish an index build"),
         _repeat(gateway, store.cut_oversized, "cut a large collection"),
         _repeat(gateway, partial(store.collect_garbage, outputs), "delete what was dropped"),
-        keep_running("mongo", lambda: _learn_of_streams(gateway)),
     )
 
 
@@ -50,14 +49,6 @@ async def _end_idle(gateway: Gateway) -> None:
         gateway.transactions.abort_idle()
         for expired in gateway.snapshots.delete_idle():
             await run_steps(gateway.client, expired.documents.close(), Allowance())
-
-
-async def _learn_of_streams(gateway: Gateway) -> None:
-    """Periodically read whether change streams run. The first round is at once, so that a wrong clock is noticed."""
-    while True:
-        gateway.store.clock.has_others = gateway.replica_set.has_others
-        await _run(gateway, gateway.store_without_users.learn_of_streams, "read whether change streams run")
-        await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)
 
 
 async def _repeat(gateway: Gateway, work: Callable[[], Steps[object]], what: str) -> None:

@@ -1,7 +1,7 @@
 """What the handler of a command gets: the command, its connection, and the state that all connections share."""
 
 import asyncio
-from collections.abc import Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from math import inf
@@ -14,6 +14,7 @@ from zkv.client.documents import new_store
 from zkv.client.runners import start
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import ServerLogin
+from zkv.core.client.seen_time import SeenTime
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import tick
 from zkv.documents.scalars.types import type_name
@@ -31,7 +32,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.transactions.transaction import DocumentTransaction
-from zkv.errors import AccessDeniedError, ZkvError
+from zkv.errors import AccessDeniedError
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.caller import Caller
 from zkv.gateway.access.logins import Login
@@ -116,6 +117,7 @@ class Gateway:
     temporary_files: TemporaryFiles = field(default_factory=TemporaryFiles)
     is_stopping: bool = False
     is_stopped: bool = False
+    seen: SeenTime = field(default_factory=SeenTime)  # that of `client`; otherwise no stream begins at a reply's time
     store_without_users: DocumentStore = field(init=False)
     times: ReplyTimes = field(init=False)
     transactions: Transactions = field(init=False)
@@ -129,9 +131,8 @@ class Gateway:
 
     def __post_init__(self) -> None:
         self.store, self.store_without_users = self.store.acting_for(NO_RIGHTS), self.store.acting_for(ALL_RIGHTS)
-        self.store.clock.choose_tag(self.replica_set.number)
-        self.replica_set.on_join = self.store.clock.avoid_gateways
-        self.times = ReplyTimes(self.store.clock)
+        self.times = ReplyTimes(self.seen, self.replica_set.number)
+        self.replica_set.on_join = self.times.avoid_gateways
         self.store.sessions.on_repetition = self._note_repetition
         memory = memory_shares()
         self.cursors = Cursors(memory, workers=self.access.workers)
@@ -220,7 +221,7 @@ class Call:
     __slots__ = (
         *("command", "cursor_id", "deadline", "declared", "gateway", "is_killed", "name", "peer", "request"),
         *("began_s", "operation_id", "reads", "rights", "session", "snapshot", "transaction", "written"),
-        *("_transaction_store", "is_repetition"),
+        *("_transaction_store", "before_request", "is_repetition"),
     )
 
     def __init__(self, gateway: Gateway, peer: Peer, request: Request, declared: Command) -> None:
@@ -239,6 +240,7 @@ class Call:
         self.began_s = machine.monotonic_s()
         self.reads = Reads(gateway.activity.index_uses, peer.address)
         self.is_killed = False
+        self.before_request: Callable[[Any], None] | None = None  # see `CommandTime`
         self.is_repetition = False  # whether its reply has an outcome of an earlier attempt
         self.written: Sequence[Mapping[str, Any]] = ()
         self.rights = self._admit() if gateway.access.has_users else None
@@ -473,7 +475,7 @@ class Call:
             steps = self.transaction.within(steps)
         elif self.snapshot is not None:
             steps = self.snapshot.documents.within(steps)
-        return run_steps(self.gateway.client, steps, self.allowance, self._request_failed)
+        return run_steps(self.gateway.client, steps, self.allowance, self.before_request)
 
     async def refresh_cache(self) -> None:
         """Cache the collection that a command of a transaction has looked up.
@@ -483,7 +485,3 @@ class Call:
         if self._transaction_store is not None:
             steps = self.gateway.store.acting_for(self.authority).refresh_cache(self._transaction_store)
             await run_steps(self.gateway.client, steps, self.allowance)
-
-    def _request_failed(self, error: ZkvError) -> None:
-        if error.effect != "none":
-            self.gateway.times.may_commit_later(self)

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.changes.cluster_time import OF_GATEWAY, OF_READ
 from zkv.documents.store.layout.exact_bson import Inexact, with_exact_literals
 from zkv.documents.store.layout.parallel import at_once
 from zkv.errors import ZkvError
@@ -31,11 +32,12 @@ from zkv.gateway.mongo.computed_collections import handler_of
 from zkv.gateway.mongo.error_replies import Repetition, error_reply
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.frames import Request
-from zkv.gateway.mongo.operation_time import Start
+from zkv.gateway.mongo.operation_time import CommandTime
 from zkv.gateway.mongo.profiler import record_command
 from zkv.gateway.mongo.read_concern import wants_snapshot
 from zkv.gateway.mongo.write_concern import concern_error, wanted_replicas
 
+_WRITES: Final = frozenset(("insert", "update", "delete", "findAndModify", "commitTransaction"))
 _NO_FAILURE: Final[Mapping[str, Any]] = {}
 
 
@@ -50,7 +52,6 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
     """
     if "txnNumber" in request.body and peer.stalls != gateway.stalls.count:
         raise CloseConnection
-    start = _start_of(gateway, request.name, request.body)
     failure = await _planned_failure(gateway.fail_points, peer, request) if gateway.fail_points else _NO_FAILURE
     if "errorCode" in failure:
         reply = _failed_reply(failure, repetition_of(request))
@@ -62,30 +63,20 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
             reply["writeConcernError"] = failure["writeConcernError"]
             reply |= {"errorLabels": failure["errorLabels"]} if "errorLabels" in failure else {}
     if "operationTime" not in reply:
-        reply.update(gateway.times.fields(request.name, start))
+        reply.update(gateway.times.fields(0))
     return reply
 
 
-def _start_of(gateway: Gateway, name: str, body: Mapping[str, Any]) -> Start | None:
-    """Return the start from which the `operationTime` of the reply is computed.
-
-    Returns None if the command can read data from before its own start: in a transaction, a snapshot or a cursor. The
-    fields of the command are not checked yet.
-    """
+def _shows_earlier(name: str, body: Mapping[str, Any]) -> bool:
+    """Whether the command can read data from before its own start: in a transaction, a snapshot or a cursor."""
     if "autocommit" in body:
-        shows_earlier = name != "commitTransaction"
-        if "startTransaction" in body:  # it can create a collection, whose stamp needs the gateway's present tag
-            gateway.times.start(gateway.replica_set.has_others)
-    elif "readConcern" in body and isinstance(body["readConcern"], Mapping):
-        shows_earlier = wants_snapshot(body)
-    else:
-        shows_earlier = name == "getMore"
-    return None if shows_earlier else gateway.times.start(gateway.replica_set.has_others)
+        return name != "commitTransaction"
+    return name == "getMore" or ("readConcern" in body and wants_snapshot(body))
 
 
 async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
     counts = gateway.counters.commands
-    call = None
+    call = time = None
     try:
         command = find_command(request.name)
         counts[request.name] = counts.get(request.name, 0) + 1
@@ -93,16 +84,18 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
             raise DocumentError("the gateway is shutting down", Code.ShutdownInProgress)
         call = Call(gateway, peer, request, command)
         wanted = wanted_replicas(request.body) if "writeConcern" in request.body else None
+        mark = OF_READ if command.is_on_data or request.name in _WRITES else OF_GATEWAY
+        start = gateway.times.start(None if command.right is Needs.NOTHING else request.body.get("$clusterTime"), mark)
+        if not _shows_earlier(request.name, request.body):
+            time = CommandTime(start)
+            call.before_request = time.before_request if request.name in _WRITES else None
         gateway.running[call] = None
         try:
-            if command.right is not Needs.NOTHING and not call.is_read:
-                gateway.times.begin_write(call, request.body)
             if isinstance(request.body, Inexact) and request.name == "aggregate":  # slow, so it runs with pauses
                 call.command = await call.run(at_once(partial(with_exact_literals, request.body)))
             reply = await _handle(call)
         finally:
             del gateway.running[call]
-            gateway.times.end(call)
         if gateway.access.has_users and call.is_read:  # a write that has taken effect is reported as such
             call.confirm()
         if wanted is not None:
@@ -113,8 +106,8 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         )
     if call is not None:
         record_command(gateway.activity, call, reply)
-        if call.is_repetition:  # the time of the earlier attempt's write is unknown
-            reply.update(gateway.times.fields(request.name, None))
+        if time is not None and not call.is_repetition:  # the time of an earlier attempt's write is unknown
+            reply.update(gateway.times.fields(time.time))
     return reply
 
 

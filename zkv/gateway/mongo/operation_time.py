@@ -1,121 +1,137 @@
-"""Computes the `operationTime` and `$clusterTime` of replies.
+"""Computes the `operationTime` and `$clusterTime` of replies, and the names of snapshots.
 
-A change stream that starts at the `operationTime` of a reply must not miss a write that the command did not see. A
-write gets its stamp (its timestamp) before it commits, so the gateway's latest stamp would be too late. Instead, the
-time comes from the first stamp issued since the oldest write began that was still in progress when the command started.
-Drivers send the latest time that they have seen with each command, and its writes get later stamps.
+A change stream that starts at the `operationTime` of a reply must not miss a write that the command did not see. So the
+gateway chooses a time before the command runs, and its client passes that time on with each request. A shard that has
+answered gives no further commit an earlier time. The reply to a write has the time of its first commit instead.
 
-The reply to a write carries that first stamp. Other replies carry the time of a read, which `changes/cluster_time.py`
-of the document store explains. A reply from a transaction, snapshot or cursor can show older data, so it carries a time
-at which no stream can begin.
+A reply from a transaction, snapshot or cursor can show older data, so it has a time at which no stream can begin.
 """
 
-from collections.abc import Mapping
-from functools import lru_cache
-from typing import Any, Final
+import struct
+from collections.abc import Iterable, Mapping
+from math import inf
+from typing import Any, Final, cast
 
 import bson
 from bson import Int64, Timestamp
 
+from zkv.core.client.request import WRITE, CommitRequest, KeyRequest, ReplyInfo, Request
+from zkv.core.client.seen_time import SeenTime
+from zkv.core.client.steps import Steps, Together
+from zkv.core.commit_times import EARLIEST, SPACING, time_at, wall_ms_at
+from zkv.core.shard.commands import Put
+from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.changes.cluster_time import (
-    Clock,
-    Moment,
+    CLUSTER_MARGIN_MS,
+    GATEWAY_MARGIN_MS,
+    OF_CLUSTER,
+    OF_GATEWAY,
+    OF_READ,
+    marked,
     reading_time,
     stamp_of,
-    time_of_cluster,
-    time_of_read,
     timestamp_of,
-    wall_ms,
 )
+from zkv.documents.store.layout.keys import CATALOGUE_NAMES, is_in_bucket
 from zkv.gateway.mongo.raw_replies import RawDocument
 from zkv.net import machine
 
-_SIGNATURE: Final = {"hash": bytes(20), "keyId": Int64(0)}
-_AHEAD_MS_MAX: Final = 4_000  # with the largest lag that goes unnoticed, this stays below SKEW_MS_MAX
-_WRITES: Final = frozenset(("insert", "update", "delete", "findAndModify", "commitTransaction"))
+_TIME: Final = struct.Struct("<Q")
+_SIGNED: Final = bson.encode({"clusterTime": Timestamp(1, 1), "signature": {"hash": bytes(20), "keyId": Int64(0)}})
+_BEFORE_TIME, _AFTER_TIME = _SIGNED.split(_TIME.pack(1 << 32 | 1))
+_TAGS: Final = 2**13  # of gateways, in the names of their snapshots
 
-# The moment after which all writes get their stamps that a command may miss, and the command's time as a read. That
-# time is taken before the command runs, because other gateways can write and store checkpoints until its reply.
-Start = tuple[Moment, int]
+
+class CommandTime:
+    """The `operationTime` of one command. For a write, `before_request` makes it the time of its first commit."""
+
+    __slots__ = ("_is_final", "time")
+
+    def __init__(self, time: int) -> None:
+        self.time = time
+        self._is_final = time % SPACING != OF_READ
+
+    def before_request(self, request: Request[Any]) -> None:
+        """Note the command's next request. After a pause, another command can have committed the write of this one."""
+        if self._is_final or _causes_no_event(request):
+            return
+        self._is_final = True
+        if isinstance(request, KeyRequest | CommitRequest):
+            convert = request.convert
+
+            def with_time(results: Any, reply: ReplyInfo) -> object:
+                self.time = reply.time or self.time
+                return convert(results, reply)
+
+            request.convert = with_time
+
+
+def _causes_no_event(request: Request[Any]) -> bool:
+    if isinstance(request, KeyRequest):
+        return request.kind != WRITE or not is_in_bucket(cast(Put, request.items[0]).key)
+    return isinstance(request, Together) and all(map(_causes_no_event, request.requests))
 
 
 class ReplyTimes:
-    """Tracks the writes that one gateway has in progress, and derives the times of its replies from them."""
+    """Gives the times of one gateway. `seen` is that of its client, and `number` its random number."""
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self._writes: dict[object, Moment] = {}  # the commands in progress, the oldest first
-        self._unordered: Moment | None = None  # when the last write began whose `$clusterTime` was too far ahead
-        self._has_unknown_write = False  # whether a write of a command that has ended can still commit
+    def __init__(self, seen: SeenTime, number: int) -> None:
+        self._seen = seen
+        self._number = number
+        self._tag = number % _TAGS
+        self._last_name = 0
+        self._offset_ms = -inf  # the cluster's time is at least this far ahead of the monotonic clock
 
-    def start(self, has_others: bool) -> Start:
-        """Return the Start of a command that begins now, from which `fields` later computes its reply's times.
+    def start(self, given: object, mark: int) -> int:
+        """Return the time of a command that begins now, after its `given` `$clusterTime`, or 0 if there is none.
 
-        `has_others` says whether other gateways can be running.
+        The time advances while the gateway is idle, but neither a wrong clock nor a driver can move it far ahead.
         """
-        clock, now_ms = self._clock, int(machine.wall_s() * 1_000)
-        since = next(iter(self._writes.values())) if self._writes else clock.now
-        if has_others or self._has_unknown_write:
-            time = time_of_read(clock.plain_tag(), since.stamp, clock.last, now_ms)
-        else:
-            plain = clock.plain_tag()
-            tag = clock.claim_tag() if plain == clock.unused_tag else plain
-            time = time_of_read(tag, since.stamp, clock.last, now_ms - now_ms % 1_000)
-        clock.has_others, clock.highest_ms = has_others, max(clock.highest_ms, now_ms)
-        clock.last = max(clock.last, time)  # later writes stay later if the machine's clock is set back
-        return since, time
+        seen, now_ms, monotonic_ms = self._seen.highest, machine.wall_s() * 1_000, machine.monotonic_s() * 1_000
+        if seen <= EARLIEST:
+            return 0
+        self._offset_ms = max(self._offset_ms, wall_ms_at(seen) - monotonic_ms)
+        time = max(seen, time_at(int(min(now_ms, monotonic_ms + self._offset_ms))))
+        if isinstance(given, Mapping) and isinstance(sent := given.get("clusterTime"), Timestamp):
+            if sent.time * 1_000 < now_ms + CLUSTER_MARGIN_MS // 2:
+                time = max(time, stamp_of(sent))
+            else:  # the driver will pass on that time instead of ours
+                mark = OF_CLUSTER
+        if (time >> 32) * 1_000 > now_ms + GATEWAY_MARGIN_MS // 2:  # another gateway may not follow it
+            mark = OF_CLUSTER
+        time = marked(time, mark)
+        self._seen.follow(time)
+        return time
 
-    def begin_write(self, call: object, command: Mapping[str, Any]) -> None:
-        """Register a command that may write, until `end`.
+    def fields(self, time: int) -> Mapping[str, Any]:
+        """Return `$clusterTime` and `operationTime` for a reply. `time` is 0 if no stream may begin at the reply.
 
-        If stamps are wanted (`Clock.is_wanted`), also let the clock follow the `$clusterTime` that the command has
-        sent.
+        Nodes ignore a time that is too far ahead. So a reply has no later time than one that a node has returned.
         """
-        self._writes[call] = self._clock.now
-        given = command.get("$clusterTime") if self._clock.is_wanted else None
-        if isinstance(given, Mapping) and isinstance(seen := given.get("clusterTime"), Timestamp):
-            has_followed = self._clock.follow(stamp_of(seen), int(machine.wall_s() * 1_000))
-            if not has_followed:
-                self._unordered = self._clock.now
+        seen = self._seen.received
+        latest = marked(seen, OF_CLUSTER) if seen > EARLIEST else reading_time(int(machine.wall_s() * 1_000))
+        if time > latest:
+            time = marked(seen, OF_GATEWAY) if time % SPACING == OF_GATEWAY else latest
+        return {
+            "$clusterTime": RawDocument(_BEFORE_TIME + _TIME.pack(latest) + _AFTER_TIME),
+            "operationTime": timestamp_of(time or min(latest, reading_time(wall_ms_at(latest)))),
+        }
 
-    def may_commit_later(self, call: object) -> None:
-        """Note that a request of this command has ended without a result, so that its write can outlast the command.
+    def name_snapshot(self) -> Steps[Timestamp]:
+        """Return a time of a read that no other snapshot of any running gateway has."""
+        wanted = self._seen.read_time
+        if wanted > self._seen.received:  # any reply shows whether the nodes follow that time
+            yield from read_rows([CATALOGUE_NAMES])
+        seen = self._seen.received
+        latest = max(self._last_name, seen if seen > EARLIEST else time_at(int(machine.wall_s() * 1_000)))
+        self._last_name = ((latest // SPACING // _TAGS + 1) * _TAGS + self._tag) * SPACING + OF_READ
+        if seen <= EARLIEST or seen < wanted:
+            return timestamp_of(marked(self._last_name, OF_CLUSTER))
+        self._seen.follow(self._last_name)
+        return timestamp_of(self._last_name)
 
-        All later reads get times that are exact for no process, as if another gateway had that write in progress.
-        """
-        if call in self._writes:
-            self._has_unknown_write = True
-
-    def end(self, call: object) -> None:
-        """Stop tracking the command as a write in progress. This does nothing for a command that is no write."""
-        self._writes.pop(call, None)
-
-    def fields(self, command: str, start: Start | None) -> Mapping[str, Any]:
-        """Return the fields `$clusterTime` and `operationTime` for the reply to the command with this name.
-
-        `start` is None if the command continues a transaction, snapshot or cursor, or repeats a stored outcome.
-        """
-        clock, now_s = self._clock, int(machine.wall_s())
-        if start is None:
-            time = reading_time(now_s * 1_000)
-        else:
-            since, time = start
-            if since.stamp and command in _WRITES and self._can_be_followed(since.stamp, now_s):
-                time = since.stamp
-        return _fields(clock.tag, now_s, clock.last, time)
-
-    def _can_be_followed(self, stamp: int, now_s: int) -> bool:
-        """Return whether the client's next write gets a later stamp than this one, even in a gateway that lags.
-
-        If not, the reply has the time of a read, from which a stream includes the recent writes of other gateways.
-        """
-        if self._unordered and not 0 < self._unordered.stamp < stamp:
-            return False
-        return wall_ms(stamp) < now_s * 1_000 + _AHEAD_MS_MAX
-
-
-@lru_cache(maxsize=1)
-def _fields(tag: int, now_s: int, last: int, operation: int) -> Mapping[str, Any]:
-    now = timestamp_of(time_of_cluster(tag, max(last, operation), now_s * 1_000))
-    cluster_time = RawDocument(bson.encode({"clusterTime": now, "signature": _SIGNATURE}))
-    return {"$clusterTime": cluster_time, "operationTime": timestamp_of(operation)}
+    def avoid_gateways(self, numbers: Iterable[int]) -> None:
+        """Change the tag if another gateway has chosen it with one of these numbers."""
+        taken, number = {one % _TAGS for one in numbers}, self._number // _TAGS  # random: the other can change too
+        while self._tag in taken:
+            self._tag, number = number % _TAGS, number + 1

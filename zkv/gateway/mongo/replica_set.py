@@ -96,7 +96,7 @@ class ReplicaSet:
     - `changes` rises whenever `topology` changes, which wakes each waiting `hello`.
 
     `process` is a random id of this process. With `changes`, it forms the `topologyVersion` of `hello`.
-    `number` is a random number in the keys of its rows, from which the gateway takes the tag of its times.
+    `number` is a random number in the keys of its rows, from which the gateway takes the tag of its snapshots.
     `on_join` is called once, with the numbers of the other gateways. Of any two gateways, at least one finds the other.
     """
 
@@ -104,7 +104,6 @@ class ReplicaSet:
         self.topology = Topology(tuple(sorted(addresses)))
         self.process = ObjectId(machine.token_bytes(12))
         self.changes = 0  # of the topology
-        self.has_others = True  # whether another gateway runs, or the rows have not been read yet
         self.may_lead = True  # of the workers at one address, only the first holds the primary's row
         self._client = client
         self._addresses = addresses
@@ -182,7 +181,6 @@ class ReplicaSet:
 
     async def _apply(self, rows: Sequence[VersionedRow]) -> None:
         """Update `topology`, and become the primary if there is none. A mere `mongos` resigns once a member runs."""
-        self.has_others = any(row.key not in self._own_keys and not row.key.startswith(GATEWAY_LIST) for row in rows)
         if self.on_join:
             numbers = {int(found[1], 16) for row in rows if (found := _NUMBER_IN_KEY.search(row.key))}
             self.on_join(numbers - {self.number})

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from zkv.client.aio import AsyncClient
+from zkv.client.aio import AsyncClient, seen_time
 from zkv.errors import StartError
 from zkv.gateway import limits
 from zkv.gateway.access.access import Access
@@ -67,7 +67,9 @@ class MongoService:
         workers = access.workers
         replica_set.may_lead = workers.number == 1
         files = TemporaryFiles((TEMPORARY_BYTES_MAX if temporary_bytes is None else temporary_bytes) // workers.total)
-        self._gateway = Gateway(client, replica_set, access=access, fail_points=fail_points, temporary_files=files)
+        self._gateway = Gateway(
+            client, replica_set, access=access, fail_points=fail_points, temporary_files=files, seen=seen_time(client)
+        )
         self._connections = self._gateway.access.connections.of("mongo")
         self._new_connection = WorkerConnection if workers.others else Connection
         self._passed = PassedCommands(self._gateway)

@@ -12,7 +12,6 @@ from typing import Any
 from bson import Timestamp
 
 from zkv.core.shares import Shares
-from zkv.documents.store.changes.cluster_time import timestamp_of
 from zkv.documents.store.document_snapshot import DocumentSnapshot, too_old
 from zkv.documents.store.document_store import DocumentStore
 from zkv.gateway.mongo import limits
@@ -71,10 +70,9 @@ class Snapshots:
             self._remove(oldest)
         return oldest
 
-    def begin(self, owner: Owner, store: DocumentStore) -> KeptSnapshot:
+    def begin(self, owner: Owner, store: DocumentStore, time: Timestamp) -> KeptSnapshot:
         """Register a new snapshot. The cluster takes it only at its first read. Raises DocumentError."""
         take(self.slots, owner.account, 1)
-        time = timestamp_of(store.clock.time_of_snapshot(int(machine.wall_s() * 1_000)))
         now = self._clock()
         documents = store.begin_snapshot()
         kept = self._open[time] = KeptSnapshot(time, owner, documents, now, now + limits.SNAPSHOT_S_MAX)

@@ -11,7 +11,7 @@ from zkv.client.runners import submit
 from zkv.core.client.request import CommitRequest, Request
 from zkv.core.client.steps import TimeLimited
 from zkv.documents.store.layout.requests import Steps
-from zkv.errors import Timeout, Unavailable, ZkvError
+from zkv.errors import Timeout, Unavailable
 from zkv.gateway.mongo import limits
 
 T = TypeVar("T")
@@ -52,11 +52,11 @@ class Allowance:
 
 
 def run_steps(
-    client: AsyncClient, steps: Steps[T], allowance: Allowance, on_error: Callable[[ZkvError], object] = bool
+    client: AsyncClient, steps: Steps[T], allowance: Allowance, before_request: Callable[[Any], None] | None = None
 ) -> Coroutine[Any, Any, T]:
     """Send each request that the operation yields to the cluster, and return the operation's result.
 
-    Once the allowance has ended, the next request or pause raises ZkvError. `on_error` gets each request's error.
+    Once the allowance has ended, the next request or pause raises ZkvError. `before_request` gets each request.
     """
 
     def ask(request: Request[Any]) -> Awaitable[Any]:
@@ -67,4 +67,4 @@ def run_steps(
             request.extension_ms = int(min(request.extension_ms, max(0, left_s - limits.REQUEST_S) * 1_000))
         return submit(client.ask, request, min(left_s, limits.REQUEST_S))
 
-    return run_metered(steps, ask, allowance.next_timeout_s, on_error, has_time_limit=allowance.deadline < inf)
+    return run_metered(steps, ask, allowance.next_timeout_s, before_request, has_time_limit=allowance.deadline < inf)

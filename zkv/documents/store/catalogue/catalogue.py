@@ -182,7 +182,7 @@ class Catalogue:
             yield from self.create(namespace)
 
     def stamp(self) -> int:
-        """Take a new stamp from the clock, later than all its earlier ones, for a write that begins now."""
+        """Take a new stamp from the clock, later than all its earlier ones, for a note that is written now."""
         return self.clock.stamp(self._environment().now_ms)
 
     def forget(self, namespace: Namespace) -> None:

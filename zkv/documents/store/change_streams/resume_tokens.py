@@ -1,5 +1,6 @@
 """Resume tokens: where a change stream continues. Drivers keep them and send them back."""
 
+import struct
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -15,6 +16,9 @@ from zkv.documents.store.layout.keys import SLASH
 from zkv.errors import InvalidRequest
 
 _NOT_A_TOKEN = 40647
+_PLAIN_FIELDS = ("cursor", "prefix", "scope", "returned", "key", "part", "is_end")
+_TIME_FIELD = "commits"  # the only further name that release 0.6.0 accepts in `_data`; it ignores the value
+_TIME = struct.Struct(">QI?")
 
 
 class ResumeToken(NamedTuple):
@@ -22,12 +26,16 @@ class ResumeToken(NamedTuple):
 
     - `cursor`: where the changefeed of the keys with `prefix` begins again.
     - `scope`: what the stream watches. Only a stream with the same scope accepts the token.
+    - `time`, `passed`: the stream has passed all events before this time, and so many of the events with this time.
+    - `is_end`: this is the token of an `invalidate` event, after which only a new stream can begin.
+    - `is_merged`: the fields above say everything. The others are then only for gateways of release 0.6.0.
+
+    The folder `release_0_6` writes and reads the other fields:
+
     - `returned`: the cursor after the changes whose events were returned. If it is empty, that is `cursor`.
     - `key`, `part`: of the next change of `key`, the first `part` events were returned too.
-    - `is_end`: this is the token of an `invalidate` event, after which only a new stream can begin.
-    - `commits`: the number and the first row of each transaction whose steps the stream is following. Release 0.3.0
-      refuses further fields in `_data`, so drivers get these in a field beside it. Only the order of the events depends
-      on them.
+    - `commits`: the number and the first row of each transaction whose steps the stream is following. Drivers get these
+      in a field beside `_data`. Only the order of the events depends on them.
     """
 
     cursor: str
@@ -38,10 +46,14 @@ class ResumeToken(NamedTuple):
     part: int = 0
     is_end: bool = False
     commits: tuple[tuple[int, bytes], ...] = ()
+    time: int = 0
+    passed: int = 0
+    is_merged: bool = False
 
     def encode(self) -> dict[str, Any]:
         """Return the token as drivers get it: hexadecimal BSON in `_data`, and any `commits` in `_commits`."""
-        fields = {name: value for name, value in self._asdict().items() if value and name != "commits"}
+        fields: dict[str, Any] = {name: value for name, value in zip(_PLAIN_FIELDS, self, strict=False) if value}
+        fields[_TIME_FIELD] = _TIME.pack(self.time, self.passed, self.is_merged)
         commits = {"_commits": [f"{number:x}-{key.hex()}" for number, key in self.commits]} if self.commits else {}
         return {"_data": encode(fields).hex().upper(), **commits}
 
@@ -91,11 +103,12 @@ def parse_token(given: Mapping[str, Any]) -> ResumeToken:
         raise DocumentError(what, _NOT_A_TOKEN)
     try:
         fields = decode(bytes.fromhex(data))
-        token = ResumeToken(**{"prefix": b"", **fields})
+        time, passed, is_merged = _TIME.unpack(fields.pop(_TIME_FIELD, bytes(_TIME.size)))
+        token = ResumeToken(**{"prefix": b"", **fields}, time=time, passed=passed, is_merged=is_merged)
         if not all(map(isinstance, token, (str, bytes, str, str, bytes, int, bool))) or token.part < 0:
             raise TypeError("a field has another type")
         for cursor in filter(None, (token.cursor, token.returned)):
             decode_cursor(cursor)
         return token._replace(commits=tuple(_commit(one, token.prefix) for one in given.get("_commits", ())))
-    except (BSONError, DocumentError, InvalidRequest, TypeError, ValueError) as error:
+    except (BSONError, DocumentError, InvalidRequest, TypeError, ValueError, struct.error) as error:
         raise DocumentError("the resume token is not one of this cluster", Code.InvalidResumeToken) from error

@@ -12,6 +12,8 @@ between two versions of that row. There are three proofs of which name it was:
 from typing import Final, NamedTuple
 
 from zkv.core.client.changefeeds.changefeed import Change
+from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
+from zkv.core.shard.changefeed.records import position_of
 from zkv.documents.store.catalogue.catalogue import name_in, read_rows, rows_with_prefix
 from zkv.documents.store.catalogue.name_rules import is_temporary
 from zkv.documents.store.changes.descriptions import RENAME, descriptions
@@ -104,7 +106,9 @@ def _search(change: Change, bucket: bytes, spans: list[NameSpan]) -> Steps[NameS
 
     Returns the span of versions with that name, or None if there is no proof. `spans` are already proven.
     """
-    collection, cursor = bucket[:COLLECTION_ID_BYTES], change.cursor
+    collection = bucket[:COLLECTION_ID_BYTES]
+    after = RangePosition(b"", b"", position_of(change.version + 1))  # in all shards, because the bucket can be cut
+    cursor = encode_cursor(decode_cursor(change.cursor)[0], [after])
     records_renames = bucket_prefix_of(bucket) in (collection + SLASH, collection + b"0" + SLASH)
     feed = RowFeed(bucket, cursor)
     while True:

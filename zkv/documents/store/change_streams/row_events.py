@@ -65,7 +65,7 @@ class Event(NamedTuple):
 
     @property
     def stamp(self) -> int:
-        """The time of the write, or 0 if the write has no stamp."""
+        """The time that the writer has stored, as in each note, or 0. It is shown if the commit has no time."""
         return int(self.record.get("at", 0))
 
 

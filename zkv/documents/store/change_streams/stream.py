@@ -1,7 +1,7 @@
 """Runs a change stream: returns the changes of a collection, a database or the cluster as MongoDB's events."""
 
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, cast
 
 from bson.binary import UUID_SUBTYPE, Binary
@@ -9,6 +9,7 @@ from bson.datetime_ms import DatetimeMS
 
 from zkv.core.access.rules import Right
 from zkv.core.client.changefeeds.changefeed import Change
+from zkv.core.commit_times import wall_ms_at
 from zkv.documents.aggregation.stage import Chain, Context
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
@@ -24,21 +25,15 @@ from zkv.documents.store.change_streams.event_fields import (
 )
 from zkv.documents.store.change_streams.last_names import LastNames
 from zkv.documents.store.change_streams.options import FINAL, Scope, StreamOptions, history_lost
-from zkv.documents.store.change_streams.order_across_buckets import ChangeQueue, Detour, detours_at
-from zkv.documents.store.change_streams.own_feed import OwnFeed
-from zkv.documents.store.change_streams.progress import Progress
+from zkv.documents.store.change_streams.release_0_6.bucket_order import BucketOrder, can_merge
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
 from zkv.documents.store.change_streams.rights_after_rename import ProvenNames
-from zkv.documents.store.change_streams.row_events import Event, RowEvents, needed_changes
-from zkv.documents.store.change_streams.start_at_time import start_at, store_checkpoint
-from zkv.documents.store.change_streams.start_now import start_now
-from zkv.documents.store.change_streams.transaction_order import CommitDetour, Commits
-from zkv.documents.store.changes.cluster_time import reading_time, timestamp_of, wall_ms
-from zkv.documents.store.changes.collection_event_notes import gate_in
+from zkv.documents.store.change_streams.row_events import Event
+from zkv.documents.store.change_streams.start import register_stream, start_at, start_now
+from zkv.documents.store.change_streams.time_order import TimeOrder
+from zkv.documents.store.changes.cluster_time import reading_time, timestamp_of
 from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME, SHARD
 from zkv.documents.store.changes.reused_names import successor_of
-from zkv.documents.store.changes.transaction_steps import Step, step_in
-from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, encode_result
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import (
@@ -47,11 +42,8 @@ from zkv.documents.store.layout.keys import (
     RENAMED,
     ROOT,
     SLASH,
-    is_in_bucket,
     key_group_of,
 )
-from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
-from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.foreign_collections import Foreign
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
@@ -65,38 +57,29 @@ class ChangeStream:
 
     Invariants:
 
-    - The events of one bucket come in the order of their commits, and each comes once.
+    - Events come in the order of their times, and each comes once.
     - `resume_token` never passes an event that `next_batch` has not returned.
     - The event of a document is shown only if the user may read the name that its collection had at the change.
 
-    `_main` queues the changes from the stream's own `_feed`. `_detours` is a stack of queues that must be read first.
-    `_progress` makes the tokens, and `_ready` has the encoded events that wait for the next batch, each with its token.
+    `_reader` puts the events in order and passes them to `offer`. `_ready` has the encoded events that wait for the
+    next batch, each with its token.
     """
 
     def __init__(self, state: StoreState, options: StreamOptions, start: ResumeToken) -> None:
         self.resume_token = start  # where the stream continues after what was returned
+        self.shows_notes = options.is_expanded
         self._state = state
         self._options = options
         self._prefix = start.prefix
-        self._progress = Progress(start)
-        self._feed = OwnFeed(start.prefix, start.cursor)
-        self._main = ChangeQueue(RowEvents())
-        self._commits = Commits(self._main, self._feed, self._progress, is_own=bool(start.prefix))
-        self._behind = ""  # the cursor after the changes in `_main`
-        self._detours: list[Detour | CommitDetour] = []  # the last one is read first
-        self._detours += [CommitDetour(self._commits, *commit) for commit in start.commits]
-        if start.part and start.key.startswith(start.prefix) and is_in_bucket(start.key):
-            self._detours.append(
-                Detour(self._main, [key_group_of(start.key) + SLASH], self._progress.begin_detour(), row=start.key)
-            )
-        self._gates: set[tuple[bytes, int]] = set()  # collection and stamp of each gate that has had its detours
+        self._reader: TimeOrder | BucketOrder = (
+            TimeOrder(self, start) if can_merge(start) else BucketOrder(self, start, options.scope)
+        )
         self._last_names = LastNames(state.catalogue, options.scope)
         self._last_names.listed = {start.prefix: Namespace(*options.scope)} if start.prefix else {}
-        self._batch: Sequence[Change] = ()  # the last one of `_feed`
         self._names: dict[bytes, Namespace] = {}  # by key group, at the position of the stream
         self._ready: deque[tuple[bytes, ResumeToken]] = deque()
         self._ready_bytes = 0
-        self._is_ended = False
+        self.is_ended = False
         self._uuids: dict[bytes, bytes | None] = {}  # by the id of the collection
         self._readable: dict[bytes, Collection | None] = {}  # as they were read after the last changes arrived
         self._proven = ProvenNames()
@@ -105,19 +88,19 @@ class ChangeStream:
     @property
     def is_exhausted(self) -> bool:
         """Whether the stream has ended with `invalidate`, and all of its events were returned."""
-        return self._is_ended and not self._ready
+        return self.is_ended and not self._ready
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX, *, wait_ms: int = 0) -> Steps[list[bytes]]:
         """Return up to `count` events as BSON, and advance `resume_token`. With none ready, wait up to `wait_ms`.
 
         The batch is empty if no event arrives in time. Only a single event can exceed `byte_limit`.
         """
-        if not self._is_ended:
-            yield from store_checkpoint(self._state, self._options.scope, self._prefix)
+        if not self.is_ended:
+            yield from register_stream(self._state, self._options.scope, self._prefix)
         until_ms = self._state.environment().now_ms + max(wait_ms, 1)  # without any time, it would never poll
-        while not self._is_ended and len(self._ready) < count and self._ready_bytes < byte_limit:
+        while not self.is_ended and len(self._ready) < count and self._ready_bytes < byte_limit:
             left_ms = until_ms - self._state.environment().now_ms
-            if not self._main.changes and (self._ready or left_ms <= 0):
+            if not self._reader.has_changes and (self._ready or left_ms <= 0):
                 break
             try:
                 yield from self._read(left_ms / 1_000)
@@ -140,138 +123,40 @@ class ChangeStream:
 
     def _read(self, timeout_s: float) -> Steps[None]:
         """Turn some changes into events in `_ready`. If no change is queued, wait up to `timeout_s` for more."""
-        queue = self._queue
-        if not queue.changes:
-            if not isinstance(queue, Detour | CommitDetour):
-                batch = yield from self._feed.next_batch(timeout_s)
-                queue.changes.extend(needed_changes(batch.changes))
-                self._behind, self._batch = batch.cursor, batch.changes
-            elif not (yield from queue.read()):
-                self._detours.pop()
-                return  # no change has arrived, so what is known about names and rights still holds
-            self._readable.clear()
-            self._proven.begin_batch()
-            self._last_names.begin_batch()
-        for _ in range(min(limits.CHANGES_AT_ONCE, len(queue.changes))):
-            if queue is not self._queue or self._is_ended or not queue.changes:
-                break
-            if queue.events or (yield from self._begin_unless_malformed(queue)):
-                yield from self._add_next(queue)
-        if queue.changes or queue is not self._main:
+        reader = self._reader
+        token = yield from reader.read(timeout_s)
+        if token is None:
             tick()
             return
-        yield from self._forget_foreign_events()
-        self._progress.end_batch(self._behind, is_settled=queue.rows.is_settled)
-        self._commits.end_batch(self._behind)
-        if not self._ready and not self._is_ended:
-            self.resume_token = self._shown(self._progress.token)
+        if not self._ready and not self.is_ended:
+            self.resume_token = self._shown(token)
+        if isinstance(reader, TimeOrder) and reader.lacks_times:
+            self._reader = BucketOrder(self, token, self._options.scope)
+        elif isinstance(reader, BucketOrder) and not reader.lacks_times and can_merge(token):
+            self._reader = TimeOrder(self, token)
 
-    @property
-    def _queue(self) -> ChangeQueue:
-        return self._detours[-1] if self._detours else self._main
+    def begin_batch(self) -> None:
+        """Forget what was read about names and rights, because newer changes have arrived."""
+        self._readable.clear()
+        self._proven.begin_batch()
+        self._last_names.begin_batch()
 
-    def _forget_foreign_events(self) -> Steps[None]:
-        """Give up the half-read events of other collections. Their rest may never come, and tokens wait for it."""
-        batch, self._batch = self._batch, ()
-        half_read = self._main.rows.half_read()
-        for change in reversed(batch) if half_read else ():
-            if (collection := change.key[:COLLECTION_ID_BYTES]) in half_read:
-                half_read.remove(collection)
-                if (yield from self._is_foreign(change)):
-                    self._main.rows.forget(collection)
-                    self._progress.hold(change, self._main.rows.unreturned.values())
-
-    def _begin_unless_malformed(self, queue: ChangeQueue) -> Steps[bool]:
-        """As `_begin_change`, but a malformed row of another collection has no events."""
-        change = queue.changes[0]
-        try:
-            return self._begin_change(queue)
-        except (DocumentError, *OF_MALFORMED_ROWS):
-            if not (yield from self._is_foreign(change)):
-                raise
-        return True
-
-    def _is_foreign(self, change: Change) -> Steps[bool]:
-        return not self._prefix and (yield from self._last_names.is_foreign(change, self._progress.restart))
-
-    def _begin_change(self, queue: ChangeQueue) -> bool:
-        """Compute the events of the queue's first change, put them into `queue.events`, and return True.
-
-        Returns False instead if a detour must come first, or if the queue is a detour that does not take this change.
-        """
-        change, progress = queue.changes[0], self._progress
-        gate, is_new = gate_in(change.key, change.stored), progress.is_new(change)
-        if isinstance(queue, Detour | CommitDetour) and not queue.takes(change, gate):
-            return False
-        if is_new and (step := step_in(change.key, change.stored)) is not None and self._waits_at(queue, step):
-            return False
-        is_shown = gate is not None and is_new and any(map(self._options.scope.has, gate.names))
-        if gate is not None and is_shown and (gate.collection, gate.stamp) not in self._gates:
-            self._gates.add((gate.collection, gate.stamp))
-            self._detours += reversed(detours_at(self._main, gate, self._prefix, progress.begin_detour()))
-            return False
-        events = queue.rows.add(change.key, None if change.stored is None else as_bytes(change.stored), is_new=is_new)
-        progress.hold(change, queue.rows.unreturned.values())
-        queue.events.extend(progress.new_events(change, events))
-        queue.event_count = len(events)
-        if isinstance(queue, Detour) and is_new and change.key == queue.row:
-            queue.end()
+    def begin_change(self, change: Change) -> None:
+        """Note that the reader has reached this change."""
         key_group, _, rest = change.key.partition(SLASH)
         if rest.startswith(RENAMED) and len(key_group) >= COLLECTION_ID_BYTES:
             self._forget_name(key_group)
-        return True
 
-    def _waits_at(self, queue: ChangeQueue, step: Step) -> bool:
-        """Whether the queue must stop at its first change, which begins this step of a transaction.
+    def is_foreign(self, change: Change) -> Steps[bool]:
+        """Whether the row belongs to a collection that the stream does not watch."""
+        return not self._prefix and (yield from self._last_names.is_foreign(change, self._reader.restart))
 
-        This can start a detour for the transaction. If one already runs and `queue` is another detour, this ends
-        `queue`, or only its reading of this bucket.
-        """
-        if not any(commit == step.commit for commit, _ in self._running_commits):
-            waiting = [one.until for one in self._detours if isinstance(one, Detour)]
-            detour = self._commits.detour_at(queue.changes[0], step, waiting)
-            self._detours += [detour] if detour is not None else []
-            return detour is not None
-        if isinstance(queue, Detour):  # the transaction waits at the gate, so it is later
-            queue.end_bucket()
-            return True
-        if isinstance(queue, CommitDetour) and queue.commit != step.commit:  # its own step was before the cursor
-            queue.end()
-            return True
-        return False
-
-    @property
-    def _running_commits(self) -> tuple[tuple[int, bytes], ...]:
-        return tuple([(detour.commit, detour.first) for detour in self._detours if isinstance(detour, CommitDetour)])
-
-    def _add_next(self, queue: ChangeQueue) -> Steps[None]:
-        """Take the next event of the queue's first change, and emit it if it concerns the stream and the user may see
-        it.
-
-        After its last event, or if it has none, the change leaves the queue. Events are emitted one at a time, because
-        one row of a transaction can make thousands.
-        """
-        change, progress, is_settled = queue.changes[0], self._progress, queue.rows.is_settled
-        if queue.events:
-            event, left = self._as_shown(queue.events[0]), len(queue.events) - 1
-            namespace = yield from self._name(event, change)
-            if namespace and self._concerns(event, namespace) and (yield from self._permits(event, change, namespace)):
-                if left:
-                    token = progress.within(change, queue.event_count - left)
-                else:
-                    token = (
-                        progress.after(change, is_settled=is_settled)
-                        if queue is self._main
-                        else progress.after_detour(change)
-                    )
-                yield from self._add(event, change, namespace, self._shown(token))
-            queue.events.popleft()
-        if not queue.events and queue is self._main:
-            progress.advance(queue.changes.popleft(), is_settled=is_settled)
-        elif not queue.events:
-            progress.advance_detour(queue.changes.popleft())
-            if isinstance(queue, CommitDetour):
-                queue.advance(change)
+    def offer(self, event: Event, change: Change, token: Callable[[], ResumeToken]) -> Steps[None]:
+        """Emit the event if it concerns the stream and the user may see it. Only then is its token computed."""
+        event = self._as_shown(event)
+        namespace = yield from self._name(event, change)
+        if namespace and self._concerns(event, namespace) and (yield from self._permits(event, change, namespace)):
+            yield from self._add(event, change, namespace, self._shown(token()))
 
     def _as_shown(self, event: Event) -> Event:
         """Return the event as the stream shows it, which is unchanged except for the drop of a rename's target.
@@ -302,7 +187,7 @@ class ChangeStream:
         """
         scope = self._options.scope
         if event.is_note:
-            return self._options.is_expanded and scope.has(namespace) and self._may_read(namespace)
+            return self.shows_notes and scope.has(namespace) and self._may_read(namespace)
         if event.type == SHARD and self._prefix:
             what = f"{namespace} was sharded while it was empty: open the change stream again"
             raise DocumentError(what, Code.QueryPlanKilled, details=FINAL)
@@ -321,17 +206,23 @@ class ChangeStream:
         if self._options.is_expanded and event.collection and event.type != DROP_DATABASE:
             uuid = event.record.get("uuid") or (yield from self._uuid(event.collection))
             fields = {"collectionUUID": Binary(uuid, UUID_SUBTYPE), **fields} if uuid else fields
-        end = (yield from self._token_of_end(event, token)) if self._options.scope.ends_with(event.type) else None
-        self._emit(event, kind, fields, token)
+        end = (
+            (yield from self._token_of_end(event, change, token)) if self._options.scope.ends_with(event.type) else None
+        )
+        self._emit(event, change, kind, fields, token)
         if end is not None:
-            self._emit(event, _INVALIDATE, {}, end)
-            self._is_ended = True
+            self._emit(event, change, _INVALIDATE, {}, end)
+            self.is_ended = True
 
-    def _token_of_end(self, event: Event, token: ResumeToken) -> Steps[ResumeToken]:
+    def _token_of_end(self, event: Event, change: Change, token: ResumeToken) -> Steps[ResumeToken]:
         """Build the token of the `invalidate` event, from which `startAfter` continues.
 
         A stream of one collection has no position in the shards of the name's next collection, so it looks one up.
+        Raises DocumentError if the event is before the stream's start time: a program that applied that drop again
+        would delete what it has copied since.
         """
+        if isinstance(self._options.start, int) and 0 < (change.time or event.stamp) < self._options.start:
+            raise history_lost(f"{token.scope} was dropped or renamed around that time; open the stream, then read")
         if not self._prefix:
             return token._replace(is_end=True)
         # In this order, the cursor precedes a successor that is not found.
@@ -344,8 +235,6 @@ class ChangeStream:
         return self._may_read(ALL_DOCUMENTS)
 
     def _shown(self, token: ResumeToken) -> ResumeToken:
-        if self._detours:
-            token = token._replace(commits=self._running_commits)
         return token if self._reads_all else token.without_keys()
 
     def _permits(self, event: Event, change: Change, namespace: Namespace) -> Steps[bool]:
@@ -376,7 +265,7 @@ class ChangeStream:
             self._names[key_group] = Namespace(**event.record["ns"])
         if "ns" in event.record:
             return Namespace(**event.record["ns"])
-        if key_group not in self._names and (name := (yield from self._last_names.at(change, self._progress.restart))):
+        if key_group not in self._names and (name := (yield from self._last_names.at(change, self._reader.restart))):
             self._names[key_group] = name
         return self._names.get(key_group)
 
@@ -400,16 +289,16 @@ class ChangeStream:
             self._uuids[collection] = row.value if row is not None else None
         return self._uuids[collection]
 
-    def _emit(self, source: Event, kind: str, fields: Mapping[str, Any], token: ResumeToken) -> None:
+    def _emit(self, source: Event, change: Change, kind: str, fields: Mapping[str, Any], token: ResumeToken) -> None:
         """Add the common fields to an event, run it through the stream's pipeline, and queue the result."""
-        now_ms, stamp = self._state.environment().now_ms, source.stamp
+        now_ms, stamp = self._state.environment().now_ms, change.time or source.stamp
         identity = token.encode()
         event: Document = {
             "_id": identity,
             **transaction_fields(source),
             "operationType": kind,
             "clusterTime": timestamp_of(stamp or reading_time(now_ms)),
-            "wallTime": DatetimeMS(wall_ms(stamp) if stamp else now_ms),
+            "wallTime": DatetimeMS(wall_ms_at(stamp) if stamp else now_ms),
             **fields,
         }
         for result in cast(Iterable[Document], self._run.feed([event])):  # these stages never wait
@@ -430,10 +319,9 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
         while start is None or start.prefix != prefix:  # a stream that begins after a drop or rename would never end
             start = yield from start_now(state, scope, prefix)
             prefix = prefix and (yield from _prefix(state, scope))
-        yield from store_checkpoint(state, scope, prefix, start)
+        yield from register_stream(state, scope, prefix)
     else:
         if isinstance(start, int):
-            yield from _prefix(state, scope)  # it refuses a view
             start = yield from start_at(state, scope, start)
         is_limited = start.prefix and not state.catalogue.authority.may(Right.READ, ALL_DOCUMENTS)
         if is_limited and not (yield from _present(state, start.prefix, scope.namespace))[0]:

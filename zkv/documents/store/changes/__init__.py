@@ -16,8 +16,7 @@ which a reader can replay its operations. Begin with `descriptions` and `journal
 - `feed` reads all these rows in order. The folder `change_streams` turns them into MongoDB's events.
 
 A writer cannot know that no stream will ever read its commit, so these rows are always written. They take few bytes,
-because the document's row is most of the event: an ordinary insert adds nothing. Only the time of a write depends on a
-hint: see `cluster_time`.
+because the document's row is most of the event: an ordinary insert adds nothing. The shard adds the time of the commit.
 
 Release 0.3.0 reads and writes the same rows, with fewer fields. It makes the same number of events from each row, so a
 resume token of either release is valid in the other.

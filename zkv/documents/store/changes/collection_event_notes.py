@@ -4,8 +4,8 @@ A note is written in the commit of its command, before the other rows. Most note
 The note of a drop or a rename only adds fields to the event that the following rows make, since release 0.3.0 makes
 that event from these rows alone.
 
-When a collection gets a name, each of its buckets gets a gate before the notes. A stream must not pass a gate before it
-has returned the earlier events of the other buckets, and of the collection that had the name before.
+When a collection gets a name, each of its buckets gets a gate before the notes. Gates order the changes that have no
+commit times: see `change_streams.release_0_6`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from bson import Int64
 
+from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.documents.store.changes.copies import FURTHER_ROWS_MS
 from zkv.documents.store.changes.descriptions import DROP, RENAME, descriptions
@@ -131,6 +132,19 @@ def gate_in(key: bytes, value: object) -> Gate | None:
         return None
     names = [Namespace(*name) for name in first["names"]]
     return Gate(first["heads"], first["after"], names, int(first["stamp"]), int(first["lost"]))
+
+
+def name_at(time: int, change: Change) -> Namespace | None:
+    """If the change is its collection's first creation, rename or drop from `time` on, return the name at that time.
+
+    Before a creation, that is the empty name. Returns None for other changes.
+    """
+    first = _first_note(change.key, change.stored) if change.time >= time else {}
+    if first and (gate := gate_in(change.key, change.stored)) is not None and gate.is_of_rename:
+        return gate.names[0]
+    if first.get("type") in (GATE, CREATE) and change.time > time:
+        return Namespace("", "")
+    return Namespace(**first["ns"]) if first.get("type") in (DROP, RENAME) else None
 
 
 def stamp_in(key: bytes, value: object) -> int:

@@ -11,7 +11,8 @@ changefeed keeps the earlier descriptions. They have these fields:
     ambiguous            the parts of those paths that a dot or a number makes ambiguous
     before               the document before the operation, if the collection keeps images; null: it is too large
     undo                 turns the state after the operation into that before it: see `journal`
-    at, lsid, txn, user  the stamp and the transaction; the first description has them for all of its row
+    lsid, txn, user      the transaction; the first description has them for all of its row
+    at                   likewise, the time that a gateway of release 0.6.0 has given the write
     step                 the place of the row among those of a transaction in other buckets: see `transaction_steps`
 
 Release 0.3.0 knows neither `truncated` nor `places`. So an update with these fields is stored with the type `replace`,
@@ -84,13 +85,13 @@ def with_key(description: bytes, values: Document) -> bytes:
     return with_fields(description, b"%ckey\0%b" % (OBJECT_TYPE, content))
 
 
-def commit_fields(stamp: int, transaction: RetryId | None = None) -> bytes:
-    """Encode the fields that all operations of a commit share: its stamp, unless that is 0, and its transaction."""
-    fields: Document = {"at": Int64(stamp)} if stamp else {}
-    if transaction is not None:
-        fields |= {"lsid": transaction.session, "txn": transaction.number}
-        fields |= {"user": transaction.owner} if transaction.owner else {}
-    return encode(fields)[4:-1] if fields else b""
+def commit_fields(transaction: RetryId | None) -> bytes:
+    """Encode the fields that all operations of a driver's transaction share."""
+    if transaction is None:
+        return b""
+    fields: Document = {"lsid": transaction.session, "txn": transaction.number}
+    fields |= {"user": transaction.owner} if transaction.owner else {}
+    return encode(fields)[4:-1]
 
 
 def describe_rename(source: Mapping[str, str], target: Mapping[str, str]) -> bytes:

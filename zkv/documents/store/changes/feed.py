@@ -8,6 +8,7 @@ not read them yet merges them by their versions.
 
 from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
+from operator import itemgetter
 from typing import Final
 
 from zkv.core.client.changefeeds.changefeed import (
@@ -45,6 +46,47 @@ from zkv.errors import ZkvError
 RESTORED: Final = b"restored"  # the value of HAS_ROOT after a restore: the bucket has had its root at all versions
 
 
+class BucketRoots:
+    """Tells one feed which buckets have a root. `versions` has, by bucket, the version since which it has, or None."""
+
+    def __init__(self) -> None:
+        self.versions: dict[bytes, int | None] = {}
+
+    def update(self, changes: Sequence[Change], ranges: Sequence[FeedRange]) -> Steps[list[bytes]]:
+        """Return the buckets that these changes belong to and that have a root, and update `versions`.
+
+        The rows that mark a root are read only in doubt. A bucket that is not cut needs no repeated read, because the
+        feed itself shows when it gets a root.
+        """
+        doubts: dict[bytes, bool] = {}
+        for key in [one.key for one in changes if one.key.find(SLASH) >= COLLECTION_ID_BYTES]:
+            bucket = bucket_prefix_of(key)
+            is_news = self.versions.get(bucket) is None if is_in_root(key) else kind_of(key) in (INDEXES, HAS_ROOT)
+            doubts[bucket] = doubts.get(bucket) or is_news or bucket not in self.versions
+        for bucket in doubts:
+            if self.versions.get(bucket) is None and any(one.start.startswith(bucket) for one in ranges):
+                doubts[bucket] = True
+        wanted = [bucket for bucket, is_doubtful in doubts.items() if is_doubtful]
+        # In this order: a bucket that gets its root between the two reads has it in the second one.
+        indexes = yield from requests.read_many_rows([bucket + INDEXES for bucket in wanted], limits.READ_ROWS)
+        self.versions |= dict.fromkeys(bucket for bucket in wanted if indexes[bucket + INDEXES] is not None)
+        wanted = [bucket for bucket in wanted if indexes[bucket + INDEXES] is None]
+        marks = yield from requests.read_many_rows([bucket + HAS_ROOT for bucket in wanted], limits.READ_ROWS)
+        for bucket in wanted:
+            row = marks[bucket + HAS_ROOT]
+            self.versions[bucket] = None if row is None else 0 if row.value == RESTORED else row.version
+        return [one for one in doubts if self.versions[one] is not None]
+
+    def is_needed(self, change: Change) -> bool:
+        """Whether a stream needs the change. Once a bucket has a root, only descriptions count outside of that root.
+
+        Those can come from a drop of the database that began before the bucket got its root.
+        """
+        key_group, _, rest = change.key.partition(SLASH)
+        version = self.versions.get(key_group + SLASH)
+        return version is None or change.version < version or rest == DESCRIPTION
+
+
 class RowFeed:
     """Reads the changes of all keys with `prefix`, from `cursor` on. Its methods raise HistoryGone.
 
@@ -55,8 +97,8 @@ class RowFeed:
 
     def __init__(self, prefix: bytes, cursor: str) -> None:
         self._cursor = cursor
-        self._feed = _feed_after(prefix, cursor)
-        self._roots_from: dict[bytes, int | None] = {}  # by bucket, the version from which it has a root, or None
+        self.feed = feed_after(prefix, cursor)
+        self._roots = BucketRoots()
         self._ended: list[FeedRange] = []  # for `batch_before`: the ranges without further changes
         self._lagging: list[bytes] = []  # buckets with unread changes from before they got their roots
 
@@ -67,20 +109,20 @@ class RowFeed:
         """
         batch: ChangeBatch | None = None
         if not self._lagging:
-            batch = yield TimeLimited(self._feed.next_request(only), timeout_s)
+            batch = yield TimeLimited(self.feed.next_request(only), timeout_s)
         return (yield from self._in_order(batch))
 
     def batch_before(self, end: str) -> Steps[ChangeBatch | None]:
         """Return the next changes without waiting, or None once all changes before the cursor `end` were returned."""
         if self._lagging:
             return (yield from self._in_order(None))
-        feed, goals = self._feed, decode_cursor(end)[1]
+        feed, goals = self.feed, decode_cursor(end)[1]
         for place, one in enumerate(feed.ranges):
             window = ChangeWindow(one.start, one.end, feed.prefix, one.position, feed.keep_ms, feed.table_id, True)
             low, high = needed_keys(window, Partitioner.RANGE)
             inside = [goal for goal in goals if (not high or goal.start < high) and (not goal.end or low < goal.end)]
             if (not high or low < high) and one not in self._ended and any(one.position < g.position for g in inside):
-                request = page_request(TABLE, window)
+                request = page_request(TABLE, window._replace(wants_times=True))
                 request.keeps_headers = True
                 page: ChangePage = yield request
                 self._ended += [one] if page.position == one.position else []  # its shard has older versions
@@ -96,55 +138,23 @@ class RowFeed:
         if batch is not None:
             batch = batch._replace(changes=[one for one in batch.changes if not app_of(one.key)])
             try:
-                buckets = yield from self._buckets_with_roots(batch.changes, self._feed.ranges)
+                buckets = yield from self._roots.update(batch.changes, self.feed.ranges)
             except ZkvError:
-                self._feed, self._roots_from = _feed_after(self._feed.prefix, self._cursor), {}  # to read it again
+                self.feed, self._roots = feed_after(self.feed.prefix, self._cursor), BucketRoots()  # to read it again
                 raise
+            buckets = [one for one in buckets if one.startswith(self.feed.prefix)]
             self._lagging = [bucket for bucket in buckets if self._unread(bucket, _ranges(self._cursor, bucket))]
             if not self._lagging:
                 self._cursor = batch.cursor
-                return batch._replace(changes=list(filter(self._is_needed, batch.changes))) if buckets else batch
+                return batch._replace(changes=list(filter(self._roots.is_needed, batch.changes))) if buckets else batch
         batch = yield from self._earlier_changes(self._lagging[-1])
-        self._feed, self._cursor = _feed_after(self._feed.prefix, batch.cursor), batch.cursor
+        self.feed, self._cursor = feed_after(self.feed.prefix, batch.cursor), batch.cursor
         if not self._unread(self._lagging[-1], _ranges(batch.cursor, self._lagging[-1])):
             self._lagging.pop()
         return batch
 
-    def _buckets_with_roots(self, changes: Sequence[Change], ranges: Sequence[FeedRange]) -> Steps[list[bytes]]:
-        """Return the buckets that these changes belong to and that have a root, and update `_roots_from`.
-
-        The rows that mark a root are read only in doubt. A bucket that is not cut needs no repeated read, because the
-        feed itself shows when it gets a root.
-        """
-        doubts: dict[bytes, bool] = {}
-        for key in [one.key for one in changes if one.key.find(SLASH) >= COLLECTION_ID_BYTES]:
-            bucket = bucket_prefix_of(key)
-            is_news = self._roots_from.get(bucket) is None if is_in_root(key) else kind_of(key) in (INDEXES, HAS_ROOT)
-            doubts[bucket] = doubts.get(bucket) or is_news or bucket not in self._roots_from
-        for bucket in doubts:
-            if self._roots_from.get(bucket) is None and any(one.start.startswith(bucket) for one in ranges):
-                doubts[bucket] = True
-        wanted = [bucket for bucket, is_doubtful in doubts.items() if is_doubtful]
-        # In this order: a bucket that gets its root between the two reads has it in the second one.
-        indexes = yield from requests.read_many_rows([bucket + INDEXES for bucket in wanted], limits.READ_ROWS)
-        self._roots_from |= dict.fromkeys(bucket for bucket in wanted if indexes[bucket + INDEXES] is not None)
-        wanted = [bucket for bucket in wanted if indexes[bucket + INDEXES] is None]
-        marks = yield from requests.read_many_rows([bucket + HAS_ROOT for bucket in wanted], limits.READ_ROWS)
-        for bucket in wanted:
-            row = marks[bucket + HAS_ROOT]
-            self._roots_from[bucket] = None if row is None else 0 if row.value == RESTORED else row.version
-        return [one for one in doubts if self._roots_from[one] is not None and one.startswith(self._feed.prefix)]
-
-    def _is_needed(self, change: Change) -> bool:
-        """Whether a stream needs the change. Once a bucket has a root, only descriptions count outside of that root.
-
-        Those can come from a drop of the database that began before the bucket got its root.
-        """
-        key_group, _, rest = change.key.partition(SLASH)
-        return self._roots_from.get(key_group + SLASH) is None or rest == DESCRIPTION
-
     def _unread(self, bucket: bytes, ranges: Sequence[FeedRange]) -> list[FeedRange]:
-        end = position_of(self._roots_from[bucket] or 0)
+        end = position_of(self._roots.versions[bucket] or 0)
         return [one for one in ranges if one.start.startswith(bucket) and one.position < end]
 
     def _earlier_changes(self, bucket: bytes) -> Steps[ChangeBatch]:
@@ -153,12 +163,12 @@ class RowFeed:
         This reads one page of each shard, and stops at the position where the first of these pages ends.
         """
         table, ranges = decode_cursor(self._cursor)[0], _ranges(self._cursor, bucket)
-        end = position_of(self._roots_from[bucket] or 0)
+        end = position_of(self._roots.versions[bucket] or 0)
         pages: list[ChangePage] = []
         while unread := [one for one in self._unread(bucket, ranges) if one.page is None]:
             one = unread[0]
-            window = ChangeWindow(one.start, one.end, bucket, one.position, self._feed.keep_ms, table, is_retry=True)
-            request = page_request(TABLE, window)
+            window = ChangeWindow(one.start, one.end, bucket, one.position, self.feed.keep_ms, table, is_retry=True)
+            request = page_request(TABLE, window._replace(wants_times=True))
             request.keeps_headers = True
             page: ChangePage = yield request
             if page.end != one.end:
@@ -169,10 +179,12 @@ class RowFeed:
             else:
                 one.position = page.position
         found = [row for page in pages for row in page.changes if position_of(row[1], row[0]) < end]
+        times = {row[1]: time for page in pages for row, (time, _) in zip(page.changes, page.times, strict=False)}
         changes = []
         for row in sorted(found, key=lambda row: row[1]):
             after = _reached(ranges, bucket, position_of(row[1] + 1))
             changes.append(Change(row, table, after, 0, after[0].position))
+            changes[-1].time = times.get(row[1], 0)
         return ChangeBatch(changes, encode_cursor(table, _reached(ranges, bucket, end)))
 
 
@@ -181,12 +193,18 @@ def present_position(prefix: bytes) -> Steps[str]:
 
     The call also makes the shards keep these changes from now on.
     """
-    batch: ChangeBatch = yield _feed_after(prefix, None).start_request()
+    batch: ChangeBatch = yield feed_after(prefix, None).start_request()
     return batch.cursor
 
 
-def _feed_after(prefix: bytes, cursor: str | None) -> Changefeed:
-    return Changefeed(TABLE, prefix=prefix, keep_s=KEEP_CHANGES_S, after=cursor, headers=True)
+def feed_after(prefix: bytes, cursor: str | None, since: int = 0) -> Changefeed:
+    """Create the changefeed of the keys with this prefix. Without a cursor, it begins at the time `since`, or now."""
+    return Changefeed(TABLE, prefix=prefix, keep_s=KEEP_CHANGES_S, after=cursor, headers=True, times=True, since=since)
+
+
+def position_at(ranges: Sequence[RangePosition], key: bytes) -> bytes:
+    """Return the changefeed position of the range that contains this key. `ranges` must be sorted."""
+    return ranges[bisect_right(ranges, key, key=itemgetter(0)) - 1].position
 
 
 def moved(

@@ -13,9 +13,9 @@ from typing import Final
 
 from bson import Int64
 
+from zkv.core.commit_times import wall_ms_at
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.documents.store.changes import collection_event_notes
-from zkv.documents.store.changes.cluster_time import wall_ms
 from zkv.documents.store.changes.feed import present_position
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import decode, encode
@@ -64,7 +64,7 @@ def gain_rows(
     )
     rows = collection_event_notes.gated_notes(collection, note, gate)
     if gate.after:
-        former, now_ms = gate.after[0][:COLLECTION_ID_BYTES], wall_ms(stamp)
+        former, now_ms = gate.after[0][:COLLECTION_ID_BYTES], wall_ms_at(stamp)
         until = yield from _read(_watch_key(former))
         if re.fullmatch(rb"\d{1,15}", until) and int(until) > now_ms:  # after a rename, another app can write it
             start = encode({"prefix": collection.id, "cursor": (yield from present_position(collection.id))})

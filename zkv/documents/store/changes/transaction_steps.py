@@ -6,14 +6,18 @@ A transaction within one bucket has no steps.
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from bson import Int64
 
+from zkv.core.client.changefeeds.changefeed import Change
+from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.store.changes.descriptions import descriptions
 from zkv.documents.store.layout.bson_codec import encode
 from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, DESCRIPTION, SLASH, key_group_of, kind_of
+from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 
 _FIELD: Final = "step"
 _ENCODED_NAME: Final = b"\x04step\0"
@@ -70,3 +74,40 @@ def step_in(key: bytes, value: object) -> Step | None:
         return None
     first, _ = next(descriptions(value))
     return Step(*first[_FIELD]) if _FIELD in first else None
+
+
+def in_order_of_steps(changes: Sequence[Change], *, is_own: bool) -> list[Change]:
+    """Sort all changes with one time by step, bucket and version. With `is_own`, they are those of one collection.
+
+    The order does not depend on the shards, so a resumed stream finds the same one.
+    """
+    ordered = sorted(changes, key=lambda one: (one.key.partition(SLASH)[0], one.version))
+    if ordered[0].key.partition(SLASH)[0] == ordered[-1].key.partition(SLASH)[0]:
+        return ordered
+    numbers = _step_numbers(ordered, is_own=is_own)
+    steps: dict[int, list[Change]] = {}
+    reached: dict[bytes, int] = {}  # by key group
+    for change in each(ordered):
+        key_group = change.key.partition(SLASH)[0]
+        number = reached[key_group] = max(reached.get(key_group, 0), numbers.get(change.key, 0))
+        steps.setdefault(number, []).append(change)
+    return [change for number in sorted(steps) for change in steps[number]]
+
+
+def _step_numbers(changes: Sequence[Change], *, is_own: bool) -> dict[bytes, int]:
+    """Follow the steps of each transaction among the changes, and number their first rows from 1 on."""
+    links: dict[tuple[int, bytes], tuple[int, bytes]] = {}  # by commit and key
+    firsts = []
+    for change in each(changes):
+        with suppress(DocumentError, *OF_MALFORMED_ROWS):  # such a row begins no step
+            if (step := step_in(change.key, change.stored)) is not None:
+                first, following = (step.own_first, step.own_following) if is_own else (step.first, step.following)
+                links[step.commit, change.key] = step.commit, b"" + following  # raises for another type
+                firsts += [(step.commit, first)] if first == change.key else []
+    numbers: dict[bytes, int] = {}
+    for first_link in firsts:
+        link = first_link
+        while link in links:
+            numbers[link[1]] = len(numbers) + 1
+            link = links.pop(link)
+    return numbers

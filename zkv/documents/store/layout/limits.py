@@ -86,7 +86,8 @@ CONTENDED_READS = 16  # After a large read has needed a snapshot, so many reads 
 VALIDATION_SLOTS = 65_536  # `validate` compares indexes with documents by this many checksums.
 VALIDATION_ENTRIES = 10_000  # `validate` keeps this many entries in memory to name the differences.
 RUN_BYTES = 16 * 1024 * 1024  # A change stream computes this much of a document's states from one stored state.
-CHECKPOINT_MS = 60_000  # A change stream stores a position for `startAtOperationTime` at this interval.
+REGISTRATION_MS = 60_000  # A change stream of one collection records at this interval that it runs.
+HELD_CHANGES_BYTES = 64 * 1024 * 1024  # A change stream that waits for a shard reads further changes again later.
 CHANGES_AHEAD_BYTES = 8 * 1024 * 1024  # A change stream stops reading its own feed ahead once it holds this much.
 CHANGES_AT_ONCE = 25  # After this many changes of a change stream, other operations of the process go on.
 

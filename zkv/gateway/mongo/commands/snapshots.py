@@ -29,9 +29,10 @@ async def run_on_snapshot(call: Call, handler: Handler) -> Reply:
     else:
         if not call.authority.may_some(Right.READ):  # a new snapshot pauses the writes of all users
             call.authority.require(Right.READ, ALL_DOCUMENTS)
+        name = await call.run(gateway.times.name_snapshot())
         while (replaced := gateway.snapshots.make_room(call.owner)) is not None:
             await run_steps(gateway.client, replaced.documents.close(), Allowance())
-        kept = gateway.snapshots.begin(call.owner, gateway.store)
+        kept = gateway.snapshots.begin(call.owner, gateway.store, name)
     async with on_snapshot(call, kept):
         reply = await handler(call)
         kept.cursors += [call.cursor_id] if call.cursor_id else []

@@ -73,6 +73,7 @@ class _Io:
         self._loop = loop
         self.cache = ClientCache(process.router.cache, process.clock.now_ms)
         self.map_cache = process.router.map_cache
+        self.seen = process.router.seen
         self.shard_starts = process.router.shard_starts
 
     def check_caller(self) -> None:

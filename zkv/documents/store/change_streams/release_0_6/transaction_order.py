@@ -19,12 +19,12 @@ from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.client.changefeeds.cursor import decode_cursor
 from zkv.core.shard.changefeed.records import position_of
 from zkv.documents.store.catalogue.catalogue import read_rows
-from zkv.documents.store.change_streams.order_across_buckets import ChangeQueue
-from zkv.documents.store.change_streams.own_feed import OwnFeed
-from zkv.documents.store.change_streams.progress import Progress, position_at
+from zkv.documents.store.change_streams.release_0_6.order_across_buckets import ChangeQueue
+from zkv.documents.store.change_streams.release_0_6.own_feed import OwnFeed
+from zkv.documents.store.change_streams.release_0_6.progress import Progress
 from zkv.documents.store.change_streams.row_events import needed_changes
 from zkv.documents.store.changes.collection_event_notes import Gate
-from zkv.documents.store.changes.feed import RowFeed, present_position
+from zkv.documents.store.changes.feed import RowFeed, position_at, present_position
 from zkv.documents.store.changes.transaction_steps import Step, step_in
 from zkv.documents.store.layout.keys import (
     COLLECTION_ID_BYTES,

@@ -5,7 +5,7 @@ it could return the deletion of an `_id` after its next insert.
 """
 
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from zkv.core.client.changefeeds.changefeed import Change
@@ -73,20 +73,4 @@ class SeenSteps:
                 others = ahead[span.bucket]
                 while others and others[0].start <= span.start:
                     pending.append(others.popleft().step.commit)
-        return positions
-
-    def start_before(self, wanted: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
-        """Return the latest positions up to `wanted` that divide no commit. Other buckets begin before all changes."""
-        positions = dict(wanted)
-        behind = {bucket: list(spans) for bucket, spans in self._by_bucket.items()}
-        pending, unvisited = list(behind), dict(self._by_commit)
-        while pending:
-            bucket, kept = pending.pop(), list[_Span]()
-            while behind[bucket] and behind[bucket][-1].start >= positions.get(bucket, b""):
-                tick()
-                kept += unvisited.pop(behind[bucket].pop().step.commit, ())
-            for span in each(kept):
-                if span.start < positions.get(span.bucket, b""):
-                    positions[span.bucket] = span.start
-                    pending.append(span.bucket)
         return positions

@@ -1,4 +1,4 @@
-"""Finds where a change stream without a resume token or a time begins.
+"""Finds where a change stream without a resume token or a time begins, while a shard gives no times.
 
 The shards give their positions at different moments, so a commit can have steps on both sides of a cursor. Such a
 commit was decided before the last shard answered. A second cursor therefore lies after all of its steps (rule 32), and
@@ -11,36 +11,24 @@ from typing import Final
 from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
-from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.options import Scope
+from zkv.documents.store.change_streams.release_0_6.whole_commits import SeenSteps
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
-from zkv.documents.store.change_streams.whole_commits import SeenSteps
 from zkv.documents.store.changes.feed import RowFeed, moved, present_position
 from zkv.documents.store.changes.transaction_steps import step_in
-from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.keys import INDEXES, SLASH
 from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 from zkv.documents.store.layout.requests import Steps
-from zkv.errors import HistoryGone, NoSuchTable, TableExists, Unavailable
+from zkv.errors import HistoryGone, NoSuchTable, Unavailable
 
 _TRIES: Final = 20
 
 
-def present_cursor(state: StoreState, prefix: bytes) -> Steps[str]:
-    """Return a cursor before all future changes of the keys with this prefix, and create the table if needed."""
-    while True:
-        try:
-            return (yield from present_position(prefix))
-        except NoSuchTable:
-            with suppress(TableExists):
-                yield requests.create_table(state.environment().random)
-
-
-def start_now(state: StoreState, scope: Scope, prefix: bytes) -> Steps[ResumeToken]:
+def start_without_times(scope: Scope, prefix: bytes) -> Steps[ResumeToken]:
     """Return a token after all acknowledged writes with this prefix, and before all future ones."""
     for tries_left in reversed(range(_TRIES)):
-        cursor, steps = (yield from present_cursor(state, prefix)), SeenSteps()
         with suppress(HistoryGone, NoSuchTable):  # the table was replaced meanwhile
+            cursor, steps = (yield from present_position(prefix)), SeenSteps()
             second, has_drop = yield from _read_to_present(prefix, cursor, steps)
             if has_drop and tries_left:
                 continue  # a half-read drop would keep the stream's tokens from advancing

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch
+from zkv.documents.store.change_streams.merged_feed import bytes_of, lacks_times
 from zkv.documents.store.change_streams.row_events import needed_changes
 from zkv.documents.store.changes.feed import RowFeed
 from zkv.documents.store.layout import limits
@@ -14,7 +15,6 @@ from zkv.errors import HistoryGone, Timeout, Unavailable
 
 _WAIT_S: Final = 0.3  # a commit usually reaches all of its shards within this time, also on busy nodes
 _SINGLE_READS_MAX: Final = 20  # reads of one shard each, between two reads of all shards
-_CHANGE_BYTES: Final = 300  # of the Python objects of a change
 
 
 class OwnFeed:
@@ -36,7 +36,7 @@ class OwnFeed:
         """Return the stream's next batch, as `RowFeed.next_batch` does."""
         if not self._kept:
             return (yield from self._read(timeout_s, None))
-        self._kept_bytes -= _bytes_of(self._kept[0])
+        self._kept_bytes -= bytes_of(self._kept[0].changes)
         return self._kept.popleft()
 
     def read_ahead(self, key: bytes) -> Steps[bool]:
@@ -52,8 +52,12 @@ class OwnFeed:
         except (HistoryGone, Timeout, Unavailable):
             return False  # the error can be that of another shard; the stream meets it in its turn
         self._kept.append(batch)
-        self._kept_bytes += _bytes_of(batch)
+        self._kept_bytes += bytes_of(batch.changes)
         return bool(batch.changes)
+
+    def lacks_times(self, batch: ChangeBatch) -> bool:
+        """Whether a merge by time could not have read this last batch."""
+        return lacks_times(self._feed.feed, batch.changes)
 
     def kept_changes(self) -> Sequence[Change]:
         """The changes that have arrived, and that `next_batch` has not returned yet."""
@@ -68,7 +72,3 @@ class OwnFeed:
             if queue is not None:
                 queue.append(change)
         return batch
-
-
-def _bytes_of(batch: ChangeBatch) -> int:
-    return sum([_CHANGE_BYTES + len(change.key) + change.size for change in batch.changes])

@@ -16,7 +16,7 @@ from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event
-from zkv.documents.store.changes.feed import moved
+from zkv.documents.store.changes.feed import moved, position_at
 from zkv.documents.store.layout.keys import SLASH, key_group_of
 
 _START_OF: Final = itemgetter(0)
@@ -31,7 +31,7 @@ class Progress:
     """
 
     def __init__(self, start: ResumeToken) -> None:
-        self.token = start._replace(is_end=False, commits=())
+        self.token = start._replace(is_end=False, commits=(), passed=0, is_merged=False)
         self._restart: str | Change = start.cursor  # a place between two atomic batches
         self._last: str | Change = start.returned or start.cursor
         self._table = decode_cursor(start.cursor)[0]
@@ -46,6 +46,8 @@ class Progress:
 
     def is_new(self, change: Change) -> bool:
         """Whether the change is new to the stream, which has passed it neither before a resume nor on a detour."""
+        if 0 < change.time < self.token.time - 1:
+            return False
         return not self._returned or position_at(self._returned, change.key) <= position_of(change.version, change.key)
 
     def new_events(self, change: Change, events: Sequence[Event]) -> Sequence[Event]:
@@ -85,7 +87,7 @@ class Progress:
             self._restart = last if self._restart is self._last else _text(self._restart)
             self._last = self._merged = last
             ranges = decode_cursor(last)[1]
-            self._returned = _furthest(self._returned, ranges) if self._returned else ranges
+            self._returned = furthest(self._returned, ranges) if self._returned else ranges
         return _text(self._restart)
 
     def after_detour(self, change: Change) -> ResumeToken:
@@ -117,7 +119,7 @@ class Progress:
     def _token(self, cursor: str, returned: str, ahead: Sequence[RangePosition] = ()) -> ResumeToken:
         if ahead := ahead or self._returned:
             if returned is not self._merged:
-                ahead = _furthest(ahead, decode_cursor(returned)[1])
+                ahead = furthest(ahead, decode_cursor(returned)[1])
             returned = encode_cursor(self._table, ahead)
             if self._held:
                 held = {key_group_of(key) + SLASH: position_of(version) for key, version in self._held.items()}
@@ -131,7 +133,7 @@ class Progress:
         place = bisect_right(ranges, start, key=_START_OF) - 1
         low, high, position = ranges[place]
         if high and high < bucket.end:  # the bucket is cut
-            return _furthest(ranges, [RangePosition(b"", start, b""), bucket, RangePosition(bucket.end, b"", b"")])
+            return furthest(ranges, [RangePosition(b"", start, b""), bucket, RangePosition(bucket.end, b"", b"")])
         if position >= bucket.position:
             return ranges
         before = [RangePosition(low, start, position)] if low != start else []
@@ -143,12 +145,7 @@ def _text(place: str | Change) -> str:
     return place if isinstance(place, str) else place.cursor
 
 
-def position_at(ranges: Sequence[RangePosition], key: bytes) -> bytes:
-    """Return the changefeed position of the range that contains this key. `ranges` must be sorted."""
-    return ranges[bisect_right(ranges, key, key=_START_OF) - 1].position
-
-
-def _furthest(some: Sequence[RangePosition], others: Sequence[RangePosition]) -> list[RangePosition]:
+def furthest(some: Sequence[RangePosition], others: Sequence[RangePosition]) -> list[RangePosition]:
     """Merge two lists of positions, and take the later position for each range of keys. Equal neighbours are joined."""
     first = {start: position for start, _, position in some}
     second = {start: position for start, _, position in others}

@@ -1,0 +1,133 @@
+"""A change stream returns commits in the order of their times, whatever the order in which the shards have them."""
+
+from random import Random
+
+import bson
+import pytest
+
+from tests.documents.store.change_streams import all_events, events, kinds, watch
+from tests.documents.store.shop import USERS, Shop
+from zkv.core.commit_times import commit_time_after, time_at
+from zkv.core.shard.commands import Put
+from zkv.documents.errors import DocumentError
+from zkv.documents.store.change_streams.resume_tokens import parse_token
+from zkv.documents.store.changes.cluster_time import timestamp_of
+from zkv.documents.store.layout import limits, requests
+
+
+def in_four_shards(seed=0):
+    shop = Shop()
+    shop.run(shop.client.create_collection(USERS, is_sharded=True))
+    shop.memory.cuts = [key[:17] for key in shop.memory.keys if key.endswith(b"/c")][4::4]
+    shop.memory.random = Random(seed)
+    return shop
+
+
+def insert_out_of_order(shop, count):
+    """Commit pairs of documents in a random order, with times in the order of their ids. Returns these times."""
+    times = [shop.memory.seen.highest]
+    for _ in range(count):
+        times.append(commit_time_after(times[-1], 1))
+    for number in shop.memory.random.sample(range(count), count):
+        transaction = shop.client.begin_transaction()
+        for identity in (2 * number, 2 * number + 1):
+            shop.run(transaction.within(transaction.store.insert(USERS, [{"_id": identity}])))
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("tests.documents.store.memory_times.commit_time_after", lambda *_, n=number: times[n + 1])
+            shop.run(transaction.commit())
+    return times[1:]
+
+
+def ids(found):
+    return [identity for _, identity in kinds(found)]
+
+
+@pytest.mark.parametrize("has_room", [True, False])
+@pytest.mark.parametrize("seed", range(2))
+def test_events_are_in_the_order_of_their_times_after_each_token(seed, has_room, monkeypatch):
+    if not has_room:
+        monkeypatch.setattr(limits, "HELD_CHANGES_BYTES", 1)
+    shop = in_four_shards(seed)
+    stream = watch(shop)
+    insert_out_of_order(shop, 6)
+    found = all_events(shop, stream)
+    assert ids(found) == [*range(12)]
+    for place, event in enumerate(found):
+        assert ids(all_events(shop, watch(shop, resumeAfter={"_data": event["_id"]["_data"]}))) == [
+            *range(place + 1, 12)
+        ]
+
+
+def test_a_token_is_also_exact_without_its_time():
+    """A gateway of release 0.6.0 ignores the time."""
+    shop = in_four_shards()
+    stream = watch(shop)
+    insert_out_of_order(shop, 6)
+    for place, event in enumerate(all_events(shop, stream)):
+        token = parse_token(event["_id"])._replace(time=0, passed=0, is_merged=False)
+        assert sorted(ids(all_events(shop, watch(shop, resumeAfter=token.encode())))) == [*range(place + 1, 12)]
+
+
+@pytest.mark.parametrize("resumes", [False, True])
+def test_a_stream_has_each_event_once_while_the_shards_begin_to_give_times(resumes):
+    shop, found = in_four_shards(), []
+    shop.memory.is_timed = False
+    stream = watch(shop)
+    for number in range(24):
+        shop.memory.is_timed = number >= 12
+        shop.insert({"_id": number})
+        if number % 3 == 0:
+            found += events(shop, stream, 2)
+            stream = watch(shop, resumeAfter=stream.resume_token.encode()) if resumes else stream
+    assert sorted(ids(found + all_events(shop, stream))) == [*range(24)]
+    assert events(shop, stream) == []
+    assert stream.resume_token.is_merged
+
+
+def test_a_drop_by_an_older_client_is_one_event_although_its_times_differ():
+    shop = in_four_shards()
+    stream = watch(shop)
+    shop.insert({"_id": 1})
+    found, first, times = events(shop, stream), shop.memory.version + 1, shop.memory.times
+    shop.run(shop.client.drop_collection(USERS))
+    for version in range(first, shop.memory.version + 1):
+        times.commit(range(version, version + 1))
+        times.of_versions[version] = times.last + 8, version  # see `is_partial`
+    assert kinds(found + all_events(shop, stream)) == [("insert", 1), ("drop", None), ("invalidate", None)]
+
+
+def test_a_start_before_a_drop_needs_only_the_shards_of_the_dropped_collection():
+    shop = Shop()
+    shop.memory.cuts = [b"%x" % digit for digit in range(1, 16)]
+    shop.insert({"_id": 0})
+    watch(shop)
+    shop.insert({"_id": 1})
+    time = timestamp_of(shop.memory.times.last)
+    shop.run(shop.client.drop_collection(USERS))
+    shop.insert({"_id": 2})
+    found = all_events(shop, watch(shop, startAtOperationTime=time))
+    assert kinds(found) == [("insert", 1), ("drop", None), ("invalidate", None)]
+
+
+def test_a_stream_from_a_future_time_has_no_earlier_event():
+    shop = in_four_shards()
+    watch(shop)
+    stream = watch(shop, startAtOperationTime=bson.Timestamp(shop.now_ms // 1_000 + 100, 0))
+    shop.insert({"_id": 1})
+    shop.wait(100)
+    shop.insert({"_id": 2})
+    assert ids(all_events(shop, stream)) == [2]
+
+
+def test_a_stream_begins_before_the_first_commit_time_at_a_checkpoint_of_an_older_gateway():
+    shop = in_four_shards()
+    shop.memory.is_timed = False
+    token, stamp = watch(shop).resume_token, time_at(shop.now_ms) + 12
+    value = bson.encode({"prefix": token.prefix, "cursor": token.cursor})
+    shop.memory.ask(requests.write([Put(b"catalogue/tshop\0users\0" + stamp.to_bytes(8), value)]))
+    shop.insert({"_id": 1})
+    shop.memory.is_timed = True
+    shop.insert({"_id": 2})
+    assert sorted(ids(all_events(shop, watch(shop, startAtOperationTime=timestamp_of(stamp + 2))))) == [1, 2]
+    with pytest.raises(DocumentError, match="not kept"):  # the clock of another gateway can have been ahead
+        watch(shop, startAtOperationTime=timestamp_of(stamp + 8))

@@ -1,0 +1,120 @@
+"""Finds where a change stream without a resume token begins: now, or at the time of `startAtOperationTime`.
+
+Both are a seek. Each watched shard gives a position before its changes from that time on, and the stream leaves out the
+earlier commits. A commit has one time in all shards, so the stream has it whole or not at all.
+"""
+
+from contextlib import suppress
+from typing import Final
+
+from zkv.core.client.changefeeds.changefeed import ChangeBatch
+from zkv.core.client.changefeeds.cursor import decode_cursor
+from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.core.shard.changefeed.records import position_of
+from zkv.documents.meter import each
+from zkv.documents.store.catalogue.catalogue import rows_with_prefix
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.change_streams.options import Scope, history_lost
+from zkv.documents.store.change_streams.release_0_6.checkpoints import start_at_checkpoint
+from zkv.documents.store.change_streams.release_0_6.start_now import start_without_times
+from zkv.documents.store.change_streams.resume_tokens import ResumeToken
+from zkv.documents.store.changes.cluster_time import earliest_meant, is_commit_time, is_reading_time, time_after
+from zkv.documents.store.changes.collection_event_notes import name_at
+from zkv.documents.store.changes.feed import RowFeed, feed_after, position_at, present_position
+from zkv.documents.store.changes.reused_names import watch_row
+from zkv.documents.store.layout import requests
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.keys import CATALOGUE_WATCHED, COLLECTION_ID_BYTES, INDEXES
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.retention_times import KEEP_CHANGES_S
+from zkv.errors import HistoryGone, NoSuchTable, TableExists, ZkvError
+
+_TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
+
+
+def start_now(state: StoreState, scope: Scope, prefix: bytes) -> Steps[ResumeToken]:
+    """Return a token after all acknowledged writes with this prefix, and before all future ones."""
+    while True:
+        feed = feed_after(prefix, None)
+        try:
+            batch: ChangeBatch = yield feed.start_request()
+            latest = feed.kept_after
+            while feed.is_timed and feed.resolved < latest:  # or a lagging shard could give a write an earlier time
+                yield feed.next_request(until=latest)
+        except (HistoryGone, NoSuchTable):  # the table is missing, or was replaced meanwhile
+            with suppress(TableExists):
+                yield requests.create_table(state.environment().random)
+            continue
+        if not feed.is_timed:
+            return (yield from start_without_times(scope, prefix))
+        return ResumeToken(batch.cursor, prefix, str(scope), time=time_after(latest))
+
+
+def start_at(state: StoreState, scope: Scope, time: int) -> Steps[ResumeToken]:
+    """Return a token before the commits from this time on. Raises DocumentError if they are not all kept."""
+    present = (yield from state.catalogue.current(Namespace(*scope))) if scope.collection else None
+    if is_reading_time(time):
+        raise history_lost(
+            "this time says only when an event, a batch or a retry's outcome was read; use a resume token"
+        )
+    if present is not None and (token := (yield from _seek_collection(scope, present.id, time, present))):
+        return token
+    for key, _, _ in (yield from rows_with_prefix(_watched_key(scope))) if scope.collection else ():
+        if token := (yield from _seek_collection(scope, key[-COLLECTION_ID_BYTES:], time, None)):
+            return token
+    if token := (yield from _seek(scope, b"", time)) or (yield from start_at_checkpoint(scope, time)):
+        return token
+    raise history_lost(
+        "the changes since that time are not kept: no change stream had run on these collections by then, "
+        "or the shards have dropped them"
+    )
+
+
+def register_stream(state: StoreState, scope: Scope, prefix: bytes) -> Steps[None]:
+    """Record that a stream of only this collection runs, unless this process has done so lately. Errors are ignored.
+
+    After a drop or a rename, `start_at` finds the collection by this record. See also `reused_names`.
+    """
+    key, now_ms = _watched_key(scope) + prefix, state.environment().now_ms
+    if prefix and state.catalogue.clock.is_due(key, now_ms):
+        with suppress(ZkvError):
+            yield requests.write([PutWithTtl(key, b"", _TTL_MS), watch_row(prefix, now_ms)])
+
+
+def _watched_key(scope: Scope) -> bytes:
+    return CATALOGUE_WATCHED + "\0".join(scope).encode() + b"\0"
+
+
+def _seek(scope: Scope, prefix: bytes, time: int) -> Steps[ResumeToken | None]:
+    """Return the token for this time, or None if a shard cannot prove that it has all changes since then."""
+    needed = time - 1 if is_commit_time(time - 1) else time  # `TimeOrder` can repeat that commit
+    feed = feed_after(prefix, None, since=max(earliest_meant(needed), 1))
+    try:
+        batch: ChangeBatch = yield feed.start_request()
+    except (HistoryGone, NoSuchTable):
+        return None
+    if not feed.is_timed or feed.kept_after >= needed:
+        return None
+    return ResumeToken(batch.cursor, prefix, str(scope), time=max(earliest_meant(time), time_after(feed.kept_after)))
+
+
+def _seek_collection(scope: Scope, prefix: bytes, time: int, present: Collection | None) -> Steps[ResumeToken | None]:
+    """As `_seek`, but also None unless this collection had the watched name then. Pass `present` if it has it now.
+
+    Each change of the name writes the index row. If that row can be later than the time, the changes show the name.
+    """
+    token = yield from _seek(scope, prefix, time)
+    if token is None:
+        return None
+    ranges = decode_cursor(token.cursor)[1]
+    if present is not None and position_of(present.versions[0] + 1) <= position_at(ranges, present.roots[0] + INDEXES):
+        return token
+    feed, end = RowFeed(prefix, token.cursor), (yield from present_position(prefix))
+    try:
+        while (batch := (yield from feed.batch_before(end))) is not None:
+            names = [name for change in each(batch.changes) if (name := name_at(time, change)) is not None]
+            if names:
+                return token if scope.has(names[0]) else None
+    except HistoryGone:
+        return None
+    return token if present is not None else None

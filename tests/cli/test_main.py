@@ -91,9 +91,9 @@ def test_missing_matplotlib_is_named_before_the_run(
         ("get key --timeout never", "Invalid value for '--timeout'"),
         ("mput a 1 b", "the last key 'b' has no value"),
         ("get key --address nowhere", "an address is HOST:PORT, not 'nowhere'"),
-        ("map watch --for nan", "--for takes 0 to 31536000 seconds, not nan"),
-        ("tune --grace nan", ""),  # the version of typer decides who refuses `nan`, and so the words
-        ("sim --calm inf", "Invalid value for '--calm': inf is not a finite number"),
+        ("map watch --for 366d", "--for takes 0 to 31536000 seconds, not "),
+        ("tune --grace nan", "Invalid value for '--grace': give a duration"),
+        ("sim --calm inf", "Invalid value for '--calm': give a duration"),
         ("sim-placement --rest nan", "Invalid value for '--rest': "),
         ("bench --rate nan", "Invalid value for '--rate': "),
         ("sim-placement --plot day.txt", "Invalid value for '--plot': day.txt must end in .png, .svg or .pdf"),

@@ -129,7 +129,7 @@ def test_gateway_writes_pipelines_by_shard_if_asked(
         ("node", "[nodes]", "[nodes] is not one of [node], [coordinator], [gateway]"),
         ("node", 'weight = "2"\nzone = 1', "`weight`: give a number; `zone`: give a string"),
         ("node", 'lease-reads = "no"', "`lease-reads`: give true or false"),
-        ("node", "slow-request-ms = true", "`slow-request-ms`: give an integer"),
+        ("node", "slow-request-ms = true", "`slow-request-ms`: give a number, or a duration"),
         ("node", "slow-request-ms = -1", "`slow-request-ms`: "),
         ("node", 'log-level = "loud"', "'loud' is not one of"),
         ("node", "id = n1", "is not TOML: Invalid value (at line 1, column 6)"),

@@ -45,6 +45,7 @@ def hang_up(caplog: pytest.LogCaptureFixture) -> Callable[[str], None]:
     [
         ([], '[node]\nlog-level = "debug"', "the log level is debug", logging.DEBUG),
         ([], 'log-level = "error"', "the log level is error", logging.ERROR),
+        ([], 'log-level = "DEBUG"', "the log level is debug", logging.DEBUG),
         ([], "", "the log level is info", logging.INFO),
         ([], 'log-level = "loud"', "the log level stays: ", logging.WARNING),
         ([], "log-level =", "is not TOML", logging.WARNING),

@@ -10,9 +10,10 @@ from typing import Any, get_args
 from typer.main import get_command
 
 from tools.reference.markdown import link, names, prose, table
-from zkv.cli.declarations import declaration_of, value_type
+from zkv.cli.declarations import declaration_of, parser_of, value_type
 from zkv.cli.main import COMMANDS, app_for
 from zkv.cli.options import add_keys_option
+from zkv.cli.units import DURATION_HELP, SIZE_HELP, Duration
 
 _SHARED = ("--address", "--timeout", "--json", "--keys")  # described once, wherever they are as for `zkv put`
 _TITLES = ("argument or option", "meaning")
@@ -33,6 +34,10 @@ def paragraphs() -> Iterator[str]:
     yield (
         "If an option that takes one value is given with different ones, the last value counts, and a line on stderr"
         " says so. A script can therefore put its defaults before the options of its caller."
+    )
+    yield (
+        f"{DURATION_HELP} {SIZE_HELP} Variables and settings files take the same spellings."
+        " If a plain number means something else, the option says so. A flag such as `--json` takes no value."
     )
     yield from _help(root.help.partition("\n\n")[2])
     yield "\n".join(f"- {panel}: {', '.join(link(f'zkv {one}') for one in some)}" for panel, some in panels.items())
@@ -71,7 +76,8 @@ def _help(text: str) -> Iterator[str]:
 
 def _row(command: Any, parameter: Any) -> tuple[str, str]:
     is_option, is_flag = parameter.opts[0].startswith("-"), getattr(parameter, "is_flag", False)
-    kind = value_type(declaration_of(command, parameter.name))
+    declaration = declaration_of(command, parameter.name)
+    kind, parser = value_type(declaration), parser_of(declaration)
     choices = tuple(kind) if isinstance(kind, EnumType) else get_args(kind)  # of a Literal
     if is_option:
         value = "" if is_flag else f" {parameter.metavar or parameter.opts[0].lstrip('-').upper()}"
@@ -79,6 +85,8 @@ def _row(command: Any, parameter: Any) -> tuple[str, str]:
     else:
         name = f"`{(parameter.metavar or parameter.name.upper()).replace('|', '/')}`"
     default = parameter.default
+    if isinstance(parser, Duration) and default is not None:
+        default = parser.text(default)
     if is_flag:
         default = (parameter.opts if default else parameter.secondary_opts)[0] if parameter.secondary_opts else None
         default = None if parameter.default is None else default

@@ -14,6 +14,11 @@ def declaration_of(command: Any, name: str) -> Any:
     return None if parameter is None else parameter.annotation
 
 
+def parser_of(declaration: Any) -> Any:
+    """Return what parses the text of an option, or None if typer converts it by its type."""
+    return get_args(declaration)[1].parser if get_origin(declaration) is Annotated else None
+
+
 def value_type(declaration: Any) -> Any:
     """Return the type of one value of an option, such as `int` for `Annotated[list[int] | None, ...]`."""
     while get_origin(declaration) in (Annotated, Union, UnionType, list):

@@ -13,6 +13,7 @@ from zkv.cli.given_options import checked_arguments
 from zkv.cli.options import FAILED, UNAVAILABLE, USAGE, add_keys_option
 from zkv.cli.render import note
 from zkv.cli.terminal import escaping_output
+from zkv.cli.value_help import explain_values
 from zkv.cli.version import print_version
 from zkv.core.protocol.connection_string import without_passwords
 from zkv.exit_codes import Exit
@@ -252,6 +253,7 @@ def run(arguments: list[str]) -> int:
     try:
         command = get_command(_app_of_line(arguments))
         add_keys_option(command)
+        explain_values(command)
         _escape_output(command)
         words = checked_arguments(command, arguments, note)
         status = command.main(args=words or ["--help"], prog_name="zkv", standalone_mode=False)

@@ -1,7 +1,6 @@
 """Options that several commands share, and the client for `--address`."""
 
 import os
-import re
 import sys
 from collections.abc import Callable, Iterable
 from importlib.util import find_spec
@@ -14,20 +13,11 @@ import typer
 import zkv
 from zkv.cli.declarations import command_with
 from zkv.cli.render import is_terminal
+from zkv.cli.units import duration_option
 from zkv.errors import InvalidRequest, StartError
 
 FAILED, USAGE, NO_SUCH_KEY, UNAVAILABLE = 1, 2, 3, 4  # exit codes other than 0 (README)
-_UNITS_S = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0}
-_SIZES = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12, "ki": 2**10, "mi": 2**20, "gi": 2**30, "ti": 2**40}
 INTERRUPTED = 130  # by Ctrl-C: 128 + SIGINT, as in shells
-
-
-def byte_count(text: str) -> int:
-    """Parse the size in an option, such as 200MB or 2GiB, into a number of bytes. Raises BadParameter."""
-    found = re.fullmatch(r"([0-9]{1,19}) ?((?:[kmgt]i?)?)b?", text.lower())
-    if found is None:
-        raise typer.BadParameter("give a number of bytes, such as 1000000, 200MB or 2GiB")
-    return int(found[1]) * _SIZES[found[2]]
 
 
 def finite(value: float | None) -> float | None:
@@ -75,9 +65,7 @@ AllowHostOption = Annotated[
 ]
 TableOption = Annotated[str, typer.Option("--table", "-t", metavar="NAME", help="Table.")]
 JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON.")]
-TimeoutOption = Annotated[
-    float, typer.Option("--timeout", metavar="SECONDS", min=0.001, max=600, help="Timeout of each request.")
-]
+TimeoutOption = Annotated[float, duration_option("--timeout", least=0.001, most=600, help="Timeout of each request.")]
 YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmation prompt.")]
 WriteOption = Annotated[
     str,
@@ -198,16 +186,6 @@ def confirm(question: str, *, yes: bool, effect: str) -> None:
     if not is_terminal(sys.stdin):
         raise InvalidRequest("cannot prompt for confirmation: stdin is not a terminal", advice=f"--yes {effect}")
     typer.confirm(question, abort=True)
-
-
-def duration_s(text: str | None) -> float | None:
-    """Parse a time such as 500ms, 30s, 5m, 12h or 7d into seconds. None stays None. Raises BadParameter."""
-    if text is None:
-        return None
-    found = re.fullmatch(r"(\d+(?:\.\d+)?)(ms|s|m|h|d)", text)
-    if found is None:
-        raise typer.BadParameter(f"{text!r} is not a time such as 500ms, 30s, 5m, 12h or 7d")
-    return float(found[1]) * _UNITS_S[found[2]]
 
 
 def argument_bytes(text: str) -> bytes:

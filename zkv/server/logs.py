@@ -55,9 +55,15 @@ def _is_stderr_the_journal() -> bool:
     return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
 
 
+def level_named(name: str) -> LogLevel | None:
+    """Return the level for a name in any case, or None if it is unknown. `warn` means `warning`."""
+    levels: dict[str, LogLevel] = {level: level for level in get_args(LogLevel)} | {"warn": "warning"}
+    return levels.get(name.lower())
+
+
 def set_level(name: str) -> None:
     """Set the lowest level that is logged. An unknown name means `info`, and `debug` applies only to zkv."""
-    number = logging.getLevelNamesMapping()[name.upper()] if name in get_args(LogLevel) else logging.INFO
+    number = logging.getLevelNamesMapping()[(level_named(name) or "info").upper()]
     logging.root.setLevel(max(number, logging.INFO))
     log.setLevel(logging.DEBUG if number == logging.DEBUG else logging.NOTSET)
 

@@ -9,8 +9,8 @@ import typer
 from zkv.backup.archives import Archive, open_archive, streamed_archive
 from zkv.backup.encryption import KEY_VARIABLE, Keys
 from zkv.backup.retention import Policy, Pruned
-from zkv.cli import options as o
 from zkv.cli.render import data_input, note
+from zkv.cli.units import duration_option
 
 TIMEOUT_S = 30.0
 
@@ -34,7 +34,10 @@ KeepOption = Annotated[
     int | None, typer.Option("--keep", metavar="N", min=1, help="Delete backups, except for the N newest.")
 ]
 KeepForOption = Annotated[
-    str | None, typer.Option("--keep-for", metavar="TIME", help="Delete backups older than this, such as 30d.")
+    float | None,
+    duration_option(
+        "--keep-for", needs_unit=True, help="Delete backups older than this, such as 30d. It needs a unit."
+    ),
 ]
 AdoptOption = Annotated[
     bool, typer.Option("--adopt", help="Make this cluster the owner of another cluster's location. Give it only once.")
@@ -48,9 +51,9 @@ SourceArgument = Annotated[
 ]
 
 
-def policy_of(keep: int | None, keep_for: str | None) -> Policy | None:
+def policy_of(keep: int | None, keep_for: float | None) -> Policy | None:
     """Return the retention policy of `--keep` and `--keep-for`, or None if neither is given."""
-    return None if keep is None and keep_for is None else Policy(keep, o.duration_s(keep_for))
+    return None if keep is None and keep_for is None else Policy(keep, keep_for)
 
 
 @contextmanager

@@ -25,6 +25,7 @@ from zkv.backup.points.timeline import NO_PARENT, Timeline, shown_time
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
 from zkv.cli.render import note, print_json
+from zkv.cli.units import duration_option
 from zkv.errors import InvalidRequest
 
 _COORDINATOR_S: Final = 5.0  # points need no coordinator, so they do not wait long for one
@@ -42,11 +43,11 @@ ToOption = Annotated[
 
 def follow(
     path: Annotated[str, typer.Argument(metavar="LOCATION", help="A directory, or s3://BUCKET/PREFIX/.")],
-    every: Annotated[str, typer.Option(metavar="TIME", help="The time between two points.")] = "5s",
-    full_every: Annotated[str, typer.Option(metavar="TIME", help="The time between two full backups.")] = "1d",
+    every: Annotated[float, duration_option(help="The time between two points.")] = 5,
+    full_every: Annotated[float, duration_option(help="The time between two full backups.")] = 86_400,
     keep_changes: Annotated[
-        str, typer.Option(metavar="TIME", help="How long shards keep changes. A longer pause needs a full backup.")
-    ] = "1h",
+        float, duration_option(help="How long shards keep changes. A longer pause needs a full backup.")
+    ] = 3_600,
     keep: b.KeepOption = None,
     keep_for: b.KeepForOption = None,
     adopt: b.AdoptOption = False,
@@ -62,13 +63,14 @@ def follow(
 
     Example: zkv backups follow backups/ --keep-for 7d
     """
-    every_s, full_s, changes_s = [o.duration_s(text) or 0.0 for text in (every, full_every, keep_changes)]
-    if not _EVERY_S_MIN <= every_s <= full_s:
+    if not _EVERY_S_MIN <= every <= full_every:
         raise InvalidRequest(f"--every must be at least {_EVERY_S_MIN:g}s, and at most --full-every")
-    if not max(1, 2 * every_s) <= changes_s <= limits.KEEP_CHANGES_MS_MAX / 1_000:
+    if not max(1, 2 * every) <= keep_changes <= limits.KEEP_CHANGES_MS_MAX / 1_000:
         most = limits.KEEP_CHANGES_MS_MAX // 86_400_000
         raise InvalidRequest(f"--keep-changes must be from 1s to {most}d, and at least twice --every")
-    settings = Settings(every_s, full_s, changes_s, b.policy_of(keep, keep_for), users is not False, timeout, adopt)
+    settings = Settings(
+        every, full_every, keep_changes, b.policy_of(keep, keep_for), users is not False, timeout, adopt
+    )
     location = _location(path, load_keys(encryption_key))
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     stopped = threading.Event()

@@ -10,6 +10,7 @@ import typer
 import zkv
 from zkv.cli import options as o
 from zkv.cli.render import note, print_json, show_rows
+from zkv.cli.units import duration_option
 from zkv.core.client.admin import add_coordinator, remove_coordinator
 from zkv.core.protocol.cluster_recovery import RECOVERY_ADVICE
 from zkv.core.protocol.messages import StatsRequest, StatusAnswer
@@ -24,9 +25,7 @@ _WITHIN_S = 60.0
 _COLUMNS = ("name", "address", "role", "term", "match", "version", "state")
 
 WaitOption = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the change is complete.")]
-WithinOption = Annotated[
-    float, typer.Option("--within", metavar="SECONDS", min=1, callback=o.finite, help="Maximum time to wait.")
-]
+WithinOption = Annotated[float, duration_option("--within", least=1, help="Maximum time to wait.")]
 Row = dict[str, object]
 Statuses = Mapping[str, Row | None]
 

@@ -11,6 +11,7 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.status import load_whole_state
 from zkv.cli.render import note, print_json
+from zkv.cli.units import duration_option
 from zkv.core.client.app_start import require_app_name
 from zkv.errors import Timeout, Unavailable
 from zkv.monitoring.cluster_state import ClusterState
@@ -19,12 +20,7 @@ from zkv.monitoring.problems import all_missing, find_problems, problems, warnin
 _POLL_S: Final = 0.2
 _Failures = Callable[[ClusterState], list[str]]
 
-WaitOption = Annotated[
-    float,
-    typer.Option(
-        "--wait", metavar="SECONDS", min=0, callback=o.finite, help="Wait this long until nothing is missing."
-    ),
-]
+WaitOption = Annotated[float, duration_option("--wait", help="Wait this long until nothing is missing.")]
 
 
 def health(

@@ -9,6 +9,7 @@ import typer
 import zmq
 
 from zkv.cli import options as o
+from zkv.cli.units import duration_option
 from zkv.core.protocol.key_migration import secured_address
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
@@ -31,7 +32,7 @@ def group() -> None:
 @app.command()
 def watch(
     count: Annotated[int | None, typer.Option(help="Stop after this number of broadcasts.", metavar="N", min=1)] = None,
-    seconds: Annotated[float | None, typer.Option("--for", help="Stop after this time.", metavar="SECONDS")] = None,
+    seconds: Annotated[float | None, duration_option("--for", help="Stop after this time.")] = None,
     changes: Annotated[bool, typer.Option("--changes", help="Print only changes, not the periodic beacons.")] = False,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,

@@ -8,6 +8,7 @@ import typer
 import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster import status
+from zkv.cli.units import duration_option
 from zkv.core.client import admin
 from zkv.core.shardmap.messages import NodeAdminState
 from zkv.errors import InvalidRequest, NotPossible, Timeout
@@ -18,9 +19,7 @@ _POLL_S = 0.2
 
 NodeArgument = Annotated[str, typer.Argument(metavar="NODE", help="ID of the node.")]
 WaitOption = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the node has no replicas.")]
-WithinOption = Annotated[
-    float, typer.Option("--within", metavar="SECONDS", min=1, callback=o.finite, help="Maximum time to wait.")
-]
+WithinOption = Annotated[float, duration_option("--within", least=1, help="Maximum time to wait.")]
 WITHIN_S = 3_600.0
 
 

@@ -9,6 +9,7 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.status import load_cluster_state, marked_estimate, show_shards, table_named
 from zkv.cli.render import human_bytes, print_json, show_rows
+from zkv.cli.units import size_option
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import HASH_SLOTS, hash_slot
@@ -83,10 +84,7 @@ def create(
 def set_options(
     name: NameArgument,
     max_bytes: Annotated[
-        int | None,
-        typer.Option(
-            help="Quota for keys and values, such as 200MB or 2GiB; 0: none.", metavar="N", parser=o.byte_count
-        ),
+        int | None, size_option(help="Quota for keys and values, such as 200MB or 2GiB; 0: none.")
     ] = None,
     when_full: Annotated[
         Literal["refuse", "evict", "evict-ttl"] | None,

@@ -9,6 +9,7 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.status import load_cluster_state
 from zkv.cli.render import print_json, show_fields
+from zkv.cli.units import duration_option, size_option
 from zkv.core.client import admin
 from zkv.core.client.request import AdminRequest
 from zkv.core.protocol import settings as s
@@ -16,8 +17,7 @@ from zkv.errors import InvalidRequest
 
 _SWITCH_TEXTS: dict[int | None, str | None] = {True: "on", False: "off", None: None}
 RateOption = Annotated[
-    int | None,
-    typer.Option(metavar="BYTES", min=0, help="Snapshot bytes per second and node: at least 1 MiB, or 0 for no limit."),
+    int | None, size_option(help="Snapshot bytes per second and node: at least 1 MiB, or 0 for no limit.")
 ]
 HotOption = Annotated[
     str | None,
@@ -26,18 +26,16 @@ HotOption = Annotated[
     ),
 ]
 ElectionOption = Annotated[
-    float | None, typer.Option(metavar="SECONDS", help="Least silence of a leader before an election: 0.6 to 5.")
+    float | None, duration_option(step="ms", help="Least silence of a leader before an election: 600ms to 5s.")
 ]
 ScrubOption = Annotated[
-    str | None,
-    typer.Option(metavar="BYTES|off", help="Bytes per second at which a node reads its rows to find damage."),
+    int | None, size_option(takes_off=True, help="Bytes per second at which a node reads its rows to find damage.")
 ]
 ScrubEveryOption = Annotated[
-    int | None, typer.Option(metavar="SECONDS", min=0, help="Least time between the starts of two scrubs of a node.")
+    int | None, duration_option(step="s", help="Least time between the starts of two scrubs of a node.")
 ]
 HistoryOption = Annotated[
-    int | None,
-    typer.Option(metavar="BYTES", help="Changes that a shard keeps for streams and backups: 16 MiB to 16 GiB."),
+    int | None, size_option(help="Changes that a shard keeps for streams and backups: 16 MiB to 16 GiB.")
 ]
 
 
@@ -46,27 +44,22 @@ def tune(
         Literal["on", "off"] | None, typer.Option(help="Balance replicas, bytes and requests over the nodes.")
     ] = None,
     grace: Annotated[
-        float | None,
-        typer.Option(metavar="SECONDS", min=0, help="Time without heartbeats after which replicas are rebuilt."),
+        float | None, duration_option(step="ms", help="Time without heartbeats after which replicas are rebuilt.")
     ] = None,
     moves: Annotated[
         int | None, typer.Option(metavar="N", min=1, max=64, help="Concurrent replica moves per node.")
     ] = None,
     rate: RateOption = None,
     split: Annotated[
-        str | None,
-        typer.Option(metavar="BYTES|off", help="Split shards above this size: at least 64 KiB."),
+        int | None, size_option(takes_off=True, help="Split shards above this size: at least 64 KiB.")
     ] = None,
-    merge: Annotated[
-        str | None, typer.Option(metavar="BYTES|off", help="Merge cold neighbours up to this size.")
-    ] = None,
+    merge: Annotated[int | None, size_option(takes_off=True, help="Merge cold neighbours up to this size.")] = None,
     hot: HotOption = None,
     hot_for: Annotated[
-        float | None, typer.Option(metavar="SECONDS", min=0, help="Time above --hot before a shard is split.")
+        float | None, duration_option(step="ms", help="Time above --hot before a shard is split.")
     ] = None,
     cold: Annotated[
-        float | None,
-        typer.Option(metavar="SECONDS", min=0, help="Time with few requests before small neighbours merge."),
+        float | None, duration_option(step="ms", help="Time with few requests before small neighbours merge.")
     ] = None,
     gather: Annotated[
         Literal["on", "off"] | None, typer.Option(help="Move leaders to one of the nodes that compete for cores.")
@@ -88,7 +81,7 @@ def tune(
     Splits by load need two nodes and --balance on. Neighbours merge only below a quarter of --split and of --hot.
     Leaders gather only with --balance on.
 
-    Example: zkv tune --balance off --grace 300
+    Example: zkv tune --balance off --grace 5m --split 2GiB
     Example: zkv tune --split off --hot 5000
     """
     wanted = {
@@ -96,13 +89,13 @@ def tune(
         s.GRACE_MS: grace,
         s.MOVES_PER_NODE: moves,
         s.SNAPSHOT_RATE: rate,
-        s.SPLIT_BYTES: _number_or_off("--split", split),
-        s.MERGE_BYTES: _number_or_off("--merge", merge),
+        s.SPLIT_BYTES: split,
+        s.MERGE_BYTES: merge,
         s.SPLIT_REQUESTS: _number_or_off("--hot", hot),
         s.HOT_MS: hot_for,
         s.COLD_MS: cold,
         s.GATHERS: _is_on(gather),
-        s.SCRUB_RATE: _number_or_off("--scrub", scrub),
+        s.SCRUB_RATE: scrub,
         s.SCRUB_EVERY_S: scrub_every,
         s.ELECTION_MS: election,
         s.HISTORY_BYTES: history,

@@ -11,6 +11,7 @@ import typer
 
 from zkv.cli import options as o
 from zkv.cli.render import is_terminal, note, print_json, show_table
+from zkv.cli.units import duration_option, size_option
 from zkv.client.client import Client
 from zkv.client.runners import run
 from zkv.core.access.changes import find_user, grants_of
@@ -121,10 +122,7 @@ def limit_user(
     requests_per_s: Annotated[
         int | None, typer.Option("--requests", min=0, metavar="N", help="Requests a second; 0: no limit.")
     ] = None,
-    bytes_per_s: Annotated[
-        int | None,
-        typer.Option("--bytes", parser=o.byte_count, metavar="SIZE", help="Bytes a second, such as 5MB; 0: no limit."),
-    ] = None,
+    bytes_per_s: Annotated[int | None, size_option("--bytes", help="Bytes a second, such as 5MB; 0: no limit.")] = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
 ) -> None:
@@ -186,9 +184,7 @@ def list_users(
 @user_app.command("token")
 def print_token(
     name: NameArgument,
-    ttl: Annotated[
-        str | None, typer.Option(metavar="TIME", help="The token expires after this time: 12h, 30d.")
-    ] = None,
+    ttl: Annotated[float | None, duration_option(help="The token expires after this time: 12h, 30d.")] = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
 ) -> None:
@@ -200,15 +196,14 @@ def print_token(
     Example: zkv user token ann --ttl 30d
     Example: curl -H "Authorization: Bearer $(zkv user token ann)" http://127.0.0.1:8080/v1/tables
     """
-    ttl_s = o.duration_s(ttl)
-    if ttl_s is not None and not 0 < ttl_s <= _TOKEN_S_MAX:
-        raise InvalidRequest(f"a token is valid for at most {_TOKEN_S_MAX // 86_400} days, not {ttl}")
+    if ttl is not None and not 0 < ttl <= _TOKEN_S_MAX:
+        raise InvalidRequest(f"a token is valid for at most {_TOKEN_S_MAX // 86_400} days, not {ttl:.10g}s")
     with o.connected(address, timeout) as client:
         rules = client.access_rules()
     if rules.verifier(name) is None:
         known = any(user.name == name for user in rules.policy.users)
         raise InvalidRequest("only a client with admin.keys can read tokens" if known else f"there is no user {name}")
-    token = rules.token(name) if ttl_s is None else rules.token_until(name, ceil(time.time() + ttl_s))
+    token = rules.token(name) if ttl is None else rules.token_until(name, ceil(time.time() + ttl))
     print(token.hex())
 
 

@@ -15,6 +15,7 @@ import typer
 from zkv.cli import options as o
 from zkv.cli.data.lock_supervisor import BLOCKED_SIGNALS, PASSED_SIGNALS, Channel, process_tree, send_signal
 from zkv.cli.render import note
+from zkv.cli.units import duration_option
 from zkv.core.client.transactions.change_waits import wait_for_row
 from zkv.errors import ConditionFailed, StartError, ZkvError
 from zkv.net.clock import now_ms
@@ -37,10 +38,8 @@ _SUPERVISOR: Final = (
 def lock(
     name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the lock: the key of its row.")],
     command: Annotated[list[str], typer.Argument(metavar="-- COMMAND...", help="Command to run.")],
-    ttl: Annotated[
-        str, typer.Option(metavar="TIME", help="The lock expires this long after its last renewal.")
-    ] = "10s",
-    wait: Annotated[str, typer.Option(metavar="TIME", help="How long to wait for the lock.")] = "60s",
+    ttl: Annotated[float, duration_option(help="The lock expires this long after its last renewal.")] = 10,
+    wait: Annotated[float, duration_option(help="How long to wait for the lock.")] = 60,
     table: o.TableOption = o.TABLE,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
@@ -60,12 +59,10 @@ def lock(
 
     Example: zkv lock jobs/nightly -- ./nightly.sh --full
     """
-    ttl_s, wait_s = o.duration_s(ttl), o.duration_s(wait)
-    assert ttl_s is not None
     with o.connected(address, timeout) as client, ExitStack() as stack:
-        held = stack.enter_context(client.lock(o.argument_bytes(name), ttl_s, wait_s, table=table))
+        held = stack.enter_context(client.lock(o.argument_bytes(name), ttl, wait, table=table))
         environment = os.environ | {"ZKV_LOCK_NAME": name, "ZKV_LOCK_TOKEN": str(held.token)}
-        status = _run(command, environment, _Holding(client, held, table, ttl_s))
+        status = _run(command, environment, _Holding(client, held, table, ttl))
         is_kept = _release(stack.close)
     if status is None:
         note(f"zkv: {command[0]} was ended, because the lock {name} was lost or could not be renewed in time")

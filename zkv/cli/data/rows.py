@@ -14,6 +14,7 @@ from zkv import limits
 from zkv.cli import options as o
 from zkv.cli.data.batch_failures import reporting_keys
 from zkv.cli.render import data_input, data_output, note, print_bytes, print_json, row_json
+from zkv.cli.units import duration_option
 from zkv.core.client import operations
 from zkv.core.client.scan import VersionedRow
 from zkv.core.shard.key_layout import VERSION_BYTES
@@ -29,9 +30,7 @@ def put(
     file: Annotated[Path | None, typer.Option(help="Read the value from a file (`-`: stdin).", metavar="PATH")] = None,
     if_version: Annotated[int | None, typer.Option(help="Apply only if the key has this version.", metavar="N")] = None,
     if_absent: Annotated[bool, typer.Option("--if-absent", help="Apply only if the key does not exist.")] = False,
-    ttl: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Delete the key after this time: 500ms, 30s, 5m, 12h, 7d.")
-    ] = None,
+    ttl: Annotated[float | None, duration_option(help="Delete the key after this time.")] = None,
     w: o.WriteOption = "majority",
     table: o.TableOption = o.TABLE,
     address: o.AddressOption = o.ADDRESS,
@@ -47,12 +46,10 @@ def put(
     """
     if (value is None) == (file is None):
         raise InvalidRequest("put takes either VALUE or --file")
-    name, ttl_s = o.argument_bytes(key), o.duration_s(ttl)
+    name = o.argument_bytes(key)
     opened = _opened(file) if file is not None else BytesIO(o.argument_bytes(value or ""))
     with opened as source, o.connected(address, timeout) as client:
-        with client.open(
-            name, "wb", table=table, if_version=if_version, if_absent=if_absent, w=w, ttl_s=ttl_s
-        ) as target:
+        with client.open(name, "wb", table=table, if_version=if_version, if_absent=if_absent, w=w, ttl_s=ttl) as target:
             copyfileobj(source, target, limits.PIECE_BYTES)
         version = target.version
     print_json({"version": version}) if as_json else print(version)

@@ -8,6 +8,7 @@ import typer
 
 from zkv.cli import options as o
 from zkv.cli.render import data_output, row_json
+from zkv.cli.units import duration_option
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.files.formats import write_tsv
 
@@ -17,9 +18,7 @@ def watch(
     after: Annotated[
         str | None, typer.Option(metavar="CURSOR", help="Continue after a change: its cursor, from --json.")
     ] = None,
-    keep: Annotated[
-        str, typer.Option(metavar="TIME", help="Keep the changes for this long, so that --after finds them.")
-    ] = "1h",
+    keep: Annotated[float, duration_option(help="Keep the changes for this long, so that --after finds them.")] = 3_600,
     count: Annotated[int | None, typer.Option(help="Stop after this number of changes.", metavar="N", min=1)] = None,
     table: o.TableOption = o.TABLE,
     address: o.AddressOption = o.ADDRESS,
@@ -33,13 +32,11 @@ def watch(
 
     Example: zkv watch user: --json
     """
-    keep_s = o.duration_s(keep)
-    assert keep_s is not None
     write = _json_line if as_json else _text_line
     output = data_output()
     with o.connected(address, timeout) as client:
         name = o.argument_bytes(prefix) if prefix is not None else None
-        for change in islice(client.watch(name, table=table, keep_s=keep_s, after=after), count):
+        for change in islice(client.watch(name, table=table, keep_s=keep, after=after), count):
             output.write(write(change))
             output.flush()
 

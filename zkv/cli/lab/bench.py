@@ -11,6 +11,7 @@ import typer
 from zkv.cli import options as o
 from zkv.cli.lab import bench_goals, bench_peers, bench_ratios
 from zkv.cli.render import note, print_json
+from zkv.cli.units import duration_option, size_option
 from zkv.lab.bench import ceiling as bare
 from zkv.lab.bench.compare import fields_of, in_rounds
 from zkv.lab.bench.load import Result, loaded_table
@@ -23,11 +24,9 @@ OutstandingOption = Annotated[
     list[int] | None,
     typer.Option("--outstanding", metavar="N", min=1, help="Requests in flight per client; can be repeated."),
 ]
-SecondsOption = Annotated[
-    float, typer.Option("--seconds", metavar="S", min=0.1, callback=o.finite, help="Duration of each measurement.")
-]
+SecondsOption = Annotated[float, duration_option("--seconds", least=0.1, help="Duration of each measurement.")]
 KeysOption = Annotated[int, typer.Option("--keys", metavar="N", min=1, help="Number of distinct keys.")]
-BytesOption = Annotated[int, typer.Option("--value-bytes", metavar="N", min=0, help="Size of each value.")]
+BytesOption = Annotated[int, size_option("--value-bytes", help="Size of each value.")]
 WorkloadOption = Annotated[
     list[Workload] | None,
     typer.Option(
@@ -35,12 +34,7 @@ WorkloadOption = Annotated[
         "mput, mget and scan use 100 rows per request."
     ),
 ]
-WarmupOption = Annotated[
-    float,
-    typer.Option(
-        "--warmup", metavar="S", min=0.0, callback=o.finite, help="Duration of the load before the measurement."
-    ),
-]
+WarmupOption = Annotated[float, duration_option("--warmup", help="Duration of the load before the measurement.")]
 ClientsOption = Annotated[
     int, typer.Option("--clients", metavar="N", min=1, help="Number of clients, each with its own connections.")
 ]

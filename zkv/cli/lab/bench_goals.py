@@ -9,6 +9,7 @@ import typer
 
 from zkv.cli import options as o
 from zkv.cli.render import note, print_json, show_table
+from zkv.cli.units import duration_option
 from zkv.lab.bench import goals, idle_restart
 from zkv.lab.bench.goals import Effort, Goal, Report
 from zkv.testing.cluster import Cluster
@@ -20,10 +21,7 @@ ShortOption = Annotated[
 RoundsOption = Annotated[
     int | None, typer.Option("--turns", metavar="N", min=1, help="Rounds of each measurement; the median counts.")
 ]
-SecondsOption = Annotated[
-    float | None,
-    typer.Option("--seconds", metavar="S", min=0.1, callback=o.finite, help="Duration of each measurement."),
-]
+SecondsOption = Annotated[float | None, duration_option("--seconds", least=0.1, help="Duration of each measurement.")]
 
 
 class Group(StrEnum):
@@ -92,9 +90,7 @@ def growth(
 
 
 def sustained(
-    seconds: Annotated[
-        float, typer.Option(metavar="S", min=1.0, callback=o.finite, help="Duration of the load.")
-    ] = goals.FULL.sustained_s,
+    seconds: Annotated[float, duration_option(least=1.0, help="Duration of the load.")] = goals.FULL.sustained_s,
     as_json: o.JsonOption = False,
 ) -> None:
     """Measure tail latency under a long load.

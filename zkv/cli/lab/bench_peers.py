@@ -8,6 +8,7 @@ import typer
 
 from zkv.cli import options as o
 from zkv.cli.render import note, print_json, show_table
+from zkv.cli.units import duration_option, size_option
 from zkv.lab.bench.peers import stores
 from zkv.lab.bench.peers.result import PeerResult, in_rounds
 from zkv.lab.bench.peers.stores import StoreName
@@ -35,11 +36,9 @@ def peers(
     rounds: Annotated[
         int, typer.Option("--turns", metavar="N", min=1, help="Rounds of each measurement; the median counts.")
     ] = 1,
-    seconds: Annotated[
-        float, typer.Option("--seconds", metavar="S", min=0.1, callback=o.finite, help="Duration of each measurement.")
-    ] = 2.0,
+    seconds: Annotated[float, duration_option("--seconds", least=0.1, help="Duration of each measurement.")] = 2.0,
     keys: Annotated[int, typer.Option("--keys", metavar="N", min=1, help="Number of distinct keys.")] = 10_000,
-    value_bytes: Annotated[int, typer.Option("--value-bytes", metavar="N", min=0, help="Size of each value.")] = 100,
+    value_bytes: Annotated[int, size_option("--value-bytes", help="Size of each value.")] = 100,
     as_json: o.JsonOption = False,
 ) -> None:
     """Compare zkv with etcd and Redis Cluster.

@@ -8,6 +8,7 @@ import typer
 
 from zkv.cli import options as o
 from zkv.cli.render import note, print_json
+from zkv.cli.units import duration_option
 from zkv.lab.bench.peers import stores
 from zkv.lab.bench.peers.ratios import markdown, measure
 from zkv.lab.bench.peers.rows import ROWS, Build
@@ -28,22 +29,16 @@ def ratios(
     ] = 5,
     seconds: Annotated[
         float,
-        typer.Option(
+        duration_option(
             "--seconds",
-            metavar="S",
-            min=0.1,
-            callback=o.finite,
+            least=0.1,
             help="Duration of one measurement. Rows with 64 outstanding requests run twice as long.",
         ),
     ] = 0.4,
     warmup: Annotated[
         float,
-        typer.Option(
-            "--warmup",
-            metavar="S",
-            min=0,
-            callback=o.finite,
-            help="Run the load until the leaders have gathered on one node, for at most this time.",
+        duration_option(
+            "--warmup", help="Run the load until the leaders have gathered on one node, for at most this time."
         ),
     ] = 10.0,
     as_json: o.JsonOption = False,

@@ -14,12 +14,12 @@ import typer
 
 from zkv.cli.options import FAILED, finite
 from zkv.cli.render import cell_text, note, print_json, show_table
+from zkv.cli.units import duration_option
 from zkv.errors import StartError
 
 if TYPE_CHECKING:
     from zkv.lab.chaos.verdict import RunVerdict
 
-_UNITS = {"s": 1.0, "m": 60.0, "h": 3600.0}
 _SECONDS_MAX = 7 * 24 * 3600
 _Seed = Annotated[
     int | None, typer.Option(help="Seed of all random choices; default: a random seed, which is printed.")
@@ -31,7 +31,7 @@ _Network = Annotated[
 
 
 def chaos(
-    duration: Annotated[str, typer.Option("--for", metavar="TIME", help="Duration: 90s, 20m, 1h.")] = "60s",
+    seconds: Annotated[float, duration_option("--for", most=_SECONDS_MAX, help="Duration of the run.")] = 60,
     seed: _Seed = None,
     nodes: Annotated[int, typer.Option(min=3, max=9, help="Number of nodes of the new cluster.")] = 3,
     coordinators: Annotated[
@@ -81,7 +81,8 @@ def chaos(
     if faults == "list":
         _list_faults()
         return
-    seconds = _seconds(duration)
+    if seconds == 0:
+        raise typer.BadParameter("--for must be above 0")
     _check_options(coordinators, address, keep, yes=yes)
     _check_new_cluster_options(gateways, network, address)
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that SIGTERM stops all child processes, too
@@ -151,17 +152,6 @@ def _isolate(enter: Callable[[], str], address: str, *, namespaces: bool) -> str
     if address:
         return "the cluster at --address runs outside the test"
     return enter() if namespaces else "--no-namespaces is set"
-
-
-def _seconds(text: str) -> float:
-    number, unit = (text[:-1], text[-1]) if text[-1:] in _UNITS else (text, "s")
-    try:
-        seconds = float(number) * _UNITS[unit]
-    except ValueError:
-        raise typer.BadParameter(f"--for takes a duration like 90s, 20m or 1h, not {text!r}") from None
-    if not 0 < seconds <= _SECONDS_MAX:
-        raise typer.BadParameter(f"--for must be above 0 and at most a week, not {text!r}")
-    return seconds
 
 
 class _Screen:

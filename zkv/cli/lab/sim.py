@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from zkv.cli import options as o
 from zkv.cli.render import is_terminal, note, print_json
+from zkv.cli.units import duration_option
 from zkv.lab.sim.crossed.matrix import Matrix
 from zkv.lab.sim.plan import NetworkName, Plan, decode_plan, encode_plan, for_caches
 from zkv.lab.sim.report import Report
@@ -26,10 +27,7 @@ def sim(
         str, typer.Option(metavar="JSON", help="Plan of a run, as printed by --shrink. Other options override it.")
     ] = "{}",
     bursts: Annotated[int | None, typer.Option(metavar="N", min=1, help="Number of fault bursts in a run.")] = None,
-    calm: Annotated[
-        float | None,
-        typer.Option(metavar="SECONDS", min=0, callback=o.finite, help="Time without faults between two bursts."),
-    ] = None,
+    calm: Annotated[float | None, duration_option(step="ms", help="Time without faults between two bursts.")] = None,
     quiet: Annotated[bool, typer.Option("--quiet", help="Run without faults.")] = False,
     elastic: Annotated[bool, typer.Option("--elastic", help="Also add, drain, replace and remove nodes.")] = False,
     cache: Annotated[bool, typer.Option("--cache", help="Short runs in which all clients have read caches.")] = False,

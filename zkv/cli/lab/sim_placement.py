@@ -9,6 +9,7 @@ from msgspec import structs
 
 from zkv.cli import options as o
 from zkv.cli.render import note, print_json, show_rows
+from zkv.cli.units import duration_option
 from zkv.lab.sim.balance import BalanceScenario, BalanceSimulation, HourStats, Outcome, hours, outcome
 from zkv.lab.sim.capacity.events import TURN_MS_TARGET, CapacitySimulation, EventCost
 from zkv.lab.sim.environment.world import InvariantViolation
@@ -16,7 +17,7 @@ from zkv.lab.sim.environment.world import InvariantViolation
 _DAY = BalanceScenario()
 _GIB = 1024**3
 _DAY_SHARDS_MAX = 20_000  # with more shards, the default day would take a quarter of an hour and more
-_HOURS = f"Default: {_DAY.still:g}, or 0 above {_DAY_SHARDS_MAX:,} shards."
+_HOURS = f"A plain number means hours. Default: {_DAY.still:g}, or 0 above {_DAY_SHARDS_MAX:,} shards."
 
 
 def sim_placement(
@@ -27,15 +28,13 @@ def sim_placement(
         float, typer.Option(metavar="S", min=0, max=2, callback=o.finite, help="Zipf exponent of the load.")
     ] = _DAY.skew,
     still: Annotated[
-        float | None,
-        typer.Option(metavar="HOURS", min=0, callback=o.finite, help=f"Constant load at the start. {_HOURS}"),
+        float | None, duration_option(unit="h", step="s", help=f"Constant load at the start. {_HOURS}")
     ] = None,
     moving: Annotated[
-        float | None, typer.Option(metavar="HOURS", min=0, callback=o.finite, help=f"Changing load after it. {_HOURS}")
+        float | None, duration_option(unit="h", step="s", help=f"Changing load after it. {_HOURS}")
     ] = None,
     rest: Annotated[
-        float | None,
-        typer.Option(metavar="HOURS", min=0, callback=o.finite, help=f"Constant load at the end. {_HOURS}"),
+        float | None, duration_option(unit="h", step="s", help=f"Constant load at the end. {_HOURS}")
     ] = None,
     plot: Annotated[
         Path | None, typer.Option(metavar="FILE", callback=o.picture, help="Plot the result (PNG, SVG, PDF).")

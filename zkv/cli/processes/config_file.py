@@ -3,21 +3,22 @@
 import tomllib
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Any, Final, get_args
+from typing import Any, Final
 
 import typer
 
-from zkv.cli.declarations import command_with, declaration_of, value_type
-from zkv.cli.options import byte_count
+from zkv.cli.declarations import command_with, declaration_of, parser_of, value_type
+from zkv.cli.units import Duration, Size
 
 _PROCESSES: Final = ("node", "coordinator", "gateway")
 _ONLY_AS_OPTION: Final = ("config", "new-cluster", "help")  # --new-cluster is for one start only
 _LISTS_AS_TEXT: Final = ("join", "group", "address")  # these options take several values between commas
-_KINDS: Final[dict[object, tuple[tuple[type, ...], str]]] = {  # by an option's parser, or else its type
+_KINDS: Final[dict[object, tuple[tuple[type, ...], str]]] = {  # by the type of an option's parser, or of its value
     bool: ((bool,), "true or false"),
     int: ((int,), "an integer"),
     float: ((int, float), "a number"),
-    byte_count: ((int, str), 'a number of bytes, or a size such as "200MB"'),
+    Duration: ((int, float, str), 'a number, or a duration such as "30s"'),
+    Size: ((int, float, str), 'a number of bytes, or a size such as "200MB"'),
 }
 _TEXT: Final = ((str,), "a string")
 
@@ -85,8 +86,8 @@ def _default(command: Any, option: Any, name: str, value: object, directory: Pat
     values = value if takes_list and isinstance(value, list) else [value]
     declaration = declaration_of(command, option.name)
     kind = value_type(declaration)
-    parser = None if declaration is None else get_args(declaration)[1].parser
-    types, described = _KINDS.get(parser or kind, _TEXT)
+    parser = parser_of(declaration)
+    types, described = _KINDS.get(type(parser) if parser else kind, _TEXT)
     if any(type(one) not in types for one in values):
         raise typer.BadParameter(f"give {described}{' or an array of them' if takes_list else ''}")
     is_path = kind is Path or option.metavar in ("FILE", "DIR")

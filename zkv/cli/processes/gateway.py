@@ -16,6 +16,7 @@ from zkv.cli.processes.process_options import (
     SlowOption,
     current_log_level,
 )
+from zkv.cli.units import duration_option, size_option
 from zkv.core.protocol.addresses import invalid_listen_address
 from zkv.errors import StartError
 from zkv.server.logs import begin_logging
@@ -86,19 +87,12 @@ CourseOption = Annotated[
 ]
 CacheOption = Annotated[
     int | None,
-    typer.Option(
-        envvar=GATEWAY_VARIABLES["cache"],
-        metavar="N",
-        parser=o.byte_count,
-        help="Size of the read cache; 0: none. The default is 32MiB.",
-    ),
+    size_option(envvar=GATEWAY_VARIABLES["cache"], help="Size of the read cache; 0: none. The default is 32MiB."),
 ]
 TemporarySpaceOption = Annotated[
     int | None,
-    typer.Option(
+    size_option(
         envvar=GATEWAY_VARIABLES["temporary_space"],
-        metavar="N",
-        parser=o.byte_count,
         help="Size of all temporary files of MongoDB queries, in TMPDIR. The default is 16GiB.",
     ),
 ]
@@ -127,11 +121,8 @@ RequireUsersOption = Annotated[
 ]
 DrainOption = Annotated[
     float,
-    typer.Option(
-        metavar="SECONDS",
-        min=0,
-        callback=o.finite,
-        help="After SIGTERM, fail /readyz and serve on for this long, so that load balancers notice it first.",
+    duration_option(
+        help="After SIGTERM, fail /readyz and serve on for this long, so that load balancers notice it first."
     ),
 ]
 MetricsOption = Annotated[

@@ -5,7 +5,6 @@ from typing import Annotated
 
 import typer
 
-from zkv.cli.options import byte_count
 from zkv.cli.processes.process_options import (
     SLOW_MS,
     AuditOption,
@@ -23,6 +22,7 @@ from zkv.cli.processes.process_options import (
     check_settings,
     current_log_level,
 )
+from zkv.cli.units import size_option
 from zkv.ids import node_on
 from zkv.server.logs import begin_logging
 from zkv.server.process_group import ALONE, PROCESSES_MAX, ProcessGroup, join_parent
@@ -32,10 +32,8 @@ from zkv.server.slow_log import SLOW_LOG
 
 BlockCacheOption = Annotated[
     int | None,
-    typer.Option(
+    size_option(
         envvar=VARIABLES["block_cache"],
-        metavar="N",
-        parser=byte_count,
         help="Size of the engine's cache, such as 1GiB. The default follows the memory of the machine or container.",
     ),
 ]

@@ -1,14 +1,23 @@
 """Options that `zkv node`, `zkv coordinator` and `zkv gateway` share."""
 
 from pathlib import Path
-from typing import Annotated, cast
+from typing import Annotated, get_args
 
 import typer
 
 from zkv.cli.processes.config_file import file_settings, use_config_file
+from zkv.cli.units import duration_option
 from zkv.errors import StartError
-from zkv.server.logs import FORMAT_VARIABLE, LEVEL_VARIABLE, LogFormat, LogLevel
+from zkv.server.logs import FORMAT_VARIABLE, LEVEL_VARIABLE, LogFormat, LogLevel, level_named
 from zkv.server.settings import VARIABLES, CoordinatorSettings, EngineName, FlushPlace, NodeSettings
+
+
+def _log_level(name: str) -> LogLevel:
+    level = level_named(name)
+    if level is None:
+        raise typer.BadParameter(f"{name!r} is not one of {', '.join(get_args(LogLevel))}")
+    return level
+
 
 IdOption = Annotated[
     str, typer.Option("--id", envvar=VARIABLES["id"], metavar="NAME", help="Permanent name of the process.")
@@ -64,16 +73,18 @@ ConfigOption = Annotated[
         help="TOML file with options. The command line and variables have precedence.",
     ),
 ]
-LogLevelOption = Annotated[LogLevel, typer.Option(envvar=LEVEL_VARIABLE, help="Least level of the logged lines.")]
+LogLevelOption = Annotated[
+    LogLevel, typer.Option(envvar=LEVEL_VARIABLE, parser=_log_level, help="Least level of the logged lines.")
+]
 LogFormatOption = Annotated[LogFormat, typer.Option(envvar=FORMAT_VARIABLE, help="Format of the log on stderr.")]
 SlowOption = Annotated[
     int,
-    typer.Option(
+    duration_option(
         envvar="ZKV_SLOW_REQUEST_MS",
-        metavar="MS",
-        min=0,
-        max=3_600_000,
-        help="Log requests that take this long; 0: none.",
+        most=3_600_000,
+        unit="ms",
+        step="ms",
+        help="Log requests that take this long; 0: none. A plain number means milliseconds.",
     ),
 ]
 SLOW_MS = 1_000
@@ -88,7 +99,7 @@ def current_log_level(context: typer.Context, config: Path | None, at_start: Log
     if config is None or (source is not None and source.name in ("COMMANDLINE", "ENVIRONMENT")):
         return at_start
     try:
-        return cast(LogLevel, file_settings(context, config).get("log_level", "info"))
+        return _log_level(str(file_settings(context, config).get("log_level", "info")))
     except typer.BadParameter as error:
         raise StartError(error.message) from None
 

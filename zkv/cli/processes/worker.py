@@ -6,12 +6,13 @@ from typing import Annotated, Any
 import typer
 
 from zkv.cli import options as o
+from zkv.cli.units import duration_option
 from zkv.worker.settings import Settings
 from zkv.worker.supervisor import run_worker
 
 
 def _seconds(meaning: str, least: float = 0) -> Any:
-    return typer.Option(metavar="SECONDS", min=least, callback=o.finite, help=meaning)
+    return duration_option(least=least, step="ms", help=meaning)
 
 
 def _count(meaning: str, most: int | None = None) -> Any:
@@ -42,7 +43,7 @@ def worker(
 
     The worker runs until SIGTERM or Ctrl-C. A job that raises an exception is retried.
 
-    Example: zkv worker shop --queue urgent --queue default --concurrency 4 --time-limit 60
+    Example: zkv worker shop --queue urgent --queue default --concurrency 4 --time-limit 1m
     """
     os.environ["ZKV_ADDRESS"] = address  # for the runners, and for the clients of the user's module
     sources = {name: context.get_parameter_source(name) for name in context.params}

@@ -31,7 +31,7 @@ FAULTS = (
         "97",
         "a seek hides the loss of changes",
         _OF_SHARD,
-        Edit("zkv/core/shard/changefeed/timed_page.py", "mark.has(start) and has_all(", "mark.has(start) or has_all("),
+        Edit("zkv/core/node/changefeeds/timed_page.py", "mark.has(start) and has_all(", "mark.has(start) or has_all("),
     ),
     _tested(
         "node follows any time of a client",

@@ -6,10 +6,10 @@ from tests.core.shard.merges import LEFT, RIGHT, Shard, merged
 from tests.core.shard.transactions import ALICE, HOME, MINE, TABLE, resolve, restart
 from zkv import limits
 from zkv.core.commit_times import commit_time_after, is_partial, time_at, wall_ms_at
+from zkv.core.node.changefeeds.timed_page import read_timed_changes, seek
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
-from zkv.core.shard.changefeed.timed_page import read_timed_changes, seek
 from zkv.core.shard.commands import MAJORITY, Put
 from zkv.core.shard.records import TimedBatch
 from zkv.core.shard.times import marks

@@ -10,6 +10,7 @@ from zkv.core.node.changefeeds.document_changes import has_documents, with_docum
 from zkv.core.node.changefeeds.history_cleaner import HistoryCleaner
 from zkv.core.node.changefeeds.history_options import HistoryOptions
 from zkv.core.node.changefeeds.retention import RetentionKeeper
+from zkv.core.node.changefeeds.timed_page import covered_range, read_timed_changes, seek, wanted_range
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.times.leader_times import LeaderTimes
 from zkv.core.raft.replica import Role
@@ -17,7 +18,6 @@ from zkv.core.shard.changefeed.messages import BeginChanges, Changes, ReadChange
 from zkv.core.shard.changefeed.page import common_range, read_changes, wants_apps
 from zkv.core.shard.changefeed.records import has_all, position_of
 from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
-from zkv.core.shard.changefeed.timed_page import covered_range, read_timed_changes, seek, wanted_range
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.large_values.read_groups import KnowsHeaders, in_pieces

@@ -72,3 +72,16 @@ def test_wrong_host_writes_nothing(third: str, tmp_path: Path) -> None:
 def test_coordinators_are_in_different_zones() -> None:
     hosts = with_hosts([], ["a=1", "b=1", "c=2", "d=2", "e=3"])
     assert [host.name for host in hosts if host.has_coordinator] == ["a", "c", "e"]
+
+
+def test_removed_host_leaves_all_files_and_its_number_is_not_used_again(tmp_path: Path) -> None:
+    write_bundles(tmp_path, [*HOSTS, "gone.example", "e"], NOW)
+    assert not any(write_bundles(tmp_path, [], NOW, removed=["GONE.example"]).values())
+    before = contents(tmp_path)
+    assert "gone.example" not in str(before)
+    for name, reason in {"a": "coordinators", "gone.example": "is no host"}.items():
+        with pytest.raises(InvalidRequest, match=reason):
+            write_bundles(tmp_path, [], NOW, removed=["e", name])
+    assert contents(tmp_path) == before
+    write_bundles(tmp_path, [], NOW, removed=["e"])
+    assert [host.number for host in write_bundles(tmp_path, ["f"], NOW)] == [1, 2, 3, 6]

@@ -13,7 +13,7 @@ from zkv.core.access.rules import User
 from zkv.core.access.scram import SALT_BYTES, make_verifier
 from zkv.deploy import certificates
 from zkv.deploy.bundle import GATEWAY_PORTS, Bundle, Host, cluster_address
-from zkv.deploy.host_list import checked_name, with_hosts, with_replacement
+from zkv.deploy.host_list import checked_name, with_hosts, with_replacement, without_hosts
 from zkv.deploy.private_files import as_json, write_file
 from zkv.errors import StartError
 from zkv.net.keys import ADMIN_FILE, CLIENT_FILE, NODE_FILE, make_key_files, read_keys
@@ -31,10 +31,17 @@ class _Cluster(msgspec.Struct, forbid_unknown_fields=True):
     hosts: list[Host] = []
     tls_names: list[str] = []
     certificates: dict[str, str] = {}
+    removed_hosts: int | msgspec.UnsetType = msgspec.UNSET  # older releases refuse a file with this count
 
 
 def write_bundles(
-    directory: Path, arguments: Sequence[str], now: datetime, *, replaced: str = "", tls_names: Sequence[str] = ()
+    directory: Path,
+    arguments: Sequence[str],
+    now: datetime,
+    *,
+    replaced: str = "",
+    tls_names: Sequence[str] = (),
+    removed: Sequence[str] = (),
 ) -> dict[Host, bool]:
     """Create or update the directory, with the hosts in `arguments`. Return for each host whether its bundle changed.
 
@@ -42,11 +49,15 @@ def write_bundles(
     """
     cluster = _read(directory)
     known = cluster.hosts if cluster is not None else []
-    hosts = with_replacement(known, replaced, arguments) if replaced else with_hosts(known, arguments)
+    removals = (cluster.removed_hosts or 0) if cluster is not None else 0
+    named = with_replacement(known, replaced, arguments) if replaced else with_hosts(known, arguments, removals)
+    hosts = without_hosts(named, removed)
     tls_names = [*map(checked_name, tls_names)]
     cluster = cluster or _create(directory, now)
     keys = {name: as_json(read_keys(directory / "keys" / name)) for name in (NODE_FILE, ADMIN_FILE, CLIENT_FILE)}
     cluster.hosts, cluster.tls_names = hosts, sorted({*cluster.tls_names, *tls_names})
+    if removed:
+        cluster.removed_hosts = removals + len(named) - len(hosts)
     cluster.certificates = {host.name: _certificate(cluster, host, now) for host in hosts}
     for host in known:
         if host.name not in cluster.certificates:

@@ -14,11 +14,14 @@ _COORDINATORS: Final = 3
 _LABEL_CHARACTERS: Final = 63  # DNS allows no longer part between dots
 
 
-def with_hosts(known: Sequence[Host], arguments: Sequence[str]) -> list[Host]:
-    """Add each new HOST[=ZONE]. Only a new cluster gets coordinators, in different zones where possible."""
+def with_hosts(known: Sequence[Host], arguments: Sequence[str], removed: int = 0) -> list[Host]:
+    """Add each new HOST[=ZONE]. Only a new cluster gets coordinators, in different zones where possible.
+
+    `removed` counts the hosts that were ever removed. Their numbers are not used again.
+    """
     hosts = {host.name: host for host in known}
     for name, zone in map(_parse, arguments):
-        host = hosts.get(name, Host(name, len(hosts) + 1, "", has_coordinator=False))
+        host = hosts.get(name, Host(name, len(hosts) + removed + 1, "", has_coordinator=False))
         hosts[name] = replace(host, zone=zone or host.zone)
     found = list(hosts.values())
     if known:
@@ -42,6 +45,18 @@ def with_replacement(known: Sequence[Host], old: str, arguments: Sequence[str]) 
         advice = f"name one of its hosts in --replace, and a new one before it; it has {', '.join(names) or 'none'}"
         raise InvalidRequest(f"{name} cannot replace {old} in this cluster", advice=advice)
     return [replace(host, name=name, zone=zone or host.zone) if host.name == old else host for host in known]
+
+
+def without_hosts(known: Sequence[Host], arguments: Sequence[str]) -> list[Host]:
+    """Remove the named hosts, which must have no coordinator."""
+    hosts = {host.name: host for host in known}
+    for name in dict.fromkeys(map(checked_name, arguments)):
+        if name not in hosts:
+            raise InvalidRequest(f"{name} is no host of this cluster", advice=f"it has {', '.join(hosts)}")
+        if hosts.pop(name).has_coordinator:
+            advice = f"let a new host take its place: `zkv init NEW --replace {name}`"
+            raise InvalidRequest(f"{name} runs one of the {_COORDINATORS} coordinators", advice=advice)
+    return list(hosts.values())
 
 
 def checked_name(name: str) -> str:

@@ -61,6 +61,7 @@ TOP_LEVEL |= {"zkv/worker/attempt.py"}
 # Modules that are started by name (a console script, `python -m`, an entry point of pytest) and not imported.
 ENTRY_POINTS = {
     "zkv.__main__",
+    "zkv.backup.failed_service",
     "zkv.deploy.first_user",
     "zkv.server.restarter",
     "zkv.gateway.redis.commands.scripts.worker_main",

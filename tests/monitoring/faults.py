@@ -161,6 +161,8 @@ FAULTS = [
     Fault(Kind.WRONG_CLOCK, says("n1", clock=clock("n1", 3_600))),
     Fault(Kind.DAMAGE_FOUND, says("n1", damage_age_s=60), "ZkvDamageFound", series=_FINDINGS),
     Fault(Kind.SCRUB_OVERDUE, says("n1", scrub_overdue_s=7_200)),
+    Fault(Kind.BACKUP_FAILS, says(LEADER, backups={}, backup_failed_s=-5)),
+    Fault(Kind.BACKUP_FAILS, says(LEADER, backups={"full": 0, "continuous": -9}, backup_failed_s=-5)),
     Fault(Kind.BACKUP_OVERDUE, says(LEADER, backups={"full": -27 * 3_600}), "ZkvBackupTooOld"),
     Fault(Kind.BACKUP_OVERDUE, says(LEADER, backups={"continuous": -901}), "ZkvContinuousBackupStalls"),
     Fault(Kind.BACKUP_OVERDUE, says(LEADER, backups={"partial": 0}, uptime_s=27 * 3_600), "ZkvNoBackup", 27 * 60),

@@ -47,6 +47,7 @@ class Kind(Enum):
     DAMAGE_FOUND = "damage_found", _WARNING, "see its log, and check its disk"
     SCRUB_OVERDUE = "scrub_overdue", _WARNING, "see the reason in its log, and check its disk"
     BACKUP_OVERDUE = "backup_overdue", _WARNING, "schedule `zkv backup`, or see its log"
+    BACKUP_FAILS = "backup_fails", _WARNING, "see its log, as with `journalctl -u zkv-backups`"
     DROP_WAITS = "drop_waits", _WARNING, "start its nodes; after a loss for good, see `zkv recover drop`"
     TTL_UNSERVED = "ttl_unserved", _WARNING, "start a MongoDB gateway, which deletes the expired documents"
     JOBS_UNSERVED = "jobs_unserved", _WARNING, "start a worker that has the task, or see `zkv queues cancel`"

@@ -55,7 +55,7 @@ def _quotas(state: ClusterState) -> Iterator[Problem]:
 
 
 def _backups(state: ClusterState) -> Iterator[Problem]:
-    """Name backups that are too old. A cluster without any has time for its first, counted from its oldest process."""
+    """Name failing or old backups. A cluster without any has time for its first, counted from its oldest process."""
     if not state.has_coordinator or state.wall_s is None:
         return
     ages_s = {kind: state.wall_s - saved_s for kind, saved_s in state.coordinator.backups.items() if kind != "partial"}
@@ -67,6 +67,10 @@ def _backups(state: ClusterState) -> Iterator[Problem]:
     if _POINT_S < (age_s := ages_s.get("continuous", 0)) < _POINT_FORGOTTEN_S:
         what = f"the last point of the continuous backup is {human_duration(age_s)} old"
         yield Problem(Kind.BACKUP_OVERDUE, what, "start `zkv backups follow`, or see its log")
+    if state.coordinator.backup_failed_s is not None:
+        age_s = state.wall_s - state.coordinator.backup_failed_s
+        if age_s < min(ages_s.get("continuous", _POINT_FORGOTTEN_S), _POINT_FORGOTTEN_S):
+            yield Problem(Kind.BACKUP_FAILS, "the continuous backup has failed, and has saved no point since")
 
 
 def _releases(state: ClusterState) -> Iterator[Problem]:

@@ -142,6 +142,7 @@ class CoordinatorStatus(msgspec.Struct, frozen=True):
     waiting_drops: dict[str, str] = {}  # what each waits for, by the name of its table
     quotas: dict[str, dict[str, int | str]] = {}
     backups: dict[str, int] = {}  # the time that the last backup of each kind has saved, in seconds since 1970
+    backup_failed_s: int | None = None  # when a continuous backup has last failed
     coordinators: tuple[GroupMember, ...] = ()
     term: int = 0
     map_version: int = 0

@@ -22,6 +22,7 @@ from zkv.core.protocol.access_messages import (
     PolicyRequest,
     RatesPolicyRequest,
 )
+from zkv.core.protocol.backups import FAILED, RecordBackup
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
 from zkv.core.protocol.settings import SETTINGS, SetSettings
@@ -320,11 +321,12 @@ class AdminCalls:
             call.maybe_applied = call.maybe_applied or not call.finds_table
             self._liveness.suspect(call.coordinator, now_ms)
             coordinator = self._endpoints.coordinator() or coordinator
-        if isinstance(command, SetSettings) and not coordinator.protocol:
+        needs = _feature_of(command)
+        if needs is not None and not coordinator.protocol:
             self._outbox.add_message(coordinator.address, self._endpoints.greeting(coordinator, now_ms))
             call.next_ms = now_ms + pause_ms(1, 0, self._rng)  # its Welcome is on the way, or was lost
             return
-        if (needs := _feature_of(command)) is not None and coordinator.protocol < needs.since:
+        if needs is not None and coordinator.protocol < needs.since:
             what = features.older_coordinator(needs)
             self._end(call, errors.NotPossible(what, effect="unknown" if call.maybe_applied else "none"))
             return
@@ -454,6 +456,8 @@ def _feature_of(command: AdminCommand) -> features.Feature | None:
     """Return the newest feature that the command needs of its coordinator, if any."""
     if isinstance(command, SetSettings):
         return max([SETTINGS[name].feature for name in command.settings], default=None)
+    if isinstance(command, RecordBackup) and command.kind == FAILED:
+        return features.BACKUP_FAILURES
     return None
 
 

@@ -1,21 +1,22 @@
 """The times of the last successful backups, which the coordinators keep for their metrics. Protocol version 4."""
 
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
 from zkv.core.message import Message
 
 BackupKind = Literal["full", "partial", "continuous"]  # of all tables, of some, or of the changes
+FAILED: Final = "failed"  # stored like a kind: when a continuous backup has last failed. Protocol version 8.
 BackupTimes = dict[str, int]  # seconds since 1970, by kind
 
 
 class RecordBackup(Message, tag=195, frozen=True, gc=False):
-    """Client to coordinator: a backup has succeeded, which has the state of `time_s`.
+    """Client to coordinator: a backup has succeeded, which has the state of `time_s`, or has FAILED then.
 
     It replaces a later time too: one from a wrong clock would otherwise hide all failures until then.
     """
 
     id: int
-    kind: BackupKind
+    kind: Literal[BackupKind, "failed"]
     time_s: Annotated[int, Meta(ge=0, le=2**40)]

@@ -7,7 +7,8 @@ moved piece is found, too. The first message is the Header, the last one the End
 Version 2 can also have quotas, and large values, each as a sequence of `LargePart`. Other backups stay version 1.
 
 If _HAS_SIZES follows the compressed Header within its piece, each later piece ends with a PieceSize. A check of the
-backup then need not decompress the rows. Older releases ignore what follows a compressed message.
+backup then need not decompress the rows. The tuned settings can follow _HAS_SIZES, as a map in msgpack.
+Older releases ignore what follows a compressed message.
 """
 
 import zlib
@@ -90,6 +91,20 @@ class HeaderWithQuotas(Header, tag=9, frozen=True, gc=False):
     quotas: tuple[Quota, ...] = ()
 
 
+class HeaderWithSettings(HeaderWithQuotas, frozen=True, gc=False):
+    """A header with the settings of `zkv tune`. A file has them after a simpler header, which older releases read."""
+
+    settings: dict[str, int] = msgspec.field(default_factory=dict)
+
+
+def extended_header(header: Header, quotas: tuple[Quota, ...], settings: dict[str, int]) -> Header:
+    """Return the simplest header that has the tables and users of `header`, and these quotas and settings."""
+    fields = header.created_s, header.newest, header.tables, header.access
+    if settings:
+        return HeaderWithSettings(*fields, quotas, settings)
+    return HeaderWithQuotas(*fields, quotas) if quotas else Header(*fields)
+
+
 class ArchivedRow(Message, frozen=True, gc=False):
     """A row in a backup. `ttl_ms` is the time that the row had left when it was saved, or 0 if it has no TTL."""
 
@@ -168,8 +183,12 @@ class ArchiveWriter:
         self._checksum = 0
         self._threads = ThreadPoolExecutor(_THREADS, "zkv-compress")
         self._waiting: deque[Future[bytes]] = deque()
+        suffix = _HAS_SIZES
+        if isinstance(header, HeaderWithSettings):
+            suffix += _encode(header.settings)
+            header = extended_header(header, header.quotas, {})
         file.write(MAGIC_2 if isinstance(header, HeaderWithQuotas) else MAGIC)
-        self._write(header)
+        self._store(_compressed(_encode(header)) + suffix)
 
     def write(self, table: int, rows: tuple[ArchivedRow, ...]) -> None:
         """Write one piece with rows of the table that has the index `table` in the header."""
@@ -195,7 +214,7 @@ class ArchiveWriter:
             self._file.write(MAGIC_2)
         self._file.flush()
 
-    def _write(self, message: Header | Content | End) -> None:
+    def _write(self, message: Content | End) -> None:
         data, suffix = _encode(message), _suffix(message)
         if len(data) < _SAMPLE_BYTES and not self._waiting:
             self._store(_compressed(data) + suffix)
@@ -213,10 +232,10 @@ class ArchiveWriter:
         self._file.write(piece)
 
 
-def _suffix(message: Header | Content | End) -> bytes:
+def _suffix(message: Content | End) -> bytes:
     if isinstance(message, Rows):
         return _SIZE.pack(message.table, len(message.rows), bytes_in(message))
-    return _HAS_SIZES if isinstance(message, Header) else bytes(_SIZE.size)
+    return bytes(_SIZE.size)
 
 
 def _compressed(data: bytes) -> bytes:
@@ -316,11 +335,22 @@ def _messages(file: BinaryIO, needs_rows: NeedsRows) -> Iterator[Header | Conten
                 yield stated
                 continue
         message = _decoded(piece, number)
-        if isinstance(message, Header) and _after_message(piece) == _HAS_SIZES:
+        if isinstance(message, Header) and (suffix := _after_message(piece)).startswith(_HAS_SIZES):
+            message = _with_settings(message, suffix.removeprefix(_HAS_SIZES))
             skipped = {place for place, table in enumerate(message.tables) if not needs_rows(table)}
         if isinstance(message, End) and file.read(1):
             raise InvalidRequest("the backup is damaged: other bytes follow its last piece", advice=_ADVICE)
         yield message
+
+
+def _with_settings(header: Header, encoded: bytes) -> Header:
+    if not encoded:
+        return header
+    try:
+        settings = msgspec.msgpack.decode(encoded, type=dict[str, int])
+    except ValueError as error:
+        raise InvalidRequest(f"the backup is damaged: its settings: {error}", advice=_ADVICE) from error
+    return extended_header(header, header.quotas if isinstance(header, HeaderWithQuotas) else (), settings)
 
 
 def _after_message(piece: bytes) -> bytes:

@@ -37,7 +37,7 @@ def begin_logging(process: str, level: LogLevel | None = None, form: LogFormat |
     """
     is_json = (form or os.environ.get(FORMAT_VARIABLE)) == "json"
     formatter: logging.Formatter = _JsonLines(process) if is_json else _TextLines(process)
-    if _is_stderr_the_journal():
+    if is_stderr_the_journal():
         formatter = _WithPriorities(formatter)
     queue_stderr(formatter)
     handler = _UnlockedHandler(sys.stderr)
@@ -46,7 +46,7 @@ def begin_logging(process: str, level: LogLevel | None = None, form: LogFormat |
     set_level(level or os.environ.get(LEVEL_VARIABLE, ""))
 
 
-def _is_stderr_the_journal() -> bool:
+def is_stderr_the_journal() -> bool:
     """Whether systemd's journal reads stderr. Its variable is no proof, since a child with a pipe inherits it too."""
     try:
         status = os.fstat(2)

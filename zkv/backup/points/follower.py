@@ -9,8 +9,8 @@ from typing import Final, NamedTuple, NoReturn
 from msgspec import structs
 
 import zkv
-from zkv.backup.format import ArchivedAccess, Header, HeaderWithQuotas
-from zkv.backup.last_success import record_success
+from zkv.backup.format import ArchivedAccess, Header, extended_header
+from zkv.backup.last_success import record_failure, record_success
 from zkv.backup.locations import Location
 from zkv.backup.owners.duties import adopt, after_backup
 from zkv.backup.owners.inventory import Inventory
@@ -22,6 +22,7 @@ from zkv.backup.points.stored import timeline_of
 from zkv.backup.points.timeline import NO_PARENT, shown_time
 from zkv.backup.quotas import archived_quotas
 from zkv.backup.retention import Policy, prune
+from zkv.backup.tuned_settings import archived_settings
 from zkv.backup.users import archived_access
 from zkv.client.runners import run
 from zkv.core.client.retry_policy import is_temporary
@@ -74,7 +75,9 @@ class Follower:
         self._full: Future[Point] | None = None  # the old log continues while a new full backup is written
         self._access: ArchivedAccess | None = None
         self._quotas: tuple[Quota, ...] = ()
-        self._check_at_s = self._full_at_s = self._coordinator_at_s = 0.0
+        self._tuned: dict[str, int] = {}
+        self._check_at_s = self._full_at_s = self._coordinator_at_s = self._tuned_at_s = 0.0
+        self._warn_at_s: float | None = None  # while points fail: when to tell the coordinators
         self._problem = ""
         self._has_begun = False
         self._said: set[str] = set()
@@ -93,8 +96,10 @@ class Follower:
                 self._next_point()
                 self._renew_full(thread)
                 self._check()
+                self._warn_at_s = None
             except (ZkvError, OSError) as error:
                 self._failed("no point", error)
+                self._report_lasting_failure()
                 next_s = min(next_s, time.monotonic() + _RETRY_S)
             time.sleep(max(0.0, next_s - time.monotonic()))
 
@@ -185,13 +190,22 @@ class Follower:
         if why := record_success(self._client, kind, point.name.time_ms / 1_000):
             self._note_once(f"zkv: the metric of the last backup is not updated: {why}")
 
+    def _report_lasting_failure(self) -> None:
+        """Tell the coordinators after each _CHECK_S of failures. A shorter failure, as in an election, is normal."""
+        now_s = time.monotonic()
+        if self._warn_at_s is None:
+            self._warn_at_s = now_s + _CHECK_S
+        elif now_s >= self._warn_at_s:
+            self._warn_at_s = now_s + _CHECK_S
+            record_failure(self._client, time.time())
+
     def _header(self, header: Header) -> Header:
-        """Add the users and quotas to the header of a point. While no coordinator replies, use the last known ones."""
+        """Add users, quotas and settings to a point's header. While no coordinator replies, use the last known ones."""
         if time.monotonic() >= self._coordinator_at_s and not self._read_settings(header):
             self._coordinator_at_s = time.monotonic() + _CHECK_S
             self._note_once("zkv: while no coordinator replies, points have the last known users and quotas")
         header = structs.replace(header, access=self._access or ArchivedAccess())
-        return HeaderWithQuotas(**structs.asdict(header), quotas=self._quotas) if self._quotas else header
+        return extended_header(header, self._quotas, self._tuned)
 
     def _read_settings(self, header: Header) -> bool:
         try:
@@ -205,7 +219,14 @@ class Follower:
         self._access = access or ArchivedAccess()
         quotas = archived_quotas(self._client, {table.name for table in header.tables})
         self._quotas = self._quotas if quotas is None else quotas
+        if quotas is not None:
+            self._read_tuned()
         return quotas is not None
+
+    def _read_tuned(self) -> None:
+        """Read the settings of `zkv tune`, but not for each point: that takes the status of all processes."""
+        if time.monotonic() >= self._tuned_at_s and (tuned := archived_settings(self._client)) is not None:
+            self._tuned, self._tuned_at_s = tuned, time.monotonic() + _CHECK_S
 
     def _failed(self, what: str, error: ZkvError | OSError) -> None:
         if not (is_temporary(error) or isinstance(error, OSError | SnapshotGone | NoSuchTable)):

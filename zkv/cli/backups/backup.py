@@ -6,11 +6,10 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Annotated, BinaryIO
 
 import typer
-from msgspec import structs
 
 import zkv
 from zkv.backup.encryption import Keys, encrypting, load_keys
-from zkv.backup.format import ArchivedAccess, Header, HeaderWithQuotas
+from zkv.backup.format import ArchivedAccess, Header, extended_header
 from zkv.backup.last_success import record_success
 from zkv.backup.locations import Location, locate
 from zkv.backup.names import backup_name
@@ -20,6 +19,7 @@ from zkv.backup.quotas import archived_quotas
 from zkv.backup.retention import Policy, prune
 from zkv.backup.saving import contents, write_archive
 from zkv.backup.tables import archived_table
+from zkv.backup.tuned_settings import archived_settings
 from zkv.backup.users import archived_access
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
@@ -111,10 +111,10 @@ def saved_access(client: zkv.Client) -> ArchivedAccess:
 def header_of(
     client: zkv.Client, snapshot: Snapshot, created_s: int, access: ArchivedAccess, *, only: Sequence[str] = ()
 ) -> Header:
-    """Build the header for a backup of this snapshot, with the quotas that the coordinators report.
+    """Build the header for a backup of this snapshot, with the quotas and settings that the coordinators report.
 
-    If no coordinator replies, it prints a note and saves no quotas. `only` names the chosen tables, and is empty for
-    all.
+    If no coordinator replies, it prints a note and saves neither. `only` names the chosen tables, and is empty for
+    all. Only a backup of all tables has settings.
     """
     tables = tuple([archived_table(info, pins) for info, pins in snapshot.contents.tables.values()])
     header = Header(created_s, snapshot.contents.newest, tables, access)
@@ -122,7 +122,10 @@ def header_of(
     if found is None:
         note("zkv: quotas are not saved: no coordinator replies")
     quotas = tuple([quota for quota in found or () if not only or quota.name in only])
-    return HeaderWithQuotas(**structs.asdict(header), quotas=quotas) if quotas else header
+    settings = {} if only else archived_settings(client)
+    if settings is None:
+        note("zkv: the settings of `zkv tune` are not saved: no coordinator replies")
+    return extended_header(header, quotas, settings or {})
 
 
 def save(target: AbstractContextManager[BinaryIO], client: zkv.Client, snapshot: Snapshot, header: Header) -> int:

@@ -27,6 +27,7 @@ from zkv.cli.backups import backup_options as b
 from zkv.cli.render import note, print_json
 from zkv.cli.units import duration_option
 from zkv.errors import InvalidRequest
+from zkv.server.logs import is_stderr_the_journal
 
 _COORDINATOR_S: Final = 5.0  # points need no coordinator, so they do not wait long for one
 _EVERY_S_MIN: Final = 0.1
@@ -77,9 +78,15 @@ def follow(
     with suppress(KeyboardInterrupt), interrupted_when(stopped.is_set), ThreadPoolExecutor(1) as thread:
         try:
             with o.connected(address, _COORDINATOR_S) as client:
-                Follower(client, location, settings, note, _print_point if as_json else lambda _: None).run(thread)
+                Follower(client, location, settings, _log, _print_point if as_json else lambda _: None).run(thread)
         finally:
             stopped.set()  # ends the thread's wait for the storage; closing the client ends its other waits
+
+
+def _log(line: str) -> None:
+    """Print a message. Only problems begin with `zkv:`, so the journal gets the others with the priority `info`."""
+    is_info = is_stderr_the_journal() and not line.startswith("zkv:")
+    note(f"<6>{line}" if is_info else line)
 
 
 def _print_point(point: Point) -> None:

@@ -20,6 +20,7 @@ from zkv.backup.owners.marks import cluster_name
 from zkv.backup.restoring import Checked, Restore, check, check_rows
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.selection import Selection
+from zkv.backup.tuned_settings import restore_settings
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
 from zkv.cli.backups.backup_points import ToOption, note_later_points, point_archive
@@ -55,6 +56,7 @@ def restore(
     pause_tasks: Annotated[
         bool, typer.Option("--pause-tasks", help="Leave the restored queues of tasks paused, so that no job runs.")
     ] = False,
+    settings: Annotated[bool, typer.Option("--settings", help="Also restore the settings of `zkv tune`.")] = False,
     yes: o.YesOption = False,
     users: b.UsersOption = None,
     encryption_key: b.KeyOption = None,
@@ -89,6 +91,7 @@ def restore(
             users=users,
             as_json=as_json,
             adopted=location if is_whole else None,
+            settings=settings,
         )
 
 
@@ -134,6 +137,7 @@ def restore_archive(
     users: bool | None,
     as_json: bool,
     adopted: Location | None = None,
+    settings: bool = False,
 ) -> None:
     """Verify an open backup, restore its selected parts into the cluster at `address`, and print a summary.
 
@@ -156,6 +160,9 @@ def restore_archive(
                 check_rows(archive, report)
         if replace and not yes:
             _confirm(job, checked)
+        if settings:  # before the users, whose restore can take away this client's rights
+            tuned = ", ".join(restore_settings(client, checked.header))
+            note(f"settings restored: {tuned}" if tuned else "zkv: the backup has no tuned settings")
         job.restore_users()
         with job.running():
             rows = _write(job, archive, address, timeout_s)

@@ -1,0 +1,57 @@
+"""What a backup needs so that it can replace a lost cluster: the tuned settings, and a warning when it fails."""
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.cluster.backup_follower import Follower
+from tests.cluster.waits import wait_until
+from zkv.backup.locations import Location, locate
+from zkv.backup.points import follower
+from zkv.cli.cluster.status import load_whole_state
+from zkv.cli.main import run
+from zkv.monitoring.problem_kinds import Kind
+from zkv.monitoring.problems import find_problems
+from zkv.testing import Cluster
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+
+def test_settings_are_restored_only_on_request(tmp_path, capsys):
+    def zkv(*arguments):
+        capsys.readouterr()
+        assert run([*arguments, "--address", cluster.address, "--json"]) == 0
+        return json.loads(capsys.readouterr().out)
+
+    file = str(tmp_path / "one.zkv")
+    with Cluster(nodes=1) as cluster:
+        saved = zkv("tune", "--grace", "77", "--balance", "off", "--scrub", "off")
+        zkv("backup", file)
+        with Follower(cluster, str(tmp_path)) as process:
+            process.point_after_now()
+        for source in ([file], [str(tmp_path), "--to", "latest"]):
+            changed = zkv("tune", "--grace", "88", "--balance", "on", "--scrub", "5000000", "--moves", "7")
+            zkv("restore", *source, "--replace")
+            assert zkv("tune") == changed
+            zkv("restore", *source, "--replace", "--settings")
+            assert zkv("tune") == saved | {"moves_per_node": 7}
+
+
+def test_health_warns_while_the_storage_refuses_points(tmp_path, monkeypatch):
+    def warns():
+        return Kind.BACKUP_FAILS in [problem.kind for problem in find_problems(load_whole_state(client))]
+
+    def refuse_until_health_warns(*arguments):
+        raise KeyboardInterrupt if warns() else PermissionError
+
+    monkeypatch.setattr(follower, "_CHECK_S", 0.2)
+    monkeypatch.setattr(Location, "writing", refuse_until_health_warns)
+    location, settings = locate(str(tmp_path), ())[0], follower.Settings(0.1, 60, 60, None, True, 30)
+    with Cluster(nodes=1) as cluster, cluster.client(timeout_s=30) as client, ThreadPoolExecutor(1) as thread:
+        assert not warns()
+        with pytest.raises(KeyboardInterrupt):
+            follower.Follower(client, location, settings, print, print).run(thread)
+        assert load_whole_state(client).coordinator.backups == {}
+        with Follower(cluster, str(tmp_path)):
+            wait_until(lambda: not warns(), "a point ends the warning")

@@ -85,6 +85,7 @@ nav:
       - operate/import.md
       - operate/upgrade.md
       - operate/emergencies.md
+      - operate/total-loss.md
       - operate/performance.md
       - operate/capacity.md
   - Course and tour:

@@ -19,8 +19,8 @@ Reply = tuple[int, bytes, dict[str, str]]
 class MockS3(ThreadingHTTPServer):
     """`requests`: the operation and the name of each. One for which `is_lost` holds takes effect, without a reply."""
 
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
+    def __init__(self, address: tuple[str, int] = ("127.0.0.1", 0)) -> None:
+        super().__init__(address, _Handler)
         self.objects: dict[str, bytes] = {}
         self.metadata: dict[str, dict[str, str]] = {}
         self.uploads: dict[str, tuple[dict[str, str], dict[int, bytes]]] = {}

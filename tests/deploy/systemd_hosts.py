@@ -7,9 +7,10 @@
 `python -m tests.deploy.systemd_hosts SCRIPT` runs a shell script on the operator's machine of three such hosts.
 
 A host has its own root directory, a disk at /srv/zkv, and an overlay of this machine's /usr with only the units of the
-journal. It cannot write to /sys or /proc/sys, and its network reaches only the site. So `python3 -m venv` and
-`pip install` are stand-ins, which link this source tree and its dependencies. The operator's machine has the site's
-network and host names, but this machine's files.
+journal. It cannot write to /sys or /proc/sys, and its network reaches only the site. With `wheels`, the real pip
+installs from that directory. Otherwise `python3 -m venv` and `pip install` are faster stand-ins, which link this source
+tree and all packages of the tests. The operator's machine has the site's network and host names, but this machine's
+files.
 """
 
 import compileall
@@ -18,7 +19,6 @@ import re
 import shutil
 import subprocess
 import sys
-import sysconfig
 import tempfile
 import uuid
 from collections.abc import Iterator
@@ -31,6 +31,7 @@ from tests.cluster.waits import wait_until
 
 ROOT = Path(__file__).parents[2]
 SYSTEMD = Path("/usr/lib/systemd/systemd")
+OPERATOR = "10.89.0.100"  # the address of the operator's machine
 PIP_INSTALL = "python3 -m venv /opt/zkv && /opt/zkv/bin/pip install zkv"
 _TOOLS = ("unshare", "nsenter", "setpriv", "taskset", "ip", "curl", "pivot_root", "systemd-sysusers", str(SYSTEMD))
 _HOSTS = "127.0.0.1 localhost\n" + "".join(f"10.89.0.{number} zkv{number}\n" for number in range(1, 10))
@@ -64,6 +65,10 @@ printf '#!/bin/sh\\nexec "%s/python" -m zkv "$@"\\n' "$bin" > "$bin/zkv"
 chmod +x "$bin/zkv"
 """,
 }
+_REAL_PIP = {
+    "image/bin/python3": f'#!/bin/sh\nexec {os.path.realpath(sys.executable)} "$@"\n',
+    "etc/pip.conf": "[global]\nno-index = true\nfind-links = /image/wheels\n",
+}
 _UNITS = ("*.target", "systemd-journald.s*", "systemd-journald-dev-log.socket")
 _BOOT = """
 mount --bind root root
@@ -72,8 +77,12 @@ mount -t overlay overlay -o lowerdir=/usr,upperdir=../upper,workdir=../work usr
 share() { mkdir -p "./$2"; mount --bind -o ro "$1" "./$2"; }
 share ../units usr/lib/systemd/system
 share ../generators usr/lib/systemd/system-generators
-share "$SOURCE" image/source/zkv
-share "$PACKAGES" image/packages
+if [ -n "$WHEELS" ]; then
+    share "$WHEELS" image/wheels
+else
+    share "$SOURCE" image/source/zkv
+    share "$PACKAGES" image/packages
+fi
 [ -e "./$PYTHON/bin" ] || share "$PYTHON" "$PYTHON"
 mount -t proc proc proc
 share proc/sys proc/sys
@@ -115,7 +124,8 @@ class Host:
         self.root, self._pid_file = self._directory / "root", site.directory / f"{name}.pid"
         self._group = site.control_group / name
         self._process: subprocess.Popen[bytes] | None = None
-        for path, text in {**_FILES, "etc/hostname": name, "etc/machine-id": f"{uuid.uuid4().hex}\n"}.items():
+        files = _FILES | _REAL_PIP if site.wheels else _FILES
+        for path, text in {**files, "etc/hostname": name, "etc/machine-id": f"{uuid.uuid4().hex}\n"}.items():
             _write(self.root / path, text)
         for path in ("usr", "proc", "sys", "dev", "run", "tmp", "mnt", "disk", "srv/zkv", "var/tmp", "var/log", "root"):
             (self.root / path).mkdir(parents=True)
@@ -137,8 +147,9 @@ class Host:
         boot = uuid.uuid4()
         _write(self._directory / "boot_id", f"{boot}\n")
         self._group.mkdir()
-        variables = {"SOURCE": ROOT / "zkv", "PACKAGES": sysconfig.get_path("purelib"), "PYTHON": sys.base_prefix}
+        variables = {"SOURCE": ROOT / "zkv", "PACKAGES": Path(pytest.__file__).parents[1], "PYTHON": sys.base_prefix}
         variables |= {"PATH": "/usr/sbin:/usr/bin", "SYSTEMD": SYSTEMD, "DROPPED": _DROPPED, "BOOT": _BOOT}
+        variables["WHEELS"] = self._site.wheels or ""
         isolated = f'exec setpriv --pdeathsig KILL unshare {_NAMESPACES} --fork --kill-child sh -ec "$BOOT"'
         self._process = process = subprocess.Popen(
             ["sh", "-ec", f'echo $$ > "$0/cgroup.procs"; {isolated}', self._group],
@@ -170,7 +181,8 @@ class Host:
 class Site(dict[str, Host]):
     """The hosts by their names, and the operator's machine, whose commands run in `home`."""
 
-    def __init__(self, directory: Path, control_group: Path, holder: int) -> None:
+    def __init__(self, directory: Path, control_group: Path, holder: int, wheels: Path | None) -> None:
+        self.wheels = wheels
         self.directory, self.control_group, self.home = directory, control_group, directory / "operator"
         self.shell = ["nsenter", f"--target={holder}", "--net", "--mount", "env", f"--chdir={self.home}", "ZKV=zkv"]
         self.shell += [f"PATH={directory / 'bin'}:{os.environ['PATH']}", "bash"]
@@ -180,7 +192,7 @@ class Site(dict[str, Host]):
         for name, command in {"zkv": f"{sys.executable} -m zkv", "python": sys.executable}.items():
             _write(directory / "bin" / name, f'#!/bin/sh\nexec {command} "$@"\n')
         self.run("mount -n --bind ../hosts /etc/hosts; ip link set lo up; ip link add site type bridge")
-        self.run("ip address add 10.89.0.100/24 dev site; ip link set site address 02:00:00:00:01:00 up")
+        self.run(f"ip address add {OPERATOR}/24 dev site; ip link set site address 02:00:00:00:01:00 up")
 
     def run(self, script: str, stdin: str = "", status: int | None = 0) -> str:
         """Run shell commands on the operator's machine, as `Host.run` does on a host."""
@@ -195,9 +207,11 @@ class Site(dict[str, Host]):
         return self[name]
 
     def close(self) -> None:
+        """Save the journals of all hosts, and power them off."""
         for host in self.values():
             journal = host.run("journalctl --output=short-precise", status=None)
-            (self.directory / f"{host.name}.log").write_text(journal)
+            with (self.directory / f"{host.name}.log").open("a") as file:
+                file.write(f"{journal}\n")
             host.power_off()
 
 
@@ -223,17 +237,20 @@ def _remove_control_group(group: Path) -> None:
 
 
 @contextmanager
-def empty_hosts(directory: Path, count: int = 3) -> Iterator[Site]:
+def empty_hosts(directory: Path, count: int = 3, wheels: Path | None = None) -> Iterator[Site]:
     """Boot the hosts zkv1, zkv2 and so on. Afterwards, their journals are in `directory`, as zkv1.log and so on."""
     group = _own_control_group(directory) / f"zkv-test-{uuid.uuid4().hex}"
-    compileall.compile_dir(ROOT / "zkv", quiet=2)  # as pip does; the hosts cannot write there
+    if wheels is None:
+        compileall.compile_dir(ROOT / "zkv", quiet=2)  # as pip does; the hosts cannot write there
+    else:
+        wheels.mkdir(exist_ok=True)
     with ExitStack() as stack:
         group.mkdir()
         stack.callback(_remove_control_group, group)
         holding = ["unshare", "--net", "--mount", "sh", "-c", "echo; read -r nothing"]
         holder = stack.enter_context(subprocess.Popen(holding, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
         assert holder.stdout.readline()
-        site = Site(directory, group, holder.pid)
+        site = Site(directory, group, holder.pid, wheels)
         stack.callback(site.close)
         for number in range(1, count + 1):
             site.add(f"zkv{number}")

@@ -9,6 +9,7 @@ import yaml
 
 from tests.cluster.waits import wait_until
 from tests.deploy.systemd_hosts import PIP_INSTALL, Host, Site, empty_hosts
+from tests.deploy.wheels import gather_wheels, present_source
 from tests.docs.pages import ROOT, blocks_of
 
 pytestmark = [pytest.mark.release, pytest.mark.cluster, pytest.mark.timeout(900)]
@@ -60,9 +61,10 @@ def wait_for_line(host: Host, options: str, text: str) -> None:
 
 
 def test_page_makes_a_secured_cluster_that_survives_a_restart(tmp_path: Path) -> None:
-    with empty_hosts(tmp_path) as site:
+    with empty_hosts(tmp_path, wheels=tmp_path / "wheels") as site:
+        wheel = gather_wheels(present_source(tmp_path / "source"), "server", tmp_path / "wheels")
         assert SET_UP.count("zkv init") + len(site) * SET_UP.count("ssh ") == 7
-        assert "warning" not in site.run(SET_UP)
+        assert "warning" not in site.run(f"ZKV={wheel}; {SET_UP}")
         assert count(site) == "1 1 1 True"
         anonymous = "curl --noproxy '*' -si --cacert zkv-cluster/clients/ca.pem https://zkv2:7480/v1/tables"
         assert site.run(anonymous).startswith("HTTP/1.1 401")
@@ -70,7 +72,7 @@ def test_page_makes_a_secured_cluster_that_survives_a_restart(tmp_path: Path) ->
         for target in yaml.safe_load(scrape)["scrape_configs"][0]["static_configs"][0]["targets"]:
             wait_for_probe(site, f"{target}/metrics")
         first = site["zkv1"]
-        assert "chmod" not in first.run("set -a; . /etc/zkv/admin.env; /opt/zkv/bin/zkv user list")
+        assert "chmod" not in first.run(". /etc/zkv/admin.env; /opt/zkv/bin/zkv user list")
 
         as_admin(site, "echo changed-password | tee zkv-cluster/admin.password | zkv user passwd admin")
         assert "wrote" not in site.run(INITIAL)
@@ -182,11 +184,11 @@ def test_backups_run_as_a_service(tmp_path: Path) -> None:
     with empty_hosts(tmp_path) as site:
         site.run(SET_UP + CHECK)
         host = site["zkv1"]
-        host.run("cat > /etc/zkv/backups.env", re.sub("LOCATION=.*", "LOCATION=/srv/backups/", example))
+        site.run("cat > zkv-cluster/backups.env", re.sub("LOCATION=.*", "LOCATION=/srv/backups/", example))
         host.run("install -d -o nobody /srv/backups; mkdir /etc/systemd/system/zkv-backups.service.d")
         drop_in = "[Service]\nUser=nobody\nReadWritePaths=/srv/backups\n"
         host.run("cat > /etc/systemd/system/zkv-backups.service.d/override.conf", drop_in)
-        host.run(*marked_blocks("point-in-time.md"))
+        site.run(*marked_blocks("point-in-time.md"))
         wait_until(lambda: bool(host.run("find /srv/backups -type f -size +0")), "the service writes a backup")
 
 

@@ -12,7 +12,7 @@ import msgspec
 from zkv.deploy.bundle import Bundle, cluster_address
 from zkv.deploy.private_files import as_json
 from zkv.deploy.settings_files import CERTIFICATE_FILE, COUNT_KEYS, effective_settings, settings_text
-from zkv.deploy.units import GATEWAY_USER, KEYS_GROUP, SERVER_USER, USERS, unit_name, units
+from zkv.deploy.units import BACKUPS, GATEWAY_USER, KEYS_GROUP, SERVER_USER, USERS, unit_name, units
 from zkv.errors import StartError
 from zkv.net.keys import ADMIN_FILE, NODE_FILE
 
@@ -67,7 +67,7 @@ class File(NamedTuple):
 class Plan(NamedTuple):
     """What a host needs. `directories` have their owners. `settings` and `digests` are listed by role.
 
-    A digest changes with everything that needs a restart of the process.
+    A digest changes with everything that needs a restart of the process. The backup service has one too.
     """
 
     record: Record
@@ -96,6 +96,7 @@ def make_plan(request: Request, machine: Machine) -> Plan:
     files[etc / CERTIFICATE_FILE] = File(bundle.certificate, GATEWAY_USER)
     files[etc / "admin.env"] = File(
         f"ZKV_ADDRESS={cluster_address(bundle.coordinators)}\nZKV_KEYS={etc / ADMIN_FILE}\n"
+        "export ZKV_ADDRESS ZKV_KEYS\n"  # for a shell; systemd skips this line
     )
     if last is None or request.new_disk:
         files[data / "gateway/first-user.json"] = File(as_json(bundle.first_user), GATEWAY_USER)
@@ -110,12 +111,18 @@ def make_plan(request: Request, machine: Machine) -> Plan:
             advice = f"change `{COUNT_KEYS[role]}` in that file, and leave the option out"
             raise StartError(f"--{COUNT_KEYS[role]} {given} differs from {path}", advice=advice)
         inputs = [machine.release, settings[role], unit_texts[unit_name(role)], bundle.node_keys, bundle.admin_keys]
-        digests[role] = hashlib.sha256(as_json(inputs).encode()).hexdigest()
+        digests[role] = _digest(inputs)
+    own_files = [path.read_bytes().hex() for path in (etc / "backups.env", etc / "backup.key") if path.exists()]
+    digests[BACKUPS] = _digest([machine.release, own_files, unit_texts[unit_name(BACKUPS)], bundle.admin_keys])
     directories = {parent / role: USERS[role] for parent in (data, data / "tmp") for role in roles}
     for path in directories:
         _refuse_foreign_directory(path, is_first=last is None or data != Path(last.data))
     record = Record(bundle.host.number, str(data), str(mount), last.started if last is not None else {})
     return Plan(record, directories, files, settings, digests)
+
+
+def _digest(inputs: object) -> str:
+    return hashlib.sha256(as_json(inputs).encode()).hexdigest()
 
 
 def _default_count(machine: Machine, directory: Path) -> int:

@@ -13,6 +13,7 @@ from zkv.lab.sim.crossed.gateways.document_model import User
 from zkv.lab.sim.crossed.gateways.history import Change, Operation, contradiction, emptying
 from zkv.lab.sim.crossed.gateways.migrations import MIGRATIONS
 from zkv.lab.sim.crossed.gateways.shard_keys import SHARD_KEYS
+from zkv.lab.sim.crossed.gateways.stream_times import STREAM_TIMES
 from zkv.lab.sim.crossed.gateways.tree_model import Command, execute
 from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.run import simulate
@@ -99,3 +100,12 @@ def test_migrations_lose_no_write_in_an_outage() -> None:
     report = simulate(1, Plan(crossed=True, include=(MIGRATIONS, matrix.MAJORITY_OUTAGE)))
     assert (report.result, report.failures) == ("passed", [])
     assert report.coverage[MIGRATIONS][matrix.MAJORITY_OUTAGE] > 0
+
+
+@pytest.mark.release
+def test_copies_and_streams_from_times_agree_with_the_events() -> None:
+    report = simulate(3, Plan(crossed=True, include=(STREAM_TIMES, matrix.MERGE), network="loopback"))
+    assert (report.result, report.failures) == ("passed", [])
+    checks = ("driver commits", "Python commits", "starts at a time", "starts read to the end")
+    assert all(report.outcomes[f"{STREAM_TIMES} {check}"] for check in checks)
+    assert report.outcomes["resolved times"] > 0

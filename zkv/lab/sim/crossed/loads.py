@@ -10,6 +10,7 @@ from zkv.lab.sim.crossed.document_transactions import DOCUMENT_TRANSACTIONS, Doc
 from zkv.lab.sim.crossed.gateways.load import GatewayLoad, gateway_limits
 from zkv.lab.sim.crossed.gateways.migrations import MIGRATIONS
 from zkv.lab.sim.crossed.gateways.shard_keys import SHARD_KEYS
+from zkv.lab.sim.crossed.gateways.stream_times import STREAM_TIMES
 from zkv.lab.sim.crossed.managed_jobs import MANAGED_JOBS, ManagedJobs
 from zkv.lab.sim.crossed.native import last_copy
 from zkv.lab.sim.crossed.native.load import NativeLoad, native_limits
@@ -43,6 +44,7 @@ _ON_REQUEST: Final = {  # a run has one of these only if its plan includes that 
     RESTORED_BLOCKS: LoadKind((RESTORED_BLOCKS,), 1, 1, native_limits, RestoredBlocks),
     SHARD_KEYS: LoadKind((SHARD_KEYS,), 1, 1, gateway_limits, GatewayLoad),
     MIGRATIONS: LoadKind((MIGRATIONS,), 1, 1, gateway_limits, GatewayLoad),
+    STREAM_TIMES: LoadKind((STREAM_TIMES,), 1, 1, gateway_limits, GatewayLoad),
     DOCUMENT_TRANSACTIONS: LoadKind((DOCUMENT_TRANSACTIONS,), 1, 1, transaction_limits, DocumentTransactionLoad),
 }
 

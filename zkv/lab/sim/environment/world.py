@@ -109,7 +109,7 @@ class Clock:
         self.rate = rate
         self.jumped = False  # it has jumped since the process last read it
         self.went_back = False  # it has ever gone back
-        self.ahead_s = 0  # the error of the time of day
+        self.ahead_s = 0.0  # the error of the time of day
 
     def wall_s(self) -> float:
         """Return the time of day of the process's machine."""

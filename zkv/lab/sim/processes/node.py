@@ -95,6 +95,7 @@ class SimNode(StatefulProcess):
         self.old_format_share = 0.2  # of the starts: they find data format 5, and as many find format 6
         self.steady_turns = 0
         self.flipped_blocks: FlippedBlocks | None = None
+        self.observe: Callable[[bytes, object], None] | None = None  # gets each received frame, and each reply
         self._has_twin = has_twin
         self._twin: Twin | None = None
         self._io: NodeIo = self
@@ -251,6 +252,9 @@ class SimNode(StatefulProcess):
         for arrival in self.drain():
             by_channel.get(arrival.channel, requests).append(arrival)
         decoded = [(arrival.sender, codec.decode_to_node(arrival.body)) for arrival in requests]
+        if self.observe is not None:
+            for sender, frame in decoded:
+                self.observe(sender, frame)
         return (
             tuple(decoded) if self._has_more else decoded,  # a tuple gets no shortcut turn, which would not continue
             self._decode_replies(replies) if replies else (),
@@ -286,6 +290,8 @@ class SimNode(StatefulProcess):
 
     def reply(self, client: bytes, message: Message) -> None:
         """Send a message to a client."""
+        if self.observe is not None:
+            self.observe(client, message)
         answer = ReceivedFrame(REPLIES, self.address.encode(), codec.encode(message))
         self.network.send(self.name, client.decode().partition("#")[0], answer, doubled=False)
 

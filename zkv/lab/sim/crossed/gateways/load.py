@@ -14,14 +14,16 @@ from zkv.lab.loads.driver import Unanswered
 from zkv.lab.loads.load import Scale
 from zkv.lab.loads.resharding import cut_at_rows
 from zkv.lab.sim.backups import State as Rows
+from zkv.lab.sim.checkers.commit_times import CommitTimeChecker
 from zkv.lab.sim.crossed import events, matrix
 from zkv.lab.sim.crossed.coverage import Place, Shard
 from zkv.lab.sim.crossed.gateways.documents import Documents
 from zkv.lab.sim.crossed.gateways.migrations import MIGRATIONS, Migrations
 from zkv.lab.sim.crossed.gateways.shard_keys import SHARD_KEYS, ShardKeys
+from zkv.lab.sim.crossed.gateways.stream_times import STREAM_TIMES, StreamTimes
 from zkv.lab.sim.crossed.gateways.trees import Trees
 from zkv.lab.sim.crossed.gateways.use import Use
-from zkv.lab.sim.crossed.gateways.wrong_clocks import skew_clock
+from zkv.lab.sim.crossed.gateways.wrong_clocks import scatter_clocks, set_clocks_apart, skew_clock
 from zkv.lab.sim.crossed.points import Points
 from zkv.lab.sim.crossed.scene import Event, Scene
 from zkv.lab.sim.gateways.processes import GatewayProcesses
@@ -32,6 +34,7 @@ _USES: Final[dict[str, tuple[str, type[Use]]]] = {
     matrix.DOCUMENTS: ("mongo", Documents),
     SHARD_KEYS: ("mongo", ShardKeys),
     MIGRATIONS: ("mongo", Migrations),
+    STREAM_TIMES: ("mongo", StreamTimes),
 }
 _GATEWAYS: Final = 2
 _GATEWAY_KILL: Final = "gateway kill"
@@ -40,6 +43,7 @@ _TINY_SHARE: Final = 0.1  # the probability of each optional tiny limit; each ma
 _LARGE_SHARE: Final = 0.3  # the share of the runs in which the longer documents are large values
 _CUT_SHARE: Final = 0.4  # the share of the splits that cut a key group
 _KILLED_SHARE: Final = 0.2  # the share of the flushes and renames during which a gateway is killed
+_APART_SHARE: Final = 0.7  # the share of the runs of "stream times" that begin with wrong clocks
 _KILL_AFTER_S: Final = (0.002, 0.01, 0.05)
 _POLL_S: Final = 0.02
 _REDIS: Final = "zkv.gateway.redis.protocol.limits."
@@ -47,7 +51,6 @@ _REDIS: Final = "zkv.gateway.redis.protocol.limits."
 
 def gateway_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
     """Draw tiny limits for the gateways. Half of the seeds keep the sweeper's long intervals, so garbage stays."""
-    del uses
     limits = draw_limits(rng, _TINY_SHARE) | {_REDIS + "FLUSH_ROWS_MAX": rng.choice((2, 900))}
     limits[_REDIS + "DELETED_STRINGS_MIN"] = 1  # the load deletes few strings, and only one at a time
     limits |= {"zkv.limits.RANGE_DELETION_BYTES_MIN": 0, "zkv.limits.DELETED_PAGE_ROWS": 5}
@@ -55,6 +58,8 @@ def gateway_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
         del limits[_REDIS + "SWEEP_INTERVAL_S"], limits[_REDIS + "RENAMED_PAGES_S"]
     if rng.random() < _LARGE_SHARE:
         limits["zkv.documents.store.layout.limits.ROW_BYTES"] = 400
+    if STREAM_TIMES in uses:  # `shardCollection` makes only two shards, which leaves room for splits
+        limits["zkv.documents.store.spreading.cut_requests.BUCKETS"] = 2
     return limits
 
 
@@ -66,6 +71,8 @@ class GatewayLoad:
         protocols = [_USES[name][0] for name in uses]
         self._processes = GatewayProcesses(scene.world, scene.report, scene.testbed.new_program, _GATEWAYS, protocols)
         self._uses = [_USES[name][1](self._processes.driver, scene.world.rng(name), _SCALE, scene) for name in uses]
+        clocks = [*scene.cluster.servers(), *[one.process for one in self._processes.gateways]]
+        self._times = CommitTimeChecker(scene.world, scene.cluster.nodes, clocks) if STREAM_TIMES in uses else None
         self._points = Points(scene, self._on_state)
         self._restorable: list[tuple[Rows, int, int]] = []
         self._stopping = asyncio.Event()
@@ -75,10 +82,10 @@ class GatewayLoad:
     def events(self) -> Mapping[str, Event]:
         """The events that this load adds or replaces, such as flushes, wrong clocks, and splits that may cut."""
         own: dict[str, Event] = {name: partial(self._command, name) for name in (matrix.FLUSH, matrix.RENAME)}
-        if any(isinstance(use, ShardKeys) for use in self._uses):
+        if any(isinstance(use, ShardKeys | StreamTimes) for use in self._uses):
             own = {_GATEWAY_KILL: self._kill_gateway}
         return own | {
-            matrix.WRONG_CLOCK: partial(skew_clock, self._processes.gateways),
+            matrix.WRONG_CLOCK: partial(scatter_clocks if self._times else skew_clock, self._processes.gateways),
             matrix.SPLIT: self._split,
             matrix.BACKUP_POINT: self._points.take,
         }
@@ -86,6 +93,8 @@ class GatewayLoad:
     def prepare(self) -> None:
         """Create the tables, wait until the gateways serve, and let the uses create their data."""
         scene = self._scene
+        if self._times and (rng := scene.world.rng("clocks apart")).random() < _APART_SHARE:
+            set_clocks_apart(self._processes.gateways, scene, rng)
         for use in self._uses:
             scene.tables |= use.tables()
         for table in scene.tables:
@@ -113,6 +122,8 @@ class GatewayLoad:
         if self._restorable:
             scene.complete("the last point", self._points.read_last())
         processes.complete(kinds.finish(self._uses))
+        if self._times is not None:
+            scene.report.outcomes |= self._times.check()
         point = scene.world.rng("restored point").choice(self._restorable) if self._restorable else None
         for use in self._uses:
             if point is not None:

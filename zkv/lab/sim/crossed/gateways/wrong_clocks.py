@@ -1,4 +1,4 @@
-"""The event that gives one process a wrong time of day, and its check of the gateways' time (rule 75)."""
+"""The events that give processes a wrong time of day, and a check of the gateways' time (rule 75)."""
 
 from collections.abc import Sequence
 from random import Random
@@ -12,6 +12,7 @@ from zkv.lab.sim.gateways.gateway import SimGateway
 
 _ERRORS_S: Final = (7_200, 1_000_000)  # more than the TTLs of the uses, so their models notice an early expiry too
 _ERROR_S_MAX: Final = 10.0  # of a gateway's time: the tolerance, and a slow first comparison
+_APART_S: Final = (0.4, 300.0, 300.0)
 _CHECKS: Final = (3, 15)
 _CHECK_S: Final = 0.1
 
@@ -42,3 +43,19 @@ def skew_clock(gateways: Sequence[SimGateway], scene: Scene, shard: Shard, rng: 
 
 def _has_wrong_time(gateway: SimGateway, scene: Scene) -> bool:
     return gateway.is_serving and abs(gateway.wall_s() - scene.world.wall_s()) > _ERROR_S_MAX
+
+
+def scatter_clocks(gateways: Sequence[SimGateway], scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Run `set_clocks_apart` as an event. The clocks stay wrong."""
+    scene.coverage.strike(matrix.WRONG_CLOCK, scene.shards(Place(shard.table)))
+    set_clocks_apart(gateways, scene, rng)
+    yield Pause(_CHECK_S)
+
+
+def set_clocks_apart(gateways: Sequence[SimGateway], scene: Scene, rng: Random) -> None:
+    """Give one, two or all of the servers and gateways a wrong time of day: mostly by minutes, or by under a second."""
+    processes = [*scene.cluster.servers(), *[one.process for one in gateways]]
+    error_s = rng.choice(_APART_S)
+    for process in rng.sample(processes, rng.choice((1, 2, len(processes), len(processes)))):
+        process.clock.ahead_s = round(rng.uniform(-error_s, error_s), 3)
+        scene.world.log(f"the clock of {process.name} is {process.clock.ahead_s} s ahead")

@@ -195,7 +195,8 @@ FAULTS = (
         "65",
         "a change stream that lags loses events",
         (Edit(_STORE + "changes/feed.py", "and one.position < end]", "and not one.position]"),),
-        include=("mongo growth", "quiet"),
+        seeds=0,
+        why="only changes without commit times are merged by their versions",
         tests=("tests/documents/store/test_spreading.py",),
     ),
     Mutant(

@@ -29,6 +29,7 @@ FAULTS = (
         "if root not in self._last:",
         "if False:",
         _KEYS + "test_the_events_of_an_id_keep_their_order_across_buckets",
+        "only changes without commit times need the step",
     ),
     _fault(
         "shared insert with other indexes",

@@ -283,8 +283,10 @@ def test_update_many_and_index_builds_miss_no_moving_document(is_build: bool, ow
         assert is_build or [one["n"] for one in shop.find()] == [1] * 8
 
 
-def test_the_events_of_an_id_keep_their_order_across_buckets() -> None:
+@pytest.mark.parametrize("is_timed", [False, True])
+def test_the_events_of_an_id_keep_their_order_across_buckets(is_timed: bool) -> None:
     shop = placed(key={"t": 1})
+    shop.memory.is_timed = is_timed
     shop.memory.cuts = list(layout(shop).prefixes)
     stream, wanted = watch(shop), []
     for first, second in ("ab", "cd", "ef", "gh"):

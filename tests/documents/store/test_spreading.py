@@ -106,6 +106,7 @@ def test_a_write_is_not_repeated_after_the_collection_was_spread(shop: Shop) -> 
 
 @pytest.mark.parametrize("seed", range(8))
 def test_a_stream_from_before_the_cut_has_each_event_once_and_in_order(shop: Shop, seed: int) -> None:
+    shop.memory.is_timed = seed % 2 == 1
     rng, stream, expected = random.Random(seed), watch(shop, fullDocument="updateLookup"), []
     for new in (20, 21):
         for user in rng.sample(range(2, 20), 8):

@@ -21,7 +21,7 @@ CLOCKS = [("times", "one clock"), ("no times", "different clocks")]
 Database = dict[str, dict[Any, Any]]
 
 
-@pytest.fixture(params=["times", "no times"])
+@pytest.fixture(params=["times", pytest.param("no times", marks=pytest.mark.slow)])
 def shop(request) -> Shop:
     shop = Shop()
     shop.memory = CutMemory()

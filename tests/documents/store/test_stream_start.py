@@ -63,7 +63,7 @@ def assert_ends_with(history, found, required):
 
 @pytest.mark.parametrize("collection", ["users", ""])
 @pytest.mark.parametrize("seed", range(4))
-@pytest.mark.parametrize("is_timed", [False, True])
+@pytest.mark.parametrize("is_timed", [pytest.param(False, marks=pytest.mark.slow), True])
 def test_stream_that_is_opened_amid_moves(is_timed, seed, collection):
     shop, rng = shop_with_documents(seed), Random(seed)
     shop.memory.is_timed = is_timed

@@ -50,6 +50,7 @@ from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.errors import AccessDeniedError, HistoryGone
 
 _INVALIDATE: Final = "invalidate"
+_WAIT_MS_MAX: Final = 5_000  # for one request, because `killOp` takes effect only between requests
 
 
 class ChangeStream:
@@ -103,7 +104,7 @@ class ChangeStream:
             if not self._reader.has_changes and (self._ready or left_ms <= 0):
                 break
             try:
-                yield from self._read(left_ms / 1_000)
+                yield from self._read(min(left_ms, _WAIT_MS_MAX) / 1_000)
             except HistoryGone as error:
                 raise history_lost(f"the resume point may no longer be kept: {error.what}") from error
             except DocumentError as error:

@@ -373,3 +373,11 @@ def test_directory_of_another_user_gives_a_warning(
     monkeypatch.setattr(os, "geteuid", lambda: tmp_path.stat().st_uid + 1)
     open_dir(tmp_path).close()
     assert (mode_of(tmp_path), "chmod 700" in caplog.text) == (0o775, True)
+
+
+def test_own_audit_log_is_no_foreign_file(tmp_path: Path) -> None:
+    (tmp_path / "audit.log").touch()
+    with pytest.raises(StorageError, match="is not empty"):
+        DataDir.open(tmp_path, name="n1", role="node", audit_log=tmp_path.parent / "audit.log")
+    DataDir.open(tmp_path, name="n1", role="node", audit_log=tmp_path / "audit.log").close()
+    assert (tmp_path / "identity.json").exists()

@@ -85,6 +85,7 @@ class CoordinatorProcess:
             role="coordinator",
             engine=None if settings.engine == "auto" else settings.engine,
             threaded=settings.flush == "thread",
+            audit_log=settings.audit_log,
         )
         self.core = Coordinator(
             NodeId(settings.id),

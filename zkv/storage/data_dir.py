@@ -106,10 +106,11 @@ class DataDir:
         self._lock = lock
 
     @classmethod
-    def open(cls, path: Path, *, name: str, role: str) -> "DataDir":
+    def open(cls, path: Path, *, name: str, role: str, audit_log: Path | None = None) -> "DataDir":
         """Lock the directory at `path`. An empty or missing one is initialized for `name`.
 
-        A directory of an older format is upgraded, and other users lose their permissions on it.
+        A directory of an older format is upgraded, and other users lose their permissions on it. One that has only the
+        `audit_log` of this process counts as empty.
 
         Raises StorageError if it is in use, foreign, unreadable or of a format that this release cannot read. Raises
         CorruptionError if files are missing or a flush failed here before. Nothing is written to a refused directory,
@@ -118,12 +119,12 @@ class DataDir:
         owner = DirOwner(role, name)
         try:
             path.mkdir(mode=0o700, parents=True, exist_ok=True)
-            _check_owner(path, owner)
+            _check_owner(path, owner, audit_log)
             lock = _acquire_lock(path)
         except OSError as error:
             raise _unusable_error(path, error) from error
         try:
-            existing = _check_owner(path, owner)  # again: under the lock, no other process can change it
+            existing = _check_owner(path, owner, audit_log)  # again: under the lock, no other process can change it
             identity = _initialize(path, owner) if existing is None else _migrate(path, existing)
         except BaseException:
             os.close(lock)
@@ -312,7 +313,7 @@ def make_private(path: Path) -> None:
     logging.getLogger("zkv").warning(what, path, reason)
 
 
-def _check_owner(path: Path, owner: DirOwner) -> DataDirIdentity | None:
+def _check_owner(path: Path, owner: DirOwner, audit_log: Path | None) -> DataDirIdentity | None:
     """Return the directory's stored identity, or None if it is empty. This only reads.
 
     Raises StorageError if it has foreign files or another owner, and CorruptionError after a failed flush or if its log
@@ -320,7 +321,7 @@ def _check_owner(path: Path, owner: DirOwner) -> DataDirIdentity | None:
     """
     file = path / _IDENTITY
     if not file.exists():
-        _refuse_foreign_files(path)
+        _refuse_foreign_files(path, audit_log)
         return None
     identity = _read_identity(file)
     if identity.role != owner.role or identity.name != owner.name:
@@ -340,8 +341,10 @@ def _check_owner(path: Path, owner: DirOwner) -> DataDirIdentity | None:
     return identity
 
 
-def _refuse_foreign_files(path: Path) -> None:
+def _refuse_foreign_files(path: Path, audit_log: Path | None) -> None:
     names = {file.name for file in path.iterdir()} - _IGNORED_NAMES
+    if audit_log is not None and audit_log.parent.resolve() == path.resolve():
+        names.discard(audit_log.name)
     foreign_files = sorted([name for name in names if not _FURTHER_NODE.fullmatch(name)])
     if foreign_files:
         raise StorageError(

@@ -5,6 +5,8 @@ Threads serve that port. They pass each question to the gateway's event loop, an
 
 import asyncio
 from collections.abc import Coroutine
+from contextlib import suppress
+from threading import Event
 from typing import Any, NamedTuple, TypeVar
 
 from zkv.client.aio import AsyncClient
@@ -23,12 +25,14 @@ class Supervision(NamedTuple):
 
     `name` is the gateway's name in `zkv status`. `metrics` is the address of `--metrics`, or "". After SIGTERM or
     SIGINT, the gateway keeps serving for `drain_s`, or until a second signal. `place` is that among its workers.
+    `watchdog_s` is the limit of `--watchdog`, or 0.
     """
 
     name: str
     metrics: str
     drain_s: float
     place: Place = ALONE
+    watchdog_s: float = 0.0
 
 
 class GatewayProbes:
@@ -47,6 +51,13 @@ class GatewayProbes:
     def readiness(self, timeout_s: float) -> str | None:
         """Return why the gateway is not ready, or "" if it is. None means that no answer came in time."""
         return self._ask(self._reason_of_any_worker(), timeout_s)
+
+    def liveness(self, timeout_s: float) -> str | None:
+        """Return "" if the event loop of this worker answers in time, whatever the others and the cluster do."""
+        answered = Event()
+        with suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(answered.set)
+        return "" if answered.wait(timeout_s) else None
 
     def metrics(self, timeout_s: float) -> bytes | None:
         """Return the text of `/metrics`, or None before `begin`, after an error, or after `timeout_s`."""

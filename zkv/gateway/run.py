@@ -36,6 +36,7 @@ from zkv.net.listen_errors import listen_error
 from zkv.net.sockets import KEEPALIVE_S
 from zkv.server.metrics_endpoint import metrics_endpoint
 from zkv.server.process_tuning import raise_open_files_limit, tune_gc, tune_malloc
+from zkv.server.watchdog import start_watchdog
 
 log = logging.getLogger("zkv")
 T = TypeVar("T")
@@ -83,6 +84,7 @@ async def serve(
     async with AsyncExitStack() as stack:
         workers = Workers(supervision.place)
         probes = GatewayProbes(workers)
+        start_watchdog(supervision.watchdog_s, probes.liveness)
         stack.enter_context(metrics_endpoint(supervision.metrics, probes.metrics, probes.readiness))
         if access_options.audit is not None:
             stack.callback(access_options.audit.close)

@@ -23,6 +23,7 @@ from zkv.server.node import NodeProcess
 from zkv.server.probes import Probes
 from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, raise_open_files_limit, tune_malloc
 from zkv.server.settings import CoordinatorSettings, NodeSettings
+from zkv.server.watchdog import start_watchdog
 from zkv.storage.data_dir import further_directories
 from zkv.storage.errors import REJOIN_ADVICE, CorruptionError, DamagedRows, DiskFull, RecordedDamage
 from zkv.storage.salvage import record_finding
@@ -37,6 +38,7 @@ def run_node(settings: NodeSettings) -> int:
         log.debug("%s", settings)
         use_keys(settings.keys, settings.listen)
         probes = Probes()
+        start_watchdog(settings.watchdog_s, probes.ask)
         with metrics_endpoint(settings.metrics, partial(process_metrics, settings.id, settings.listen), probes.ask):
             try:
                 _run_and_repair(settings, probes)
@@ -55,6 +57,7 @@ def run_coordinator(settings: CoordinatorSettings) -> int:
         log.debug("%s", settings)
         use_keys(settings.keys, settings.listen, settings.publish)
         probes = Probes()
+        start_watchdog(settings.watchdog_s, probes.ask)
         with metrics_endpoint(settings.metrics, partial(process_metrics, settings.id, settings.listen), probes.ask):
             _run(CoordinatorProcess(settings), probes)
 

@@ -100,6 +100,8 @@ class NodeSettings:
     """With keys: also accept connections without, until `zkv keys enforce`."""
     block_cache: int | None = None
     """The bytes of the engine's block cache. None: a share of the memory of the machine or container."""
+    watchdog_s: float = 0.0
+    """Kill the process if its event loop is stuck this long. 0: never."""
 
     def validate(self) -> None:
         """Raise StartError with a sentence for each fault, if there is one."""
@@ -160,6 +162,8 @@ class CoordinatorSettings:
     """The file for logins, refusals and administrative commands. None: they are not logged."""
     accept_plain: bool = False
     """With keys: also accept connections without, until `zkv keys enforce`."""
+    watchdog_s: float = 0.0
+    """Kill the process if its event loop is stuck this long. 0: never."""
 
     @property
     def members(self) -> tuple[CoordinatorInfo, ...]:

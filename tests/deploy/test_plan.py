@@ -12,6 +12,7 @@ from typer.main import get_command
 from zkv.cli.main import app_for, run
 from zkv.cli.options import add_keys_option
 from zkv.cli.processes.config_file import file_settings
+from zkv.cli.processes.planned_settings import check_plan
 from zkv.deploy import installation
 from zkv.deploy.bundle import parse_bundle
 from zkv.deploy.cluster_directory import write_bundles
@@ -172,8 +173,82 @@ def test_new_host_refuses_the_bundle_of_another(
     monkeypatch.setattr(installation, "this_machine", lambda release: host.machine)
     monkeypatch.setattr(installation, "require_systemd", lambda: None)
     monkeypatch.setattr(installation, "has_address", lambda name: False)
-    monkeypatch.setattr(installation, "install", lambda plan: installed.append(plan) or [])
+    monkeypatch.setattr(installation, "install", lambda plan, **options: installed.append(plan) or [])
     words = ["install", str(bundle), "--data", str(host.data)]
     assert (run(words), installed) == (1, [])
     assert "the bundle is for a, which is no address" in capsys.readouterr().err
     assert (run([*words, "--behind-nat"]), len(installed)) == (0, 1)
+
+
+@pytest.mark.parametrize(
+    ("role", "line", "reason"),
+    [
+        ("node", 'block-cache-size = "1GiB"', "not a setting of a node, but `block-cache` is"),
+        ("node", 'block-cache = "1KiB"', "is not between"),
+        ("node", 'keys = "admin.keys"', "key file of a client"),
+        ("coordinator", 'audit-log = "missing/audit.log"', "cannot write the audit log"),
+        ("gateway", 'tls-key = "missing.pem"', "cannot use the certificate"),
+        ("gateway", 'mongo = "0.0.0.0:27018"', "all interfaces"),
+    ],
+)
+def test_what_the_process_would_refuse_is_refused(role: str, line: str, reason: str, host: Host) -> None:
+    host.install()
+    host.edit(role, f"[{role}]\n", f"[{role}]\n{line}\n")
+    with pytest.raises(StartError, match=reason):
+        check_plan(host.install(), host.root)
+
+
+def test_variables_of_the_unit_count_but_not_those_of_the_shell(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    host.install()
+    host.edit("node", "listen =", "# listen =")
+    monkeypatch.setenv("ZKV_LISTEN", "0.0.0.0:7410")
+    with pytest.raises(StartError, match="--listen"):
+        check_plan(host.install(), host.root)
+    host.write("etc/systemd/system/zkv-node.service.d/own.conf", "[Service]\nEnvironment=ZKV_LISTEN=0.0.0.0:7410\n")
+    check_plan(host.install(), host.root)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("\n", "\r\n"),
+        ("\n", "\r"),
+        ("\n", " \t\n\n  "),
+        ("\n", " # für mich\n"),
+        (" = ", "="),
+        ('"n1"', "'n1'"),
+        ("# `zkv", "\ufeff# `zkv"),
+        ("# `zkv", "# Ansible managed\n# `zkv"),
+        ("[node]\n", '[ "node" ]\n'),
+        ("[node]\n", "[gateway]\ndrain = 1\n[node]\n"),
+        ("block-cache", "block_cache"),
+    ],
+)
+def test_spellings_mean_the_same_to_install_and_to_the_process(old: str, new: str, host: Host) -> None:
+    command, path = get_command(app_for("node")).commands["node"], host.root / "etc/zkv/node.toml"
+    context = command.context_class(command)
+    host.install()
+    host.edit("node", "nodes = 5", 'nodes = 5\nblock-cache = "1.5GB"\nlog-level = "WARN"')
+    digests, settings = host.install().digests, file_settings(context, path)
+    host.edit("node", old, new)
+    assert file_settings(context, path) == settings
+    assert host.install().digests == digests
+    host.install(bundle=replace(host.bundle, host=replace(host.bundle.host, zone="other")))
+    assert file_settings(context, path) == settings | {"zone": "other"}
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "cp1252"])
+def test_other_encodings_are_refused_alike(encoding: str, host: Host, capsys: pytest.CaptureFixture[str]) -> None:
+    path = host.root / "etc/zkv/node.toml"
+    path.write_bytes(host.install().files[path].text.encode(encoding, "replace"))
+    assert run(["node", "--config", str(path), "--check"]) == 2
+    assert "is not UTF-8" in capsys.readouterr().err
+    assert "is not UTF-8" in host.refusal()
+
+
+def test_file_of_release_0_6_is_rewritten(host: Host) -> None:
+    heading = "# `zkv install` rewrites these lines. Put your settings below [gateway]. Checksum: a0de3bb0"
+    head = 'id = "g1"\naddress = "x:7400,b:7400,c:7400"\nkeys = "admin.keys"\nrequire-users = true'
+    host.write("etc/zkv/gateway.toml", f"{heading}\n{head}\n\n[gateway]\ndrain = 3\n")
+    settings = host.install().settings["gateway"]
+    assert (settings["address"], settings["drain"]) == ("a:7400,b:7400,c:7400", 3)

@@ -13,16 +13,24 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
+from zkv.client.client import connect
 from zkv.deploy.bundle import GATEWAY_PORTS
 from zkv.deploy.plan import RECORD, Machine, Plan
 from zkv.deploy.private_files import as_json, write_file
+from zkv.deploy.safe_stop import reason_to_wait
 from zkv.deploy.units import GATEWAY_USER, KEYS_GROUP, SERVER_USER, unit_name
-from zkv.errors import StartError
+from zkv.errors import StartError, ZkvError
 from zkv.gateway.listeners import parse_listeners
+from zkv.monitoring.cluster_state import state_of
+from zkv.monitoring.lagging_copies import read_until_caught_up
+from zkv.monitoring.problems import find_problems
+from zkv.server.probes import STARTING
 
 _NOBODY: Final = 65_534  # like the users of the units, it has only the permissions of others
 _WAIT_S: Final = 600
 _POLL_S: Final = 0.2
+_HEALTH_POLL_S: Final = 1.0
+_READY: Final = "ok"
 _USERS: Final = f'u {SERVER_USER} - "zkv nodes and coordinator"\nu {GATEWAY_USER} - "zkv gateway"\ng {KEYS_GROUP} -\n'
 _LOOPBACK: Final = {"0.0.0.0": "127.0.0.1", "*": "127.0.0.1", "[::]": "[::1]"}
 
@@ -56,8 +64,12 @@ def _bind_error(host: str, port: int) -> OSError | None:
     return None
 
 
-def install(plan: Plan) -> Iterator[str]:
-    """Set the host up, and yield a line for each change. Raises StartError or OSError, and can then be repeated."""
+def install(plan: Plan, *, wait_s: float, force: bool) -> Iterator[str]:
+    """Set the host up, and yield a line for each change. Raises StartError or OSError, and can then be repeated.
+
+    Without `force`, each running unit checks its settings first, and is stopped only if the cluster can spare it within
+    `wait_s`.
+    """
     _require_access(Path(plan.record.data))
     os.umask(0o022)  # the users of the units must pass through new parent directories
     _run("systemd-sysusers", "-", stdin=_USERS)
@@ -72,12 +84,18 @@ def install(plan: Plan) -> Iterator[str]:
     _run("systemctl", "daemon-reload")
     _run("systemctl", "enable", *map(unit_name, [*plan.settings, "first-user"]))
     _run("systemctl", "restart", unit_name("first-user"))
+    changed = [role for role in plan.settings if plan.record.started.get(role) != plan.digests[role]]
+    for unit in map(unit_name, changed):
+        if _is_running(unit) and not force:
+            _check_in_unit(unit)
     for role, settings in plan.settings.items():
         unit = unit_name(role)
         is_running = _is_running(unit)
         if role == "gateway" and not is_running:
             _require_free_ports(settings)
-        if not is_running or plan.record.started.get(role) != plan.digests[role]:
+        if not is_running or role in changed:
+            if is_running and not force:
+                yield from _wait_until_spare(plan, role, wait_s)
             _restart(unit, settings)
             plan.record.started[role] = plan.digests[role]
             _save_record(plan)
@@ -125,8 +143,7 @@ def _provide_directory(path: Path, user: str) -> bool:
 def _require_free_ports(gateway: Mapping[str, Any]) -> None:
     """Raise StartError if another program has a port. The gateway would notice that only once the cluster serves."""
     for protocol in GATEWAY_PORTS:
-        value = gateway.get(protocol, [])
-        texts = ",".join(map(str, value)) if isinstance(value, list) else str(value)
+        texts = _between_commas(gateway.get(protocol, []))
         for listener in parse_listeners(texts.replace(",", " ").split()):
             error = _bind_error(listener.host, listener.port)
             if error is not None and error.errno == errno.EADDRINUSE:
@@ -134,24 +151,76 @@ def _require_free_ports(gateway: Mapping[str, Any]) -> None:
                 raise StartError(f"another program listens at {listener}", advice=advice)
 
 
+def _between_commas(value: object) -> str:
+    return ",".join(map(str, value)) if isinstance(value, list) else str(value)
+
+
+def _check_in_unit(unit: str) -> None:
+    """Reload the unit, which runs `--check` with its own user, variables and view of the files. Raises StartError."""
+    try:
+        _run("systemctl", "reload", unit)
+    except StartError:
+        advice = "nothing was stopped; correct the cause, and repeat this command"
+        raise StartError(f"{unit} refuses its settings: {_last_line(unit, 'err')}", advice=advice) from None
+
+
+def _wait_until_spare(plan: Plan, role: str, wait_s: float) -> Iterator[str]:
+    """Return when the unit may stop, and yield a line if that takes time. Raises StartError after `wait_s`."""
+    end_s, is_told = time.monotonic() + wait_s, False
+    while reason := _reason_to_wait(plan, role):
+        if time.monotonic() >= end_s:
+            advice = "repeat this command when `zkv health` succeeds; --force restarts it anyway"
+            raise StartError(f"{unit_name(role)} was not restarted: {reason}", advice=advice)
+        if not is_told:
+            yield f"waiting up to {wait_s:g} s to restart {unit_name(role)}: {reason}"
+        is_told = True
+        time.sleep(_HEALTH_POLL_S)
+
+
+def _reason_to_wait(plan: Plan, role: str) -> str:
+    """Ask the cluster, with the address and keys of this host's gateway, why the unit must not stop. "": it may."""
+    settings, gateway = plan.settings[role], plan.settings["gateway"]
+    is_ready = _READY in [_probe(address, "/readyz") for address in _probe_addresses(settings)]
+    try:
+        with connect(_between_commas(gateway["address"]), keys=Path("/etc/zkv", gateway["keys"])) as client:
+            state = read_until_caught_up(
+                lambda: state_of(client.status(), client.shard_map()), time.monotonic, time.sleep
+            )
+    except ZkvError as error:
+        return f"it is ready, but the health of its cluster is unknown: {error.what}" if is_ready else ""
+    if reason := reason_to_wait(state, role, settings["id"], is_ready=is_ready):
+        return "; ".join([reason, *(problem.what for problem in find_problems(state) if problem.kind.fails)])
+    return ""
+
+
 def _restart(unit: str, settings: Mapping[str, Any]) -> None:
     """Start the unit anew, and wait for its processes.
 
     Those that were ready must become ready again, so that a loop over the hosts is a rolling restart. Others need only
-    answer, since they may wait for a host that is not installed yet.
+    finish their start, since they may wait for a host that is not installed yet.
     """
-    probes = {one: "/readyz" if _answers(one, "/readyz") else "/healthz" for one in _probe_addresses(settings)}
+    were_ready = {address: _probe(address, "/readyz") == _READY for address in _probe_addresses(settings)}
     _run("systemctl", "restart", unit)
     end_s = time.monotonic() + _WAIT_S
     while _is_running(unit) and time.monotonic() < end_s:
-        if all(_answers(address, path) for address, path in probes.items()):
+        if all(_is_back(address, was_ready=was_ready) for address, was_ready in were_ready.items()):
             return
         time.sleep(_POLL_S)
     outcome = f"is not ready after {_WAIT_S} s" if _is_running(unit) else "has ended"
+    advice = f"see `journalctl -u {unit}`, correct the cause, and repeat this command before you change another host"
+    raise StartError(f"{unit} {outcome}: {_last_line(unit, 'debug')}", advice=advice)
+
+
+def _is_back(address: str, *, was_ready: bool) -> bool:
+    if was_ready:
+        return _probe(address, "/readyz") == _READY
+    return _probe(address, "/readyz") not in (None, STARTING) and _probe(address, "/healthz") == _READY
+
+
+def _last_line(unit: str, least_priority: str) -> str:
     _run("journalctl", "--sync")
-    last = _run("journalctl", "--identifier", unit.removesuffix(".service"), "--lines=1", "--output=cat")
-    advice = f"see `journalctl -u {unit}`, correct the cause, and repeat this command"
-    raise StartError(f"{unit} {outcome}: {last}", advice=advice)
+    name = unit.removesuffix(".service")
+    return _run("journalctl", "--identifier", name, "--priority", least_priority, "--lines=1", "--output=cat")
 
 
 def _probe_addresses(settings: Mapping[str, Any]) -> list[str]:
@@ -164,13 +233,14 @@ def _probe_addresses(settings: Mapping[str, Any]) -> list[str]:
     return [f"{_LOOPBACK.get(host, host)}:{int(port) + index}" for index in range(count)]
 
 
-def _answers(address: str, path: str) -> bool:
+def _probe(address: str, path: str) -> str | None:
+    """Return the text of the probe's answer, or None without one."""
     try:
         with closing(http.client.HTTPConnection(address, timeout=5)) as connection:
             connection.request("GET", path)
-            return connection.getresponse().status == http.client.OK
+            return connection.getresponse().read().decode(errors="replace").strip()
     except (OSError, http.client.HTTPException):
-        return False
+        return None
 
 
 def _is_running(unit: str) -> bool:

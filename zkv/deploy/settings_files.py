@@ -5,7 +5,7 @@ is written once and then belongs to the operator. Its keys have precedence.
 """
 
 import json
-import tomllib
+import re
 import zlib
 from collections.abc import Mapping
 from pathlib import Path
@@ -14,9 +14,11 @@ from typing import Any, Final
 from zkv.deploy import bundle as b
 from zkv.errors import StartError
 from zkv.net.keys import ADMIN_FILE, NODE_FILE
+from zkv.server.settings_file import option_name, parse, read_text
 
 CERTIFICATE_FILE: Final = "gateway.pem"
 COUNT_KEYS: Final = {"node": "nodes", "gateway": "workers"}  # by role: the setting for the number of processes
+_WATCHDOG_S: Final = 300  # far above the longest turn of an overloaded event loop
 
 
 def settings_text(path: Path, bundle: b.Bundle, data: Path, count: int) -> str:
@@ -28,22 +30,27 @@ def settings_text(path: Path, bundle: b.Bundle, data: Path, count: int) -> str:
     derived, initial = _settings(role, bundle, data)
     if role in COUNT_KEYS:
         initial[COUNT_KEYS[role]] = count
-    table = _table_of(path) if path.exists() else _lines(initial)
-    head = _lines(derived)
-    return f"{_heading(role, head)}\n{head}\n[{role}]\n{table}"
+    derived["watchdog"] = _WATCHDOG_S
+    heading = f"# `zkv install` rewrites these lines. Put your settings below [{role}]. Checksum: {_checksum(derived)}"
+    new_head = f"{heading}\n{_lines(derived)}\n"
+    if not path.exists():
+        return f"{new_head}[{role}]\n{_lines(initial)}"
+    text = read_text(path)
+    head = re.split(r"(?m)^[ \t]*\[", text)[0]
+    present = _unchanged_keys(path, head, derived)
+    if present == derived and _checksum(derived) in head:
+        return text
+    return new_head + text.removeprefix(head)
 
 
 def effective_settings(path: Path, text: str) -> dict[str, Any]:
     """Return the settings that the process reads from this text of its file. Raises StartError."""
-    try:
-        settings = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        raise StartError(f"{path} is not TOML: {error}", advice="correct the file") from None
-    table: dict[str, Any] = settings.pop(path.stem)
+    keys, tables = parse(path, text)
+    table = tables.get(path.stem, {})
     if "data" in table:
         advice = "remove that line, and give the directory to `zkv install --data`"
         raise StartError(f"[{path.stem}] in {path} sets `data`, where the unit may not write", advice=advice)
-    return settings | table
+    return {option_name(key): value for key, value in [*keys.items(), *table.items()]}
 
 
 def _settings(role: str, bundle: b.Bundle, data: Path) -> tuple[dict[str, object], dict[str, object]]:
@@ -66,24 +73,21 @@ def _settings(role: str, bundle: b.Bundle, data: Path) -> tuple[dict[str, object
     return derived, initial
 
 
-def _table_of(path: Path) -> str:
-    role = path.stem
-    heading, _, rest = path.read_text(encoding="utf-8").partition("\n")
-    head, _, table = rest.partition(f"\n[{role}]\n")
-    if not heading.endswith(_checksum(head)):
-        advice = f"make your change below [{role}] instead, or move the file away"
-        raise StartError(f"{path} was changed above [{role}], where `zkv install` rewrites it", advice=advice)
-    return table
+def _unchanged_keys(path: Path, head: str, derived: Mapping[str, object]) -> dict[str, object]:
+    """Return the keys above the first table. Raises StartError if the operator has changed more than their spelling."""
+    keys, tables = parse(path, head)
+    found = {option_name(key): value for key, value in (keys | tables).items()}
+    present = {name: found[name] for name in derived if name in found} | found  # in the order of the checksum
+    if present != derived and f"Checksum: {_checksum(present)}" not in head:
+        advice = f"make your change below [{path.stem}] instead, or move the file away"
+        raise StartError(f"{path} was changed above [{path.stem}], where `zkv install` rewrites it", advice=advice)
+    return present
 
 
-def _heading(role: str, head: str) -> str:
-    return f"# `zkv install` rewrites these lines. Put your settings below [{role}]. Checksum: {_checksum(head)}"
-
-
-def _checksum(head: str) -> str:
-    return f"{zlib.crc32(head.strip().encode()):08x}"
+def _checksum(settings: Mapping[str, object]) -> str:
+    return f"{zlib.crc32(_lines(settings).strip().encode()):08x}"
 
 
 def _lines(settings: Mapping[str, object]) -> str:
     """Format strings, numbers, booleans and lists, which TOML writes as JSON does."""
-    return "".join(f"{key} = {json.dumps(value, ensure_ascii=False)}\n" for key, value in settings.items())
+    return "".join(f"{key} = {json.dumps(value, ensure_ascii=False, default=str)}\n" for key, value in settings.items())

@@ -1,6 +1,6 @@
 """Parses the addresses that a gateway listens on."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from zkv.core.protocol.addresses import PORT_MAX, invalid_listen_address
@@ -43,3 +43,22 @@ def parse_announced(texts: Iterable[str], listeners: Iterable[Listener]) -> dict
             raise StartError(f"cannot announce {text!r}", advice=advice)
         found[int(port)] = addresses[0]
     return found
+
+
+def advertised_names(
+    listeners: Sequence[Listener], mongos: Sequence[Listener], advertised: Sequence[Listener]
+) -> dict[Listener, str]:
+    """Return the address that MongoDB drivers are told for each listener that is no mongos. Raises StartError."""
+    listeners = [listener for listener in listeners if listener not in mongos]
+    names = advertised or listeners
+    if len(names) != len(listeners):
+        raise StartError(
+            f"{len(names)} advertised addresses for {len(listeners)} of --mongo",
+            advice="give one --advertise for each address",
+        )
+    if any(name.host in ANY_ADDRESS for name in names):
+        raise StartError(
+            "drivers cannot connect to an address that means all interfaces",
+            advice="give --advertise HOST:PORT, as clients reach this gateway",
+        )
+    return dict(zip(listeners, map(str, names), strict=True))

@@ -56,7 +56,7 @@ class LiveNodes:
         if leader is not None:
             term = max(shard.term, statuses[leader].term if leader in statuses else 0)
             return f"{leader} is the leader, elected in term {term}"
-        absent = sorted(voter.node for voter in voters if not self._is_up(voter))
+        absent = sorted(voter.node for voter in voters if not self.is_up(voter))
         reason = f"no answer from {' and '.join(absent)}" if absent else "an election is running"
         if (copies := self.count(shard)).damaged:
             reason = f"it is {copies.damage_text}" + (f"; {reason}" if absent else "")
@@ -74,7 +74,7 @@ class LiveNodes:
         def is_damaged(voter: Member) -> bool:
             return voter.node in self.statuses and shard.shard in self.statuses[voter.node].damaged_shards
 
-        return copies_of(shard, self._is_up, is_damaged)
+        return copies_of(shard, self.is_up, is_damaged)
 
     def takes_writes(self, shard: ShardDescriptor) -> bool:
         """Return whether the shard can accept writes: its leader and a majority of its voters are up and have space."""
@@ -82,7 +82,7 @@ class LiveNodes:
         with_space = {
             voter.node
             for voter in voters
-            if self._is_up(voter) and not (voter.node in self.statuses and self.statuses[voter.node].disk_full)
+            if self.is_up(voter) and not (voter.node in self.statuses and self.statuses[voter.node].disk_full)
         }
         return self.leader(shard) in with_space and len(with_space) >= majority(len(voters))
 
@@ -102,7 +102,7 @@ class LiveNodes:
 
     def _find_leader(self, shard: ShardDescriptor) -> NodeId | None:
         voters = shard.membership.voters
-        if sum(self._is_up(voter) for voter in voters) < majority(len(voters)):
+        if sum(self.is_up(voter) for voter in voters) < majority(len(voters)):
             return None
         leaders = [
             (status.term, voter.node)
@@ -112,9 +112,9 @@ class LiveNodes:
         if leaders and max(leaders)[0] >= shard.term:
             return max(leaders)[1]
         leader = shard.leader_member()
-        return leader.node if leader is not None and self._is_up(leader) and self._may_lead(shard, leader) else None
+        return leader.node if leader is not None and self.is_up(leader) and self._may_lead(shard, leader) else None
 
-    def _is_up(self, member: Member) -> bool:
+    def is_up(self, member: Member) -> bool:
         """Return whether the member's node is up and still has the data directory in which this replica was created."""
         info = self.map.nodes.get(member.node)
         if info is None or info.incarnation != member.incarnation:

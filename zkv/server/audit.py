@@ -119,6 +119,14 @@ def _now() -> str:
     return datetime.now(UTC).isoformat(timespec="milliseconds")
 
 
+def check_writable(path: Path | None) -> None:
+    """Raise StartError if this process could not write an audit log at `path`. This creates no file."""
+    if path is not None and (
+        os.path.isdir(path) or not os.access(path if os.path.exists(path) else path.parent, os.W_OK)
+    ):
+        raise StartError(f"cannot write the audit log {path}", advice="choose a writable file")
+
+
 def _open(path: Path) -> int:
     """Open the file for appending. Only its owner can read a new one."""
     return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)

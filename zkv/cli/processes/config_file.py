@@ -1,6 +1,5 @@
 """`--config`: reads the options of a process from a TOML file. The command line and variables have precedence."""
 
-import tomllib
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final
@@ -9,9 +8,11 @@ import typer
 
 from zkv.cli.declarations import command_with, declaration_of, parser_of, value_type
 from zkv.cli.units import Duration, Size
+from zkv.errors import StartError
+from zkv.server.settings_file import option_name, parse, read_text
 
 _PROCESSES: Final = ("node", "coordinator", "gateway")
-_ONLY_AS_OPTION: Final = ("config", "new-cluster", "help")  # --new-cluster is for one start only
+_ONLY_AS_OPTION: Final = ("config", "check", "new-cluster", "help")  # --new-cluster is for one start only
 _LISTS_AS_TEXT: Final = ("join", "group", "address")  # these options take several values between commas
 _KINDS: Final[dict[object, tuple[tuple[type, ...], str]]] = {  # by the type of an option's parser, or of its value
     bool: ((bool,), "true or false"),
@@ -33,8 +34,8 @@ def use_config_file(context: typer.Context, path: Path | None) -> Path | None:
     return path
 
 
-def file_settings(context: typer.Context, path: Path) -> dict[str, object]:
-    """Read the TOML file, and return its settings for the running command, by the names of its parameters.
+def file_settings(context: typer.Context, path: Path, text: str | None = None) -> dict[str, object]:
+    """Return the settings in the TOML file, or in its future `text`, by the names of the command's parameters.
 
     They are the top-level keys and those in the command's own table, such as [node]. Raises BadParameter, which names
     all unknown keys and wrong values.
@@ -42,11 +43,14 @@ def file_settings(context: typer.Context, path: Path) -> dict[str, object]:
     process = str(context.command.name)
     options = {name[2:]: one for one in context.command.params for name in one.opts if name.startswith("--")}
     options = {name: one for name, one in options.items() if name not in _ONLY_AS_OPTION}
-    file, defaults = _read(path), {}
-    tables = {name: file.pop(name) for name in list(file) if isinstance(file[name], dict)}
+    try:
+        file, tables = parse(path, read_text(path) if text is None else text)
+    except StartError as error:
+        raise typer.BadParameter(error.what) from None
+    defaults = {}
     faults = [f"[{name}] is not one of [{'], ['.join(_PROCESSES)}]" for name in tables if name not in _PROCESSES]
     for key, value in [*file.items(), *tables.get(process, {}).items()]:
-        name = key.replace("_", "-")
+        name = option_name(key)
         if name not in options:
             faults.append(_unknown(key, name, process, list(options)))
             continue
@@ -57,17 +61,6 @@ def file_settings(context: typer.Context, path: Path) -> dict[str, object]:
     if faults:
         raise typer.BadParameter(f"{path}: {'; '.join(faults)}")
     return defaults
-
-
-def _read(path: Path) -> dict[str, Any]:
-    try:
-        return tomllib.loads(path.read_text(encoding="utf-8-sig"))
-    except OSError as error:
-        raise typer.BadParameter(f"{path}: {error.strerror}") from None
-    except UnicodeDecodeError:
-        raise typer.BadParameter(f"{path} is not UTF-8") from None
-    except tomllib.TOMLDecodeError as error:
-        raise typer.BadParameter(f"{path} is not TOML: {error}") from None
 
 
 def _unknown(key: str, name: str, process: str, known: list[str]) -> str:

@@ -7,6 +7,7 @@ import typer
 
 from zkv.cli.processes.process_options import (
     AuditOption,
+    CheckOption,
     ConfigOption,
     DataOption,
     EngineOption,
@@ -17,6 +18,8 @@ from zkv.cli.processes.process_options import (
     LogLevelOption,
     MetricsOption,
     PlainOption,
+    WatchdogOption,
+    check_files,
     check_settings,
     current_log_level,
 )
@@ -33,6 +36,14 @@ ExpectNodesOption = Annotated[
         metavar="N",
         min=1,
         help="Begin a new cluster only when N empty nodes have registered. Those of one --nodes count as one.",
+    ),
+]
+GroupOption = Annotated[
+    str,
+    typer.Option(
+        envvar=VARIABLES["group"],
+        metavar="NAME=HOST:PORT/PUBLISHPORT,...",
+        help="All coordinators, including this one: 1, 3 or 5.",
     ),
 ]
 
@@ -55,14 +66,7 @@ def coordinator(
             help="Address for shard map broadcasts; default: from --group.",
         ),
     ] = "",
-    group: Annotated[
-        str,
-        typer.Option(
-            envvar=VARIABLES["group"],
-            metavar="NAME=HOST:PORT/PUBLISHPORT,...",
-            help="All coordinators, including this one: 1, 3 or 5.",
-        ),
-    ] = "",
+    group: GroupOption = "",
     engine: EngineOption = "auto",
     flush: FlushOption = "thread",
     new_cluster: Annotated[
@@ -77,6 +81,8 @@ def coordinator(
     log_level: LogLevelOption = "info",
     log_format: LogFormatOption = "text",
     config: ConfigOption = None,
+    check: CheckOption = False,
+    watchdog: WatchdogOption = 0.0,
 ) -> None:
     """Run a coordinator until SIGTERM or Ctrl-C.
 
@@ -104,8 +110,12 @@ def coordinator(
         keys=keys,
         audit_log=audit_log,
         accept_plain=accept_plain,
+        watchdog_s=watchdog,
     )
     check_settings(settings)
+    if check:
+        check_files(settings)
+        return
     begin_logging(id, log_level, log_format)
     # Imported here because the library of the storage engine would slow down `zkv --help`.
     from zkv.server.run import run_coordinator

@@ -10,6 +10,8 @@ from typing import Annotated
 import typer
 
 import zkv
+from zkv.cli.processes.planned_settings import check_plan
+from zkv.cli.units import duration_option
 from zkv.deploy import installation
 from zkv.deploy.bundle import parse_bundle
 from zkv.deploy.plan import Plan, Request, make_plan
@@ -76,13 +78,18 @@ def install(
         bool, typer.Option("--behind-nat", help="Accept a bundle whose name is no address of this new host.")
     ] = False,
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Print the files, except for secrets, and change nothing.")
+        bool, typer.Option("--dry-run", help="Check and print the files, except for secrets, and change nothing.")
+    ] = False,
+    wait: Annotated[float, duration_option(help="Wait this long until the cluster can spare a process.")] = 600.0,
+    force: Annotated[
+        bool, typer.Option("--force", help="Restart at once, even if the cluster then stops serving.")
     ] = False,
 ) -> None:
     """Set this host up under systemd from its bundle, and start it.
 
     A repeated call keeps the data and your settings. It restarts the processes whose settings, keys or release have
-    changed, and waits until those that were ready are ready again.
+    changed, and waits until those that were ready are ready again. It checks the settings first, and stops no
+    process that a majority needs.
 
     Example: zkv install zkv1.bundle --data /srv/zkv
     """
@@ -91,7 +98,9 @@ def install(
     request = Request(parse_bundle(content, "stdin" if bundle == "-" else bundle), data, counts, new_keys, new_disk)
     if not dry_run:
         installation.require_systemd()
-    plan = make_plan(request, installation.this_machine(zkv.__version__))
+    machine = installation.this_machine(zkv.__version__)
+    plan = make_plan(request, machine)
+    check_plan(plan, machine.root)
     disk = "the root disk" if plan.record.mount == "/" else f"the disk at {plan.record.mount}"
     if dry_run:
         _print_files(plan)
@@ -101,7 +110,7 @@ def install(
     if is_first and not behind_nat and not installation.has_address(name):
         advice = "give this host's own bundle, or correct DNS; if the name leads here through NAT, add --behind-nat"
         raise StartError(f"the bundle is for {name}, which is no address of this host", advice=advice)
-    for line in installation.install(plan):
+    for line in installation.install(plan, wait_s=wait, force=force):
         print(line, flush=True)
     nodes, workers = plan.settings["node"].get("nodes", 1), plan.settings["gateway"].get("workers", 1)
     print(f"{name} runs with nodes = {nodes} and workers = {workers}.")

@@ -10,16 +10,18 @@ import typer
 from zkv.cli import options as o
 from zkv.cli.processes.process_options import (
     SLOW_MS,
+    CheckOption,
     ConfigOption,
     LogFormatOption,
     LogLevelOption,
     SlowOption,
+    WatchdogOption,
     current_log_level,
 )
 from zkv.cli.units import duration_option, size_option
 from zkv.core.protocol.addresses import invalid_listen_address
 from zkv.errors import StartError
-from zkv.server.logs import begin_logging
+from zkv.server.logs import LogFormat, LogLevel, begin_logging
 from zkv.server.memory_limit import allowed_bytes
 from zkv.server.process_group import ALONE, PROCESSES_MAX, Place, join_parent
 from zkv.server.reloads import reloading
@@ -172,6 +174,8 @@ def gateway(
     log_format: LogFormatOption = "text",
     slow_request_ms: SlowOption = SLOW_MS,
     config: ConfigOption = None,
+    check: CheckOption = False,
+    watchdog: WatchdogOption = 0.0,
 ) -> None:
     """Serve HTTP, Redis and MongoDB clients until SIGTERM or Ctrl-C.
 
@@ -181,39 +185,55 @@ def gateway(
     """
     # Imported here because the client commands do not need asyncio.
     from zkv.gateway.access.access import AccessOptions
-    from zkv.gateway.listeners import parse_listeners
-    from zkv.gateway.memory_share import fit_budgets
     from zkv.gateway.run import run, serve
-    from zkv.gateway.workers.parent import worker_name
-    from zkv.server.audit import AuditLog
+    from zkv.gateway.workers.parent import run_workers
+    from zkv.server.audit import AuditLog, check_writable
 
     given = {"http": http, "redis": [*(redis or ()), *(redis_cluster or ()), *(sentinel or ())]}
     given |= {"mongo": [*(mongo or ()), *(mongos or ())], "course": course}
     place = join_parent()
-    begin_logging(worker_name("gateway", place.number), log_level, log_format)
-    SLOW_LOG.set_threshold(slow_request_ms)
+    if not check:
+        _begin(place, log_level, log_format, slow_request_ms)
     listeners = _listeners(given, only_free=only_free)
-    if place is ALONE and workers > 1:
-        raise typer.Exit(_run_workers(workers, listeners, needs_one=bool(course) or only_free or test_commands))
-    fit_budgets(allowed_bytes() // place.total)
-    certificate, audit = _certificate(tls_cert, tls_key), AuditLog(audit_log, "gateway") if audit_log else None
-    routers = [one for one in parse_listeners(mongos or ()) if one in listeners.get("mongo", ())]
-    of_mongo = {"advertised": parse_listeners(advertise or ()), "mongos": routers, "has_test_commands": test_commands}
-    of_mongo |= {"temporary_bytes": temporary_space}
+    if workers > 1 and (course or only_free or test_commands):
+        raise StartError("--course, --only-free and --test-commands need one process", advice="leave --workers out")
+    if place is ALONE and workers > 1 and not check:
+        raise typer.Exit(run_workers(workers, [one for some in listeners.values() for one in some]))
+    certificate = _certificate(tls_cert, tls_key)
+    of_mongo = _mongo_addresses(listeners.get("mongo", []), mongos, advertise)
+    of_mongo |= {"temporary_bytes": temporary_space, "has_test_commands": test_commands}
     roles = _redis_roles(listeners, redis_cluster, sentinel, master_name, announce, by_shard=pipelines_by_shard)
     of_redis = {"roles": roles, "job_lists": _job_lists(redeliver or [], has_redis=bool(given["redis"]))}
-    serving = serve(
-        address,
-        listeners,
-        timeout_s=timeout,
-        access_options=AccessOptions(certificate, audit, anonymous, tuple(allow_host or ()), require_users),
-        cache=cache and cache // place.total,
-        only_free=only_free,
-        supervision=_supervision(gateway_id, listeners, metrics, drain, place),
-        options={"mongo": of_mongo, "redis": of_redis},
-    )
+    supervision = _supervision(gateway_id, listeners, metrics, drain, place)._replace(watchdog_s=watchdog)
+    if check:
+        check_writable(audit_log)
+        return
+    audit = AuditLog(audit_log, "gateway") if audit_log else None
+    access = AccessOptions(certificate, audit, anonymous, tuple(allow_host or ()), require_users)
+    options, cache = {"mongo": of_mongo, "redis": of_redis}, cache and cache // place.total
+    serving = partial(serve, timeout_s=timeout, access_options=access, supervision=supervision, options=options)
     with reloading(partial(current_log_level, context, config, log_level), certificate):
-        run(serving)
+        run(serving(address, listeners, cache=cache, only_free=only_free))
+
+
+def _begin(place: Place, level: LogLevel, log_format: LogFormat, slow_request_ms: int) -> None:
+    """Set up the logs and the memory budgets of this process."""
+    from zkv.gateway.memory_share import fit_budgets
+    from zkv.gateway.workers.parent import worker_name
+
+    begin_logging(worker_name("gateway", place.number), level, log_format)
+    SLOW_LOG.set_threshold(slow_request_ms)
+    fit_budgets(allowed_bytes() // place.total)
+
+
+def _mongo_addresses(listeners: "list[Listener]", mongos: Texts, advertise: Texts) -> dict[str, object]:
+    from zkv.gateway.listeners import advertised_names, parse_listeners
+
+    routers = [one for one in parse_listeners(mongos or ()) if one in listeners]
+    advertised = parse_listeners(advertise or ())
+    if listeners:
+        advertised_names(listeners, routers, advertised)  # the service would refuse them only once the cluster answers
+    return {"advertised": advertised, "mongos": routers}
 
 
 def _listeners(given: dict[str, Texts], *, only_free: bool) -> "dict[str, list[Listener]]":
@@ -225,14 +245,6 @@ def _listeners(given: dict[str, Texts], *, only_free: bool) -> "dict[str, list[L
     if not listeners:
         raise StartError("the gateway has no address to listen on", advice="give --http, --redis, --mongo or --course")
     return listeners
-
-
-def _run_workers(total: int, listeners: "dict[str, list[Listener]]", *, needs_one: bool) -> int:
-    from zkv.gateway.workers.parent import run_workers
-
-    if needs_one:
-        raise StartError("--course, --only-free and --test-commands need one process", advice="leave --workers out")
-    return run_workers(total, [one for some in listeners.values() for one in some])
 
 
 def _supervision(

@@ -8,6 +8,7 @@ import typer
 from zkv.cli.processes.process_options import (
     SLOW_MS,
     AuditOption,
+    CheckOption,
     ConfigOption,
     DataOption,
     EngineOption,
@@ -19,6 +20,8 @@ from zkv.cli.processes.process_options import (
     MetricsOption,
     PlainOption,
     SlowOption,
+    WatchdogOption,
+    check_files,
     check_settings,
     current_log_level,
 )
@@ -51,6 +54,20 @@ ZoneOption = Annotated[
     str,
     typer.Option(envvar=VARIABLES["zone"], help="Failure domain: replicas of a shard are placed in different zones."),
 ]
+LeaseReadsOption = Annotated[
+    bool,
+    typer.Option(
+        "--lease-reads/--no-lease-reads",
+        envvar=VARIABLES["lease_reads"],
+        help="Serve reads by the leader's lease, or confirm each by a round of heartbeats.",
+    ),
+]
+AdvertiseOption = Annotated[
+    str,
+    typer.Option(
+        envvar=VARIABLES["advertise"], metavar="HOST:PORT", help="Address for other processes, if not --listen."
+    ),
+]
 
 
 def node(
@@ -61,26 +78,14 @@ def node(
     join: Annotated[
         str, typer.Option(envvar=VARIABLES["join"], metavar="HOST:PORT[,...]", help="Addresses of the coordinators.")
     ],
-    advertise: Annotated[
-        str,
-        typer.Option(
-            envvar=VARIABLES["advertise"], metavar="HOST:PORT", help="Address for other processes, if not --listen."
-        ),
-    ] = "",
+    advertise: AdvertiseOption = "",
     nodes: NodesOption = 1,
     zone: ZoneOption = "",
     weight: Annotated[float, typer.Option(envvar=VARIABLES["weight"], help="Relative share of the data.")] = 1.0,
     engine: EngineOption = "auto",
     block_cache: BlockCacheOption = None,
     flush: FlushOption = "thread",
-    lease_reads: Annotated[
-        bool,
-        typer.Option(
-            "--lease-reads/--no-lease-reads",
-            envvar=VARIABLES["lease_reads"],
-            help="Serve reads by the leader's lease, or confirm each by a round of heartbeats.",
-        ),
-    ] = True,
+    lease_reads: LeaseReadsOption = True,
     metrics: MetricsOption = "",
     keys: KeysOption = None,
     audit_log: AuditOption = None,
@@ -89,6 +94,8 @@ def node(
     log_format: LogFormatOption = "text",
     slow_request_ms: SlowOption = SLOW_MS,
     config: ConfigOption = None,
+    check: CheckOption = False,
+    watchdog: WatchdogOption = 0.0,
 ) -> None:
     """Run a node until SIGTERM or Ctrl-C.
 
@@ -110,15 +117,20 @@ def node(
         keys=keys,
         audit_log=audit_log,
         accept_plain=accept_plain,
+        watchdog_s=watchdog,
     )
     check_settings(settings)
-    place = join_parent()
-    begin_logging(node_on(id, place.number), log_level, log_format)
-    SLOW_LOG.set_threshold(slow_request_ms)
     # Imported here because the library of the storage engine would slow down `zkv --help`.
     from zkv.server.machine_nodes import check_nodes, settings_of
     from zkv.server.run import run_node, run_to_end
 
+    if check:
+        check_nodes(settings, nodes)
+        check_files(settings)
+        return
+    place = join_parent()
+    begin_logging(node_on(id, place.number), log_level, log_format)
+    SLOW_LOG.set_threshold(slow_request_ms)
     if place is ALONE:
         run_to_end(partial(check_nodes, settings, nodes))
     else:

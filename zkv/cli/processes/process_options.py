@@ -87,6 +87,15 @@ SlowOption = Annotated[
         help="Log requests that take this long; 0: none. A plain number means milliseconds.",
     ),
 ]
+CheckOption = Annotated[
+    bool, typer.Option("--check", help="Check the settings and the files that they name, and start nothing.")
+]
+WatchdogOption = Annotated[
+    float,
+    duration_option(
+        most=86_400, step="s", help="Kill the process if its event loop is stuck this long; 0: never. It needs Linux."
+    ),
+]
 SLOW_MS = 1_000
 
 
@@ -102,6 +111,19 @@ def current_log_level(context: typer.Context, config: Path | None, at_start: Log
         return _log_level(str(file_settings(context, config).get("log_level", "info")))
     except typer.BadParameter as error:
         raise StartError(error.message) from None
+
+
+def check_files(settings: CoordinatorSettings | NodeSettings) -> None:
+    """Raise ZkvError if the process could not use its key file, its audit log or its engine. This only reads."""
+    # Imported here because `zkv --help` needs neither ZeroMQ nor the storage engine.
+    from zkv.server.audit import check_writable
+    from zkv.server.exposure import use_keys
+    from zkv.storage.open_engine import select_kind
+
+    use_keys(settings.keys)
+    check_writable(settings.audit_log)
+    if settings.engine != "auto":
+        select_kind(settings.data / "rows", settings.engine)
 
 
 def check_settings(settings: CoordinatorSettings | NodeSettings) -> None:

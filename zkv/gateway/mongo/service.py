@@ -6,10 +6,9 @@ from functools import partial
 from typing import Final
 
 from zkv.client.aio import AsyncClient, seen_time
-from zkv.errors import StartError
 from zkv.gateway import limits
 from zkv.gateway.access.access import Access
-from zkv.gateway.listeners import ANY_ADDRESS
+from zkv.gateway.listeners import advertised_names
 from zkv.gateway.mongo.background_jobs import keep_tidy
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.computed_collections import documents_for_worker
@@ -48,19 +47,7 @@ class MongoService:
         has_test_commands: bool = False,
         temporary_bytes: int | None = None,
     ) -> None:
-        listeners = [listener for listener in listeners if listener not in mongos]
-        names = advertised or listeners
-        if len(names) != len(listeners):
-            raise StartError(
-                f"{len(names)} advertised addresses for {len(listeners)} of --mongo",
-                advice="give one --advertise for each address",
-            )
-        if any(name.host in ANY_ADDRESS for name in names):
-            raise StartError(
-                "drivers cannot connect to an address that means all interfaces",
-                advice="give --advertise HOST:PORT, as clients reach this gateway",
-            )
-        self._addresses = dict(zip(listeners, map(str, names), strict=True))
+        self._addresses = advertised_names(listeners, mongos, advertised)
         replica_set = ReplicaSet(client, list(self._addresses.values()), list(map(str, mongos)))
         fail_points = FailPoints() if has_test_commands else None
         access = access or Access()

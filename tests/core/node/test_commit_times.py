@@ -5,17 +5,26 @@ from msgspec.structs import replace
 
 from tests.core.node.requests import read, rows, write
 from tests.core.node.shard_clocks import transfer_to
-from tests.core.node.three_nodes import CLUSTER, SHARD, Trio
+from tests.core.node.three_nodes import CLUSTER, RIGHT, SHARD, Trio
+from tests.core.node.users import POLICY, TOKEN, adopt
+from tests.core.shard.atomic_groups import atomic_group
+from zkv import limits
 from zkv.core.commit_times import later_by, time_at
 from zkv.core.formats.documents import DOCUMENTS
+from zkv.core.node.times.node_clock import NodeClock
+from zkv.core.protocol.access_messages import UserRequest
 from zkv.core.protocol.frames import TimedRequestFrame
-from zkv.core.protocol.messages import HeartbeatAck
+from zkv.core.protocol.messages import HeartbeatAck, PromoteReplica
 from zkv.core.shard.changefeed.messages import Changes
 from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
-from zkv.core.shard.commands import Put, PutIf, Reason, Written
+from zkv.core.shard.commands import MAJORITY, Put, PutIf, Reason, Written
+from zkv.core.shard.read_views.messages import PauseWrites, WritesPaused
+from zkv.core.shard.recovery import RECOVERY_STEP
+from zkv.core.shard.transactions.records import CommitShard, Participant, TransactionId, masked
 from zkv.wire import codec
 
 WALL_MS = 1_800_000_000_000
+TRANSACTION = TransactionId(bytes(5) + b"aclient id!", 100)
 
 
 class Timed(Trio):
@@ -116,3 +125,105 @@ def test_shard_without_a_stream_logs_no_tick_and_refuses_a_seek():
     found, refused = shard.send(read(b"b"), poll(since=time), time=time, read_time=time)
     shard.pass_ms(1_200, 20)
     assert (rows(found), refused.reason, log.last_index) == ((None,), Reason.HISTORY_GONE, last)
+
+
+def test_read_on_full_disks_is_before_the_writes_of_the_next_leader():
+    shard = Timed()
+    shard.send(poll())
+    for machine in shard.machines.values():
+        machine.node.set_disk_state(full=True)
+    shard.pass_ms(1_000, 20)
+    time = later_by(shard.node.clock.highest, 2_000)
+    assert rows(shard.send(read(b"a"), read_time=time)[0]) == (None,)
+    for machine in shard.machines.values():
+        machine.node.set_disk_state(full=False)
+    shard.crash(shard.name)
+    assert shard.send(write(1, Put(b"a", b"")), to=shard.leader())[0].times[1] > time
+
+
+def with_lock():
+    """Return a watched shard with a prepared write of "a", and a read time. The commit shard keeps no changes."""
+    shard = Timed()
+    shard.split(b"m")
+    shard.send(replace(poll(), range_version=2))
+    home = CommitShard(1, b"z", 100, 1)
+    shard.send(atomic_group(1, SHARD, 2, 5_000, TRANSACTION.client, 1, 1, MAJORITY, False, (Put(b"a", b""),), home))
+    return shard, later_by(shard.node.clock.highest, 2_000)
+
+
+def commit():
+    head = (2, RIGHT, 2, 5_000, *TRANSACTION, 1, MAJORITY, False)
+    return atomic_group(*head, (Put(b"z", b""),), None, (Participant(1, b"a", b"b"),))
+
+
+def locked_read():
+    return replace(read(b"a"), range_version=2)
+
+
+@pytest.mark.parametrize("is_snapshot", [False, True])
+def test_transaction_that_a_read_has_missed_is_later_under_the_next_leader(is_snapshot):
+    shard, time = with_lock()
+    if is_snapshot:
+        pauses = [PauseWrites(one, one, 2, 400, 7) for one in (SHARD, RIGHT)]
+        assert list(map(type, shard.send(*pauses, read_time=time))) == [WritesPaused] * 2
+    else:
+        assert rows(shard.send(locked_read(), read_time=time)[0]) == (None,)
+    shard.machines[shard.name].paused = True
+    others = shard.others(shard.name)
+    shard.run(lambda: any(shard.leads(name, RIGHT) for name in others))
+    assert shard.send(commit(), to=others[0])[0].times[100] > time
+
+
+@pytest.mark.parametrize("is_commit", [False, True])
+def test_read_of_a_locked_key_waits_only_for_the_proposed_commit_of_that_transaction(is_commit):
+    shard, _ = with_lock()
+    shard.send(locked_read(), read_time=shard.node.clock.highest)
+    shard.slow_disks(True)
+    shard.send(commit() if is_commit else replace(write(1, Put(b"y", b"")), shard=RIGHT, range_version=2))
+    replies = shard.send(locked_read(), read_time=shard.node.clock.highest)
+    assert list(map(rows, replies)) == ([] if is_commit else [(None,)])
+
+
+def test_pause_is_refused_while_another_one_prevents_its_tick():
+    shard = Timed()
+    shard.send(PauseWrites(1, SHARD, 1, 400, 7))
+    [reply] = shard.send(PauseWrites(2, SHARD, 1, 400, 8), read_time=shard.node.clock.highest)
+    assert reply.reason == Reason.UNAVAILABLE
+
+
+def test_pause_that_needs_a_tick_masks_the_transactions_of_other_users(monkeypatch):
+    shard, time = with_lock()
+    adopt(shard, shard.name, POLICY)
+    monkeypatch.setattr(shard.node.access, "admitted", lambda user, group, *_: group)  # as for the user of an app
+    frame = TimedRequestFrame(CLUSTER, 1, (PauseWrites(1, SHARD, 2, 400, 7),), True, 1, time)
+    shard.machines[shard.name].inbox.append(codec.encode(UserRequest(TOKEN, frame)))
+    assert shard.send()[0].prepared == ((masked(TRANSACTION), 1),)
+
+
+def test_recovered_shard_continues_after_the_times_that_it_has_lost():
+    shard = Timed()
+    left = shard.others(shard.name)[0]
+    [start] = shard.send(poll())
+    shard.cut(shard.name, left)
+    lost = shard.send(write(1, Put(b"a", b"")), time=time_at(WALL_MS + 50_000))[0].times[1]
+    for name in shard.others(left):
+        shard.crash(name, empty=True)
+    shard.pass_ms(3_000, 50)
+    node = shard.machines[left].node
+    node.from_coordinator(HeartbeatAck(0, True, WALL_MS, shard.node.clock.highest))
+    replica = node.host.hosted[SHARD].replica
+    command = PromoteReplica(1, SHARD, replica.id, replica.membership.version + RECOVERY_STEP)
+    shard.run(lambda: node.from_coordinator(command) or shard.leads(left), step_ms=50)
+    time = shard.send(write(2, Put(b"b", b"")), to=left)[0].times[2]
+    assert time > lost
+    assert [one for one, _ in shard.send(poll(start.position), to=left)[0].times] == [time]
+
+
+def test_silent_connections_are_forgotten():
+    clock, silent, active = NodeClock(), ("", b"1"), ("", b"2")
+    clock.on_request(silent, 1, 0)
+    for now_ms in (0, limits.DEADLINE_MS_MAX - 1, limits.DEADLINE_MS_MAX):
+        assert silent in clock.read_times
+        clock.on_request(active, 1, 0)
+        clock.on_heartbeat_ack(HeartbeatAck(0, True, WALL_MS), now_ms)
+    assert (silent in clock.read_times, active in clock.read_times) == (False, True)

@@ -1,17 +1,20 @@
 """The highest commit time that a client has seen, which it passes on with each request (rule 95)."""
 
+from contextlib import AbstractContextManager, nullcontext
+
 
 class SeenTime:
-    """The times in a client's frames. Any thread may use them.
+    """The times in a client's frames. An owner with several threads sets `lock`, so that no time goes back.
 
     - `received` is the highest time of a reply. It is 0, and frames have no times, until the map has `documents`.
     - `read_time` is the highest time that was given to `follow`. Nodes ignore it while it is too far ahead (rule 98).
       A node that has followed a time returns it, so `received` shows that.
     """
 
-    __slots__ = ("read_time", "received")
+    __slots__ = ("lock", "read_time", "received")
 
     def __init__(self) -> None:
+        self.lock: AbstractContextManager[object] = nullcontext()
         self.received = 0
         self.read_time = 0
 
@@ -23,9 +26,11 @@ class SeenTime:
     def note(self, time: int) -> None:
         """Make the client's further commits later than `time`."""
         if time > self.received:
-            self.received = time
+            with self.lock:
+                self.received = max(self.received, time)
 
     def follow(self, time: int) -> None:
         """As `note`. In shards that keep changes, further reads also see all commits up to `time` (rule 96)."""
         if time > self.read_time:
-            self.read_time = time
+            with self.lock:
+                self.read_time = max(self.read_time, time)

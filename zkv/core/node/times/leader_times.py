@@ -4,16 +4,15 @@ Keys are closed up to a time if no further entry can give them a commit or a pre
 """
 
 from bisect import bisect_left
-from collections.abc import Container, Sequence
+from collections.abc import Container
 from typing import Final, NamedTuple, cast
 
 from zkv.core.commit_times import later_by, time_at
 from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
-from zkv.core.node.pending_requests import PendingWrite
+from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
 from zkv.core.node.times.node_clock import NodeClock
 from zkv.core.raft.messages import Entry, EntryKind
-from zkv.core.raft.ready import EntryId
 from zkv.core.shard.atomic_batch import CHANGING_ROWS, Append, AppendLarge, AtomicGroup, DeleteOnward, PutBlock
 from zkv.core.shard.commands import Put
 from zkv.core.shard.descriptor import members_of
@@ -21,6 +20,7 @@ from zkv.core.shard.expiry.records import Expire
 from zkv.core.shard.records import TIMED, ClockedBatch, TimedBatch, decode_timed_batch, encode
 from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shard.transactions.records import TransactionId
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.staged_names import final_name
 from zkv.ids import ShardId, TableId
@@ -31,19 +31,28 @@ _REMEMBERED_MAX: Final = 256
 _WITH_FURTHER_KEYS: Final = frozenset({Append, AppendLarge, DeleteOnward, PutBlock})
 
 Hosted = LocalReplica[ShardStateMachine]
-Spans = Sequence[tuple[bytes, bytes]] | None  # ranges [start, end) of user keys; None: the whole shard
+Subject = list[tuple[bytes, bytes]] | TransactionId  # ranges [start, end) of user keys, or the commit of a transaction
+
+
+class _Tick(NamedTuple):
+    index: int
+    term: int
+    horizon: int
 
 
 class _Proposed(NamedTuple):
-    """The time of an entry that is not applied yet, and the keys that it can change, in order. None: any key."""
+    """An entry that is not applied yet. `keys` has the keys that it can change, in order. None: any key."""
 
     time: int
     keys: list[bytes] | None
+    commits: set[TransactionId]
 
-    def touches(self, spans: Spans) -> bool:
-        if spans is None or self.keys is None:
+    def touches(self, subject: Subject) -> bool:
+        if isinstance(subject, TransactionId):
+            return subject in self.commits
+        if self.keys is None:
             return True
-        for start, end in spans:
+        for start, end in subject:
             place = bisect_left(self.keys, start)
             if place < len(self.keys) and (not end or self.keys[place] < end):
                 return True
@@ -60,7 +69,7 @@ class LeaderTimes:
         self._host = host
         self._follower = follower
         self._paused = paused
-        self._ticks: dict[ShardId, EntryId] = {}
+        self._ticks: dict[ShardId, _Tick] = {}
         self._proposed: dict[tuple[ShardId, int, int], _Proposed] = {}
 
     def is_timed(self, machine: ShardStateMachine) -> bool:
@@ -80,15 +89,15 @@ class LeaderTimes:
             return encode(TimedBatch(clock, time, horizon, tuple(old_clients), tuple(groups)))
         return encode(groups if clock is None else ClockedBatch(clock, tuple(groups)))
 
-    def closed(self, hosted: Hosted, machine: ShardStateMachine, spans: Spans) -> int:
-        """Return up to which time these keys are closed. That also holds if another replica leads by now."""
+    def closed(self, hosted: Hosted, machine: ShardStateMachine, subject: Subject) -> int:
+        """Return up to which time the subject is closed. That also holds if another replica leads by now."""
         if not hosted.replica.is_current:
             return machine.times.last
         closed, log = min(self.clock.highest, machine.times.horizon), hosted.replica.log
         for entry in log.slice(log.applied, log.last_index):
             if entry.kind == EntryKind.BATCH and entry.payload[0] == TIMED:
                 proposed = self._summary(hosted.shard, entry)
-                if proposed.time < closed and proposed.touches(spans):
+                if proposed.time < closed and proposed.touches(subject):
                     closed = proposed.time
         return max(closed, machine.times.last)
 
@@ -100,13 +109,23 @@ class LeaderTimes:
             if horizon < max(time, min(later_by(time, half_ms), time_at(self.clock.wall_ms + half_ms))):
                 self._tick(hosted, machine)
 
-    def delays_read(self, hosted: Hosted, machine: ShardStateMachine, time: int, spans: Spans) -> bool:
-        """Whether a read must wait until these keys are closed up to `time`. A full disk must not stop reads."""
-        replica = hosted.replica
-        if time <= machine.times.last or replica.disk_full or replica.lacks_disk_quorum() or not self._may_log(machine):
+    def delays_read(self, hosted: Hosted, machine: ShardStateMachine, time: int, subject: Subject) -> bool:
+        """Whether a read must wait until its subject is closed up to `time`."""
+        if time <= machine.times.last or not self._may_log(machine):
             return False
         self.extend_horizon(hosted, machine, time)
-        return self.closed(hosted, machine, spans) < time
+        return self.closed(hosted, machine, subject) < time
+
+    def close_for_pause(self, hosted: Hosted, machine: ShardStateMachine, route: ReplyRoute) -> bool:
+        """Propose a tick if needed. Return whether the log, once applied, closes the shard up to the read time.
+
+        A shard that keeps no changes must be closed too, because it can commit the prepared writes of one that does.
+        """
+        time = self.clock.read_time(route)
+        if time <= machine.times.last or not self._may_log(machine):
+            return True
+        self.extend_horizon(hosted, machine, time)
+        return time <= max(machine.times.horizon, self._proposed_horizon(hosted))
 
     def demand_marks(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
         """Return whether a shard that keeps changes has its first mark. If not, propose the tick that adds it."""
@@ -115,18 +134,24 @@ class LeaderTimes:
         self._tick(hosted, machine)
         return False
 
-    def _tick(self, hosted: Hosted, machine: ShardStateMachine) -> None:
+    def _proposed_horizon(self, hosted: Hosted) -> int:
+        """Return the horizon of the leader's tick that is not applied yet, or 0."""
         replica, tick = hosted.replica, self._ticks.get(hosted.shard)
         if tick is not None and tick.term == replica.term and tick.index > replica.applied:
+            return tick.horizon
+        return 0
+
+    def _tick(self, hosted: Hosted, machine: ShardStateMachine) -> None:
+        if self._proposed_horizon(hosted) or not hosted.replica.is_current:
             return
-        if not replica.is_current or machine.merging.state.frozen is not None or hosted.shard in self._paused:
+        if machine.merging.state.frozen is not None or hosted.shard in self._paused:
             return
-        payload = encode(TimedBatch(None, self._time(machine), self._horizon(), (), ()))
-        entry = self._host.activate(hosted).propose(EntryKind.BATCH, payload)
+        batch = TimedBatch(None, self._time(machine), self._horizon(), (), ())
+        entry = self._host.activate(hosted).propose(EntryKind.BATCH, encode(batch))
         if entry is not None:
             if len(self._ticks) > len(self._host.hosted):
                 self._ticks.clear()
-            self._ticks[hosted.shard] = EntryId(entry.index, entry.term)
+            self._ticks[hosted.shard] = _Tick(entry.index, entry.term, batch.horizon)
 
     def _time(self, machine: ShardStateMachine) -> int:
         self.clock.follow(machine.times.last)
@@ -163,5 +188,7 @@ class LeaderTimes:
             writes = [one for group in batch.groups for one in group.operations if type(one) in CHANGING_ROWS]
             keys = sorted([one.key for one in cast(list[Put], writes)])
             is_exact = _WITH_FURTHER_KEYS.isdisjoint(map(type, writes))
-            self._proposed[name] = _Proposed(batch.time, keys if is_exact else None)
+            atomic = [group for group in batch.groups if isinstance(group, AtomicGroup)]
+            commits = {one.transaction(group.client) for group in atomic for one in group.batches if one.is_part}
+            self._proposed[name] = _Proposed(batch.time, keys if is_exact else None, commits)
         return self._proposed[name]

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
+from zkv import limits
 from zkv.core.cluster_clock import Reading
 from zkv.core.commit_times import later_by, time_at
 from zkv.core.protocol.features import COMMIT_TIMES
@@ -14,6 +15,7 @@ AHEAD_MS_MAX: Final = 60_000  # a client's time is ignored if it is further ahea
 # of heartbeats, so no client can make them run away.
 _EXCESS_MS_MAX: Final = 100
 _ROUTES_MAX: Final = 40_000
+_LAST_SWEEP: Final = (NodeId(""), b"last sweep")  # in `read_times`, the routes before it are silent since then
 
 
 class NodeClock:
@@ -35,6 +37,7 @@ class NodeClock:
         self.wall_ms = 0  # the cluster's time of day at the last `advance`; 0: the node has not learnt it yet
         self._offset_ms: int | None = None
         self._cluster_highest = 0
+        self._sweep_at_ms = 0
 
     def on_heartbeat_ack(self, ack: HeartbeatAck, now_ms: int) -> None:
         """Take the cluster's time of day and its highest time from the coordinator."""
@@ -43,6 +46,9 @@ class NodeClock:
             self._offset_ms, self._cluster_highest = ack.wall_ms - now_ms, ack.time
             self.follow(ack.time)
             self.advance(now_ms)
+        if now_ms >= self._sweep_at_ms:
+            self._sweep_at_ms = now_ms + limits.DEADLINE_MS_MAX
+            self._forget_silent_routes()
 
     def advance(self, now_ms: int) -> int:
         """Follow the cluster's time of day, and return `highest`."""
@@ -66,10 +72,21 @@ class NodeClock:
             del routes[next(iter(routes))]  # it is silent for the longest time
         routes[route] = read_time
 
+    def read_time(self, route: tuple[NodeId, bytes]) -> int:
+        """Return the time up to which the reads of this connection must see all commits, or 0."""
+        return min(self.read_times.get(route, 0), self.highest)
+
     def is_known_to(self, peer: NodeId) -> bool:
         """Whether the peer can decode messages and entries with times."""
         protocol = self.protocol_of(peer)
         return protocol >= COMMIT_TIMES.since if protocol else self.is_agreed
+
+    def _forget_silent_routes(self) -> None:
+        """Forget the connections whose requests have all timed out. A node does not learn that one has closed."""
+        routes = list(self.read_times)
+        first = routes.index(_LAST_SWEEP) + 1 if _LAST_SWEEP in self.read_times else 0
+        self.read_times = {route: self.read_times[route] for route in routes[first:]}
+        self.read_times[_LAST_SWEEP] = 0
 
     def _limit(self) -> int:
         wall_ms = self.wall_ms

@@ -10,16 +10,15 @@ from typing import NamedTuple
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.refusals import reject_reason
-from zkv.core.node.times.leader_times import Hosted, LeaderTimes, Spans
+from zkv.core.node.times.leader_times import Hosted, LeaderTimes, Subject
 from zkv.core.raft.replica import Role
 from zkv.core.shard.commands import EFFECT_NONE, ReadGroup, Reason, Rejected, ScanGroup
-from zkv.core.shard.read_views.messages import PauseWrites
 from zkv.core.shard.request_groups import GroupReply, LeaderGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 
 
 class _Waiting(NamedTuple):
-    group: LeaderGroup
+    group: ReadGroup | ScanGroup
     route: ReplyRoute
     time: int
     deadline_ms: int
@@ -44,10 +43,9 @@ class TimedReads:
 
     def delays(self, hosted: Hosted, machine: ShardStateMachine, group: LeaderGroup, route: ReplyRoute) -> bool:
         """Keep the request and return True if it is a read that must wait."""
-        if not machine.history.keep_ms or not isinstance(group, (ReadGroup, ScanGroup, PauseWrites)):
+        if not machine.history.keep_ms or not isinstance(group, (ReadGroup, ScanGroup)):
             return False
-        clock = self._times.clock
-        time = min(clock.read_times.get(route, 0), clock.highest)
+        time = self._times.clock.read_time(route)
         if not time or not self._times.is_timed(machine):
             return False
         self.latest = max(self.latest, time)
@@ -86,7 +84,7 @@ class TimedReads:
         for read in waiting:
             self._refuse(read, Reason.UNAVAILABLE, why)
 
-    def _must_wait(self, hosted: Hosted, machine: ShardStateMachine, group: LeaderGroup, time: int) -> bool:
+    def _must_wait(self, hosted: Hosted, machine: ShardStateMachine, group: ReadGroup | ScanGroup, time: int) -> bool:
         if time <= machine.times.last or reject_reason(group, hosted, machine) is not None:
             return False
         return self._times.delays_read(hosted, machine, time, _spans_of(group))
@@ -95,7 +93,7 @@ class TimedReads:
         self._reply(read.route, Rejected(read.group.id, reason, EFFECT_NONE, detail))
 
 
-def _spans_of(group: LeaderGroup) -> Spans:
+def _spans_of(group: ReadGroup | ScanGroup) -> Subject:
     if isinstance(group, ReadGroup):
         return [(key, key + b"\0") for key in group.keys]
-    return [(group.start, group.end)] if isinstance(group, ScanGroup) else None
+    return [(group.start, group.end)]

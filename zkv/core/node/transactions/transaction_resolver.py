@@ -239,7 +239,7 @@ class TransactionResolver:
             return
         if read_time and question.transaction not in hosted.machine.transactions.commits:
             self._times.clock.follow(read_time)
-            if self._times.delays_read(hosted, hosted.machine, read_time, None):
+            if self._times.delays_read(hosted, hosted.machine, read_time, question.transaction):
                 return  # the question will be repeated
         replica = self._host.activate(hosted)
         replica.wake()

@@ -3,7 +3,7 @@
 from tests.mutants.mutant import Edit, Mutant
 
 _KINDS = ("crossed", "stream times", "split", "merge", "gateway kill", "wrong clock")
-_PAGE = "core/shard/changefeed/timed_page"
+_PAGE = "core/node/changefeeds/timed_page"
 _FEED = "documents/store/change_streams/merged_feed"
 
 

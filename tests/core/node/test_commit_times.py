@@ -133,7 +133,7 @@ def test_read_on_full_disks_is_before_the_writes_of_the_next_leader():
     for machine in shard.machines.values():
         machine.node.set_disk_state(full=True)
     shard.pass_ms(1_000, 20)
-    time = later_by(shard.node.clock.highest, 2_000)
+    shard.name, time = shard.leader(), time_at(WALL_MS + 30_000)
     assert rows(shard.send(read(b"a"), read_time=time)[0]) == (None,)
     for machine in shard.machines.values():
         machine.node.set_disk_state(full=False)
@@ -168,6 +168,7 @@ def test_transaction_that_a_read_has_missed_is_later_under_the_next_leader(is_sn
         assert list(map(type, shard.send(*pauses, read_time=time))) == [WritesPaused] * 2
     else:
         assert rows(shard.send(locked_read(), read_time=time)[0]) == (None,)
+    assert shard.node.host.hosted[RIGHT].machine.times.horizon >= time
     shard.machines[shard.name].paused = True
     others = shard.others(shard.name)
     shard.run(lambda: any(shard.leads(name, RIGHT) for name in others))

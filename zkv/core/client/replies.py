@@ -153,7 +153,11 @@ class ReplyHandler:
             part, count = attempt.spans[0]
             if len(part.request.items) > 1:
                 self._window.note_rows(part.request, reply.rows[:count])
-        self._results.group_done(attempt, results, info, reply.times if type(reply) is TimedWritten else None)
+        if type(reply) is TimedWritten:
+            self._seen.on_commits(reply.times.values())
+            self._results.group_done(attempt, results, info, reply.times)
+        else:
+            self._results.group_done(attempt, results, info)
         return True
 
     def _need_pieces(self, attempt: Attempt, now_ms: int) -> bool:

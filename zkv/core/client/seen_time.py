@@ -1,5 +1,6 @@
 """The highest commit time that a client has seen, which it passes on with each request (rule 95)."""
 
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, nullcontext
 
 
@@ -9,12 +10,14 @@ class SeenTime:
     - `received` is the highest time of a reply. It is 0, and frames have no times, until the map has `documents`.
     - `read_time` is the highest time that was given to `follow`. Nodes ignore it while it is too far ahead (rule 98).
       A node that has followed a time returns it, so `received` shows that.
+    - `on_commits` gets the times of the client's acknowledged commits.
     """
 
-    __slots__ = ("lock", "read_time", "received")
+    __slots__ = ("lock", "on_commits", "read_time", "received")
 
     def __init__(self) -> None:
         self.lock: AbstractContextManager[object] = nullcontext()
+        self.on_commits: Callable[[Iterable[int]], object] = bool
         self.received = 0
         self.read_time = 0
 

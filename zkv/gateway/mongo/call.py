@@ -131,7 +131,8 @@ class Gateway:
 
     def __post_init__(self) -> None:
         self.store, self.store_without_users = self.store.acting_for(NO_RIGHTS), self.store.acting_for(ALL_RIGHTS)
-        self.times = ReplyTimes(self.seen, self.replica_set.number)
+        self.times = ReplyTimes(self.seen, self.replica_set.number, self.store.own_commits)
+        self.store.own_commits.has_other_gateways = lambda: self.replica_set.has_others
         self.replica_set.on_join = self.times.avoid_gateways
         self.store.sessions.on_repetition = self._note_repetition
         memory = memory_shares()

@@ -32,6 +32,7 @@ from zkv.documents.store.changes.cluster_time import (
     stamp_of,
     timestamp_of,
 )
+from zkv.documents.store.changes.own_commits import OwnCommits
 from zkv.documents.store.layout.keys import CATALOGUE_NAMES, is_in_bucket
 from zkv.gateway.mongo.raw_replies import RawDocument
 from zkv.net import machine
@@ -75,7 +76,9 @@ def _causes_no_event(request: Request[Any]) -> bool:
 class ReplyTimes:
     """Gives the times of one gateway. `seen` is that of its client, and `number` its random number."""
 
-    def __init__(self, seen: SeenTime, number: int) -> None:
+    def __init__(self, seen: SeenTime, number: int, own: OwnCommits) -> None:
+        seen.on_commits = own.add
+        self._own = own
         self._seen = seen
         self._number = number
         self._tag = number % _TAGS
@@ -112,6 +115,7 @@ class ReplyTimes:
         latest = marked(seen, OF_CLUSTER) if seen > EARLIEST else reading_time(int(machine.wall_s() * 1_000))
         if time > latest:
             time = marked(seen, OF_GATEWAY) if time % SPACING == OF_GATEWAY else latest
+        self._own.add((time, latest))
         return {
             "$clusterTime": RawDocument(_BEFORE_TIME + _TIME.pack(latest) + _AFTER_TIME),
             "operationTime": timestamp_of(time or min(latest, reading_time(wall_ms_at(latest)))),

@@ -108,6 +108,7 @@ class ReplicaSet:
         self._client = client
         self._addresses = addresses
         self.number = int.from_bytes(machine.token_bytes(8), "big")
+        self.has_others = True  # whether another gateway runs, or the rows have not been read yet
         self.on_join: Callable[[set[int]], None] | None = None
         name = GATEWAY_FOLLOWS_POINTERS + GATEWAY_MARK + b"%016x" % self.number
         rows = {GATEWAY_MEMBERS + name: addresses, GATEWAY_ROUTERS + name: routers}
@@ -153,6 +154,7 @@ class ReplicaSet:
         await self._presence.announce()
         await self._listing.announce()
         rows = await self._presence.read(GATEWAYS)
+        self.has_others = any(row.key not in self._own_keys and not row.key.startswith(GATEWAY_LIST) for row in rows)
         topology = topology_of(rows, self._addresses, self._list_prefix)
         if topology.primary in self._addresses:  # the row is left from a process that crashed at this address
             await self._take_over(topology.election)

@@ -9,16 +9,26 @@ from typing import Final
 
 from zkv.core.client.changefeeds.changefeed import ChangeBatch
 from zkv.core.client.changefeeds.cursor import decode_cursor
+from zkv.core.client.steps import TimeLimited
+from zkv.core.formats.apps import app_of
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.changefeed.records import position_of
 from zkv.documents.meter import each
 from zkv.documents.store.catalogue.catalogue import rows_with_prefix
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.change_streams.merged_feed import lacks_times
 from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.release_0_6.checkpoints import start_at_checkpoint
 from zkv.documents.store.change_streams.release_0_6.start_now import start_without_times
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
-from zkv.documents.store.changes.cluster_time import earliest_meant, is_commit_time, is_reading_time, time_after
+from zkv.documents.store.changes.cluster_time import (
+    OF_READ,
+    earliest_meant,
+    is_commit_time,
+    is_reading_time,
+    marked,
+    time_after,
+)
 from zkv.documents.store.changes.collection_event_notes import name_at
 from zkv.documents.store.changes.feed import RowFeed, feed_after, position_at, present_position
 from zkv.documents.store.changes.reused_names import watch_row
@@ -30,6 +40,7 @@ from zkv.documents.store.layout.retention_times import KEEP_CHANGES_S
 from zkv.errors import HistoryGone, NoSuchTable, TableExists, ZkvError
 
 _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
+_RESOLVE_MS: Final = 2_000  # after this time, a stream repeats events rather than wait for a shard
 
 
 def start_now(state: StoreState, scope: Scope, prefix: bytes) -> Steps[ResumeToken]:
@@ -68,6 +79,25 @@ def start_at(state: StoreState, scope: Scope, time: int) -> Steps[ResumeToken]:
         "the changes since that time are not kept: no change stream had run on these collections by then, "
         "or the shards have dropped them"
     )
+
+
+def after_own_commits(state: StoreState, token: ResumeToken, time: int) -> Steps[ResumeToken]:
+    """Move a token that lies before the `time` of a reply to the first commit that may have followed that reply."""
+    earlier = state.catalogue.clock.own_commits.before(time) if 0 < token.time < time else None
+    if not earlier:
+        return token
+    feed, end_ms = feed_after(token.prefix, token.cursor), state.environment().now_ms + _RESOLVE_MS
+    first = max(token.time, marked(time, OF_READ))
+    with suppress(HistoryGone):  # the stream reports it
+        while state.environment().now_ms < end_ms:
+            batch: ChangeBatch = yield TimeLimited(feed.next_request(until=first), _RESOLVE_MS / 1_000)
+            changes = [one for one in each(batch.changes) if not app_of(one.key)]
+            if lacks_times(feed, changes):
+                break
+            first = min([first, *[one.time for one in changes if one.time >= token.time and one.time not in earlier]])
+            if feed.resolved >= first:
+                return token._replace(time=first)
+    return token
 
 
 def register_stream(state: StoreState, scope: Scope, prefix: bytes) -> Steps[None]:

@@ -29,7 +29,7 @@ from zkv.documents.store.change_streams.release_0_6.bucket_order import BucketOr
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
 from zkv.documents.store.change_streams.rights_after_rename import ProvenNames
 from zkv.documents.store.change_streams.row_events import Event
-from zkv.documents.store.change_streams.start import register_stream, start_at, start_now
+from zkv.documents.store.change_streams.start import after_own_commits, register_stream, start_at, start_now
 from zkv.documents.store.change_streams.time_order import TimeOrder
 from zkv.documents.store.changes.cluster_time import reading_time, timestamp_of
 from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME, SHARD
@@ -323,10 +323,11 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
         yield from register_stream(state, scope, prefix)
     else:
         if isinstance(start, int):
-            start = yield from start_at(state, scope, start)
+            start = yield from after_own_commits(state, (yield from start_at(state, scope, start)), start)
         is_limited = start.prefix and not state.catalogue.authority.may(Right.READ, ALL_DOCUMENTS)
         if is_limited and not (yield from _present(state, start.prefix, scope.namespace))[0]:
             raise other_collection()
+    state.catalogue.clock.own_commits.is_wanted = True
     return ChangeStream(state, options, start)
 
 

@@ -13,6 +13,7 @@ from typing import Final
 from bson import Timestamp
 
 from zkv.core.commit_times import SPACING, later_by, time_at
+from zkv.documents.store.changes.own_commits import OwnCommits
 from zkv.documents.store.layout import limits
 
 OF_READ: Final = 17
@@ -28,9 +29,10 @@ _OF_READING: Final = 1_000_000
 class Clock:
     """Gives the stamps that identify the notes of one process, and says when its streams register again."""
 
-    __slots__ = ("_last", "_registered")
+    __slots__ = ("_last", "_registered", "own_commits")
 
     def __init__(self) -> None:
+        self.own_commits = OwnCommits()
         self._last = 0
         self._registered: dict[bytes, int] = {}  # when, the oldest first
 

@@ -10,6 +10,7 @@ from tests.cluster.full_disks import shows_full
 from tests.cluster.waits import wait_until
 from tests.small_disk import SmallDisk
 from zkv import limits
+from zkv.documents.store.changes.cluster_time import is_reading_time, stamp_of
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
@@ -44,3 +45,23 @@ def test_programs_go_on_and_free_the_space(small_disk: SmallDisk) -> None:
         cluster.kill("gateway1")
         cluster.start("gateway1")
         assert users.count_documents({}) == 1
+
+
+def test_watched_collection_is_read_but_no_stream_begins_at_that_time(small_disk: SmallDisk) -> None:
+    with (
+        Cluster(nodes=1, gateways=1, data=small_disk.path / "data") as cluster,
+        pymongo.MongoClient[dict[str, Any]](cluster.mongo_uri) as mongo,
+    ):
+        shop = mongo.shop
+        shop.users.insert_one({"_id": 1})
+        shop.users.watch().close()
+        small_disk.fill(left=0)
+        wait_until(lambda: shows_full(cluster, "node1"), "the node reports a full disk")
+
+        def is_refused() -> bool:
+            reply = shop.command("find", "users")
+            assert reply["cursor"]["firstBatch"] == [{"_id": 1}]
+            return is_reading_time(stamp_of(reply["operationTime"]))
+
+        wait_until(is_refused, "the time of a read is above the shard's horizon")
+        assert shop.command("find", "users", readConcern={"level": "snapshot"})["cursor"]["firstBatch"] == [{"_id": 1}]

@@ -127,20 +127,6 @@ def test_shard_without_a_stream_logs_no_tick_and_refuses_a_seek():
     assert (rows(found), refused.reason, log.last_index) == ((None,), Reason.HISTORY_GONE, last)
 
 
-def test_read_on_full_disks_is_before_the_writes_of_the_next_leader():
-    shard = Timed()
-    shard.send(poll())
-    for machine in shard.machines.values():
-        machine.node.set_disk_state(full=True)
-    shard.pass_ms(1_000, 20)
-    shard.name, time = shard.leader(), time_at(WALL_MS + 30_000)
-    assert rows(shard.send(read(b"a"), read_time=time)[0]) == (None,)
-    for machine in shard.machines.values():
-        machine.node.set_disk_state(full=False)
-    shard.crash(shard.name)
-    assert shard.send(write(1, Put(b"a", b"")), to=shard.leader())[0].times[1] > time
-
-
 def with_lock():
     """Return a watched shard with a prepared write of "a", and a read time. The commit shard keeps no changes."""
     shard = Timed()
@@ -228,3 +214,17 @@ def test_silent_connections_are_forgotten():
         clock.on_request(active, 1, 0)
         clock.on_heartbeat_ack(HeartbeatAck(0, True, WALL_MS), now_ms)
     assert (silent in clock.read_times, active in clock.read_times) == (False, True)
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_read_on_full_disks_needs_no_log_and_says_that_it_has_no_promise(is_forwarded):
+    (shard, _), time, frames = with_lock(), time_at(WALL_MS + 30_000), []
+    for machine in shard.machines.values():
+        machine.node.set_disk_state(full=True)
+    shard.pass_ms(1_000, 20)
+    leader = shard.leader()
+    log = shard.machines[leader].node.host.hosted[SHARD].replica.log
+    last = log.last_index
+    shard.watch = lambda _, turn: frames.extend(frame for _, frame in turn.answers)
+    [reply] = shard.send(locked_read(), read_time=time, to=shard.others(leader)[0] if is_forwarded else leader)
+    assert (rows(reply), frames[0].unpromised, log.last_index) == ((None,), time, last)

@@ -84,7 +84,7 @@ class ReplyHandler:
         """
         self._map_cache.version_seen(message.map_version, address, now_ms)
         if type(message) is TimedReplyFrame:
-            self._seen.note(message.time)
+            self._seen.note(message.time, message.unpromised)
         attempts = self._in_flight.attempts
         sent_ms, of_holder = now_ms, 0
         for reply in message.replies:

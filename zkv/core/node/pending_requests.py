@@ -50,7 +50,8 @@ def to_clients(
         if route.node:
             continue
         if route in clock.read_times:
-            frames.append((route.origin, TimedReplyFrame(map_version, me, tuple(answers.pop(route)), clock.highest)))
+            frame = TimedReplyFrame(map_version, me, tuple(answers.pop(route)), clock.highest, clock.unpromised)
+            frames.append((route.origin, frame))
         else:
             frames.append((route.origin, ReplyFrame(map_version, me, tuple(answers.pop(route)))))
     return frames
@@ -96,7 +97,7 @@ def add_to_peers(
     messages: list[tuple[NodeId, PeerMessage]] = []
     for route, own in replies.items():
         if route in clock.read_times:
-            messages.append((route.node, TimedForwardReply(route.origin, tuple(own), clock.highest)))
+            messages.append((route.node, TimedForwardReply(route.origin, tuple(own), clock.highest, clock.unpromised)))
         else:
             messages.append((route.node, ForwardReply(route.origin, tuple(own))))
     messages += to_leaders(forwards, shard_map.version if shard_map is not None else 0, users, clock)

@@ -51,9 +51,13 @@ class ReplyFrame(Message, tag=2, frozen=True, gc=False):
 
 
 class TimedReplyFrame(ReplyFrame, tag=5, frozen=True, gc=False):
-    """The replies to TimedRequestFrames. No commit that they show is later than `time`."""
+    """The replies to TimedRequestFrames. No commit that they show is later than `time`.
+
+    A read with a read time up to `unpromised` may have missed an earlier commit.
+    """
 
     time: Time
+    unpromised: Time = 0
 
 
 class Forward(Message, tag=25, frozen=True, gc=False):
@@ -85,9 +89,10 @@ class ForwardReply(Message, tag=26, frozen=True, gc=False):
 
 
 class TimedForwardReply(ForwardReply, tag=31, frozen=True, gc=False):
-    """The replies to a TimedForward, with the time for the TimedReplyFrame."""
+    """The replies to a TimedForward, with the times for the TimedReplyFrame."""
 
     time: Time
+    unpromised: Time = 0
 
 
 class ReplicaRemoved(Message, tag=27, frozen=True, gc=False):

@@ -61,7 +61,9 @@ class TimedStatus(TransactionStatus, tag=91, frozen=True, gc=False):
 
     - `commit_times`: of the committed transactions in `replies` and `commits`.
     - `read_times`: for `questions`. The reply UNDECIDED promises that the commit gets a later time (rule 96).
+    - `unpromised`: that promise does not hold for read times up to this one.
     """
 
     commit_times: tuple[tuple[TransactionId, Time], ...] = ()
     read_times: tuple[tuple[TransactionId, Time], ...] = ()
+    unpromised: Time = 0

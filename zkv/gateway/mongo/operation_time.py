@@ -27,6 +27,7 @@ from zkv.documents.store.changes.cluster_time import (
     OF_CLUSTER,
     OF_GATEWAY,
     OF_READ,
+    is_commit_time,
     marked,
     reading_time,
     stamp_of,
@@ -113,6 +114,8 @@ class ReplyTimes:
         """
         seen = self._seen.received
         latest = marked(seen, OF_CLUSTER) if seen > EARLIEST else reading_time(int(machine.wall_s() * 1_000))
+        if time <= self._seen.unpromised and not is_commit_time(time):  # a full disk, rule 96
+            time = 0
         if time > latest:
             time = marked(seen, OF_GATEWAY) if time % SPACING == OF_GATEWAY else latest
         self._own.add((time, latest))

@@ -181,6 +181,7 @@ class ClientFrames:
     def pass_on(self, message: ForwardReply) -> None:
         """Queue the replies to forwarded requests for their client."""
         if isinstance(message, TimedForwardReply):
+            self._clock.note_unpromised(message.unpromised)
             self._clock.follow(message.time)
         self._pending.answers.setdefault(ReplyRoute(_THIS_NODE, message.origin), []).extend(message.replies)
 

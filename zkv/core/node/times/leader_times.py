@@ -110,8 +110,12 @@ class LeaderTimes:
                 self._tick(hosted, machine)
 
     def delays_read(self, hosted: Hosted, machine: ShardStateMachine, time: int, subject: Subject) -> bool:
-        """Whether a read must wait until its subject is closed up to `time`."""
-        if time <= machine.times.last or not self._may_log(machine):
+        """Whether a read must wait until its subject is closed up to `time`. A full disk must not stop reads."""
+        if time <= machine.times.last:
+            return False
+        if hosted.replica.disk_full or hosted.replica.lacks_disk_quorum() or not self._may_log(machine):
+            if self.closed(hosted, machine, subject) < time:
+                self.clock.note_unpromised(time)
             return False
         self.extend_horizon(hosted, machine, time)
         return self.closed(hosted, machine, subject) < time

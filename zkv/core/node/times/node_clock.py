@@ -22,6 +22,7 @@ class NodeClock:
     """The time that a node puts into log entries and replies. It never comes from the machine's own clock (rule 98).
 
     - `highest` never falls. No commit that the node has applied is later.
+    - `unpromised` is the highest read time that a shard could not promise. Replies pass it on (rule 96).
     - `is_agreed`: the coordinator's last reply had a time, so all processes know commit times.
     - `read_times` has the connections whose clients know commit times, each with the time that its reads must reach.
 
@@ -30,6 +31,7 @@ class NodeClock:
 
     def __init__(self) -> None:
         self.highest = 0
+        self.unpromised = 0
         self.is_agreed = False
         self.read_times: dict[tuple[NodeId, bytes], int] = {}
         self.read_own: Callable[[], Reading | None] = lambda: None
@@ -60,6 +62,10 @@ class NodeClock:
     def follow(self, time: int) -> None:
         """Follow a time that comes from a node or a coordinator."""
         self.highest = max(self.highest, time)
+
+    def note_unpromised(self, time: int) -> None:
+        """Note that a read with this read time may have missed an earlier commit."""
+        self.unpromised = max(self.unpromised, time)
 
     def on_request(self, route: tuple[NodeId, bytes], time: int, read_time: int) -> None:
         """Note the times in a client's frame."""

@@ -134,9 +134,10 @@ class StatusSender:
         commits, releases = _take_some(self._commits, node), _take_some(self._releases, node)
         if not (questions or replies or commits or releases):
             return None
-        if (self._commit_times or self._read_times) and (node == self.me or self._clock.is_known_to(node)):
+        has_times = self._commit_times or self._read_times or self._clock.unpromised
+        if has_times and (node == self.me or self._clock.is_known_to(node)):
             times = _times_of([*replies, *commits], self._commit_times), _times_of(questions, self._read_times)
-            return TimedStatus(questions, replies, commits, releases, *times)
+            return TimedStatus(questions, replies, commits, releases, *times, self._clock.unpromised)
         return TransactionStatus(questions, replies, commits, releases)
 
     def nodes_of(self, table: TableId, key: bytes, *, all_voters: bool) -> Iterable[NodeId]:

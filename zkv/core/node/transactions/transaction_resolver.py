@@ -129,6 +129,7 @@ class TransactionResolver:
         times, read_times = {}, {}
         if isinstance(message, TimedStatus):
             times, read_times = dict(message.commit_times), dict(message.read_times)
+            self._times.clock.note_unpromised(message.unpromised)
         for question in message.questions:
             self._on_question(question, sender, read_times.get(question.transaction, 0))
         for reply in message.replies:

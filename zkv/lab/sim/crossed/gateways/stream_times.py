@@ -18,6 +18,7 @@ from zkv.core.client import admin
 from zkv.documents.errors import Code
 from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.changes.cluster_time import is_reading_time, stamp_of
 from zkv.documents.store.layout import keys
 from zkv.lab.loads.driver import DATABASE, Document, Driver
 from zkv.lab.loads.load import Scale, Step, expect, persist
@@ -91,7 +92,11 @@ class StreamTimes(Use, MongoLoad):
 
     async def _copy(self) -> None:
         with allowed(*DROPPED):
-            self._copies.append(await self._copy_of(self.rng.choice(NAMES)))
+            copy = await self._copy_of(self.rng.choice(NAMES))
+            if is_reading_time(stamp_of(copy.time)):  # a disk is full
+                self.counts["copies without a time"] += 1
+            else:
+                self._copies.append(copy)
 
     async def _copy_of(self, name: str) -> Copy:
         async with self.session() as session:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkv.client.client import connect
+from zkv.deploy.backup_service import update_backup_service
 from zkv.deploy.bundle import GATEWAY_PORTS
 from zkv.deploy.plan import RECORD, Machine, Plan
 from zkv.deploy.private_files import as_json, write_file
@@ -100,6 +101,8 @@ def install(plan: Plan, *, wait_s: float, force: bool) -> Iterator[str]:
             plan.record.started[role] = plan.digests[role]
             _save_record(plan)
             yield f"{'restarted' if is_running else 'started'} {unit}"
+    yield from update_backup_service(plan, _run)
+    _save_record(plan)
 
 
 def _save_record(plan: Plan) -> None:

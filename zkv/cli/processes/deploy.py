@@ -27,6 +27,10 @@ def init(
         Path, typer.Option("--dir", metavar="DIR", help="Directory for the bundles and the cluster's secrets.")
     ] = Path("zkv-cluster"),
     replace: Annotated[str, typer.Option(metavar="OLD", help="Let HOST take the place of this lost host.")] = "",
+    remove: Annotated[
+        list[str] | None,
+        typer.Option(metavar="OLD", help="Remove this host from the directory, after its nodes; repeatable."),
+    ] = None,
     tls_name: Annotated[
         list[str] | None,
         typer.Option(metavar="NAME", help="Further name in all certificates, as of a load balancer; repeatable."),
@@ -41,10 +45,14 @@ def init(
     """
     if find_spec("cryptography") is None:
         what = "cryptography, which makes the certificates, is not installed"
-        raise StartError(what, advice="run `pip install 'zkv[init]'`")
+        raise StartError(what, advice="run `pip install 'zkv[server]'`")
     from zkv.deploy.cluster_directory import FIRST_USER, PASSWORD_FILE, bundle_path, write_bundles
 
-    changes = write_bundles(directory, hosts or [], datetime.now(UTC), replaced=replace, tls_names=tls_name or [])
+    changes = write_bundles(
+        directory, hosts or [], datetime.now(UTC), replaced=replace, tls_names=tls_name or [], removed=remove or []
+    )
+    for name in remove or []:
+        print(f"removed {name} from the clients' addresses; if its nodes are still listed, see `zkv nodes drain`")
     for host, is_changed in changes.items():
         print(f"{'wrote' if is_changed else 'kept '} {bundle_path(directory, host)}: {', '.join(host.roles)}")
     if any(changes.values()):

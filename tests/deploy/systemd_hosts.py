@@ -26,6 +26,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
+import trustme
 
 from tests.cluster.waits import wait_until
 
@@ -67,6 +68,7 @@ chmod +x "$bin/zkv"
 }
 _REAL_PIP = {
     "image/bin/python3": f'#!/bin/sh\nexec {os.path.realpath(sys.executable)} "$@"\n',
+    "etc/ssl/certs/ca-certificates.crt": trustme.CA().cert_pem.bytes().decode(),  # the client of S3 needs at least one
     "etc/pip.conf": "[global]\nno-index = true\nfind-links = /image/wheels\n",
 }
 _UNITS = ("*.target", "systemd-journald.s*", "systemd-journald-dev-log.socket")

@@ -18,7 +18,7 @@ import pytest
 
 from tests.cluster.released_cluster import LAST_RELEASE, extract_files
 from tests.cluster.waits import wait_until
-from tests.deploy.systemd_hosts import OPERATOR, Site, empty_hosts
+from tests.deploy.systemd_hosts import OPERATOR, Host, Site, empty_hosts
 from tests.deploy.wheels import PROJECT_FILES, gather_wheels, present_source
 from tests.docs.pages import ROOT, blocks_of
 
@@ -31,8 +31,7 @@ AS_SERVICE = 'set -a; eval "$(grep -v ^OPTIONS= /etc/zkv/backups.env)"; PATH=/op
 
 
 def block(page: str, text: str, source: Path = ROOT) -> str:
-    (found,) = [one.code for one in blocks_of(source / "docs/operate" / page) if text in one.code]
-    return found
+    return next(one.code for one in blocks_of(source / "docs/operate" / page) if text in one.code)
 
 
 def step(text: str) -> None:
@@ -46,7 +45,7 @@ class Operator:
         self.site, self.stack = site, stack
         self.faults: list[str] = []
         self.app: list[subprocess.Popen[bytes]] = []
-        self.install_all = block("deploy.md", "|| break")
+        self.install_all = block("deploy.md", "install - <")
         shutil.copy(Path(__file__).with_name("ordering_app.py"), site.home)
         (site.home / "orders").touch()
 
@@ -100,12 +99,18 @@ class Operator:
         wait_until(has_point, "the service saves a point", within_s=60)
         return backups
 
+    def copy_packages(self, source: Host) -> None:
+        """Spare the other hosts the half minute in which pip would compile the same packages as on zkv1."""
+        for name in ("zkv2", "zkv3"):
+            subprocess.run(["cp", "-a", source.root / "opt", self.site[name].root], check=True)
+
     def set_up_last_release(self, source: Path, wheel: str) -> None:
         site, as_old = self.site, f"export PYTHONPATH={source} ZKV={wheel};"
-        init, _, *for_host, _ = block("deploy.md", "zkv init", source).splitlines()
+        init, _, pip, *for_host, _ = block("deploy.md", "zkv init", source).splitlines()
         # No load balancer needs the gateways' delay of ten seconds at each restart.
         for_host.append("ssh $host 'sed -i /^drain/d /etc/zkv/gateway.toml; systemctl kill -s KILL zkv-gateway'")
-        site.run(f"{as_old} {init}")
+        site.run(f"{as_old} {init}; host=zkv1; {pip}")
+        self.copy_packages(site["zkv1"])
         with ThreadPoolExecutor() as pool:
             list(pool.map(lambda name: site.run(f"{as_old} host={name}; {';'.join(for_host)}"), site))
         wait_until(lambda: "first-user" not in site["zkv1"].run("ls /srv/zkv/gateway"), "admin exists", within_s=120)
@@ -122,7 +127,8 @@ class Operator:
 
     def restart_all(self, script: str) -> None:
         restarted = re.findall(r"(?m)^restarted zkv-(\w+)", self.run(script))
-        assert sorted(restarted) == sorted(["backups", *3 * ["coordinator", "node", "gateway"]])
+        expected = ["backups", *3 * ["coordinator", "node", "gateway"]]
+        self.expect(sorted(restarted) == sorted(expected), f"the loop has restarted {restarted}")
         self.restart_app()
 
     @contextmanager
@@ -158,8 +164,10 @@ class Operator:
         failed = re.findall(r".*(?:WARNING|ERROR|Traceback).*", (self.site.home / "worker.log").read_text())
         self.expect(not failed, f"the worker has had failures: {failed}")
         self.site.close()
+        lost = self.site["zkv2"]
         for name in list(self.site):
             self.site.add(name)
+        self.copy_packages(lost)
 
     def check_the_new_cluster(self) -> None:
         self.restart_app()

@@ -111,8 +111,8 @@ def test_units_do_what_the_page_says(tmp_path: Path) -> None:
         wait_for_probe(site, "zkv1:7490/healthz")
         host.run("""echo 'log-level = "debug"' >> /etc/zkv/node.toml; systemctl reload zkv-node""")
         wait_for_line(host, "-u zkv-node -p info..info", "n1+2 SIGHUP: the log level is debug")
-        host.run("echo wrong >> /etc/zkv/node.toml; systemctl reload zkv-node")
-        wait_for_line(host, "-u zkv-node -p warning..warning", "the log level stays")
+        host.run("echo wrong >> /etc/zkv/node.toml; systemctl reload zkv-node", status=1)
+        wait_for_line(host, "-u zkv-node -p err", "is not TOML")
         assert " INFO " not in host.run("journalctl -p warning")
         assert "`wrong` is not a setting" in host.run(f"sed -i '$s/$/ = 1/' /etc/zkv/node.toml; {command}", status=1)
 

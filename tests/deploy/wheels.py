@@ -7,6 +7,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 PROJECT_FILES = ("pyproject.toml", "setup.py", "README.md", "LICENSE")
+_KEPT = ROOT / "build/host-wheels"  # of dependencies, since a search of the index can take a minute
 
 
 def present_source(directory: Path) -> Path:
@@ -19,8 +20,12 @@ def present_source(directory: Path) -> Path:
 
 def gather_wheels(source: Path, extra: str, wheels: Path) -> str:
     """Add the project's wheel, and all that it needs with this extra, to `wheels`. Return its URL on a host."""
-    before = set(wheels.glob("zkv-*"))
-    options = ["--quiet", "--disable-pip-version-check", "--wheel-dir", str(wheels)]
-    subprocess.run([sys.executable, "-m", "pip", "wheel", *options, f"{source}[{extra}]"], check=True)
-    (built,) = set(wheels.glob("zkv-*")) - before
+    dist = source / "dist"
+    command = [sys.executable, "-m", "pip", "wheel", "-qq", "--disable-pip-version-check", "--no-build-isolation"]
+    command += [f"--wheel-dir={dist}", f"{source}[{extra}]"]
+    if subprocess.run([*command, "--no-index", f"--find-links={_KEPT}"], capture_output=True, check=False).returncode:
+        subprocess.run(command, check=True)
+        shutil.copytree(dist, _KEPT, ignore=shutil.ignore_patterns("zkv-*"), dirs_exist_ok=True)
+    shutil.copytree(dist, wheels, dirs_exist_ok=True)
+    (built,) = dist.glob("zkv-*")
     return f"file:///image/wheels/{built.name}"

@@ -55,3 +55,15 @@ def test_health_warns_while_the_storage_refuses_points(tmp_path, monkeypatch):
         assert load_whole_state(client).coordinator.backups == {}
         with Follower(cluster, str(tmp_path)):
             wait_until(lambda: not warns(), "a point ends the warning")
+
+
+def test_point_without_the_settings_says_so(tmp_path, monkeypatch):
+    def stop(point):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(follower, "archived_settings", lambda client: None)
+    location, settings, notes = locate(str(tmp_path), ())[0], follower.Settings(0.1, 60, 60, None, True, 30), []
+    with Cluster(nodes=1) as cluster, cluster.client(timeout_s=30) as client, ThreadPoolExecutor(1) as thread:
+        with pytest.raises(KeyboardInterrupt):
+            follower.Follower(client, location, settings, notes.append, stop).run(thread)
+        assert any("can lack tuned settings" in note for note in notes)

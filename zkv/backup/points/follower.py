@@ -225,7 +225,11 @@ class Follower:
 
     def _read_tuned(self) -> None:
         """Read the settings of `zkv tune`, but not for each point: that takes the status of all processes."""
-        if time.monotonic() >= self._tuned_at_s and (tuned := archived_settings(self._client)) is not None:
+        if time.monotonic() < self._tuned_at_s:
+            return
+        if (tuned := archived_settings(self._client)) is None:
+            self._note_once("zkv: until the leading coordinator sends its status, points can lack tuned settings")
+        else:
             self._tuned, self._tuned_at_s = tuned, time.monotonic() + _CHECK_S
 
     def _failed(self, what: str, error: ZkvError | OSError) -> None:

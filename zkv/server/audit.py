@@ -121,9 +121,10 @@ def _now() -> str:
 
 def check_writable(path: Path | None) -> None:
     """Raise StartError if this process could not write an audit log at `path`. This creates no file."""
-    if path is not None and (
-        os.path.isdir(path) or not os.access(path if os.path.exists(path) else path.parent, os.W_OK)
-    ):
+    if path is None:
+        return
+    can_be_file = os.path.isdir(path.parent) and not os.path.isdir(path)
+    if not (can_be_file and os.access(path if os.path.exists(path) else path.parent, os.W_OK)):
         raise StartError(f"cannot write the audit log {path}", advice="choose a writable file")
 
 

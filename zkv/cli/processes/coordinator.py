@@ -25,6 +25,7 @@ from zkv.cli.processes.process_options import (
 )
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.errors import StartError
+from zkv.server.address_check import check_addresses
 from zkv.server.logs import begin_logging
 from zkv.server.reloads import reloading
 from zkv.server.settings import VARIABLES, CoordinatorSettings, parse_group
@@ -115,6 +116,7 @@ def coordinator(
     check_settings(settings)
     if check:
         check_files(settings)
+        check_addresses([settings.listen, settings.publish, metrics])
         return
     begin_logging(id, log_level, log_format)
     # Imported here because the library of the storage engine would slow down `zkv --help`.

@@ -21,6 +21,7 @@ from zkv.cli.processes.process_options import (
 from zkv.cli.units import duration_option, size_option
 from zkv.core.protocol.addresses import invalid_listen_address
 from zkv.errors import StartError
+from zkv.server.address_check import check_addresses
 from zkv.server.logs import LogFormat, LogLevel, begin_logging
 from zkv.server.memory_limit import allowed_bytes
 from zkv.server.process_group import ALONE, PROCESSES_MAX, Place, join_parent
@@ -187,7 +188,7 @@ def gateway(
     from zkv.gateway.access.access import AccessOptions
     from zkv.gateway.run import run, serve
     from zkv.gateway.workers.parent import run_workers
-    from zkv.server.audit import AuditLog, check_writable
+    from zkv.server.audit import AuditLog
 
     given = {"http": http, "redis": [*(redis or ()), *(redis_cluster or ()), *(sentinel or ())]}
     given |= {"mongo": [*(mongo or ()), *(mongos or ())], "course": course}
@@ -206,7 +207,7 @@ def gateway(
     of_redis = {"roles": roles, "job_lists": _job_lists(redeliver or [], has_redis=bool(given["redis"]))}
     supervision = _supervision(gateway_id, listeners, metrics, drain, place)._replace(watchdog_s=watchdog)
     if check:
-        check_writable(audit_log)
+        _check(audit_log, metrics, {} if only_free else listeners)
         return
     audit = AuditLog(audit_log, "gateway") if audit_log else None
     access = AccessOptions(certificate, audit, anonymous, tuple(allow_host or ()), require_users)
@@ -214,6 +215,13 @@ def gateway(
     serving = partial(serve, timeout_s=timeout, access_options=access, supervision=supervision, options=options)
     with reloading(partial(current_log_level, context, config, log_level), certificate):
         run(serving(address, listeners, cache=cache, only_free=only_free))
+
+
+def _check(audit_log: Path | None, metrics: str, listeners: "dict[str, list[Listener]]") -> None:
+    from zkv.server.audit import check_writable
+
+    check_writable(audit_log)
+    check_addresses([metrics, *(str(one) for some in listeners.values() for one in some)])
 
 
 def _begin(place: Place, level: LogLevel, log_format: LogFormat, slow_request_ms: int) -> None:

@@ -27,6 +27,7 @@ from zkv.cli.processes.process_options import (
 )
 from zkv.cli.units import size_option
 from zkv.ids import node_on
+from zkv.server.address_check import check_addresses
 from zkv.server.logs import begin_logging
 from zkv.server.process_group import ALONE, PROCESSES_MAX, ProcessGroup, join_parent
 from zkv.server.reloads import reloading
@@ -127,6 +128,7 @@ def node(
     if check:
         check_nodes(settings, nodes)
         check_files(settings)
+        check_addresses([listen, metrics])
         return
     place = join_parent()
     begin_logging(node_on(id, place.number), log_level, log_format)

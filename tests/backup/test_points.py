@@ -102,8 +102,8 @@ def test_shard_without_a_leader_does_not_pause_the_others_again_and_again(backup
 
 def test_shard_that_has_dropped_changes_is_saved_whole(backup: Backup) -> None:
     backup.do(put("a"), put("b"), put("t"))
-    backup.point()
     with small_limits({"KEPT_CHANGES_BYTES": 400}):
+        backup.point()  # a shard takes the size when it begins to keep changes
         backup.do(op.delete("a", table=TABLE), op.mput({b"c%d" % one: b"v" for one in range(50)}, table=TABLE))
     point = backup.point()
     assert (whole_shards(point), point.name.parent != NO_PARENT) == (1, True)

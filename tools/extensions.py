@@ -49,7 +49,7 @@ _COLD: Final = re.compile(
     r"|/(default_address|tasks/inventory|unserved_ttl)\.py"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|probes|readiness|reloads)\.py"
     r"|/tasks/(bulk|listing|pauses|selection|stored_job)\.py"
-    r"|/(machine_nodes|memory_limit|process_group)\.py"
+    r"|/(address_check|machine_nodes|memory_limit|process_group|settings_file|watchdog)\.py"
     r"|/(replica_lifecycle|restart|settings|snapshot_requests)\.py"
     r"|node/repair/|shard/salvage/|/(damage_restart|damaged_replicas|disk_watch|rocks_links|rocks_scrub|scrubber)\.py"
 )

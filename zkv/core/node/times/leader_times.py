@@ -35,7 +35,7 @@ Subject = list[tuple[bytes, bytes]] | TransactionId  # ranges [start, end) of us
 
 
 class _Tick(NamedTuple):
-    index: int
+    log_index: int
     term: int
     horizon: int
 
@@ -141,7 +141,7 @@ class LeaderTimes:
     def _proposed_horizon(self, hosted: Hosted) -> int:
         """Return the horizon of the leader's tick that is not applied yet, or 0."""
         replica, tick = hosted.replica, self._ticks.get(hosted.shard)
-        if tick is not None and tick.term == replica.term and tick.index > replica.applied:
+        if tick is not None and tick.term == replica.term and tick.log_index > replica.applied:
             return tick.horizon
         return 0
 

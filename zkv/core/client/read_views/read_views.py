@@ -138,12 +138,14 @@ class _Opening:
 class _Kept:
     """An open snapshot that needs renewals. `nodes` has one of its shards for each node, to address the renewal."""
 
-    __slots__ = ("nodes", "renew_ms", "snapshot", "spares")
+    __slots__ = ("is_of_changes", "nodes", "renew_ms", "snapshot", "spares")
 
     def __init__(
         self, snapshot: OpenSnapshot, nodes: dict[NodeId, ShardDescriptor], renew_ms: int, spares: Spares | None
     ) -> None:
         self.spares = spares
+        # A point of changes is cheap to take again, and a wait for a lost node would leave a gap in the backup.
+        self.is_of_changes = any(not one.is_whole for shards in snapshot.positions.values() for one in shards)
         self.snapshot = ref(snapshot)
         self.nodes = nodes
         self.renew_ms = renew_ms
@@ -421,7 +423,9 @@ class ReadViews:
         for other, info in attempt.shards.items():
             node, done = attempt.paused[other].node, partial(self._resumed, opening, attempt)
             make = partial(_resume, info, attempt.number, node, committed[other])
-            self._call(attempt, ShardCall(info, node, make, done, opening.request.deadline_ms))
+            call = ShardCall(info, node, make, done, opening.request.deadline_ms)
+            call.ends_if_down = isinstance(opening.request, PointRequest)
+            self._call(attempt, call)
 
     def _resumed(self, opening: _Opening, attempt: _Attempt, reply: CallResult) -> None:
         if isinstance(reply, str | AccessDeniedError):
@@ -511,7 +515,9 @@ class ReadViews:
             else:
                 self._reads_in_pieces.append((request, request.deadline_ms - now_ms))
 
-        self._calls.start(ShardCall(info, node, make, done, request.deadline_ms), now_ms)
+        call = ShardCall(info, node, make, done, request.deadline_ms)
+        call.ends_if_down = kept is not None and kept.is_of_changes
+        self._calls.start(call, now_ms)
 
     def _end_read(self, request: PageRequest, reply: CallResult, node: NodeId) -> None:
         self._results.complete(request.token, _page_of(reply, node))

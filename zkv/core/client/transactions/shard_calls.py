@@ -25,6 +25,7 @@ from zkv.core.shard.read_views.messages import (
 )
 from zkv.core.shard.read_views.spares import PageAfter, SpareGroup
 from zkv.core.shard.request_groups import GroupReply, PinReply
+from zkv.core.shardmap.messages import NodeState
 from zkv.errors import AccessDeniedError
 from zkv.ids import NodeId
 
@@ -40,10 +41,23 @@ Done = Callable[[CallResult], None]
 class ShardCall:
     """One request of a snapshot to `node`, which `make` builds. `done` gets the outcome.
 
-    If `node` is "", the request goes to the shard's leader, and a rejection ends the call.
+    If `node` is "", the request goes to the shard's leader, and a rejection ends the call. With `ends_if_down`, it is
+    not repeated once the map shows `node` as down.
     """
 
-    __slots__ = ("deadline_ms", "detail", "done", "ends_if_rejected", "info", "lost", "make", "next_ms", "node", "sent")
+    __slots__ = (
+        "deadline_ms",
+        "detail",
+        "done",
+        "ends_if_down",
+        "ends_if_rejected",
+        "info",
+        "lost",
+        "make",
+        "next_ms",
+        "node",
+        "sent",
+    )
 
     def __init__(self, info: ShardDescriptor, node: NodeId, make: MakeGroup, done: Done, deadline_ms: int) -> None:
         self.info = info
@@ -52,6 +66,7 @@ class ShardCall:
         self.done = done
         self.deadline_ms = deadline_ms
         self.ends_if_rejected = not node
+        self.ends_if_down = False
         self.next_ms = 0
         self.lost = 0  # attempts without a reply
         self.detail = ""
@@ -132,7 +147,7 @@ class ShardCalls:
             elif call.next_ms <= now_ms and self._liveness.is_transferring(*call.sent, now_ms):
                 call.next_ms = now_ms + LOOK_AGAIN_MS
             elif call.next_ms <= now_ms and call in self._calls:
-                self._send(call, now_ms)
+                self._repeat(call, now_ms)
 
     def receive(self, reply: GroupReply, now_ms: int) -> bool:
         """End the call that this reply answers, or schedule a retry. Returns False if it answers no call."""
@@ -159,6 +174,15 @@ class ShardCalls:
     def _end(self, call: ShardCall, result: CallResult) -> None:
         self.drop([call])
         call.done(result)
+
+    def _repeat(self, call: ShardCall, now_ms: int) -> None:
+        if call.ends_if_down and (shard_map := self._map_cache.map) is not None:
+            node = shard_map.nodes.get(call.node)
+            if node is not None and node.state is NodeState.DOWN:
+                self._end(call, f"{call.node} is down")
+                return
+            self._liveness.check_map(now_ms)
+        self._send(call, now_ms)
 
     def _send(self, call: ShardCall, now_ms: int) -> None:
         target = self._target(call.info, call.node, now_ms)

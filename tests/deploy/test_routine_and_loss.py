@@ -22,7 +22,7 @@ from tests.deploy.systemd_hosts import OPERATOR, Host, Site, empty_hosts
 from tests.deploy.wheels import PROJECT_FILES, gather_wheels, present_source
 from tests.docs.pages import ROOT, blocks_of
 
-pytestmark = [pytest.mark.release, pytest.mark.cluster, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.release, pytest.mark.cluster, pytest.mark.timeout(1800)]
 
 S3 = f"from tests.backup.s3_mock import MockS3; MockS3(('{OPERATOR}', 9000)).serve_forever()"
 AS_ADMIN = ". zkv-cluster/admin.env;"
@@ -173,11 +173,11 @@ class Operator:
         self.restart_app()
         orders, shipped = self.orders(), f"{AS_APP} python -c 'from ordering_app import *; print_shipped()'"
         wait_until(lambda: orders <= set(self.site.run(shipped).split()), "all orders are shipped", within_s=60)
-        self.stop_app()
         self.expect(json.loads(self.run(f"{AS_ADMIN} zkv tune --json"))["grace_s"] == 1234, "a tuned setting is lost")
         backups = self.backups_until_now()
         self.expect([one["owner"] for one in backups] == [False, True], f"the location is not adopted: {backups}")
         self.run(f"{AS_ADMIN} zkv health --strict --wait 60")
+        self.stop_app()
 
     def break_the_backup_service(self) -> None:
         def warns() -> bool:

@@ -48,6 +48,7 @@ class Operator:
         self.install_all = block("deploy.md", "install - <")
         shutil.copy(Path(__file__).with_name("ordering_app.py"), site.home)
         (site.home / "orders").touch()
+        (site.home / "worker.log").touch()
 
     def expect(self, holds: object, fault: str) -> None:
         if not holds:
@@ -68,15 +69,20 @@ class Operator:
     def orders(self) -> set[str]:
         return set((self.site.home / "orders").read_text().split())
 
+    def worker_starts(self) -> int:
+        return (self.site.home / "worker.log").read_text().count("runs the jobs of")
+
     def restart_app(self, source: Path = ROOT) -> None:
         """Start the app and its worker with this release, and with the present keys."""
         self.stop_app()
         before, start = self.orders(), f"{AS_APP} export PYTHONPATH={source}; exec"
+        starts = self.worker_starts()
         self.app = [
             self.start(f"{start} python -c 'from ordering_app import *; place_orders()' >> orders"),
             self.start(f"{start} zkv worker ordering_app 2>> worker.log"),
         ]
         wait_until(lambda: self.orders() > before, "the app takes orders", within_s=60)
+        wait_until(lambda: self.worker_starts() > starts, "the worker runs, and so handles SIGTERM", within_s=60)
 
     def stop_app(self) -> None:
         while self.app:

@@ -28,7 +28,7 @@ class Growth(NamedTuple):
     reason: str
 
 
-CLEANER = "While a node stores changes for any changefeed, it reads the record of each replica every 5 s."
+CLEANER = "While a node stores changes for any changefeed, it can read the record of each replica every 5 s."
 SESSIONS = "A replica passes its deleted sessions when it starts, until a compaction removes them."
 EXPECTED = (
     Growth(LAYOUT, EVENTS, {MEMORY: 50_000}, "A shard has three replicas, and an entry in each shard map."),

@@ -45,7 +45,7 @@ class HistoryCleaner:
         if len(found) == _STEP_SPACES:
             return
         stored, self._stored, self._due_ms = self._stored, {}, host.now_ms + _INTERVAL_MS
-        if not stored or lifecycle.pending_split_children:
+        if not stored or lifecycle.pending_split_children or self._needs_all(stored):
             return
         unneeded = self._unneeded_versions()
         host.budget.spend("history", len(unneeded), host.now_ms)
@@ -56,6 +56,18 @@ class HistoryCleaner:
             elif first <= unneeded[space, offset]:
                 end = change_key(space, position_of(offset + unneeded[space, offset] + 1))
                 host.effects.delete_later.append((change_key(space, position_of(offset)), end))
+
+    def _needs_all(self, stored: dict[SequenceId, int]) -> bool:
+        """Whether the running replicas need the first change of each sequence. Then no record must be read."""
+        needed: set[SequenceId] = set()
+        for hosted in self._host.hosted.values():
+            if hosted.machine is None or hosted.installing:
+                continue
+            history = hosted.machine.history
+            for sequence in history.sequences:
+                if stored.get((history.space, sequence.offset), 0) > sequence.dropped:
+                    needed.add((history.space, sequence.offset))
+        return len(needed) == len(stored)
 
     def _unneeded_versions(self) -> dict[SequenceId, int]:
         """For both sequences of each space that a replica reads: up to which version no replica needs the changes."""

@@ -284,14 +284,19 @@ class Changefeed:
 
 
 class ChangesRequest(Request[ChangeBatch]):
-    """A request for the next changes of a feed, or with `is_start` for its starting position in each shard."""
+    """A request for the next changes of a feed, or with `is_start` for its starting position in each shard.
 
-    __slots__ = ("feed", "is_start")
+    A start can ask all shards again, up to `repeats_left` times. `positions` has the replies of its previous round.
+    """
+
+    __slots__ = ("feed", "is_start", "positions", "repeats_left")
 
     def __init__(self, feed: Changefeed, *, is_start: bool) -> None:
         super().__init__()
         self.feed = feed
         self.is_start = is_start
+        self.positions: list[tuple[bytes, bytes]] = []
+        self.repeats_left = 0
 
 
 class AwaitedStart(AtomicRequest[ChangePage]):

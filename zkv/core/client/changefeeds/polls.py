@@ -26,6 +26,7 @@ from zkv.errors import InvalidRequest, Timeout, ZkvError
 
 POLL_MS: Final = 10_000
 _RETRY_MS: Final = 3_000  # a request after a failed one; if it fails too, the caller gets the error
+_START_REPEATS: Final = 2  # enough for one transaction; the positions of a busy table never stay the same
 
 
 class Poll(InnerToken):
@@ -63,6 +64,8 @@ class ChangefeedPolls:
             self._results.complete(request.token, InvalidRequest("another request of this changefeed is in progress"))
             return
         self._requests[feed] = request
+        if request.is_start and feed.is_awaited and not any(one.position or one.is_asked for one in feed.ranges):
+            request.repeats_left = _START_REPEATS
         self._advance(feed, now_ms)
 
     def next_ms(self) -> int:
@@ -111,13 +114,15 @@ class ChangefeedPolls:
             key_range.is_needed = table is None or _is_needed(feed, key_range, table)
         if request.is_start:
             is_ready = table is not None and all(one.position or not one.is_needed for one in feed.ranges)
+            if is_ready and request.repeats_left:
+                is_ready = _end_round(request)
         else:
             is_ready = any(key_range.page is not None and feed.is_wanted(key_range) for key_range in feed.ranges)
             is_ready = is_ready or (feed.until > 0 and not any(map(feed.lags, feed.ranges)))
         if is_ready:
             self._complete(feed, feed.take_batch())
         for key_range in list(feed.ranges):
-            if feed.wants_times and request.is_start and key_range.position:
+            if (feed.wants_times or request.repeats_left) and request.is_start and key_range.position:
                 continue  # so the result of the start has no changes
             if key_range.is_needed and key_range.page is None and not key_range.is_resolving:
                 if key_range.position and feed.lags(key_range):
@@ -198,6 +203,20 @@ def change_page(window: ChangeWindow, reply: Changes, info: ShardDescriptor, tab
         return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner, b"", True, *times)
     causes = reply.causes if isinstance(reply, CausedChanges) else b""
     return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner, causes)
+
+
+def _end_round(start: ChangesRequest) -> bool:
+    """Return whether the positions divide no transaction. If they can, clear them for another round (rule 32)."""
+    ranges = start.feed.ranges
+    positions = [(one.start, one.position) for one in ranges if one.is_needed]
+    if len(positions) == 1 or positions == start.positions:
+        start.repeats_left = 0
+        return True
+    start.positions = positions
+    start.repeats_left -= 1
+    for key_range in ranges:
+        key_range.position = b""
+    return False
 
 
 def _is_needed(feed: Changefeed, key_range: FeedRange, table: TableInfo) -> bool:

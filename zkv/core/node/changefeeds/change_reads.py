@@ -31,6 +31,7 @@ from zkv.ids import ShardId
 
 _CHECK_MS: Final = 250  # how often deadlines are looked for
 _MARK_MS: Final = 1_000  # how often shards without their first mark are looked for
+_AHEAD_MS: Final = 1_000  # after a request for a resolved time, ticks prepare the shard for the next one for this long
 
 Hosted = LocalReplica[ShardStateMachine]
 ShardState = tuple[int, bool]  # it differs after each entry, and after a change of leader
@@ -74,6 +75,7 @@ class ChangeReads:
         self.waiting: dict[ShardId, list[WaitingRead]] = {}
         self._seen: dict[ShardId, ShardState] = {}  # when the waiting reads were last looked at
         self._check_at_ms = 0
+        self._ahead_until_ms: dict[ShardId, int] = {}
 
     def next_ms(self) -> int:
         """When `run` must be called next, if no message arrives before."""
@@ -125,6 +127,7 @@ class ChangeReads:
         is_check = self._host.now_ms >= self._check_at_ms
         if is_check:
             self._check_at_ms = (self._host.now_ms // _CHECK_MS + 1) * _CHECK_MS  # together with the heartbeats
+            self._keep_horizons_ahead()
         for shard in list(self.waiting):
             state = self._state(shard)
             if self._seen.get(shard) != state:
@@ -149,6 +152,15 @@ class ChangeReads:
                 machine = hosted.machine
                 if machine is not None and machine.history.keep_ms and self._times.is_timed(machine):
                     self._times.demand_marks(hosted, machine)
+
+    def _keep_horizons_ahead(self) -> None:
+        """Log ticks between the events of a stream over several shards, so that no event waits for one."""
+        for shard, until_ms in list(self._ahead_until_ms.items()):
+            hosted = self._host.hosted.get(shard)
+            if hosted is None or hosted.machine is None or until_ms <= self._host.now_ms:
+                del self._ahead_until_ms[shard]
+            else:
+                self._times.tick_ahead(hosted, hosted.machine)
 
     def _serve_waiting(self, shard: ShardId, *, is_changed: bool) -> None:
         hosted = self._host.hosted.get(shard)
@@ -203,6 +215,8 @@ class ChangeReads:
         start, end = covered_range(machine, group)
         if not has_all(machine.history.parts, start, end, read.position):
             return _history_gone(group)
+        if group.until:
+            self._ahead_until_ms[hosted.shard] = self._host.now_ms + _AHEAD_MS
         self._times.extend_horizon(hosted, machine, group.until)
         page = read_timed_changes(machine, group, read.position, self._times.closed(hosted, machine, [(start, end)]))
         read.position = page.position

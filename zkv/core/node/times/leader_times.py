@@ -109,11 +109,16 @@ class LeaderTimes:
             if horizon < max(time, min(later_by(time, half_ms), time_at(self.clock.wall_ms + half_ms))):
                 self._tick(hosted, machine)
 
+    def tick_ahead(self, hosted: Hosted, machine: ShardStateMachine) -> None:
+        """Propose a tick that no request needs yet, unless it would use the reserve of a full disk."""
+        if not _is_full(hosted):
+            self._tick(hosted, machine)
+
     def delays_read(self, hosted: Hosted, machine: ShardStateMachine, time: int, subject: Subject) -> bool:
         """Whether a read must wait until its subject is closed up to `time`. A full disk must not stop reads."""
         if time <= machine.times.last:
             return False
-        if hosted.replica.disk_full or hosted.replica.lacks_disk_quorum() or not self._may_log(machine):
+        if _is_full(hosted) or not self._may_log(machine):
             if self.closed(hosted, machine, subject) < time:
                 self.clock.note_unpromised(time)
             return False
@@ -196,3 +201,7 @@ class LeaderTimes:
             commits = {one.transaction(group.client) for group in atomic for one in group.batches if one.is_part}
             self._proposed[name] = _Proposed(batch.time, keys if is_exact else None, commits)
         return self._proposed[name]
+
+
+def _is_full(hosted: Hosted) -> bool:
+    return hosted.replica.disk_full or hosted.replica.lacks_disk_quorum()

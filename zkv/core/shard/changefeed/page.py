@@ -41,6 +41,9 @@ def scan_page(
     machine: ShardStateMachine, group: ReadChanges, start: bytes, end: bytes, position: bytes
 ) -> tuple[list[StoredChange], bytes]:
     """The next changes of the partition keys [start, end), and the position after them, which is in no atomic batch."""
+    present = position_of(machine.counter + 1)
+    if position == present:
+        return [], position
     found: list[StoredChange] = []
     size = last = 0
     is_full = False
@@ -57,7 +60,7 @@ def scan_page(
         if start <= change.key and (not end or change.key < end) and not change.is_only_ttl:
             found.append(change)
     else:
-        position = position_of(machine.counter + 1)
+        position = present
     if isinstance(group, ReadTimedChanges):
         found = [change for change in found if not apps.kind_of(change.key)]
     return found, position

@@ -11,12 +11,12 @@ from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
 from itertools import count
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 from uuid import UUID, uuid4
 
 import pytest
 from bson import Decimal128
-from pydantic import create_model
+from pydantic import AfterValidator, create_model
 
 import zkv
 from tests.client.models.carts import Renamed
@@ -334,8 +334,7 @@ def test_value_that_only_the_old_name_has_is_listed_and_kept(release: NewRelease
         things.raw.insert_one({"_id": id, "items": [{"id": 0, name: "a"}]} if place else {"_id": id, name: "a"})
     app.migrate()
     things.raw.update_many({"_id": {"$lt": 2}}, {"$set": {note: "from the old release"}})
-    old = release().collection("things", create_model("Old", note=(str | None, None), items=(list[dict[str, Any]], [])))
-    old.update_one({"_id": 2}, {"$unset": {note: 1}})
+    things.raw.update_one({"_id": 2}, {"$unset": {note: 1}})
     stored = things.raw.find().to_list()
 
     @things.migration({note: {"$exists": True}})
@@ -406,3 +405,25 @@ def test_transactions_record_a_rename_and_refuse_the_old_name(release: NewReleas
     app.migrate()
     with pytest.raises(zkv.DocumentError, match="renamed"):
         release().collection("things", model).update_one({"id": 1}, {"$unset": {"note": 1}})
+
+
+def test_migration_records_a_rename_before_it_stores_the_new_name(release: NewRelease) -> None:
+    old = release().collection("things", make_dataclass("Old", [("id", int), ("note", str, "")]))
+    old.raw.insert_one({"_id": 1})
+    new = (app := release()).collection("things", Renamed)
+    app.migrate()
+    assert new.raw.find_one() == {"_id": 1, "remark": ""}
+    with pytest.raises(zkv.DocumentError, match="renamed"):
+        old.update_one({"id": 1}, {"$set": {"note": "b"}})
+
+
+def test_value_that_a_validator_changes_is_listed_until_a_function_stores_it(release: NewRelease) -> None:
+    model = create_model("User", email=Annotated[str, AfterValidator(str.lower)])
+    people = (app := release()).collection("people", model)
+    people.raw.insert_many([{"_id": 1, "email": "Ann"}, {"_id": 2, "email": "bob"}])
+    for report in (app.migrate(), app.migrate(check=True)):
+        assert report.passed
+        assert listed(report.kept) == {"a read changes the stored value of User.email": ["1"]}
+    people.migration({"email": {"$regex": "[A-Z]"}})(lambda user: user.update(email=user["email"].lower()))
+    assert not app.migrate().kept
+    assert people.count_documents({"email": "ann"}) == 1

@@ -12,6 +12,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.scalars.nesting_depth import check_depth
+from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.validators import require_valid
 from zkv.documents.store.document_store import DocumentStore
@@ -21,6 +22,7 @@ from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, N
 from zkv.documents.store.layout.document_size import require_size
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.writing.commits import until_done
 from zkv.documents.store.writing.second_nulls import without_optional_nulls
 from zkv.documents.store.writing.update_delete_many import modify_all
 
@@ -152,6 +154,16 @@ def migrate_documents(
         if writes and changed:
             yield from _store(state, namespace, _PageUpdate(rules, outcomes), changed)
         report(list(outcomes.values()))
+
+
+def record_renames(store: DocumentStore, namespace: Namespace, form: Form) -> Steps[None]:
+    """Record the renamed fields of a model in an existing collection, as the model's first write does."""
+
+    def write_nothing(_: Collection) -> Steps[None]:
+        yield from ()
+
+    if form.renames and (yield from store._state.catalogue.without_view(namespace)) is not None:
+        yield from until_done(store.in_form(form)._state, namespace, write_nothing, creates=False)
 
 
 def finders_of_existing(store: DocumentStore, namespace: Namespace) -> Steps[list[DuplicateFinder]]:

@@ -1,75 +1,108 @@
-"""A migration stores what a validator makes of a document, but nothing that the next run would change again."""
+"""A migration converts types, names and defaults, and keeps each stored value that a validator would change."""
 
+from contextlib import suppress
 from dataclasses import dataclass
-from datetime import date, datetime, timedelta
-from time import time
-from typing import Any
+from datetime import date, datetime, time
+from decimal import Decimal
+from itertools import count
+from typing import Annotated, Any
+from uuid import UUID, uuid4
 
 import pytest
+from bson import Binary, Decimal128
+from pydantic import AfterValidator, BaseModel, BeforeValidator, Json, create_model, model_validator
 
 import zkv
+from tests.client.models.carts import Line
+from tests.client.models.memory_database import holding
 from zkv.client.models.form import ModelForm
 from zkv.client.models.mapping import ModelMapping
 
 PAST = datetime.fromisoformat("2020-01-01")
 TODAY = date(2026, 5, 1)
+IDS = [UUID(int=1), UUID(int=2)]
 
 
-@dataclass
-class Login:
-    password: str
-
-    def __post_init__(self) -> None:
-        self.password = f"hash of {self.password}"
+def form_of(model: type) -> ModelForm[Any]:
+    return ModelForm(ModelMapping(model, "exact", "shop.things"))
 
 
-@dataclass
-class Note:
-    saved: date
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (Annotated[str, AfterValidator(lambda _: "Jan 3, 2027")], "Jan 1, 2020"),
+        (Annotated[int, AfterValidator(lambda _: 53)], 1),
+        (Annotated[date, AfterValidator(lambda _: TODAY)], PAST),
+        (Annotated[date, BeforeValidator(lambda _: TODAY)], "2020-01-01"),
+        (Annotated[date | None, AfterValidator(lambda _: TODAY)], None),
+        (Annotated[str, AfterValidator(lambda _: uuid4().hex)], "token"),
+        (Annotated[str, AfterValidator(lambda text: f"hash of {text}")], "hash of a"),
+        (Annotated[list[int], AfterValidator(lambda weeks: weeks[1:])], [1, 2]),
+        (Annotated[set[int], AfterValidator(lambda _: {53})], [1]),
+        (Annotated[dict[str, int], AfterValidator(lambda _: {"this host": 1})], {"that host": 1}),
+        (Annotated[Decimal, AfterValidator(lambda cents: cents / 100)], "450"),
+        (Json[list[int]], "[1]"),
+    ],
+)
+def test_value_that_a_validator_changes_is_kept_at_any_depth(annotation: Any, value: Any) -> None:
+    part: Any = create_model("Part", value=annotation, day=date, rank=(int, 0))
+    form = form_of(create_model("Whole", __base__=part, items=list[part], named=dict[str, part]))
+    old, new = {"value": value, "day": "2020-01-01", "other": 1}, {"value": value, "day": PAST, "other": 1, "rank": 0}
+    result = form.migrated({"_id": 1, **old, "items": [old], "named": {"a": old}})
+    assert result == {"_id": 1, **new, "items": [new], "named": {"a": new}}
+    kept: set[str] = set()
+    assert form.migrated(result, kept) is result
+    assert kept == {"Whole.value", "Part.value"}
 
-    def __post_init__(self) -> None:
-        self.saved = TODAY
+
+@pytest.mark.parametrize(
+    ("annotation", "old", "new"),
+    [
+        (bool, "yes", True),
+        (Decimal, 0.1, Decimal128("0.1")),
+        (time, "10:00", "10:00:00"),
+        (Annotated[str, BeforeValidator(str)], 7, "7"),
+        (tuple[int, date | None], ["007", "2020-01-01"], [7, PAST]),
+        (set[UUID], [one.hex for one in IDS[::-1]], list(map(Binary.from_uuid, IDS))),
+        (set[int], [2, 1], [2, 1]),
+        (
+            Annotated[list[Line], AfterValidator(lambda lines: sorted(lines, key=str))],
+            [{"sku": "b"}, {"sku": "a", "count": 5}],
+            [{"sku": "b", "count": 1}, {"sku": "a", "count": 5}],
+        ),
+    ],
+)
+def test_same_value_in_another_form_is_converted(annotation: Any, old: Any, new: Any) -> None:
+    assert form_of(create_model("Thing", value=annotation)).migrated({"_id": 1, "value": old})["value"] == new
 
 
-@dataclass
-class Invoice:
-    sent: date
-    due: date
-    saved: date
-    notes: list[Note]
+@pytest.mark.parametrize("token", [str, Annotated[str, AfterValidator(lambda _: uuid4().hex)]])
+def test_default_that_gives_a_kept_value_another_meaning_is_refused(token: Any) -> None:
+    class Price(BaseModel):
+        amount: int
+        unit: str = "cent"
 
-    def __post_init__(self) -> None:
-        self.due, self.saved = self.sent + timedelta(30), TODAY
+        @model_validator(mode="before")
+        @classmethod
+        def from_euros(cls, given: Any) -> Any:
+            return given if "unit" in given else given | {"amount": given["amount"] * 100}
 
-
-def migrated(model: type, document: dict[str, Any]) -> Any:
-    return ModelForm(ModelMapping(model, "exact", "shop.things")).migrated(document)
-
-
-def test_hash_is_not_hashed_again() -> None:
     with pytest.raises(zkv.CodecError, match="a read would return"):
-        migrated(Login, {"_id": 1, "password": "hash of a"})
+        form_of(create_model("Offer", __base__=Price, token=token)).migrated({"_id": 1, "amount": 4, "token": ""})
 
 
-def test_derived_date_is_stored_and_timestamps_are_kept() -> None:
-    stored = {"_id": 1, "sent": PAST, "due": PAST, "saved": PAST, "notes": [{"saved": PAST}]}
-    assert migrated(Invoice, stored) == stored | {"due": PAST + timedelta(30)}
+@pytest.mark.parametrize("tick", range(12))
+def test_save_keeps_undeclared_fields_whenever_the_clock_ticks(tick: int) -> None:
+    reads = count()
 
-
-@pytest.mark.parametrize("form", [1, 1.0, 1_000, "%Y-%m-%dT%H:%M", "%d.%m.%Y", "%a, %d %b %Y %H:%M"])
-def test_timestamp_in_a_number_or_a_text_is_kept(form: Any) -> None:
     @dataclass
     class Stamped:
-        sent: Any
-        copy: Any
-        saved: Any
+        at: int = 0
 
         def __post_init__(self) -> None:
-            self.copy, self.saved = self.sent, now
+            self.at = int(next(reads) > tick)
 
-    if isinstance(form, str):
-        past, now = PAST.strftime(form), TODAY.strftime(form)
-    else:
-        past, now = 1_600_000_000 * form, int(time()) * form
-    stored = {"_id": 1, "sent": now, "copy": past, "saved": past}
-    assert migrated(Stamped, stored) == stored | {"copy": now}
+    things = holding(Stamped, {"at": 0, "other": 1})
+    with suppress(zkv.CodecError, zkv.DocumentError):  # a read would return a later time than the saved one
+        things.replace_one({}, Stamped())
+    assert things.raw.find_one()["other"] == 1

@@ -9,7 +9,7 @@ from uuid import UUID, uuid4
 import pytest
 from bson import Binary, CodecOptions, Decimal128, Int64, encode
 from bson.binary import JAVA_LEGACY
-from pydantic import AfterValidator, BeforeValidator, Field, Json, create_model
+from pydantic import AfterValidator, Field, create_model
 
 import zkv
 from zkv.client.migrations.forms import in_form
@@ -124,9 +124,7 @@ def test_form_of_one_model_does_not_change_what_another_reads(app: zkv.App, othe
     ("field", "stored"),
     [
         ((int, None), {}),
-        ((Json[list[int]], ...), {"value": "[1]"}),
-        ((Annotated[list[str], BeforeValidator(lambda text: text.split(","))], ...), {"value": "a,b"}),
-        ((Annotated[Decimal, AfterValidator(lambda cents: cents / 100)], ...), {"value": "450"}),
+        ((Annotated[Decimal, AfterValidator(lambda cents: cents / 100)], Decimal(450)), {}),
     ],
 )
 def test_form_that_the_model_would_read_differently_is_not_stored(app: zkv.App, field: Any, stored: Any) -> None:

@@ -6,7 +6,7 @@ from uuid import UUID
 
 import pytest
 from bson import Binary, encode
-from pydantic import BaseModel, BeforeValidator, Field, field_validator, model_validator
+from pydantic import BaseModel, BeforeValidator, Field, model_validator
 
 import zkv
 from tests.client.models.memory_database import database, holding
@@ -109,21 +109,6 @@ def test_search_is_refused_only_for_a_word_that_its_index_lacks(model: Any, path
 def test_search_of_all_fields_finds_the_stored_words_of_an_older_document() -> None:
     things = holding(Thing, {"part": {"sku": "open"}}, indexes=[zkv.Index([("$**", "text")])])
     assert things.count_documents({"$text": {"$search": "open"}}) == 1
-
-
-def test_migration_stores_what_a_validator_makes_of_a_value() -> None:
-    class User(BaseModel):
-        email: str
-
-        @field_validator("email")
-        @classmethod
-        def lower(cls, email: str) -> str:
-            return email.lower()
-
-    migrated = holding(User, {})._declared.form.migrated
-    document = migrated({"_id": 0, "email": "A@b", "paid": True})
-    assert document == {"_id": 0, "email": "a@b", "paid": True}
-    assert migrated(document) is document
 
 
 def migrate(shop: Shop, ids: Any) -> None:

@@ -3,18 +3,43 @@
 from typing import Any
 
 import pytest
-from pydantic import BaseModel, create_model
+from pydantic import AliasChoices, BaseModel, Field, create_model
 
 import zkv
 from tests.client.models.carts import Renamed
-from tests.client.models.memory_database import database
+from tests.client.models.memory_database import database, holding
 from tests.documents.store.shop import Shop
+from zkv.client.migrations.forms import require_equal_names
+from zkv.documents.migrations import Rejected
+from zkv.documents.store.catalogue.validators import keeps_before, require_valid, validation_of
+from zkv.documents.store.layout.bson_codec import decode, encode
+from zkv.documents.store.layout.collection import Collection, Namespace, encode_indexes, with_indexes
 
 
 class Old(BaseModel):
     id: int
     note: str | None = None
     rank: int = 0
+
+
+class Aliased(BaseModel):
+    id: int
+    note: str = Field("", alias="remark")
+
+
+class Nullable(BaseModel):
+    id: int
+    remark: str | None = Field(None, validation_alias=AliasChoices("remark", "note"))
+
+
+class OldTree(Old):
+    children: dict[str, "OldTree"] = {}
+    other: Old | None = None
+
+
+class NewTree(Renamed):
+    children: dict[str, "NewTree"] = Field({})
+    other: dict[str, Any] = Field({"id": 0, "remark": "unrelated"})
 
 
 def releases(*models: Any) -> list[Any]:
@@ -66,3 +91,75 @@ def test_model_with_both_names_writes_each_of_them() -> None:
     new.insert_one(Renamed(id=1, remark="a"))
     both.update_one({}, {"$set": {"note": "b"}})
     assert (both.find_one().note, new.find_one().remark) == ("b", "a")
+
+
+def test_old_name_that_is_still_the_python_name_is_refused() -> None:
+    old, new = releases(Old, Aliased)
+    new.insert_one(Aliased(id=1, remark="a"))
+    old.replace_one({}, Old(id=1, rank=1))
+    for change in ({"$set": {"note": "a"}}, {"$set": {"note": "b"}}, {"$unset": {"note": 1}}):
+        with pytest.raises(zkv.DocumentError, match="renamed `note` to `remark`"):
+            old.update_one({}, change)
+    assert old.raw.find_one() == {"_id": 1, "remark": "a", "rank": 1}
+
+
+def test_stored_field_with_the_python_name_of_another_stays_writable() -> None:
+    other, aliased = releases(Old, Aliased)
+    other.raw.insert_one({"_id": 1, "remark": "a", "note": None})
+    aliased.update_one({}, {"$set": {"note": "b"}})
+    other.update_one({}, {"$set": {"note": "c"}})
+    assert (aliased.find_one().note, other.find_one().note) == ("b", "c")
+
+
+@pytest.mark.parametrize("path", ["", "children.a.", "children.a.children.b."])
+def test_rename_holds_only_at_the_paths_of_its_model(path: str) -> None:
+    old, new = releases(OldTree, NewTree)
+    new.insert_one(NewTree(id=1, children={"a": NewTree(id=2, children={"b": NewTree(id=3)})}))
+    assert old.update_one({}, {"$set": {f"{path}other.note": "b"}}).modified_count == 1
+    with pytest.raises(zkv.DocumentError, match="renamed"):
+        old.update_one({}, {"$set": {f"{path}note": "b"}})
+
+
+@pytest.mark.parametrize("options", [{}, {"validator": {"_id": 1}}, {"changeStreamPreAndPostImages": {"enabled": 1}}])
+def test_renames_are_in_a_field_of_the_index_row_that_release_0_6_keeps(options: Any) -> None:
+    empty = Collection(Namespace("shop", "things"), b"", b"", {}, ())
+    renames = frozenset(releases(Renamed)[0]._declared.form.renames)
+    collection = empty._replace(validation=validation_of(options), renames=renames)
+    row = decode(encode_indexes(collection))
+    assert (
+        with_indexes(empty, encode({name: row[name] for name in ("next", "validation", "indexes")}), ()) == collection
+    )
+    assert keeps_before(row["validation"]) == keeps_before(collection.validation)
+    require_valid(row["validation"], None, {"_id": 1})
+
+
+@pytest.mark.parametrize("path", ["", "items.0."])
+@pytest.mark.parametrize("extra", ["ignore", "allow"])
+@pytest.mark.parametrize("base", [Renamed, Nullable, Aliased])
+def test_unchecked_write_of_the_old_name_is_never_destroyed(base: Any, extra: str, path: str) -> None:
+    item: Any = create_model("Item", __base__=base, __cls_kwargs__={"extra": extra}, rank=(int, 0))
+    both, name = {"remark": "a", "note": "late"}, f"{path}remark"
+    model = create_model("Whole", __base__=item, items=list[item])
+    things = holding(model, both | {"items": [{"id": 1, **both}]}, indexes=["remark"])
+
+    def check(value: str | None) -> None:
+        stored, read = things.raw.find_one(), things.find_one()
+        assert stored["note"] == stored["items"][0]["note"] == "late"
+        assert (read.items[0] if path else read).model_dump(by_alias=True)["remark"] == value
+        assert [things.count_documents({name: one}) for one in (value, "late")] == [1, 0]
+        with pytest.raises(Rejected, match="older release"):
+            require_equal_names([things._declared], stored)
+
+    things.update_one({}, {"$inc": {f"{path}rank": 1}})
+    check("a")
+    things.update_many({}, {"$set": {name: "b"}})
+    check("b")
+    things.update_one({}, {"$push": {"items": item(id=2)}})
+    things.replace_one({}, things.find_one())
+    check("b")
+    if base is not Nullable:
+        with pytest.raises(zkv.DocumentError, match="would be read in its place"):
+            things.update_one({}, {"$unset": {name: 1}})
+    else:
+        things.update_one({}, {"$unset": {name: 1}})
+        check(None)

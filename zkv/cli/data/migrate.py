@@ -72,7 +72,8 @@ class _ProgressLines:
 
 def _print(report: MigrationReport) -> None:
     steps = "pending" if report.is_check else "done"
-    for label, findings in ((steps, report.steps), ("needs --prune", report.undeclared), ("problem", report.problems)):
+    lists = {steps: report.steps, "needs --prune": report.undeclared, "kept": report.kept, "problem": report.problems}
+    for label, findings in lists.items():
         for finding in findings:
             print(f"{label}: {finding}")
     verdict = "passed" if report.passed else "failed"

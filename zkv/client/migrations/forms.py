@@ -14,14 +14,17 @@ from zkv.errors import CodecError
 _ADVICE: Final = "let the model accept and keep its own values and defaults, or convert the value in a migration"
 
 
-def in_form(models: Sequence[Declaration[Any]], document: Document) -> Document:
-    """Return the document in the form of the models that can read it. Raises Rejected if it has no such form."""
+def in_form(models: Sequence[Declaration[Any]], document: Document, kept: set[str] | None = None) -> Document:
+    """Return the document in the form of the models that can read it. Raises Rejected if it has no such form.
+
+    `kept` gets the fields whose stored value stays although a read changes it.
+    """
     document = without_unused_marks(document)
     forms: dict[Declaration[Any], Document] = {}
     reasons = []
     for model in models:
         try:
-            forms[model] = model.form.migrated(document)
+            forms[model] = model.form.migrated(document, kept)
         except CodecError as error:
             reasons.append(str(error.__cause__ or error.what))
             if _reads(model, document):

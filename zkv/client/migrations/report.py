@@ -40,12 +40,14 @@ class MigrationReport:
     - `steps`: what was done, or with `is_check` what is pending.
     - `problems`: what needs a change of the code or the data.
     - `undeclared`: the indexes and schedules that `prune` would drop.
+    - `kept`: the fields whose stored values stay although a validator changes them at a read.
     """
 
     is_check: bool
     steps: list[MigrationFinding] = field(default_factory=list)
     problems: list[MigrationFinding] = field(default_factory=list)
     undeclared: list[MigrationFinding] = field(default_factory=list)
+    kept: list[MigrationFinding] = field(default_factory=list)
 
     @property
     def passed(self) -> bool:

@@ -6,26 +6,28 @@ The documents come before the indexes, because a migration can remove the duplic
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from zkv.client.migrations.declarations import Declarations, DeclaredCollection
 from zkv.client.migrations.forms import in_form, require_equal_names
 from zkv.client.migrations.queues import migrate_queues
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
+from zkv.client.models.methods import Declaration
 from zkv.client.tasks.definitions import AppTasks
 from zkv.core.client.memo_deletion import drop_results_of_app
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
-from zkv.documents.migrations import Outcome, finder_of_ids, finders_of_existing, migrate_documents
+from zkv.documents.migrations import Outcome, finder_of_ids, finders_of_existing, migrate_documents, record_renames
 from zkv.documents.scalars.types import shown
 from zkv.documents.store.catalogue.view import IsView
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.duplicates import DuplicateFinder
-from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.store.layout.collection import Namespace
 
 _UNKNOWN: Final = "if only a function declares it, open that collection in the module and migrate again"
+_KEPT: Final = "filters and indexes can miss the changed value; if it should be stored, set it in a migration"
 
 
 def migrate(
@@ -64,6 +66,7 @@ class _CollectionRun:
         self._name = namespace.collection
         self._declared = declared
         self._report = report
+        self._kept: dict[bytes, set[str]] = {}  # for each `_id` of the page, the fields that `in_form` has kept
         self._indexes = store.index_migration(
             namespace, [spec for one in declared.models for spec in one.indexes.specs]
         )
@@ -94,13 +97,19 @@ class _CollectionRun:
             progress(self._name, read, max(read, total))
 
         models = list({(one.mapping.model, one.mapping.times): one for one in self._declared.models}.values())
-        form, admit = partial(in_form, models), partial(require_equal_names, models)
+        form, admit = partial(self._in_form, models), partial(require_equal_names, models)
         migrations, writes = self._declared.migrations, not report.is_check
+        for model in models if writes else ():
+            yield from record_renames(store, self._namespace, model.form)
         yield from migrate_documents(store, self._namespace, migrations, form, add_page, writes=writes, admit=admit)
         # Without a step, they could only find a key that has moved to another document during the scan.
         if any(step.subject == self._name for step in report.steps):
             self._add_duplicates(existing, "existing unique index")
         self._add_duplicates([*new, *of_ids.values()], "unique index")
+
+    def _in_form(self, models: Sequence[Declaration[Any]], document: Document) -> Document:
+        kept = self._kept[encode({"": document["_id"]})] = set()
+        return in_form(models, document, kept)
 
     def _add_duplicates(self, finders: Sequence[DuplicateFinder], title: str) -> None:
         for finder in finders:
@@ -164,6 +173,8 @@ class _CollectionRun:
             count(self._report.steps, "migration", f"run {name}")
         if outcome.has_new_form:
             count(self._report.steps, "form", "store in the model's form")
+        for field in sorted(self._kept.pop(encode({"": outcome.document["_id"]}), ())):
+            count(self._report.kept, "form", f"a read changes the stored value of {field}", _KEPT)
         if (rejection := outcome.rejection) is not None:
             count(
                 self._report.problems,

@@ -19,7 +19,7 @@ def build(kind: Any, plain: Any) -> Any:
     """Return `plain` as a value of this type. Raises ValueError or TypeError, or any error of a validator."""
     try:
         if is_pydantic(kind):
-            return _by_pydantic(kind, plain)
+            return by_pydantic(kind, plain)
         value = msgspec.convert(plain, kind, str_keys=True, dec_hook=_unknown_to_msgspec)
         if validate := _validator(kind):
             validate(value)
@@ -31,14 +31,14 @@ def build(kind: Any, plain: Any) -> Any:
 def _unknown_to_msgspec(kind: Any, plain: Any) -> Any:
     own = get_origin(kind) or kind
     if hasattr(own, "__get_pydantic_core_schema__"):
-        return _by_pydantic(kind, plain)
+        return by_pydantic(kind, plain)
     if isinstance(plain, str) and issubclass(own, (str, *STORED_AS_TEXT)):
         return own(plain)
     return plain  # msgspec checks its class
 
 
-def _by_pydantic(kind: Any, plain: Any) -> Any:
-    """The mode is never strict, because BSON has arrays for sets and tuples, and text for URLs."""
+def by_pydantic(kind: Any, plain: Any) -> Any:
+    """Validate a value. The mode is never strict, because BSON has arrays for sets and tuples, and text for URLs."""
     try:
         return _adapter(kind).validate_python(plain, strict=False, by_name=True, by_alias=False)
     except import_module("pydantic").ValidationError as error:  # its text quotes the value, which can be private

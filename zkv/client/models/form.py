@@ -13,10 +13,11 @@ from uuid import UUID
 
 from bson import Binary, Decimal128, Int64, ObjectId
 
+from zkv.client.models.conversion import Conversion
 from zkv.client.models.deviations import TextField, deviations, selector, text_field
 from zkv.client.models.form_checks import FieldChecks
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.old_names import renames_in
+from zkv.client.models.renames import Renames, new_names, renames_in
 from zkv.client.models.shapes import Field, Refused, converts_objects
 from zkv.client.models.spellings import may_begin
 from zkv.client.models.stored_tests import LOGICAL, OF_STORED, both_versions, has_any, split, stored_paths, with_stored
@@ -28,7 +29,7 @@ from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths, filter_paths
 from zkv.documents.store.catalogue.forms import Deviation
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
-from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.layout.collection import Collection, Index, Rename
 from zkv.documents.updates.update import Targets, Update
 from zkv.errors import CodecError
 
@@ -54,25 +55,16 @@ class ModelForm(Generic[M]):
         """Return the encoded filter for the stored documents with this deviation."""
         return self._selector(deviation.path, self.deviations(deviation.path).index(deviation))
 
-    def migrated(self, document: Document) -> Document:
-        """Return a document in the model's form, with its `_id` and its undeclared fields.
+    def migrated(self, document: Document, kept: set[str] | None = None) -> Document:
+        """Return a document in the model's form, with its `_id` and its undeclared fields. See `Conversion` for `kept`.
 
         Returns the same object if nothing changes. Raises CodecError if it is no valid model, or if the result would
         not be read as the same one.
         """
         model = self.mapping.read(document)
-        values, name = Values(self.mapping.times), type(model).__name__
+        conversion = Conversion(self.mapping, set() if kept is None else kept)
         with self.mapping.refusing("a document cannot be stored in its model's form"):
-            changed = self.lens(None, False).failing(document) + self.mapping.changed_by_read(document, model)
-            fields = [one for one in self.mapping.fields if one in changed and one.stored != "_id"]
-            if not fields:
-                return document
-            shown = document | values.store_fields(model, fields, name)
-            content = encode(self.merged(document, shown, shown, {one.stored: SAVED for one in fields}))
-            if content == encode(document):
-                return document
-            values.require_equal(model, self.mapping.load(decode(content)), name)
-        return decode(content)
+            return conversion.document(document, model, self.lens(None, False).failing(document))
 
     def filter(self, spec: Mapping[str, Any], compile: Callable[[Mapping[str, Any]], Filter]) -> Filter:
         """Compile a filter that tests what the model reads. Only `$exists` and `$type` test what is stored."""
@@ -154,17 +146,17 @@ class ModelForm(Generic[M]):
     def merged(self, stored: Document, shown: Document, new: Document, written: Any) -> Document:
         """Return the document to store after a write has made `new` of `shown`. Raises Refused."""
         mapping = self.mapping
-        merge = Merge(Values(mapping.times), self.renames - self.own_renames)
+        merge = Merge(Values(mapping.times), Renames(() if self.renames == self.own_renames else tuple(self.renames)))
         merged = merge.fields((stored, shown, new), mapping.model, mapping.fields, written, mapping.load)
         return {"_id": None} | merged | {"_id": stored["_id"]}
 
     @cached_property
-    def own_renames(self) -> set[tuple[str, str]]:
-        """The old and the new name of each field that this model has renamed."""
+    def own_renames(self) -> set[Rename]:
+        """The records of the fields that this model has renamed."""
         return renames_in(self.mapping.fields)
 
     @cached_property
-    def renames(self) -> set[tuple[str, str]]:
+    def renames(self) -> set[Rename]:
         """The `own_renames`, and those that writes have found in the collection."""
         return set(self.own_renames)
 
@@ -311,8 +303,8 @@ class _FormUpdate(NamedTuple):
 
     def _has_new_name(self, document: Document) -> bool:
         """Whether the document has, at any depth, a name to which another model has renamed a field."""
-        names = frozenset([new for _, new in self.form.renames - self.form.own_renames])
-        return bool(names) and has_any(document, names)
+        form = self.form
+        return form.renames != form.own_renames and has_any(document, new_names(tuple(form.renames)))
 
     def _operators(self, shown: Document) -> list[tuple[str, list[str]]]:
         """List each operator with a path that it writes. A `$rename` writes two, or none if its source is missing."""

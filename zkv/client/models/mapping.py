@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cached_property
-from time import time
 from typing import Any, Final, Generic, TypeVar, get_args
 from uuid import UUID, uuid4
 
@@ -11,7 +10,6 @@ from bson import Binary, ObjectId
 
 from zkv.client.models.building import build
 from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_root_model
-from zkv.client.models.timestamps import with_earlier_dates, with_stored_timestamps
 from zkv.client.models.undeclared import declared_fields
 from zkv.client.models.values import StoredSet, Times, Values
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError
@@ -197,18 +195,6 @@ class ModelMapping(Generic[M]):
             return
         if place := _outdated(old, read_before, new, read, name):
             raise ValueError(f"the model derives {place} from a changed field, so the update must set it too")
-
-    def changed_by_read(self, document: Document, model: M) -> list[Field]:
-        """List the fields for which the document's model has another value than the stored one. Raises Refused."""
-        read = self._store(model, Values(self.read_times))
-        fields = [one for one in self.fields if not _is_same(document.get(one.stored), read.get(one.stored))]
-        if not fields:
-            return []
-        stored, probe = self.declared(document), read
-        with suppress(CodecError, Refused):  # if the model refuses the earlier dates, all stored dates stay
-            probe = self._store(self.read(with_earlier_dates(document)), Values(self.read_times))
-        read = with_stored_timestamps(stored, read, probe, time())
-        return [one for one in fields if _not_kept(_MISSING, stored.get(one.stored), read.get(one.stored), one.name)]
 
     def _as_read(self, document: Document) -> Document:
         return {"_id": document["_id"]} | self._store(self.load(document), Values(self.read_times))

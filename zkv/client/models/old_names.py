@@ -3,17 +3,13 @@
 If a document has a field only under an old name such as `note`, a write stores it under both names. It also stores the
 mark `_zkv_copy_note`, which is a digest of the value. The mark tells a copy from a leftover or an unrelated field of
 that name, and it shows whether an older release has changed or removed the copy.
-
-An object that began with the new name has no copy and no mark, so a later old name would look like a leftover.
-Therefore the collection records its renames, and a model that knows only the old name is refused such a write.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
 from hashlib import blake2b
 from typing import Any, Final
 
-from zkv.client.models.shapes import Field, Refused, Shape, fields_in
+from zkv.client.models.shapes import Field, Refused
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.values import MISSING, sort_key
 
@@ -41,10 +37,14 @@ def with_field(stored: Document, field: Field, value: Any, *, keeps_copies: bool
     require_unchanged_copies(stored, field)
     held = held_names(stored, field)
     if value is MISSING:
-        if field.name in field.other_names and field.name in stored and field.name not in held:
-            what = f"`{field.stored}` cannot be removed, because the stored `{field.name}` would be read in its place"
+        # The value of an old name that is no copy must be neither lost nor read. None under the field's name hides it.
+        others = [name for name in field.other_names if name in stored and name not in held]
+        if field.name not in others and set(others).isdisjoint(unread_names(stored, field)):
+            return {name: one for name, one in stored.items() if name not in (*held, *field.names)}
+        if field.name in others or field.default is None or field.default() is not None:
+            what = f"`{field.stored}` cannot be removed, because the stored `{others[0]}` would be read in its place"
             raise Refused(what, "set it to its default")
-        return {name: one for name, one in stored.items() if name not in (*held, *field.names)}
+        value = None
     written = stored | {field.stored: value}
     for name in field.other_names:
         if name in held and keeps_copies:
@@ -67,31 +67,9 @@ def unread_names(stored: Mapping[str, Any], field: Field) -> Iterator[str]:
             yield name
 
 
-def renames_in(fields: Sequence[Field]) -> set[tuple[str, str]]:
-    """Return each alias that is only read, with the stored name of its field. This includes the nested models."""
-    found = [one for one in fields if one.stored != "_id"]
-    shapes: list[Shape] = [one.shape for one in found]
-    seen = []
-    while shapes:
-        if (shape := shapes.pop()).annotations in seen:
-            continue
-        seen.append(shape.annotations)
-        with suppress(Refused, NameError):  # an annotation that cannot be resolved matters only if it has a value
-            inner = [one for kind in shape.models for one in fields_in(kind)]
-            found += inner
-            shapes += [shape.items, shape.entries, *(one.shape for one in inner)]
-    return {(old, one.stored) for one in found for old in one.other_names if old != one.name}
-
-
-def require_noticed(stored: Document, old: str, new_names: Iterable[str], value: Any) -> None:
-    """Raise Refused if a model that reads one of the new names would miss that `old` gets this value, or MISSING."""
-    if value is not MISSING and _MARK + old in stored:  # see `require_unchanged_copies`
-        return
-    for new in new_names:
-        if new in stored and (value is MISSING or sort_key(value) != sort_key(stored[new])):
-            what = f"another model has renamed `{old}` to `{new}`, and would miss this change of `{old}`"
-            advice = f"write with that model; after a rollback, `$rename` `{new}` to `{old}` through `raw`"
-            raise Refused(what, advice)
+def has_copy(stored: Mapping[str, Any], old: str) -> bool:
+    """Whether this old name is marked as a copy, so that a read notices a new value of it."""
+    return _MARK + old in stored
 
 
 def without_unused_marks(stored: Any) -> Any:

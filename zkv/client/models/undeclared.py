@@ -5,12 +5,13 @@ the `new` one that the write has made of that. All are BSON.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import Any, Final
 
 from zkv.client.models.building import build
-from zkv.client.models.old_names import held_names, require_noticed, with_field
+from zkv.client.models.old_names import held_names, with_field
+from zkv.client.models.renames import Renames, require_noticed
 from zkv.client.models.shapes import Field, Refused, Shape, extra_of, fields_in, has_hooks
 from zkv.client.models.values import Values
 from zkv.documents.store.layout.bson_codec import Document
@@ -48,9 +49,12 @@ def declared_fields(values: Values, stored: Document, shape: Shape, fields: Sequ
 class Merge:
     """Puts the undeclared parts of a stored value into the new one. Its methods raise Refused."""
 
-    def __init__(self, values: Values, renames: Collection[tuple[str, str]]) -> None:
+    def __init__(self, values: Values, renames: Renames) -> None:
         self._values = values
-        self._renames = renames  # those of other models
+        self._renames = renames
+
+    def _within(self, name: str) -> "Merge":
+        return Merge(self._values, self._renames.within(name)) if self._renames.records else self
 
     def fields(
         self,
@@ -65,27 +69,35 @@ class Merge:
         if written is SAVED and _is_of_other_model(self._values, stored, fields, read):
             return new
         names = {name for field in fields for name in (field.stored, *held_names(stored, field))}
-        others = {name: one for name, one in stored.items() if name not in names and extra_of(kind) != "allow"}
+        others = {name: one for name, one in stored.items() if name not in names}
+        if extra_of(kind) == "allow":  # `new` has the extras, but a Python name is never one
+            old_names = {name for one in fields for name in one.other_names if name in new or name == one.name}
+            others = {name: one for name, one in others.items() if name in old_names}
         if written is SAVED and has_hooks(kind):  # a validator can read an old name, which would undo the write
             others = {name: one for name, one in others.items() if not _changes_model(read, new, {name: one})}
         merged = {name: one for name, one in stored.items() if name in names or name in others}
         for field in fields:
             part = _part(written, field.stored)
-            if part is not None and self._renames:
-                self._require_noticed(versions, field.stored, names, is_named=isinstance(written, dict))
+            if part is not None and self._renames.records and not self._admits(versions, field.stored, names, written):
+                continue
             if part is not None and (field.stored in shown or field.stored in new):
                 old = next((stored[name] for name in field.names if name in stored), MISSING)
-                value = self._value(old, shown.get(field.stored), new.get(field.stored, MISSING), field.shape, part)
+                inner = self._within(field.stored)
+                value = inner._value(old, shown.get(field.stored), new.get(field.stored, MISSING), field.shape, part)
                 merged = with_field(merged, field, value, keeps_copies=extra_of(kind) != "forbid")
         merged |= {name: one for name, one in new.items() if name not in names}
         return {name: merged[name] for name in new} if merged.keys() == new.keys() else merged
 
-    def _require_noticed(self, versions: Sequence[Document], name: str, own: set[str], *, is_named: bool) -> None:
-        """Check a write of a field that another model may have renamed. A save of an unchanged value is none."""
+    def _admits(self, versions: Sequence[Document], name: str, own: set[str], written: Any) -> bool:
+        """Whether to write a field that another model may have renamed. Raises Refused if that would miss a change."""
         stored, shown, new = versions
-        if is_named or sort_key(shown.get(name)) != sort_key(new.get(name)):
-            new_names = [one for old, one in self._renames if old == name and one not in own]
-            require_noticed(stored, name, new_names, new.get(name, MISSING))
+        for hiding in self._renames.hiding(stored, name):
+            if hiding in own:
+                continue
+            if not isinstance(written, dict) and sort_key(shown.get(name)) == sort_key(new.get(name)):
+                return name in stored  # a saved default would look like a value of the old name
+            require_noticed(stored, name, hiding, new.get(name, MISSING))
+        return True
 
     def _value(self, stored: Any, shown: Any, new: Any, shape: Shape, written: Any) -> Any:
         if written is None:
@@ -99,7 +111,8 @@ class Merge:
         if not shape.models:
             return self._entries(stored, shown, new, shape.entries, written)
         kind = self._values.model_of(new, shape)
-        is_free = shape.entries.options and not {one.stored for one in fields_in(kind)} <= new.keys() & shown.keys()
+        may_be_dict = shape.entries.options and len(shape.options) > len(shape.models)
+        is_free = may_be_dict and not {one.stored for one in fields_in(kind)} <= new.keys() & shown.keys()
         has_other_id = written is SAVED and _id_of(stored) is not None and _id_of(shown) not in (None, _id_of(new))
         if kind is not self._values.model_of(shown, shape) or is_free or has_other_id:
             return new
@@ -114,7 +127,8 @@ class Merge:
         merged = {}
         for name, one in new.items():
             old = name if name in shown else removed.pop(sort_key(one), name)
-            merged[name] = self._value(stored.get(old, MISSING), shown.get(old), one, shape, _part(written, name))
+            inner = self._within(name)
+            merged[name] = inner._value(stored.get(old, MISSING), shown.get(old), one, shape, _part(written, name))
         return merged
 
     def _items(self, stored: list[Any], shown: list[Any], new: list[Any], shape: Shape, written: Any) -> list[Any]:
@@ -210,7 +224,8 @@ def _is_of_other_model(
 
 def _changes_model(read: Callable[[Document], Any], new: Document, more: Document) -> bool:
     try:
-        return bool(read(new | more) != read(new) == read(new))
+        first, with_more, last = read(new), read(new | more), read(new)  # in this order, a clock is no difference
+        return bool(first == last != with_more)
     except (ValueError, TypeError):  # the check of the write reports it
         return False
 

@@ -13,7 +13,7 @@ from bson.binary import UUID_SUBTYPE
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.collection import Index
+from zkv.documents.store.layout.collection import Index, Rename
 from zkv.documents.updates.update import Update
 from zkv.documents.values import encode_key, order
 
@@ -100,8 +100,8 @@ class Form(Protocol):
     unbuildable: set[tuple[bytes, str]]
 
     @property
-    def renames(self) -> set[tuple[str, str]]:
-        """The old and the new name of each renamed field that the caller knows of."""
+    def renames(self) -> set[Rename]:
+        """The records of the renamed fields that the caller knows of."""
         ...
 
     @property

@@ -14,6 +14,7 @@ from zkv.documents.store.layout.buckets import bucket_of, bucket_prefixes
 from zkv.documents.store.layout.keys import INDEXES, ROOT, index_prefix
 from zkv.documents.values.order import OBJECT, STRING
 
+Rename = tuple[str, str, str]  # see `zkv.client.models.renames`
 ID_INDEX = "_id_"
 GUARD_FIELDS = (("zkv:guard", False), ("_id", False))  # those of each guard index: see `indexes.guard_indexes`
 HASHED_ID: Mapping[str, Any] = {"_id": "hashed"}
@@ -23,6 +24,7 @@ COMPANION: Final = ".with-nulls-"  # in the name of an index: see `indexes.compa
 _DECOY_NUMBER: Final = 0  # no index has it
 CHANGEABLE: Final = ("expireAfterSeconds", "hidden")  # the options of an index that `collMod` can set
 _NO_RENEWAL: Final = ("ICU 9999", "it needs a gateway of zkv 0.7.0")
+_NO_VALIDATION: Final[Document] = {"validator": {}, "moderate": False, "before": False}
 _EARLIER_MAX = 100  # a cursor survives so many changes of the options between two of its pages
 
 
@@ -167,7 +169,7 @@ class Collection(NamedTuple):
     - `declared_key`: the shard key that `shardCollection` was given.
     - `placement`: the fields of that key whose hash chooses a document's bucket. If it is empty, that of `_id` does.
     - `cleared_at`: the value of `next_index` when all indexes were last dropped at once.
-    - `renames`: the old and the new name of each field that a writing model has renamed.
+    - `renames`: the records of the fields that writing or migrated models have renamed.
     """
 
     namespace: Namespace
@@ -187,7 +189,7 @@ class Collection(NamedTuple):
     is_shard_key_unique: bool = False
     placement: tuple[str, ...] = ()
     cleared_at: int = 0
-    renames: frozenset[tuple[str, str]] = frozenset()
+    renames: frozenset[Rename] = frozenset()
 
     @property
     def roots(self) -> tuple[bytes, ...]:
@@ -347,9 +349,8 @@ def encode_indexes(collection: Collection) -> bytes:
         {
             **placed,
             **({"cleared": collection.cleared_at} if collection.cleared_at else {}),
-            **({"renames": sorted(collection.renames)} if collection.renames else {}),
             "next": collection.next_index,
-            "validation": collection.validation,
+            "validation": _with_renames(collection.validation, collection.renames),
             "placed" if placed else "indexes": [
                 {
                     "number": index.number,
@@ -366,6 +367,22 @@ def encode_indexes(collection: Collection) -> bytes:
             ],
         }
     )
+
+
+def _with_renames(validation: bytes, renames: frozenset[Rename]) -> bytes:
+    """Put the renames into the encoded validator. Release 0.6.0 copies that, but drops unknown fields of the row."""
+    if not renames:
+        return validation
+    return encode({"renames": sorted(renames), **(decode(validation) if validation else _NO_VALIDATION)})
+
+
+def _without_renames(stored: bytes) -> tuple[bytes, frozenset[Rename]]:
+    """Undo `_with_renames`."""
+    validation = decode(stored) if stored else {}
+    if "renames" not in validation:
+        return stored, frozenset()
+    renames = frozenset((kind, path, name) for kind, path, name in validation.pop("renames"))
+    return b"" if validation == _NO_VALIDATION else encode(validation), renames
 
 
 def _with_decoys(indexes: Sequence[Index]) -> list[Index]:
@@ -440,13 +457,14 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
         )
         for row in content["indexes"]
     )
+    validation, renames = _without_renames(content.get("validation", b""))
     return collection._replace(
         indexes=_without_decoys(indexes),
         next_index=content["next"],
         cleared_at=content.get("cleared", 0),
-        renames=frozenset((old, new) for old, new in content.get("renames", ())),
+        renames=renames,
         versions=tuple(versions),
-        validation=content.get("validation", b""),
+        validation=validation,
     )
 
 

@@ -24,7 +24,7 @@ from zkv.documents.store.catalogue.catalogue import check, is_current
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.changes.transaction_steps import commit_number
 from zkv.documents.store.layout import limits, requests
-from zkv.documents.store.layout.collection import Collection, Index, Namespace
+from zkv.documents.store.layout.collection import Collection, Index, Namespace, Rename
 from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, SESSION, SLASH, holds_id, key_group_of, kind_of
 from zkv.documents.store.layout.moves import Move, listing_of
 from zkv.documents.store.layout.requests import LOCKED, Steps
@@ -523,7 +523,7 @@ def mark_multikey(state: StoreState, collection: Collection, found: NewMultikey)
     yield from _store_mark(state, collection, indexes)
 
 
-def _share_renames(state: StoreState, collection: Collection, known: set[tuple[str, str]]) -> Steps[None]:
+def _share_renames(state: StoreState, collection: Collection, known: set[Rename]) -> Steps[None]:
     """Add the collection's renames to `known`. If it lacks some, try once to store them."""
     known.update(collection.renames)
     if known != collection.renames:

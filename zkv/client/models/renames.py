@@ -1,0 +1,95 @@
+"""Tells a model that knows only the old name of a field that another model has renamed it.
+
+An object that began with the new name has no copy and no mark (see `old_names`), so a later old name would look like a
+leftover. Therefore the collection records its renames, and such a write is refused. A record has three texts:
+
+- `("alias", "lines.note", "remark")`: at this path, a model reads `note` as an alias of the stored name `remark`.
+- `("python", "lines.note", "remark")`: the same, but `note` is the field's name in Python.
+- `("same", "gifts.", "lines.")`: the first path has the model of the second. So a model can contain itself.
+
+A path leaves out the positions in arrays, and has `*` for the key of a dict.
+"""
+
+from collections import deque
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from zkv.client.models.old_names import has_copy
+from zkv.client.models.shapes import Field, Refused, Shape, fields_in
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Rename
+from zkv.documents.values import MISSING, sort_key
+
+_ALIAS: Final = "alias"
+_PYTHON: Final = "python"
+_SAME: Final = "same"
+
+
+def renames_in(fields: Sequence[Field]) -> set[Rename]:
+    """Return the records of a model with these fields, and of its nested models."""
+    records: set[Rename] = set()
+    first_paths: dict[Any, str] = {}
+    waiting = deque(("", one) for one in fields if one.stored != "_id")
+    while waiting:
+        parent, field = waiting.popleft()
+        records |= {(_PYTHON if old == field.name else _ALIAS, parent + old, field.stored) for old in field.other_names}
+        for path, kind in _nested_models(field, parent):
+            if kind in first_paths:
+                records.add((_SAME, path, first_paths[kind]))
+            else:
+                first_paths[kind] = path
+                waiting += [(path, one) for one in fields_in(kind)]
+    return records if new_names(records) else set()
+
+
+def _nested_models(field: Field, parent: str) -> list[tuple[str, Any]]:
+    """List the models with fields that a field can hold, with their paths under each of its names."""
+    with suppress(Refused, NameError):  # an annotation that cannot be resolved matters only if it has a value
+        found = [one for name in field.names for one in _models_in(field.shape, f"{parent}{name}.")]
+        return [(path, kind) for path, kind in found if fields_in(kind)]
+    return []
+
+
+def _models_in(shape: Shape, path: str, outer: Sequence[Any] = ()) -> list[tuple[str, Any]]:
+    """List the models of a shape with their paths, also those within its arrays and dicts."""
+    if not shape.options or shape.allows(object) or all(one in outer for one in shape.annotations):
+        return []
+    outer = [*outer, *shape.annotations]
+    inner = _models_in(shape.items, path, outer) + _models_in(shape.entries, f"{path}*.", outer)
+    return [(path, kind) for kind in shape.models] + inner
+
+
+def new_names(records: Collection[Rename]) -> frozenset[str]:
+    """Return the names to which fields were renamed, at any path."""
+    return frozenset([new for kind, _, new in records if kind != _SAME])
+
+
+class Renames(NamedTuple):
+    """The records of a collection, and the `paths` by which they name one object of a document."""
+
+    records: Collection[Rename]
+    paths: Collection[str] = ("",)
+
+    def within(self, name: str) -> "Renames":
+        """Return the renames for the value of a field or key of the object."""
+        paths = {f"{path}{step}." for path in self.paths for step in (name, "*")}
+        paths |= {first for kind, path, first in self.records if kind == _SAME and path in paths}
+        return Renames(self.records, [one for one in paths if any(path.startswith(one) for _, path, _ in self.records)])
+
+    def hiding(self, stored: Document, old: str) -> list[str]:
+        """List the names in the object that other models read in place of `old`.
+
+        Many aliases are no renames. So if the object has a Python name that is no copy, that is a field of its own.
+        """
+        kinds = (_ALIAS,) if old in stored and not has_copy(stored, old) else (_ALIAS, _PYTHON)
+        paths = [path + old for path in self.paths]
+        return sorted(new for kind, path, new in self.records if kind in kinds and path in paths and new in stored)
+
+
+def require_noticed(stored: Document, old: str, new: str, value: Any) -> None:
+    """Raise Refused if a model that reads `new` would miss that `old` gets this value, or MISSING."""
+    if value is MISSING or not (has_copy(stored, old) or (old in stored and sort_key(value) == sort_key(stored[new]))):
+        what = f"another model has renamed `{old}` to `{new}`, and would miss this change of `{old}`"
+        rollback = f"after a rollback, `$rename` `{new}` to `{old}` through `raw`"
+        raise Refused(what, f"write with that model; {rollback}; if they are two fields, declare both in this model")

@@ -2,9 +2,11 @@
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from typing import Any
+from uuid import UUID
 
 import pymongo
 import pytest
@@ -230,3 +232,32 @@ def test_check_lists_the_duplicates_that_an_old_model_has_written(app: zkv.App) 
     with pytest.raises(zkv.DocumentError, match="E11000"):
         spies.insert_one(model(id=8, key=3))
     assert [(one.kind, one.count) for one in app.migrate(check=True).problems] == [("duplicates", 2)] * 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_sharded", [False, True])
+def test_two_releases_store_each_id_once(cluster: Cluster, app: zkv.App, is_sharded: bool) -> None:
+    raw = app.client.documents("shop").create_collection(f"twins{is_sharded}", sharded=is_sharded)
+
+    def insert_all(kind: Any) -> None:
+        model = create_model("Thing", id=kind)
+        with closing(zkv.App("shop", cluster.address, timeout_s=60).client) as client:
+            things = client.documents("shop").collection(raw.name, model)
+            for number in range(30):
+                with suppress(zkv.DocumentError):
+                    things.insert_one(model(id=UUID(int=number).urn))
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(insert_all, [UUID, str]))
+    assert sorted(one.id.int for one in app.collection(raw.name, create_model("New", id=UUID)).find()) == [*range(30)]
+
+
+def test_old_model_meets_the_values_of_a_migration(app: zkv.App) -> None:
+    model, text = create_model("Old", email=str), str(UUID(int=1))
+    old = app.client.documents("shop").collection("migrated", model, indexes=UNIQUE)
+    old.insert_one(model(email=text))
+    app.collection("migrated", create_model("New", email=UUID), indexes=UNIQUE)
+    app.migrate()
+    assert old.raw.count_documents({"email": text}) == 0
+    with pytest.raises(zkv.DocumentError, match="E11000"):
+        old.insert_one(model(email=text))

@@ -59,6 +59,14 @@ def test_id_meets_its_text(value: Any, text: str, is_sharded: bool) -> None:
     things.insert_one(model(id=value))
 
 
+@TEXTS
+def test_text_of_an_old_model_meets_its_value(value: Any, text: str) -> None:
+    old, new, base = create_model("Old", id=str), create_model("New", id=type(value)), database(Shop())
+    base.collection("things", new).insert_one(new(id=value))
+    with duplicate():
+        base.collection("things", old).insert_one(old(id=text))
+
+
 def test_compound_key_meets_its_other_form_in_both_directions() -> None:
     model = create_model("User", id=int, tenant=UUID, name=str)
     users = holding(
@@ -86,14 +94,13 @@ def test_existing_duplicates_stay_writable_and_a_union_keeps_both_types() -> Non
     assert holding(model, {"key": str(ID)}, indexes=indexes).insert_one(model(key=ID)).inserted_id
 
 
-def test_sharded_collection_is_searched_for_text_ids_only_now_and_then() -> None:
+def test_sharded_collection_is_searched_for_text_ids_only_once_it_has_one() -> None:
     model, base = create_model("Thing", id=UUID), database(shop := Shop())
     base.create_collection("things", sharded=True)
     things = base.collection("things", model)
     counts = [shop.requests_of(partial(things.insert_one, model(id=UUID(int=number)))) for number in range(3)]
     assert counts[-1] == 1
     things.raw.insert_one({"_id": str(ID)})
-    shop.wait(10)
     with duplicate():
         things.insert_one(model(id=ID))
 
@@ -163,7 +170,7 @@ def test_one_update_cannot_make_both_forms_equal() -> None:
         users.update_many({}, {"$set": {"name": "c"}})
 
 
-def test_filters_return_a_duplicate_that_an_old_model_has_written() -> None:
+def test_filters_return_a_duplicate_that_raw_has_written() -> None:
     model, indexes = create_model("Thing", id=int, key=int), [zkv.Index("key", unique=True)]
     things = holding(model, {"_id": 7, "key": 1}, {"_id": "7", "key": "01"}, indexes=indexes)
     for query in ({"key": 1}, {"id": 7}, {"id": {"$in": [7, 8]}}):

@@ -13,6 +13,7 @@ from zkv.client.migrations.forms import in_form, require_equal_names
 from zkv.client.migrations.queues import migrate_queues
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
 from zkv.client.models.methods import Declaration
+from zkv.client.models.text_twins import readers_of
 from zkv.client.tasks.definitions import AppTasks
 from zkv.core.client.memo_deletion import drop_results_of_app
 from zkv.core.client.steps import Steps
@@ -45,12 +46,14 @@ def migrate(
         _CollectionRun(store, Namespace(tasks.name, name), one, report) for name, one in declared.collections().items()
     ]
     for collection in collections:
+        yield from collection.text_marks()  # from here on, an old model meets the values that replace its texts
         yield from collection.documents(progress or (lambda *_: None))
     if not check:
         # Also if no document has changed: an earlier run may have been killed after its last one.
         yield from drop_results_of_app(tasks.name)
     for collection in collections:
         yield from collection.indexes(prune=prune)
+        yield from collection.text_marks()
     yield from migrate_queues(tasks, report, prune=prune)
     return report
 
@@ -70,6 +73,10 @@ class _CollectionRun:
         self._indexes = store.index_migration(
             namespace, [spec for one in declared.models for spec in one.indexes.specs]
         )
+
+    def text_marks(self) -> Steps[None]:
+        for one in () if self._report.is_check else self._declared.models:
+            yield from self._store.renew_text_marks(self._namespace, partial(readers_of, one.form))
 
     def documents(self, progress: Progress) -> Steps[None]:
         store, report = self._store, self._report

@@ -9,7 +9,6 @@ from contextlib import suppress
 from datetime import date, datetime
 from functools import cached_property, lru_cache, partial
 from typing import Any, Final, Generic, NamedTuple, TypeVar
-from uuid import UUID
 
 from bson import Binary, Decimal128, Int64, ObjectId
 
@@ -19,7 +18,7 @@ from zkv.client.models.form_checks import FieldChecks
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.renames import Renames, new_names, renames_in
 from zkv.client.models.shapes import Field, Refused, converts_objects
-from zkv.client.models.spellings import may_begin
+from zkv.client.models.spellings import IN_ANY_DOCUMENT, may_begin, parse_text, with_parsed
 from zkv.client.models.stored_tests import LOGICAL, OF_STORED, both_versions, has_any, split, stored_paths, with_stored
 from zkv.client.models.undeclared import MOVED, RESIZED, SAVED, Merge
 from zkv.client.models.values import Values
@@ -114,20 +113,11 @@ class ModelForm(Generic[M]):
         with suppress(DocumentError):  # a value that cannot be stored equals no stored one
             document = lens.shown(document)
         for path in paths:
-            if (field := self.text_field(path)) and field.shape.only in (UUID, date):
-                document = self._parsed(document, path.split("."), field)
+            if (field := self.text_field(path)) and field.shape.only in IN_ANY_DOCUMENT:
+                document = with_parsed(
+                    document, path.split("."), partial(parse_text, self.mapping.model, field.shape.only)
+                )
         return document
-
-    def _parsed(self, value: Any, path: Sequence[str], field: TextField) -> Any:
-        if isinstance(value, list):
-            return [self._parsed(one, path, field) for one in value]
-        if isinstance(value, dict) and path and path[0] in value:
-            return value | {path[0]: self._parsed(value[path[0]], path[1:], field)}
-        if isinstance(value, str) and not path:
-            with suppress(CodecError, Refused):
-                parsed = self.mapping.read_part(value, field.shape)
-                return Values(self.mapping.times).store(parsed, field.shape, "a text")
-        return value
 
     def stored_fields(self, model: Any, fields: Sequence[Field]) -> Document:
         """Return these fields of a model as BSON. Raises Refused."""

@@ -1,18 +1,43 @@
-"""Tells from the beginning of a text that a model cannot read it as a certain value.
+"""Replaces texts by their values, and tells from its beginning that a text is not read as a certain value.
 
 The spellings of a value differ in case, punctuation and zeros, and have the same digits otherwise.
 """
 
 import re
+from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
-from bson import Binary, Decimal128
+from bson import Binary, Decimal128, ObjectId
+from bson.errors import InvalidId
 
+from zkv.client.models.building import build, by_pydantic
+from zkv.client.models.shapes import ANY, is_pydantic
+from zkv.client.models.values import Values
+
+IN_ANY_DOCUMENT: Final = (UUID, date)  # a text counts as one of these also in a document that is no valid model
 _NOT_HEX: Final = re.compile(rb"[^0-9a-f]")
 _NOT_DECIMAL: Final = re.compile(rb"[e\x80-\xff].*|[^0-9]", re.DOTALL)  # with an exponent, or digits of another script
+
+
+def parse_text(model: type, kind: type, text: str) -> Any:
+    """Return the stored value that the model's library reads from a text, or else the text."""
+    try:
+        value = ObjectId(text) if kind is ObjectId else (by_pydantic if is_pydantic(model) else build)(kind, text)
+        return Values("utc" if getattr(value, "tzinfo", None) else "naive").store(value, ANY, "a text")
+    except (ValueError, ArithmeticError, InvalidId):
+        return text
+
+
+def with_parsed(value: Any, path: Sequence[str], parse: Callable[[str], Any]) -> Any:
+    """Return a copy with the result of `parse` for each text at the path, which enters arrays."""
+    if isinstance(value, list):
+        return [with_parsed(one, path, parse) for one in value]
+    if isinstance(value, dict) and path and path[0] in value:
+        return value | {path[0]: with_parsed(value[path[0]], path[1:], parse)}
+    return parse(value) if isinstance(value, str) and not path else value
 
 
 def may_begin(kind: type, stored: Any, text: bytes) -> bool:

@@ -1,33 +1,40 @@
 """Lets a new `_id` or unique value meet its text, which an older release can have stored.
 
 This module builds the searches, and `writing.text_conditions` makes a commit depend on them. On several shards, a text
-in `_id` or the shard key can lie on any of them. So a small write leaves these out while the last search found no text.
+in `_id` or the shard key can lie on any of them. So a write leaves these out while `writing.text_marks` shows no text.
 """
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from zkv.client.models.form import ModelForm
-from zkv.core.client.steps import Steps
+from zkv.client.models.text_twins import readers_of, twin_searches
 from zkv.documents.store.catalogue.forms import TextSearch
-from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.indexes.entries import has_same_entries
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.layout.collection import Collection, Index, TextReader
 from zkv.documents.store.layout.placement import bucket_of_document
 from zkv.documents.store.sources.text_searches import id_search
 from zkv.documents.store.writing.row_operations import stored_entries
+from zkv.documents.store.writing.text_marks import is_recorded
 from zkv.documents.values import encode_key
 from zkv.documents.values.index_entries import index_values
 from zkv.documents.values.keys import encoded_size
 
-BULK_DOCUMENTS: Final = 10
 _NULLS: Final = {descending: encode_key(None, descending=descending) for descending in (False, True)}
 _TEXTS: Final = {descending: encode_key("", descending=descending)[:1] for descending in (False, True)}
 _FLIPPED: Final = bytes(reversed(range(256)))
 _EXACT_BYTES: Final = 900  # before or after a text; in a longer entry, a hash can replace the end
-_SEARCH_PAUSE_MS: Final = 10_000
+
+
+class _Marks(NamedTuple):
+    """What the marks of one state of the collection mean for a model."""
+
+    collection: Collection
+    unrecorded: list[TextReader]  # its own
+    searched: set[str]  # the paths at which it must look for text
+    others: list[TextReader]  # at the paths where it can store text
 
 
 class TextDuplicates:
@@ -35,35 +42,33 @@ class TextDuplicates:
 
     def __init__(self, form: ModelForm[Any]) -> None:
         self._form = form
-        self._has_text = form.text_field
+        self._marks: _Marks | None = None
 
-    def searches(
-        self, collection: Collection, before: Document | None, after: Document, skipped: frozenset[str]
-    ) -> list[TextSearch]:
-        """Return the searches that must find nothing for this write. No document has text at the `skipped` paths."""
+    def searches(self, collection: Collection, before: Document | None, after: Document) -> list[TextSearch]:
+        """Return the searches that must find nothing for this write."""
+        marks = self._marks
+        if marks is None or marks.collection is not collection:
+            marks = self._marks = self._marks_of(collection)
         searches = []
-        if before is None and self._form.reads_text_ids and "_id" not in skipped:
+        if before is None and "_id" in marks.searched:
             searches.append(id_search(self._form, collection, after["_id"]))
         for index in collection.indexes:
             if not index.is_unique or (before is not None and has_same_entries(index, before, after)):
                 continue
-            if paths := [path for path, _ in index.fields if self._has_text(path) and path not in skipped]:
+            if paths := [path for path, _ in index.fields if path in marks.searched]:
                 searches += _IndexSearches(self._form, collection, index, paths, after).of_new_entries(before)
+        if marks.unrecorded and searches:
+            return [searches[0]._replace(unrecorded=marks.unrecorded)]
+        if marks.others:
+            searches += twin_searches(self._form.mapping.model, marks.others, collection, before, after)
         return searches
 
-    def paths_without_text(self, store: DocumentStore, collection: Collection) -> Steps[frozenset[str]]:
-        """Return those of `_id` and the shard key that have no text, as far as one read of an index shows that."""
-        whole = [one for one in collection.ready_indexes if one.is_unique and one.partial_filter is None]
-        paths = {"_id", *{one.fields[0][0] for one in whole if not collection.is_global(one)}}
-        known, now_ms = store._state.known_declarations(collection), store._state.environment().now_ms
-        plain = store.with_collation({"locale": "simple"})
-        for path in sorted(filter(self._has_text, paths)):
-            if now_ms >= known.text_search_due_ms.get(path, 0):
-                known.text_search_due_ms[path] = now_ms + _SEARCH_PAUSE_MS
-                known.without_text -= {path}
-                if not (yield from plain.count(collection.namespace, {path: {"$gte": ""}}, limit=1)):
-                    known.without_text |= {path}
-        return known.without_text
+    def _marks_of(self, collection: Collection) -> _Marks:
+        own = readers_of(self._form, collection)
+        unrecorded = [one for one in own if not is_recorded(collection, one)]
+        searched = {one.path for one in own if unrecorded or collection.has_text.get(one.path, True)}
+        others = [one for one in collection.text_readers if not self._form.text_field(one.path)]
+        return _Marks(collection, unrecorded, searched, others)
 
 
 class _IndexSearches:

@@ -1,6 +1,6 @@
 """The operations of `DocumentStore` on databases, collections and indexes, and its work in the background."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from zkv.core.access.rules import Right
@@ -10,7 +10,7 @@ from zkv.documents.store.catalogue.rotation import Rotation
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds import builds, declarations, guard_builds, migration, validate_command
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.collection import Collection, Namespace, TextReader
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations import (
     collection_commands,
@@ -22,6 +22,7 @@ from zkv.documents.store.operations.collection_restores import CollectionRestore
 from zkv.documents.store.operations.expiry_schedule import ExpirySchedule
 from zkv.documents.store.spreading import cut_requests, shard_collection_command
 from zkv.documents.store.spreading.distribution import ShardPart, distribution
+from zkv.documents.store.writing.text_marks import renew_marks
 
 _EMPTY: Mapping[str, Any] = {}
 
@@ -142,6 +143,12 @@ class Administration:
     def renew_guard_indexes(self, namespace: Namespace, forms: Sequence[Form], *, prune: bool) -> Steps[None]:
         """Build the guard indexes that usual queries in these forms need. With `prune`, drop the others."""
         return guard_builds.renew_guard_indexes(self._state, namespace, forms, prune=prune)
+
+    def renew_text_marks(
+        self, namespace: Namespace, readers_of: Callable[[Collection], list[TextReader]]
+    ) -> Steps[None]:
+        """Store how a model reads text in unique fields, and find out again which of them have text."""
+        return renew_marks(self._state, namespace, readers_of)
 
     def index_migration(self, namespace: Namespace, specs: Sequence[Mapping[str, Any]]) -> migration.IndexMigration:
         """Return the object whose steps make the indexes match `specs`. Nothing is written yet."""

@@ -13,7 +13,7 @@ from bson.binary import UUID_SUBTYPE
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.collection import Index, Rename
+from zkv.documents.store.layout.collection import Index, Rename, TextReader
 from zkv.documents.updates.update import Update
 from zkv.documents.values import encode_key, order
 
@@ -66,6 +66,8 @@ class TextSearch(NamedTuple):
     - `entry`: the key of the value in its unique index. It is empty for an `_id`.
     - `can_move`: a write of another field can bring a text into these keys.
     - `keeps_text`: the write that asks for this search does so.
+    - `is_for_twin`: the write stores a text, and the only prefix is the whole key of the value that it stands for.
+    - `unrecorded`: the readers that the collection must have before the write. Such a search does not run.
     """
 
     prefixes: Sequence[bytes]
@@ -74,6 +76,8 @@ class TextSearch(NamedTuple):
     entry: bytes = b""
     can_move: bool = False
     keeps_text: bool = False
+    is_for_twin: bool = False
+    unrecorded: Sequence[TextReader] = ()
 
 
 class Lens(Protocol):

@@ -148,6 +148,18 @@ class Index(NamedTuple):
         return {"v": 2, "key": self.key_pattern, "name": self.name, **options}
 
 
+class TextReader(NamedTuple):
+    """A model that reads a text at a unique `path` as the class named `kind`: see `writing.text_marks`.
+
+    Its documents have the `required` fields. Each of the `tags` is a field's name, followed by its allowed texts.
+    """
+
+    path: str
+    kind: str
+    required: tuple[str, ...]
+    tags: tuple[tuple[str, ...], ...]
+
+
 class Collection(NamedTuple):
     """What a client knows about one collection: where its rows are, its options and its indexes.
 
@@ -170,6 +182,8 @@ class Collection(NamedTuple):
     - `placement`: the fields of that key whose hash chooses a document's bucket. If it is empty, that of `_id` does.
     - `cleared_at`: the value of `next_index` when all indexes were last dropped at once.
     - `renames`: the records of the fields that writing or migrated models have renamed.
+    - `text_readers`: the writing models that read a text in `_id` or a unique index as another type.
+    - `has_text`: for their paths, whether a document may have text there. It is empty while `is_in_one_shard`.
     """
 
     namespace: Namespace
@@ -190,6 +204,8 @@ class Collection(NamedTuple):
     placement: tuple[str, ...] = ()
     cleared_at: int = 0
     renames: frozenset[Rename] = frozenset()
+    text_readers: frozenset[TextReader] = frozenset()
+    has_text: Mapping[str, bool] = {}
 
     @property
     def roots(self) -> tuple[bytes, ...]:
@@ -349,6 +365,8 @@ def encode_indexes(collection: Collection) -> bytes:
         {
             **placed,
             **({"cleared": collection.cleared_at} if collection.cleared_at else {}),
+            **({"readers": sorted(collection.text_readers)} if collection.text_readers else {}),
+            **({"text": sorted(collection.has_text.items())} if collection.has_text else {}),
             "next": collection.next_index,
             "validation": _with_renames(collection.validation, collection.renames),
             "placed" if placed else "indexes": [
@@ -463,6 +481,11 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
         next_index=content["next"],
         cleared_at=content.get("cleared", 0),
         renames=renames,
+        text_readers=frozenset(
+            TextReader(path, kind, tuple(required), tuple(map(tuple, tags)))
+            for path, kind, required, tags in content.get("readers", ())
+        ),
+        has_text=dict(content.get("text", ())),
         versions=tuple(versions),
         validation=validation,
     )

@@ -31,7 +31,7 @@ from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.store.reading.read_consistency import Guarded
 from zkv.documents.store.sources.dropped_collection_checks import NeedsOtherPlan, OpenCollection
 from zkv.documents.store.sources.sources import KeyRange, Scan
-from zkv.documents.store.sources.text_searches import missing_ids, with_text_id
+from zkv.documents.store.sources.text_searches import with_text_id
 from zkv.documents.text.fields import ALL_FIELDS
 
 T = TypeVar("T")
@@ -74,11 +74,16 @@ class FormMatches(Matches):
 
         def guarded(steps: "Steps[T]", is_checked: "Callable[[], bool]") -> "Steps[T]":
             steps = self._guarded(opened.collection, [self._risks[id(self.plan)]], steps, is_checked)
-            if "_id" in self._query.filter and self._text_ids is None and self._query.only_id is not None:
+            if "_id" in self._query.filter and self._text_ids is None and self._wants_any_of_id:
                 return self._searching_after_miss(opened.collection, steps)
             return steps
 
         return guarded
+
+    @property
+    def _wants_any_of_id(self) -> bool:
+        """Whether the query names one `_id`, and a match in any of its spellings answers it."""
+        return self._wants_one and not self._query.sort and self._query.only_id is not None
 
     def _searching_after_miss(self, collection: Collection, steps: Steps[T]) -> Steps[T]:
         """Run a read of one `_id`, which covers only its usual texts. Raises NeedsOtherPlan if it has another one."""
@@ -123,7 +128,7 @@ class FormMatches(Matches):
             and plan.ids
             and self._text_ids is None
             and collection.is_in_one_shard
-            and query.only_id is not None
+            and self._wants_any_of_id
         ):
             ids = (*plan.ids, *encoded_other_ids(self._form, query.filter))  # to read these costs less than a guard
             plan, risks.guards = plan._replace(ids=ids, is_exact=False), []
@@ -216,8 +221,7 @@ class FormMatches(Matches):
         for deviation in found:
             search = next((one for one in risks if deviation.path in one.searched), None)
             if deviation.path == "_id":
-                ids = yield from missing_ids(self._form, collection, list(named_ids(self._planned_spec)))
-                yield from self._search_ids(collection, ids)
+                yield from self._search_ids(collection, list(named_ids(self._planned_spec)))
             if search is None:
                 self._present.append(deviation)
             else:
@@ -253,7 +257,7 @@ class FormMatches(Matches):
         for deviation, index, low, high in guards:
             if index is not None:
                 prefixes = [collection.entry_prefix(bucket, index) for bucket in buckets]
-            elif len(buckets) > 1 and not collection.placement and self._query.only_id is not None:
+            elif len(buckets) > 1 and not collection.placement and self._wants_any_of_id:
                 others = encoded_other_ids(self._form, self._query.filter)
                 prefixes = [collection.prefixes[collection.bucket(one)] + DOCUMENT for one in others]
             else:

@@ -31,7 +31,7 @@ class IdCursor:
     """The `Cursor` of a query by `_id`.
 
     It returns at most one document. The exception is a collection with an approximate index of `_id`, in which several
-    `_id`s can be equal in the default collation. A caller's form can also see a text as the same `_id`.
+    `_id`s can be equal in the default collation. If the caller's form sees a text as the same `_id`, its limit is 1.
     """
 
     def __init__(
@@ -89,7 +89,7 @@ class IdCursor:
         read = IdRead(self._state, opened.collection, self._encoded_id, self._other_ids)
         rows = yield read.request
         yield from opened.confirm(read.bucket, rows[read.index_key])
-        if self._other_ids and (rows[read.key] is None or self._query.limit != 1) and read.may_have_other_id(rows):
+        if self._other_ids and rows[read.key] is None and read.may_have_other_id(rows):
             return (yield from self._read_other_ids(opened))
         if (batch := read.whole_batch(rows)) is not None:
             if not batch:
@@ -104,7 +104,7 @@ class IdCursor:
         bucket = recent.take_bucket(collection_id, encoded)
         found = yield from read_documents(opened, [encoded], None if bucket is None else {encoded: bucket})
         recent.learn_bucket(collection_id, encoded, found[0].bucket if found else None)
-        if self._other_ids and (not found or self._query.limit != 1):
+        if self._other_ids and not found:
             return (yield from self._read_other_ids(opened))
         return [stored.row.value for stored in found]
 

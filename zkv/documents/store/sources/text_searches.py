@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from zkv.core.shard.atomic_batch import CheckRange
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.catalogue.forms import Form, TextSearch
-from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.keys import DOCUMENT, LOCATOR
@@ -38,26 +38,25 @@ class Found(NamedTuple):
 
 def id_search(form: Form, collection: Collection, id: Any) -> TextSearch:
     """Build the search for the texts that the caller sees as this `_id`."""
-    kind = (LOCATOR if collection.placement else DOCUMENT) + _TEXT
-    prefixes = [prefix + kind for prefix in collection.prefixes]
-    return TextSearch(prefixes, partial(form.may_begin, "_id", id), partial(_has_id, form, id))
+    return TextSearch(text_prefixes(collection, "_id"), partial(form.may_begin, "_id", id), partial(_has_id, form, id))
+
+
+def text_prefixes(collection: Collection, path: str) -> list[bytes]:
+    """Return the prefix of all texts at the path in each bucket, if `_id` or a unique index has them there."""
+    if path == "_id":
+        kind = (LOCATOR if collection.placement else DOCUMENT) + _TEXT
+        return [prefix + kind for prefix in collection.prefixes]
+    for index in collection.ready_indexes:
+        first, descending = index.fields[0]
+        if first == path and index.is_unique and index.partial_filter is None and not collection.is_global(index):
+            return [prefix + index.prefix + encode_key("", descending=descending)[:1] for prefix in collection.prefixes]
+    return []
 
 
 def with_text_id(form: Form, collection: Collection, ids: Sequence[Any], run_all: RunAll) -> Steps[list[Stored]]:
     """Read the documents whose `_id` is a text for one of these."""
     found = yield from run_searches(collection, [id_search(form, collection, id) for id in ids], run_all)
     return [stored for one in found for stored in one.documents]
-
-
-def missing_ids(form: Form, collection: Collection, ids: Sequence[Any]) -> Steps[list[Any]]:
-    """Return the `_id`s that no document has, neither as they are nor in a usual text."""
-    kind = LOCATOR if collection.placement else DOCUMENT
-    keys = []
-    for id in ids:
-        encoded = map(encode_key, (id, *form.other_ids(id)))
-        keys.append([collection.prefixes[collection.bucket(one)] + kind + one for one in encoded])
-    rows = yield from requests.read_many_rows([key for some in keys for key in some], limits.READ_ROWS)
-    return [id for id, some in zip(ids, keys, strict=True) if not any(map(rows.get, some))]
 
 
 def run_searches(collection: Collection, searches: Sequence[TextSearch], run_all: RunAll) -> Steps[list[Found]]:
@@ -75,6 +74,7 @@ def run_searches(collection: Collection, searches: Sequence[TextSearch], run_all
 
 def _search(collection: Collection, search: TextSearch, prefix: bytes) -> Steps[Found]:
     found, start, end = Found(search, [], []), prefix, after_prefix(prefix)
+    id_start = len(collection.prefixes[0] + (LOCATOR if collection.placement else DOCUMENT))
     while start < end:
         page = yield requests.scan_page(start, end, limit=_PAGE_ROWS)
         newest = max([version for _, version, _ in page.rows], default=0)
@@ -82,7 +82,7 @@ def _search(collection: Collection, search: TextSearch, prefix: bytes) -> Steps[
         start = page.position or end
         for key, _, value in page.rows:
             if search.may_begin(rest := key[len(prefix) :]):
-                owner = value if search.entry else _TEXT + rest
+                owner = value if search.entry else key[id_start:]
                 documents = yield from read_documents(OpenCollection(collection), [owner])
                 found.documents.extend([one for one in documents if search.accepts(one.document)])
             elif key == page.rows[-1][0]:

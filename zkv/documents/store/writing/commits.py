@@ -56,6 +56,7 @@ from zkv.documents.store.writing.row_operations import (
 )
 from zkv.documents.store.writing.second_nulls import SecondNull
 from zkv.documents.store.writing.text_conditions import text_conditions
+from zkv.documents.store.writing.text_marks import with_readers, with_written_text
 from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.errors import NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
 
@@ -278,7 +279,14 @@ def _commit_all(
     in_parts: bool,
 ) -> Steps[None]:
     """Build the row operations for the changes and commit them. A failure becomes Refused, Contended or Interfered."""
+    if collection.has_text and (marked := with_written_text(collection, changes)):
+        yield from _store_mark(state, marked, marked.indexes)
+        raise Interfered
     if any(map(_SEARCHES, changes)):
+        if readers := {one for change in changes for search in change.searches for one in search.unrecorded}:
+            marked, pages = yield from with_readers(state, collection, readers)
+            yield from _store_mark(state, marked, marked.indexes, pages)
+            raise Interfered
         of_text = yield from text_conditions(state, collection, changes)
         if isinstance(of_text, DocumentError):
             raise Refused(of_text)
@@ -533,9 +541,11 @@ def _share_renames(state: StoreState, collection: Collection, known: set[Rename]
             state.catalogue.forget(collection.namespace)
 
 
-def _store_mark(state: StoreState, collection: Collection, indexes: Sequence[Index]) -> Steps[None]:
+def _store_mark(
+    state: StoreState, collection: Collection, indexes: Sequence[Index], conditions: Sequence[CheckRange] = ()
+) -> Steps[None]:
     batches = state.journal.batches if state.journal is not None else 0
-    yield from state.catalogue.change_indexes(collection, indexes)
+    yield from state.catalogue.change_indexes(collection, indexes, also=conditions)
     if state.journal is not None:  # the mark changes no result, so it can be committed without the document
         state.journal.batches = batches
 

@@ -33,7 +33,7 @@ Result = tuple[Answer, Change | None]
 class DocumentsById:
     """The documents of jobs that name an `_id`."""
 
-    __slots__ = ("_changes", "_collection", "_form", "_other", "_state", "_stored")
+    __slots__ = ("_changes", "_collection", "_form", "_has_searched", "_others", "_state", "_stored")
 
     def __init__(self, state: StoreState, collection: Collection) -> None:
         self._state = state
@@ -41,7 +41,8 @@ class DocumentsById:
         self._stored: dict[bytes, Stored] = {}
         self._changes: dict[bytes, Change] = {}
         self._form: Form | None = None  # that of the job that has read
-        self._other: Stored | None = None  # the document whose `_id` is the wanted one only in that form
+        self._others: list[Stored] = []  # the documents whose `_id` is the wanted one only in that form
+        self._has_searched = False  # for all of them
 
     def take_cached(self, jobs: Sequence[Job]) -> bool:
         """Take the documents from the cache, which can be old. Returns whether it had all of them."""
@@ -72,24 +73,31 @@ class DocumentsById:
         found = yield from read_documents(opened, [job.target, *at_once], guesses)
         if not found and others and not at_once:
             found = yield from read_documents(opened, others)
-        if not found and query.form is not None and query.form.reads_text_ids:
-            ids = [required_id(query.filter)]
-            found = yield from with_text_id(query.form, self._collection, ids, self._state.run_all)
-        self._stored = {found[0].encoded_id: found[0]} if found else {}
-        self._form, self._other = query.form, found[0] if found and found[0].encoded_id != job.target else None
+        self._stored = {one.encoded_id: one for one in found}
+        self._form, self._others = query.form, [one for one in found if one.encoded_id != job.target]
+
+    def search(self, job: Job) -> Steps[None]:
+        """Read the documents with any text for the `_id`, after `run` has returned None for the job that has read."""
+        assert self._form is not None
+        ids = [required_id(job.modification.query.filter)]
+        self._others = yield from with_text_id(self._form, self._collection, ids, self._state.run_all)
+        self._has_searched = True
 
     def run(self, job: Job) -> Result | None:
-        """Compute a job, or return None if it needs a later commit. Raises DocumentError or NewMultikey."""
+        """Compute a job, or return None if it needs `search` or a later commit. Raises DocumentError or NewMultikey."""
         collection, query, last = self._collection, job.modification.query, self._changes.get(job.target)
         if last is not None and last.before is None:  # each document must have a row to write or delete
             return None
         stored = self._stored.get(job.target) if last is None else stored_after(last)
-        if stored is None and query.form is not None:
-            if self._changes or query.form is not self._form:
-                return None
-            stored = self._other
         matches = filter_beside_id(query)
         found = stored if stored is not None and (matches is EVERYTHING or is_match(stored, matches)) else None
+        if found is None and query.form is not None and query.form.reads_text_ids:
+            if query.form is not self._form or (self._others and self._changes):
+                return None
+            found = next((one for one in self._others if is_match(one, matches)), None)
+            if found is None and not self._has_searched:
+                return None
+            stored = stored or next(iter(self._others), None)
         effect = job.effect_on(self._state, found, matches)
         if found is None and stored is not None and effect.after is not None:
             raise duplicate(collection, document_key(collection, stored.bucket, job.target), effect.after.document)

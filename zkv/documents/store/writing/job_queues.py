@@ -239,13 +239,16 @@ class _Runner:
             outcomes, changes = self._compute(jobs, documents)
         except NewMultikey:
             return None
-        return (outcomes, changes) if len(changes) == len(outcomes) else None
+        return (outcomes, changes) if 0 < len(changes) == len(outcomes) else None
 
     def _from_shards(self, collection: Collection, jobs: list[Job]) -> Steps[Computed]:
         """Read or search the documents, and compute at least the first job. Raises Interfered."""
         if jobs[0].shape is None:
             documents = DocumentsById(self._state, collection)
             yield from documents.read(jobs[0])
+            if (computed := self._compute(jobs, documents))[0]:
+                return computed
+            yield from documents.search(jobs[0])
             return self._compute(jobs, documents)
         outcomes: list[Outcome]
         changes: list[Change]

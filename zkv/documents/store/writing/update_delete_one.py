@@ -29,7 +29,8 @@ def modify(
     stores the outcome. Raises DocumentError if the statement fails.
     """
     encoded = modification.query.only_id
-    if encoded is not None:
+    sorts_twins = state.form is not None and modification.query.sort and state.form.reads_text_ids
+    if encoded is not None and not sorts_twins:
         if state.reads is not None:
             state.reads.add_id(namespace)
         job = Job(encoded, modification, retry, statement, state=state)
@@ -58,7 +59,10 @@ def _try_alone(state: StoreState, namespace: Namespace, job: Job) -> Steps[Answe
         if not (is_cached := documents.take_cached([job])):
             yield from documents.read(job)
         try:
-            answer, change = documents.run(job) or (None, None)
+            if (result := documents.run(job)) is None and not is_cached:
+                yield from documents.search(job)
+                result = documents.run(job)
+            answer, change = result or (None, None)
         except DocumentError:
             return None
         if change is None:

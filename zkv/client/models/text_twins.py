@@ -1,0 +1,92 @@
+"""Lets a model that stores text meet its twin: the value that another model reads from that text, as 7 from "007".
+
+The collection lists those models as `TextReader`s. `text_duplicates` has the opposite direction.
+"""
+
+from collections.abc import Iterator, Sequence
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import partial
+from operator import not_
+from typing import Any, Final, Literal
+from uuid import UUID
+
+from bson import ObjectId
+
+from zkv.client.models.form import ModelForm
+from zkv.client.models.shapes import Field, converts_objects
+from zkv.client.models.spellings import IN_ANY_DOCUMENT, parse_text, with_parsed
+from zkv.documents.store.catalogue.forms import TextSearch
+from zkv.documents.store.indexes.entries import has_same_entries
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Collection, TextReader
+from zkv.documents.store.layout.placement import bucket_of_document, locator_key
+from zkv.documents.store.layout.stored_documents import document_key
+from zkv.documents.store.writing.row_operations import stored_entries
+from zkv.documents.values import encode_key
+
+_KINDS: Final = {one.__name__: one for one in (UUID, ObjectId, int, float, Decimal, date, datetime, timedelta)}
+
+
+def readers_of(form: ModelForm[Any], collection: Collection) -> list[TextReader]:
+    """Describe how the model reads text in `_id` and in the fields of unique indexes."""
+    mapping, readers = form.mapping, []
+    unique = [path for index in collection.indexes if index.is_unique for path, _ in index.fields]
+    fields = [one for one in mapping.fields if one.stored != "_id" and not one.other_names]
+    for path in dict.fromkeys(["_id", *unique]):
+        if field := form.text_field(path):
+            tested = [] if field.shape.only in IN_ANY_DOCUMENT or converts_objects(mapping.model) else fields
+            required = tuple(sorted(one.stored for one in tested if one.is_required))
+            tags = tuple(sorted((one.stored, *texts) for one in tested if (texts := _tags(one))))
+            readers.append(TextReader(path, field.shape.only.__name__, required, tags))
+    return readers
+
+
+def _tags(field: Field) -> list[str]:
+    """List the texts that a field accepts, if it is a literal or an enum."""
+    if field.converts or not all(kind is Literal or isinstance(kind, type(Enum)) for kind, _ in field.shape.options):
+        return []
+    values = [one.value if isinstance(one, Enum) else one for one in field.shape.choices]
+    return [one for one in values if isinstance(one, str)]
+
+
+def twin_searches(
+    model: type, readers: Sequence[TextReader], collection: Collection, before: Document | None, after: Document
+) -> Iterator[TextSearch]:
+    """Yield a search for each key that the write of this model adds, as the readers see it."""
+    new: dict[bytes, bytes] = {}  # the `TextSearch.entry` of each key
+    for twin in _versions(model, readers, ["_id"], after)[1:] if before is None else ():
+        id = encode_key(twin["_id"])
+        own = document_key(collection, collection.bucket(id), id)
+        new[locator_key(collection, id) if collection.placement else own] = b""
+    for index in collection.indexes:
+        if not index.is_unique or (before is not None and has_same_entries(index, before, after)):
+            continue
+        versions = partial(_versions, model, readers, [path for path, _ in index.fields])
+        known = [after] if before is None else [after, *versions(before)]
+        for twin in versions(after)[1:]:
+            prefix = collection.entry_prefix(bucket_of_document(collection, twin, b""), index)
+            for entry in sorted(stored_entries(index, twin).difference(*[stored_entries(index, one) for one in known])):
+                new[prefix + entry] = prefix + entry
+    for key, entry in new.items():
+        yield TextSearch([key], not_, partial(_is_other, after), entry, is_for_twin=True)
+
+
+def _is_other(written: Document, stored: Document) -> bool:
+    return encode_key(stored["_id"]) != encode_key(written["_id"])
+
+
+def _versions(model: type, readers: Sequence[TextReader], paths: Sequence[str], document: Document) -> list[Document]:
+    """List the document, and its copies in which any of these paths have values for their texts."""
+    versions = [document]
+    for path, kind in sorted({(one.path, one.kind) for one in readers if one.path in paths and _reads(one, document)}):
+        parsed = [with_parsed(one, path.split("."), partial(parse_text, model, _KINDS[kind])) for one in versions]
+        versions += [one for one in parsed if one not in versions]
+    return versions
+
+
+def _reads(reader: TextReader, document: Document) -> bool:
+    if reader.kind not in _KINDS or not all(name in document for name in reader.required):
+        return False
+    return all(document[name] in texts for name, *texts in reader.tags if isinstance(document.get(name), str))

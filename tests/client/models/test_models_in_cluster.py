@@ -252,12 +252,13 @@ def test_two_releases_store_each_id_once(cluster: Cluster, app: zkv.App, is_shar
     assert sorted(one.id.int for one in app.collection(raw.name, create_model("New", id=UUID)).find()) == [*range(30)]
 
 
-def test_old_model_meets_the_values_of_a_migration(app: zkv.App) -> None:
+def test_old_model_meets_the_values_of_a_migration(cluster: Cluster, app: zkv.App) -> None:
     model, text = create_model("Old", email=str), str(UUID(int=1))
-    old = app.client.documents("shop").collection("migrated", model, indexes=UNIQUE)
+    old, newer = app.collection("migrated", model, indexes=UNIQUE), zkv.App("shop", cluster.address, timeout_s=60)
     old.insert_one(model(email=text))
-    app.collection("migrated", create_model("New", email=UUID), indexes=UNIQUE)
-    app.migrate()
+    with closing(newer.client):
+        newer.collection("migrated", create_model("New", email=UUID), indexes=UNIQUE)
+        newer.migrate()
     assert old.raw.count_documents({"email": text}) == 0
     with pytest.raises(zkv.DocumentError, match="E11000"):
         old.insert_one(model(email=text))

@@ -119,9 +119,9 @@ def test_one_of_two_racing_twins_is_stored(shard_key: str | None, twin: Any, in_
 
 @LAYOUTS
 def test_id_filter_with_a_hit_also_finds_an_unusual_twin(shard_key: str | None) -> None:
-    _, _, new = releases(shard_key)
+    _, old, new = releases(shard_key)
     new.insert_one(New(id=7, key=ID))
-    new.raw.insert_one({"_id": "007", "key": UUID(int=1), "name": "b"})
+    old.raw.insert_one({"_id": "007", "key": UUID(int=1), "name": "b"})
     for query in ({"id": 7}, {"id": 7, "name": {"$ne": "c"}}, {"id": {"$in": [7, 8]}}):
         assert (len(new.find(query).to_list()), new.count_documents(query)) == (2, 2)
         assert new.distinct("name", query) == ["a", "b"]

@@ -179,10 +179,12 @@ def read_checked(
         if collection is None:
             break
         try:
-            return (yield from _confirmed(OpenCollection(collection, catalogue), read))
-        except NeedsOtherPlan as need:
-            if need.preparation is not None:
-                yield from need.preparation
+            try:
+                return (yield from _confirmed(OpenCollection(collection, catalogue), read))
+            except NeedsOtherPlan as need:
+                preparation = need.preparation
+            if preparation is not None:
+                yield from preparation
         except (ChangedCollection, NoSuchTable):
             catalogue.forget(namespace)
     return nothing

@@ -18,6 +18,7 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.requests import UNTIL_WOKEN, Steps
 from zkv.documents.store.layout.retryable_writes import store_placeholders
+from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
 from zkv.documents.store.writing.commit_room import CommitRoom
 from zkv.documents.store.writing.commits import Interfered, NoRoom, Recorded, Refused, commit_changes
 from zkv.documents.store.writing.row_operations import Change, homes_of
@@ -213,7 +214,7 @@ def _commit_group(state: StoreState, group: list[_Write]) -> Steps[None]:
         yield from commit_changes(state, first.collection, changes, recorded)
         for one in group:
             one.error = None
-    except (Interfered, Refused, NoRoom, ZkvError) as error:
+    except (Interfered, Refused, NoRoom, ChangedCollection, ZkvError) as error:
         if isinstance(error, ZkvError) and error.effect != "none":
             raise
         for sharing in unwritten:

@@ -257,8 +257,8 @@ def test_old_model_meets_the_values_of_a_migration(cluster: Cluster, app: zkv.Ap
     old, newer = app.collection("migrated", model, indexes=UNIQUE), zkv.App("shop", cluster.address, timeout_s=60)
     old.insert_one(model(email=text))
     with closing(newer.client):
-        newer.collection("migrated", create_model("New", email=UUID), indexes=UNIQUE)
+        new = newer.collection("migrated", create_model("New", email=UUID), indexes=UNIQUE)
         newer.migrate()
-    assert old.raw.count_documents({"email": text}) == 0
+        assert new.raw.count_documents({"email": text}) == 0
     with pytest.raises(zkv.DocumentError, match="E11000"):
         old.insert_one(model(email=text))

@@ -214,7 +214,7 @@ def test_a_stream_begins_at_a_time_that_a_program_has_built(hosts, increment):
 def add_gateway(shop, number):
     """Add a gateway. All numbers give it the same first tag."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(machine, "token_bytes", (7 + number * 8_192).to_bytes)
+        patch.setattr(machine, "token_bytes", (7 + number * 8_190).to_bytes)
         member = ReplicaSet(shop, ["a:1"])
     shop.gateways.append(Gateway(shop, member, access=shop.access, seen=shop.seen))
     assert shop.gateways[-1].times._tag == shop.gateways[0].times._tag
@@ -264,3 +264,13 @@ def test_no_reply_has_a_time_that_the_nodes_have_ignored(hosts, monkeypatch):
     seen.follow(seen.received + (100 << 32))
     reads = [*times_of_reads(hosts), hosts.run(0, {"ping": 1})]
     assert all(read["operationTime"].time <= hosts.now_s + 1 for read in reads)
+
+
+def test_a_gateway_notices_that_another_one_joins_and_leaves(hosts):
+    """Only a single gateway may leave out its earlier commits: another one can have given out the same time before."""
+    own = hosts.shop.gateways[0].store.clock.own_commits
+    first, second = hosts.shop.gateways
+    for running in ([first], [first, second], [first]):
+        hosts.shop.gateways[:] = running
+        read_list_of_gateways(hosts.shop)
+        assert own.has_other_gateways() == (second in running)

@@ -32,7 +32,6 @@ from zkv.gateway.mongo.computed_collections import handler_of
 from zkv.gateway.mongo.error_replies import Repetition, error_reply
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.frames import Request
-from zkv.gateway.mongo.operation_time import CommandTime
 from zkv.gateway.mongo.profiler import record_command
 from zkv.gateway.mongo.read_concern import wants_snapshot
 from zkv.gateway.mongo.write_concern import concern_error, wanted_replicas
@@ -87,7 +86,7 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         mark = OF_READ if command.is_on_data or request.name in _WRITES else OF_GATEWAY
         start = gateway.times.start(None if command.right is Needs.NOTHING else request.body.get("$clusterTime"), mark)
         if not _shows_earlier(request.name, request.body):
-            time = CommandTime(start)
+            time = start
             call.before_request = time.before_request if request.name in _WRITES else None
         gateway.running[call] = None
         try:

@@ -41,7 +41,7 @@ from zkv.net import machine
 _TIME: Final = struct.Struct("<Q")
 _SIGNED: Final = bson.encode({"clusterTime": Timestamp(1, 1), "signature": {"hash": bytes(20), "keyId": Int64(0)}})
 _BEFORE_TIME, _AFTER_TIME = _SIGNED.split(_TIME.pack(1 << 32 | 1))
-_TAGS: Final = 2**13  # of gateways, in the names of their snapshots
+_TAGS: Final = 8_190  # of gateways, in the names of their snapshots; release 0.6.0 chooses among as many
 
 
 class CommandTime:
@@ -55,7 +55,7 @@ class CommandTime:
 
     def before_request(self, request: Request[Any]) -> None:
         """Note the command's next request. After a pause, another command can have committed the write of this one."""
-        if self._is_final or _causes_no_event(request):
+        if self._is_final or causes_no_event(request):
             return
         self._is_final = True
         if isinstance(request, KeyRequest | CommitRequest):
@@ -68,10 +68,24 @@ class CommandTime:
             request.convert = with_time
 
 
-def _causes_no_event(request: Request[Any]) -> bool:
+def causes_no_event(request: Request[Any]) -> bool:
+    """Whether the request surely writes no row of a collection."""
     if isinstance(request, KeyRequest):
         return request.kind != WRITE or not is_in_bucket(cast(Put, request.items[0]).key)
-    return isinstance(request, Together) and all(map(_causes_no_event, request.requests))
+    return isinstance(request, Together) and all(map(causes_no_event, request.requests))
+
+
+def sent_time(given: object) -> int:
+    """Return the time in the `$clusterTime` of a command, or 0."""
+    if isinstance(given, Mapping) and isinstance(sent := given.get("clusterTime"), Timestamp):
+        return stamp_of(sent)
+    return 0
+
+
+def time_fields(cluster: int, operation: int) -> Mapping[str, Any]:
+    """Return the fields of a reply with these times."""
+    signed = RawDocument(_BEFORE_TIME + _TIME.pack(cluster) + _AFTER_TIME)
+    return {"$clusterTime": signed, "operationTime": timestamp_of(operation)}
 
 
 class ReplyTimes:
@@ -86,26 +100,26 @@ class ReplyTimes:
         self._last_name = 0
         self._offset_ms = -inf  # the cluster's time is at least this far ahead of the monotonic clock
 
-    def start(self, given: object, mark: int) -> int:
+    def start(self, given: object, mark: int) -> CommandTime:
         """Return the time of a command that begins now, after its `given` `$clusterTime`, or 0 if there is none.
 
         The time advances while the gateway is idle, but neither a wrong clock nor a driver can move it far ahead.
         """
         seen, now_ms, monotonic_ms = self._seen.highest, machine.wall_s() * 1_000, machine.monotonic_s() * 1_000
         if seen <= EARLIEST:
-            return 0
+            return CommandTime(0)
         self._offset_ms = max(self._offset_ms, wall_ms_at(seen) - monotonic_ms)
         time = max(seen, time_at(int(min(now_ms, monotonic_ms + self._offset_ms))))
-        if isinstance(given, Mapping) and isinstance(sent := given.get("clusterTime"), Timestamp):
-            if sent.time * 1_000 < now_ms + CLUSTER_MARGIN_MS // 2:
-                time = max(time, stamp_of(sent))
-            else:  # the driver will pass on that time instead of ours
-                mark = OF_CLUSTER
+        sent = sent_time(given)
+        if (sent >> 32) * 1_000 < now_ms + CLUSTER_MARGIN_MS // 2:
+            time = max(time, sent)
+        else:  # the driver will pass on that time instead of ours
+            mark = OF_CLUSTER
         if (time >> 32) * 1_000 > now_ms + GATEWAY_MARGIN_MS // 2:  # another gateway may not follow it
             mark = OF_CLUSTER
         time = marked(time, mark)
         self._seen.follow(time)
-        return time
+        return CommandTime(time)
 
     def fields(self, time: int) -> Mapping[str, Any]:
         """Return `$clusterTime` and `operationTime` for a reply. `time` is 0 if no stream may begin at the reply.
@@ -119,10 +133,7 @@ class ReplyTimes:
         if time > latest:
             time = marked(seen, OF_GATEWAY) if time % SPACING == OF_GATEWAY else latest
         self._own.add((time, latest))
-        return {
-            "$clusterTime": RawDocument(_BEFORE_TIME + _TIME.pack(latest) + _AFTER_TIME),
-            "operationTime": timestamp_of(time or min(latest, reading_time(wall_ms_at(latest)))),
-        }
+        return time_fields(latest, time or min(latest, reading_time(wall_ms_at(latest))))
 
     def name_snapshot(self) -> Steps[Timestamp]:
         """Return a time of a read that no other snapshot of any running gateway has."""

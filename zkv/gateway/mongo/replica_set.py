@@ -25,6 +25,7 @@ from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.scan import VersionedRow
 from zkv.documents.store.layout.keys import (
     GATEWAY_FOLLOWS_POINTERS,
+    GATEWAY_KNOWS_TIMES,
     GATEWAY_LIST,
     GATEWAY_MARK,
     GATEWAY_MEMBERS,
@@ -109,8 +110,9 @@ class ReplicaSet:
         self._addresses = addresses
         self.number = int.from_bytes(machine.token_bytes(8), "big")
         self.has_others = True  # whether another gateway runs, or the rows have not been read yet
+        self.has_release_0_6 = False  # whether one of them runs that release
         self.on_join: Callable[[set[int]], None] | None = None
-        name = GATEWAY_FOLLOWS_POINTERS + GATEWAY_MARK + b"%016x" % self.number
+        name = GATEWAY_FOLLOWS_POINTERS + GATEWAY_KNOWS_TIMES + GATEWAY_MARK + b"%016x" % self.number
         rows = {GATEWAY_MEMBERS + name: addresses, GATEWAY_ROUTERS + name: routers}
         values = {key: " ".join(some).encode() for key, some in rows.items() if some}
         self._own_keys = {_PRIMARY, *rows}
@@ -154,7 +156,6 @@ class ReplicaSet:
         await self._presence.announce()
         await self._listing.announce()
         rows = await self._presence.read(GATEWAYS)
-        self.has_others = any(row.key not in self._own_keys and not row.key.startswith(GATEWAY_LIST) for row in rows)
         topology = topology_of(rows, self._addresses, self._list_prefix)
         if topology.primary in self._addresses:  # the row is left from a process that crashed at this address
             await self._take_over(topology.election)
@@ -183,6 +184,9 @@ class ReplicaSet:
 
     async def _apply(self, rows: Sequence[VersionedRow]) -> None:
         """Update `topology`, and become the primary if there is none. A mere `mongos` resigns once a member runs."""
+        self.has_others = any(row.key not in self._own_keys and not row.key.startswith(GATEWAY_LIST) for row in rows)
+        running = [row.key for row in rows if row.key.startswith((GATEWAY_MEMBERS, GATEWAY_ROUTERS))]
+        self.has_release_0_6 = any(GATEWAY_KNOWS_TIMES not in key for key in running)
         if self.on_join:
             numbers = {int(found[1], 16) for row in rows if (found := _NUMBER_IN_KEY.search(row.key))}
             self.on_join(numbers - {self.number})

@@ -18,7 +18,7 @@ from zkv.documents.store.catalogue.catalogue import rows_with_prefix
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.merged_feed import lacks_times
 from zkv.documents.store.change_streams.options import Scope, history_lost
-from zkv.documents.store.change_streams.release_0_6.checkpoints import start_at_checkpoint
+from zkv.documents.store.change_streams.release_0_6.checkpoints import is_stamp, start_at_checkpoint, store_checkpoint
 from zkv.documents.store.change_streams.release_0_6.start_now import start_without_times
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.changes.cluster_time import (
@@ -68,12 +68,8 @@ def start_at(state: StoreState, scope: Scope, time: int) -> Steps[ResumeToken]:
         raise history_lost(
             "this time says only when an event, a batch or a retry's outcome was read; use a resume token"
         )
-    if present is not None and (token := (yield from _seek_collection(scope, present.id, time, present))):
-        return token
-    for key, _, _ in (yield from rows_with_prefix(_watched_key(scope))) if scope.collection else ():
-        if token := (yield from _seek_collection(scope, key[-COLLECTION_ID_BYTES:], time, None)):
-            return token
-    if token := (yield from _seek(scope, b"", time)) or (yield from start_at_checkpoint(scope, time)):
+    sought = None if (yield from is_stamp(time)) else (yield from _seek_name(scope, time, present))
+    if token := sought or (yield from start_at_checkpoint(scope, time)):
         return token
     raise history_lost(
         "the changes since that time are not kept: no change stream had run on these collections by then, "
@@ -105,6 +101,7 @@ def register_stream(state: StoreState, scope: Scope, prefix: bytes) -> Steps[Non
 
     After a drop or a rename, `start_at` finds the collection by this record. See also `reused_names`.
     """
+    yield from store_checkpoint(state, scope, prefix)
     key, now_ms = _watched_key(scope) + prefix, state.environment().now_ms
     if prefix and state.catalogue.clock.is_due(key, now_ms):
         with suppress(ZkvError):
@@ -113,6 +110,16 @@ def register_stream(state: StoreState, scope: Scope, prefix: bytes) -> Steps[Non
 
 def _watched_key(scope: Scope) -> bytes:
     return CATALOGUE_WATCHED + "\0".join(scope).encode() + b"\0"
+
+
+def _seek_name(scope: Scope, time: int, present: Collection | None) -> Steps[ResumeToken | None]:
+    """Seek in the collection that had the watched name at this time, or else in the whole table."""
+    if present is not None and (token := (yield from _seek_collection(scope, present.id, time, present))):
+        return token
+    for key, _, _ in (yield from rows_with_prefix(_watched_key(scope))) if scope.collection else ():
+        if token := (yield from _seek_collection(scope, key[-COLLECTION_ID_BYTES:], time, None)):
+            return token
+    return (yield from _seek(scope, b"", time))
 
 
 def _seek(scope: Scope, prefix: bytes, time: int) -> Steps[ResumeToken | None]:

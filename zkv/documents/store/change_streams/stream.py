@@ -26,6 +26,7 @@ from zkv.documents.store.change_streams.event_fields import (
 from zkv.documents.store.change_streams.last_names import LastNames
 from zkv.documents.store.change_streams.options import FINAL, Scope, StreamOptions, history_lost
 from zkv.documents.store.change_streams.release_0_6.bucket_order import BucketOrder, can_merge
+from zkv.documents.store.change_streams.release_0_6.stamps import is_left_out, is_surely_stamp
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
 from zkv.documents.store.change_streams.rights_after_rename import ProvenNames
 from zkv.documents.store.change_streams.row_events import Event
@@ -72,6 +73,8 @@ class ChangeStream:
         self._state = state
         self._options = options
         self._prefix = start.prefix
+        self._start_time = options.start if isinstance(options.start, int) else 0
+        self._has_begun = not self._start_time
         self._reader: TimeOrder | BucketOrder = (
             TimeOrder(self, start) if can_merge(start) else BucketOrder(self, start, options.scope)
         )
@@ -200,6 +203,10 @@ class ChangeStream:
         return scope.has(namespace)
 
     def _add(self, event: Event, change: Change, namespace: Namespace, token: ResumeToken) -> Steps[None]:
+        is_last = self._prefix and self._options.scope.ends_with(event.type)
+        if not self._has_begun and not is_last and is_left_out(event.stamp, change.time, self._start_time):
+            return
+        self._has_begun = True
         if event.key:
             kind, fields = yield from document_fields(event, change, namespace, self._options)
         else:
@@ -222,7 +229,8 @@ class ChangeStream:
         Raises DocumentError if the event is before the stream's start time: a program that applied that drop again
         would delete what it has copied since.
         """
-        if isinstance(self._options.start, int) and 0 < (change.time or event.stamp) < self._options.start:
+        time = event.stamp if is_surely_stamp(self._start_time) else change.time or event.stamp
+        if 0 < time < self._start_time:
             raise history_lost(f"{token.scope} was dropped or renamed around that time; open the stream, then read")
         if not self._prefix:
             return token._replace(is_end=True)
@@ -292,7 +300,8 @@ class ChangeStream:
 
     def _emit(self, source: Event, change: Change, kind: str, fields: Mapping[str, Any], token: ResumeToken) -> None:
         """Add the common fields to an event, run it through the stream's pipeline, and queue the result."""
-        now_ms, stamp = self._state.environment().now_ms, change.time or source.stamp
+        now_ms = self._state.environment().now_ms
+        stamp = source.stamp if self._state.catalogue.clock.is_mixed() else change.time or source.stamp
         identity = token.encode()
         event: Document = {
             "_id": identity,

@@ -5,9 +5,10 @@ bits. Programs add 1 to the increment of a time, so that does not change the mea
 
 - OF_READ: the command has seen each earlier commit of the shards that it has read.
 - OF_GATEWAY: the command has read no shard. A shard that lags can still give a commit a slightly earlier time.
-- OF_CLUSTER: likewise, but the time can be as far ahead as a driver's. All times of release 0.6.0 count as such.
+- OF_CLUSTER: likewise, but the time can be as far ahead as a driver's.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from bson import Timestamp
@@ -21,25 +22,32 @@ OF_GATEWAY: Final = 25
 OF_CLUSTER: Final = 29
 GATEWAY_MARGIN_MS: Final = 5_000
 CLUSTER_MARGIN_MS: Final = 60_000
-_INEXACT: Final = 4  # a bit of OF_CLUSTER, and of each time of release 0.6.0
+INEXACT: Final = 4  # a bit of OF_CLUSTER, and of each time of release 0.6.0
 _TICK: Final = 2**17  # between two stamps of one process
 _OF_READING: Final = 1_000_000
 
 
 class Clock:
-    """Gives the stamps that identify the notes of one process, and says when its streams register again."""
+    """Gives the stamps that identify the notes of one process, and says when its streams register again.
 
-    __slots__ = ("_last", "_registered", "own_commits")
+    Gateways set the fields that release 0.6.0 needs. `is_mixed` says whether a gateway or a node of that release runs.
+    With `wants_stamps`, the writes of documents get stamps too. `tag` has the low bits of each stamp.
+    """
+
+    __slots__ = ("_registered", "is_mixed", "last", "own_commits", "tag", "wants_stamps")
 
     def __init__(self) -> None:
         self.own_commits = OwnCommits()
-        self._last = 0
+        self.is_mixed: Callable[[], bool] = bool
+        self.wants_stamps = False
+        self.tag = INEXACT
+        self.last = 0
         self._registered: dict[bytes, int] = {}  # when, the oldest first
 
-    def stamp(self, now_ms: int) -> int:
-        """Return a stamp that is later than all earlier ones. Release 0.6.0 shows it as the time of the note."""
-        self._last = max(self._last, time_at(now_ms) + _INEXACT) + _TICK
-        return self._last
+    def stamp(self, now_ms: int, ticks: int = 1) -> int:
+        """Return a stamp that is `ticks` after all earlier ones. Release 0.6.0 shows it as the time of the note."""
+        self.last = (max(self.last, time_at(now_ms)) // _TICK + ticks) * _TICK + self.tag
+        return self.last
 
     def is_due(self, name: bytes, now_ms: int) -> bool:
         """Return True once in each period of `REGISTRATION_MS`, for all streams with this name together."""
@@ -77,11 +85,16 @@ def time_after(time: int) -> int:
     return time + 2 if is_commit_time(time) else time + 1
 
 
+def is_built(time: int) -> bool:
+    """Whether a program has built this time, with a low or the highest increment."""
+    return time % 2**32 < time_at(0) or (time + 1) % _TICK == 0
+
+
 def earliest_meant(time: int) -> int:
     """Return the earliest time of a commit that a stream from this time must have."""
-    if time % 2**32 < time_at(0) or (time + 1) % _TICK == 0:  # a program has built it, with a low or highest increment
+    if is_built(time):
         return time
-    if time & _INEXACT:
+    if time & INEXACT:
         return later_by(time, -CLUSTER_MARGIN_MS)
     return later_by(time, -GATEWAY_MARGIN_MS) if time % SPACING >= OF_GATEWAY else time
 

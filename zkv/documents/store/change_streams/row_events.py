@@ -74,9 +74,6 @@ class RowEvents:
 
     One event can need several rows: a description comes before its document, and a drop has rows in several buckets.
     The object keeps these rows until their event is complete.
-
-    `unreturned` has an item for each collection or database whose drop has not made its event yet: the key of a row of
-    that drop which is new to the stream.
     """
 
     def __init__(self) -> None:
@@ -85,47 +82,9 @@ class RowEvents:
         self._dropped: dict[bytes, set[bytes]] = {}  # the buckets of sharded collections that are being dropped
         self._databases: dict[str, set[bytes]] = {}  # the collections seen of each drop of a database
         self._moved: set[bytes] = set()
-        self.unreturned: dict[bytes | str, bytes] = {}
 
-    @property
-    def is_settled(self) -> bool:
-        """Whether no event is half read, so that a stream could begin at the next row."""
-        return not (self._described or self._noted or self._dropped or self._databases or self._moved)
-
-    def beside(self) -> "RowEvents":
-        """Create a second reader of the same rows, for a detour.
-
-        Both share `unreturned`, so only the reader that first has all rows of a drop makes its event.
-        """
-        other = RowEvents()
-        other.unreturned = self.unreturned
-        return other
-
-    def half_read(self) -> set[bytes]:
-        """The ids of the collections with an event that lacks rows."""
-        return {key[:COLLECTION_ID_BYTES] for key in (*self._described, *self._noted, *self._dropped)}
-
-    def forget(self, collection: bytes) -> None:
-        """Give up the half-read events of a collection."""
-        self._described = {key: some for key, some in self._described.items() if not key.startswith(collection)}
-        self._noted.pop(collection, None)
-        self._dropped.pop(collection, None)
-        self.unreturned.pop(collection, None)
-
-    def add(self, key: bytes, value: bytes | None, *, is_new: bool = True) -> list[Event]:
-        """Take a changed row, and return the events that it completes. Most rows complete none.
-
-        If `is_new` is False, the stream has passed the row before, so it makes no event. The exception is a drop. Its
-        rows are in several shards, which a resumed stream reads in another order, so it is new if any of its rows is.
-        """
-        events = self._events(key, value, is_new=is_new)
-        return (
-            events
-            if is_new
-            else [event for event in events if event.type in (DROP, DROP_DATABASE) and not event.is_note]
-        )
-
-    def _events(self, key: bytes, value: bytes | None, *, is_new: bool) -> list[Event]:
+    def add(self, key: bytes, value: bytes | None) -> list[Event]:
+        """Take a changed row, and return the events that it completes. Most rows complete none."""
         key_group, _, rest = key.partition(SLASH)
         kind = rest[:1]
         if len(key_group) < COLLECTION_ID_BYTES:
@@ -138,11 +97,11 @@ class RowEvents:
         if kind == DOCUMENT:
             return self._document_changed(key_group[:COLLECTION_ID_BYTES], key, value)
         if kind == DESCRIPTION and value is not None:
-            return self._describe(key_group, value, is_new=is_new)
+            return self._describe(key_group, value)
         if kind == NOTES:
             return self._notes(key_group[:COLLECTION_ID_BYTES], value or b"")
         if kind == INDEXES and value is None:
-            return self._bucket_dropped(key_group, is_new=is_new)
+            return self._bucket_dropped(key_group)
         return []
 
     def _notes(self, collection: bytes, value: bytes) -> list[Event]:
@@ -154,7 +113,7 @@ class RowEvents:
                 events.append(Event(note["type"], collection, note, is_note=True))
         return events
 
-    def _describe(self, key_group: bytes, value: bytes, *, is_new: bool) -> list[Event]:
+    def _describe(self, key_group: bytes, value: bytes) -> list[Event]:
         events: list[Event] = []
         collection = key_group[:COLLECTION_ID_BYTES]
         shared: Document = {}
@@ -163,7 +122,7 @@ class RowEvents:
             if one["type"] == RENAME:
                 events.append(Event(RENAME, collection, self._noted.pop(collection, {}) | one))
             elif one["type"] == DROP_DATABASE:
-                events += self._database_dropped(key_group, one, is_new=is_new)
+                events += self._database_dropped(key_group, one)
             elif one["type"] == SHARD:
                 self._moved.add(collection)
             elif one["type"] != HOME:
@@ -171,17 +130,15 @@ class RowEvents:
                 self._described.setdefault(key, []).append(exact_form(one, content) | shared)
         return events
 
-    def _database_dropped(self, key_group: bytes, description: Document, *, is_new: bool) -> list[Event]:
-        """Count one collection of a dropped database. After the last one, return the event if it is new."""
+    def _database_dropped(self, key_group: bytes, description: Document) -> list[Event]:
+        """Count one collection of a dropped database. After the last one, return the event."""
         name, collection = repr(description), key_group[:COLLECTION_ID_BYTES]  # the rows of several drops can be mixed
         seen = self._databases.setdefault(name, set())
         seen.add(collection)
-        if is_new:
-            self.unreturned[name] = key_group + SLASH + DESCRIPTION
         if len(seen) < len(description["collections"]):
             return []
         del self._databases[name]
-        return self._if_new(name, Event(DROP_DATABASE, collection, description))
+        return [Event(DROP_DATABASE, collection, description)]
 
     def _document_changed(self, collection: bytes, key: bytes, value: bytes | None) -> list[Event]:
         described = self._described.pop(key, [])
@@ -196,25 +153,19 @@ class RowEvents:
             return events  # without a description, a deleted row is one of a dropped collection
         return [*events, Event(INSERT, collection, {}, key, value)]
 
-    def _bucket_dropped(self, key_group: bytes, *, is_new: bool) -> list[Event]:
+    def _bucket_dropped(self, key_group: bytes) -> list[Event]:
         """Record that a bucket has lost its index row, and return the event of the drop once all buckets have.
 
-        A drop that the stream has already returned makes no event. If a sharded collection has replaced this empty one,
-        the event is SHARD instead.
+        If a sharded collection has replaced this empty one, the event is SHARD instead.
         """
         collection = key_group[:COLLECTION_ID_BYTES]
         if collection in self._moved:
             self._moved.discard(collection)
             return [Event(SHARD, collection, self._noted.pop(collection, {}))]
-        if is_new:
-            self.unreturned[collection] = key_group + SLASH + INDEXES
         if key_group.removesuffix(ROOT) != collection:
             buckets = self._dropped.setdefault(collection, set())
             buckets.add(key_group)
             if len(buckets) < BUCKETS:
                 return []
             del self._dropped[collection]
-        return self._if_new(collection, Event(DROP, collection, self._noted.pop(collection, {})))
-
-    def _if_new(self, dropped: bytes | str, event: Event) -> list[Event]:
-        return [event] if self.unreturned.pop(dropped, None) else []
+        return [Event(DROP, collection, self._noted.pop(collection, {}))]

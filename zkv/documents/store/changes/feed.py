@@ -7,7 +7,7 @@ not read them yet merges them by their versions.
 """
 
 from bisect import bisect_right
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from operator import itemgetter
 from typing import Final
 
@@ -207,30 +207,15 @@ def position_at(ranges: Sequence[RangePosition], key: bytes) -> bytes:
     return ranges[bisect_right(ranges, key, key=itemgetter(0)) - 1].position
 
 
-def moved(
-    cursor: str, positions: Mapping[bytes, bytes], choose: Callable[[bytes, bytes], bytes]
-) -> Sequence[RangePosition]:
-    """Return the ranges of a cursor, with the keys of each prefix in `positions` moved to that position.
-
-    `choose` is `max` to move only forward, or `min` to move only back.
-    """
-    ranges = [FeedRange(*one) for one in decode_cursor(cursor)[1]]
-    for bucket, position in positions.items():
-        first = _cut(ranges, bucket)
-        for one in ranges[first : _cut(ranges, after_prefix(bucket))]:
-            one.position = choose(one.position, position)
-    return [RangePosition(one.start, one.end, one.position) for one in ranges]
-
-
 def _ranges(cursor: str, bucket: bytes) -> list[FeedRange]:
     """Decode the ranges of a cursor, and split them where the bucket begins and ends."""
     ranges = [FeedRange(*one) for one in decode_cursor(cursor)[1]]
     for border in (bucket, after_prefix(bucket)):
-        _cut(ranges, border)
+        cut_at(ranges, border)
     return ranges
 
 
-def _cut(ranges: list[FeedRange], border: bytes) -> int:
+def cut_at(ranges: list[FeedRange], border: bytes) -> int:
     """Split one of `ranges` in place, if needed, so that a range begins at `border`. Returns that range's index."""
     place = bisect_right(ranges, border, key=lambda one: one.start)
     if ranges[place - 1].start == border:

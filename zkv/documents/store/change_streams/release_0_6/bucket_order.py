@@ -9,8 +9,9 @@ from zkv.documents.store.change_streams.release_0_6.order_across_buckets import 
 from zkv.documents.store.change_streams.release_0_6.own_feed import OwnFeed
 from zkv.documents.store.change_streams.release_0_6.progress import Progress
 from zkv.documents.store.change_streams.release_0_6.transaction_order import CommitDetour, Commits
+from zkv.documents.store.change_streams.release_0_6.unordered_events import UnorderedEvents
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
-from zkv.documents.store.change_streams.row_events import RowEvents, needed_changes
+from zkv.documents.store.change_streams.row_events import needed_changes
 from zkv.documents.store.change_streams.time_order import Receiver
 from zkv.documents.store.changes.collection_event_notes import gate_in
 from zkv.documents.store.changes.transaction_steps import Step, step_in
@@ -40,7 +41,7 @@ class BucketOrder:
         self._prefix = start.prefix
         self._progress = Progress(start)
         self._feed = OwnFeed(start.prefix, start.cursor)
-        self._main = ChangeQueue(RowEvents())
+        self._main = ChangeQueue(UnorderedEvents())
         self._commits = Commits(self._main, self._feed, self._progress, is_own=bool(start.prefix))
         self._behind = ""  # the cursor after the changes in `_main`
         self._detours: list[Detour | CommitDetour] = []  # the last one is read first

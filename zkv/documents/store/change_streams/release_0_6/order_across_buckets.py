@@ -18,7 +18,8 @@ from collections.abc import Sequence
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.documents.meter import each
 from zkv.documents.store.catalogue.catalogue import read_rows
-from zkv.documents.store.change_streams.row_events import Event, RowEvents
+from zkv.documents.store.change_streams.release_0_6.unordered_events import UnorderedEvents
+from zkv.documents.store.change_streams.row_events import Event
 from zkv.documents.store.changes.collection_event_notes import Gate, stamp_in
 from zkv.documents.store.changes.feed import RowFeed, present_position
 from zkv.documents.store.changes.transaction_steps import step_in
@@ -34,7 +35,7 @@ class ChangeQueue:
     - `events`: the remaining events of the first change, which has made `event_count` in all.
     """
 
-    def __init__(self, rows: RowEvents) -> None:
+    def __init__(self, rows: UnorderedEvents) -> None:
         self.rows = rows
         self.changes: deque[Change] = deque()
         self.events: deque[Event] = deque()

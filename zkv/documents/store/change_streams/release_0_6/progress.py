@@ -6,17 +6,17 @@ side by side, so each position has a part for each range of keys.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from operator import itemgetter
 from typing import Final
 
-from zkv.core.client.changefeeds.changefeed import Change
+from zkv.core.client.changefeeds.changefeed import Change, FeedRange
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event
-from zkv.documents.store.changes.feed import moved, position_at
+from zkv.documents.store.changes.feed import cut_at, position_at
 from zkv.documents.store.layout.keys import SLASH, key_group_of
 
 _START_OF: Final = itemgetter(0)
@@ -159,3 +159,18 @@ def furthest(some: Sequence[RangePosition], others: Sequence[RangePosition]) -> 
             starts.append(start)
             positions.append(later)
     return list(map(RangePosition, starts, [*starts[1:], b""], positions))
+
+
+def moved(
+    cursor: str, positions: Mapping[bytes, bytes], choose: Callable[[bytes, bytes], bytes]
+) -> Sequence[RangePosition]:
+    """Return the ranges of a cursor, with the keys of each prefix in `positions` moved to that position.
+
+    `choose` is `max` to move only forward, or `min` to move only back.
+    """
+    ranges = [FeedRange(*one) for one in decode_cursor(cursor)[1]]
+    for bucket, position in positions.items():
+        first = cut_at(ranges, bucket)
+        for one in ranges[first : cut_at(ranges, after_prefix(bucket))]:
+            one.position = choose(one.position, position)
+    return [RangePosition(one.start, one.end, one.position) for one in ranges]

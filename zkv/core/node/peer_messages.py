@@ -11,9 +11,10 @@ from zkv.core.node.coordinator_orders import CoordinatorOrders
 from zkv.core.node.merge.merge_driver import MergeDriver
 from zkv.core.node.repair.service import Repairs
 from zkv.core.node.rolled_back_directories import check_rolled_back
+from zkv.core.node.times.peer_clocks import PeerClocks
 from zkv.core.node.transactions.transaction_resolver import TransactionResolver
 from zkv.core.protocol.catch_up import Backlog, CatchUpMessage, LogFloor, LogFloorRequest
-from zkv.core.protocol.frames import PeerHeartbeat, ReplicaRemoved, ReplicaRolledBack
+from zkv.core.protocol.frames import PeerClock, PeerHeartbeat, ReplicaRemoved, ReplicaRolledBack
 from zkv.core.protocol.owners import OwnerAnswer, OwnerQuestion
 from zkv.core.protocol.repairs import LogCopy, LogCopyRequest, RepairMessage, RepairRequest
 from zkv.core.protocol.transaction_status import TransactionStatus
@@ -31,7 +32,7 @@ from zkv.ids import NodeId
 
 _MERGES: Final = (FetchMergeChunk, MergeChunkReply, MergeRejected, MergeOutcomeRequest, MergeOutcome)
 _Notice = PeerHeartbeat | ReplicaRolledBack | ReplicaRemoved | TransactionStatus | OwnerQuestion | OwnerAnswer
-_Message = _Notice | CatchUpMessage | RepairMessage | MergeMessage | SnapshotMessage
+_Message = _Notice | PeerClock | CatchUpMessage | RepairMessage | MergeMessage | SnapshotMessage
 
 
 class PeerHandlers(NamedTuple):
@@ -46,6 +47,7 @@ class PeerHandlers(NamedTuple):
     merges: MergeDriver
     snapshots: SnapshotStreams[ShardStateMachine]
     apps: AppAccess
+    clocks: PeerClocks
 
 
 def deliver(handlers: PeerHandlers, message: _Message, sender: NodeId) -> str:
@@ -66,6 +68,8 @@ def deliver(handlers: PeerHandlers, message: _Message, sender: NodeId) -> str:
         handlers.merges.receive(message, sender)
     elif isinstance(message, OwnerQuestion | OwnerAnswer):
         handlers.apps.receive(message, sender)
+    elif isinstance(message, PeerClock):
+        handlers.clocks.receive(message, sender)
     else:
         handlers.snapshots.receive(message)
     return ""

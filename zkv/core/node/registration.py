@@ -67,7 +67,7 @@ class CoordinatorSession:
         cpu: CpuReporter,
         clock: NodeClock,
     ) -> None:
-        self._clock = clock
+        self.clock = clock
         self.cpu = cpu
         self.identity = identity
         self.deleted_versions = deleted_versions
@@ -203,7 +203,7 @@ class CoordinatorSession:
             oldest, following = list(self._sent)[:2]
             self._sent[following] = self._sent.pop(oldest) | self._sent[following]
         fields = (self.identity.node, self.identity.incarnation, self._number, tuple(reports))
-        times = (self._clock.read_own(), self._clock.highest)
+        times = (self.clock.read_own(), self.clock.highest)
         if self._first_number is not None and self.deleted_versions.highest:
             return VersionedHeartbeat(*fields, self.deleted_versions.highest, *times)
         return NodeHeartbeat(*fields, 0, *times)

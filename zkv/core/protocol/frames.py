@@ -5,6 +5,7 @@ from typing import Annotated
 import msgspec
 
 from zkv import limits
+from zkv.core.cluster_clock import Reading
 from zkv.core.commit_times import Time
 from zkv.core.message import Message
 from zkv.core.protocol.catch_up import CatchUpMessage
@@ -133,6 +134,17 @@ class PeerHeartbeat(Message, tag=134, frozen=True, gc=False):
     grace_ms: Annotated[int, msgspec.Meta(ge=0)]
 
 
+class PeerClock(Message, tag=217, frozen=True, gc=False):
+    """Node to node: the question for the cluster's time of day, or its answer. Protocol version 8.
+
+    `wall_ms` is that time, or 0 if the sender has not learnt it either. `clock` is the clock of its machine.
+    """
+
+    is_question: bool
+    wall_ms: Annotated[int, msgspec.Meta(ge=0)] = 0
+    clock: Reading | None = None
+
+
 class BulkPart(Message, frozen=True, gc=False):
     """The next bytes of an encoded WholeMessage. The parts of different flows can alternate."""
 
@@ -160,6 +172,7 @@ class BulkReceipt(Message, tag=136, frozen=True, gc=False):
 WholeMessage = (
     ReplicaRolledBack
     | PeerHeartbeat
+    | PeerClock
     | RaftMessage
     | Forward
     | UserForward

@@ -12,6 +12,7 @@ from zkv.core.node.changefeeds.change_reads import ChangeReads
 from zkv.core.node.periodic.leaderless_shards import LeaderlessShards
 from zkv.core.node.periodic.peer_reachability import PeerReachability
 from zkv.core.node.registration import CoordinatorSession
+from zkv.core.node.times.peer_clocks import PeerClocks
 from zkv.core.protocol import messages as m
 from zkv.core.raft.replica import Role
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -36,6 +37,7 @@ class PeriodicWork:
     ) -> None:
         """`addresses` returns the address and incarnation of each other node."""
         self.orphan_learners = OrphanLearners(host)
+        self.peer_clocks = PeerClocks(host, registration.clock, follower, registration.identity.node)
         self._host = host
         self._registration = registration
         self._follower = follower
@@ -70,6 +72,7 @@ class PeriodicWork:
         changefeeds.run_periodic_work()
         if now_ms >= self._check_at_ms:
             self._check_at_ms = now_ms + _CHECK_MS
+            self.peer_clocks.run()
             events = self._leader_count_changed()
             events += self._leaderless.check(self._host.hosted.values(), self._follower.map, now_ms)
             events += self.orphan_learners.delete_expired(now_ms, streams.receiving())

@@ -19,7 +19,7 @@ _LAST_SWEEP: Final = (NodeId(""), b"last sweep")  # in `read_times`, the routes 
 
 
 class NodeClock:
-    """The time that a node puts into log entries and replies. It never comes from the machine's own clock (rule 98).
+    """The time that a node puts into log entries and replies. One wrong clock does not change it (rule 98).
 
     - `highest` never falls. No commit that the node has applied is later.
     - `unpromised` is the highest read time that a shard could not promise. Replies pass it on (rule 96).
@@ -45,12 +45,17 @@ class NodeClock:
         """Take the cluster's time of day and its highest time from the coordinator."""
         self.is_agreed = ack.wall_ms > 0
         if self.is_agreed:
-            self._offset_ms, self._cluster_highest = ack.wall_ms - now_ms, ack.time
+            self._cluster_highest = ack.time
             self.follow(ack.time)
-            self.advance(now_ms)
+            self.set_time_of_day(ack.wall_ms, now_ms)
         if now_ms >= self._sweep_at_ms:
             self._sweep_at_ms = now_ms + limits.DEADLINE_MS_MAX
             self._forget_silent_routes()
+
+    def set_time_of_day(self, wall_ms: int, now_ms: int) -> None:
+        """Continue from this time of day by the monotonic clock."""
+        self._offset_ms = wall_ms - now_ms
+        self.advance(now_ms)
 
     def advance(self, now_ms: int) -> int:
         """Follow the cluster's time of day, and return `highest`."""

@@ -1,0 +1,55 @@
+"""Gives a node the cluster's time of day if it has started while no coordinator answers (rule 98).
+
+Otherwise its commits would continue at the last time of their shard, and a stream from a later time would miss them.
+"""
+
+from zkv.core.cluster_clock import TOLERANCE_S, Reading
+from zkv.core.multiraft.multiraft import MultiRaft
+from zkv.core.node.times.node_clock import NodeClock
+from zkv.core.protocol.frames import PeerClock
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.map_follower import MapFollower
+from zkv.ids import NodeId
+
+
+class PeerClocks:
+    """Asks the other nodes for the time of day, and answers them."""
+
+    def __init__(self, host: MultiRaft[ShardStateMachine], clock: NodeClock, follower: MapFollower, me: NodeId) -> None:
+        self._host = host
+        self._clock = clock
+        self._follower = follower
+        self._me = me
+
+    def run(self) -> None:
+        """Ask if the time is unknown and a shard keeps changes with times. A cluster on one host has only one clock."""
+        shard_map, hosted = self._follower.map, self._host.hosted.values()
+        if self._clock.wall_ms or shard_map is None:
+            return
+        if not any(one.machine is not None and one.machine.times.marks for one in hosted):
+            return
+        addresses = [*shard_map.coordinators, *[node.address for node in shard_map.nodes.values()]]
+        if len({address.rsplit(":", 1)[0] for address in addresses}) == 1 and (own := self._clock.read_own()):
+            self._clock.set_time_of_day(int(own.wall_s * 1_000), self._host.now_ms)
+            return
+        for node in shard_map.nodes:
+            self._send(node, PeerClock(is_question=True))
+
+    def receive(self, message: PeerClock, sender: NodeId) -> None:
+        """Answer a question. Or take the peer's time of day, or else the own clock if another machine confirms it."""
+        clock, own, other = self._clock, self._clock.read_own(), message.clock
+        if message.is_question:
+            self._send(sender, PeerClock(is_question=False, wall_ms=clock.wall_ms, clock=own))
+        elif message.wall_ms > clock.wall_ms and not clock.is_agreed:  # an earlier answer may have been delayed
+            clock.set_time_of_day(message.wall_ms, self._host.now_ms)
+        elif not clock.wall_ms and own and other and _confirms(other, own):
+            clock.set_time_of_day(int(own.wall_s * 1_000), self._host.now_ms)
+
+    def _send(self, node: NodeId, message: PeerClock) -> None:
+        shard_map = self._follower.map
+        if node != self._me and shard_map is not None and node in shard_map.nodes:
+            self._host.effects.messages.setdefault((node, shard_map.nodes[node].incarnation), []).append(message)
+
+
+def _confirms(other: Reading, own: Reading) -> bool:
+    return own.machine != other.machine and abs(own.wall_s - other.wall_s) <= TOLERANCE_S

@@ -8,6 +8,7 @@ import pytest
 from tests.sim.calm_cluster import CalmCluster
 from zkv.core.client.changefeeds.changefeed import Changefeed
 from zkv.core.formats.documents import DOCUMENTS
+from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.keys import CATALOGUE
 
 pytestmark = pytest.mark.slow
@@ -67,6 +68,16 @@ def test_stream_opens_runs_and_resumes_without_the_shards_of_other_collections(c
     assert (calm.changed_ids(running), calm.changed_ids(opened, 1)) == ([1, 2], [2])
     for start in ({"resumeAfter": running["postBatchResumeToken"]}, {"startAtOperationTime": time}):
         assert calm.changed_ids(calm.watch("orders", 1, **start), 1) == [1, 2]
+
+
+def test_stream_runs_and_resumes_without_the_catalogue(calm: CalmCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "REGISTRATION_MS", 2_000)
+    running = calm.watch("orders")
+    assert any(one.owns(CATALOGUE) for one in calm.unwatched_shards())
+    calm.separate_replicas({one.shard for one in calm.unwatched_shards()})
+    calm.insert("orders", 1)
+    assert calm.changed_ids(running) == [1]
+    assert calm.changed_ids(calm.watch("orders", 1, resumeAfter=running["postBatchResumeToken"]), 1) == [1]
 
 
 def test_ticks_precede_the_next_event_and_end_when_the_stream_is_idle(calm: CalmCluster) -> None:

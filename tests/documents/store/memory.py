@@ -29,7 +29,7 @@ from zkv.core.client.request import (
     Request,
 )
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds
-from zkv.core.client.steps import Pause, TimeLimited, Together
+from zkv.core.client.steps import Pause, TimeLimited, Together, Unawaited
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin
 from zkv.core.client.transactions.reservation import ReleaseCall, ReserveCall
 from zkv.core.client.transactions.snapshot_requests import (
@@ -145,6 +145,9 @@ class MemoryStore:
             return [self.answer(one) for one in request.requests]
         if isinstance(request, Pause):
             return self.wait(request.pause_s)
+        if isinstance(request, Unawaited):
+            self.answer(request.request)
+            return None
         if isinstance(request, TimeLimited):
             batch = self.answer(request.request)
             if isinstance(batch, ChangeBatch) and not batch.changes and not request.request.feed.until:

@@ -9,7 +9,7 @@ from typing import Final
 
 from zkv.core.client.changefeeds.changefeed import ChangeBatch
 from zkv.core.client.changefeeds.cursor import decode_cursor
-from zkv.core.client.steps import TimeLimited
+from zkv.core.client.steps import TimeLimited, Unawaited
 from zkv.core.formats.apps import app_of
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.changefeed.records import position_of
@@ -96,16 +96,18 @@ def after_own_commits(state: StoreState, token: ResumeToken, time: int) -> Steps
     return token
 
 
-def register_stream(state: StoreState, scope: Scope, prefix: bytes) -> Steps[None]:
+def register_stream(state: StoreState, scope: Scope, prefix: bytes, *, waits: bool = True) -> Steps[None]:
     """Record that a stream of only this collection runs, unless this process has done so lately. Errors are ignored.
 
     After a drop or a rename, `start_at` finds the collection by this record. See also `reused_names`.
+    A running stream does not wait for the write, because it must not depend on the shard of the catalogue.
     """
     yield from store_checkpoint(state, scope, prefix)
     key, now_ms = _watched_key(scope) + prefix, state.environment().now_ms
     if prefix and state.catalogue.clock.is_due(key, now_ms):
+        write = requests.write([PutWithTtl(key, b"", _TTL_MS), watch_row(prefix, now_ms)])
         with suppress(ZkvError):
-            yield requests.write([PutWithTtl(key, b"", _TTL_MS), watch_row(prefix, now_ms)])
+            yield write if waits else Unawaited(write)
 
 
 def _watched_key(scope: Scope) -> bytes:

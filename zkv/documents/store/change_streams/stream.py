@@ -100,7 +100,7 @@ class ChangeStream:
         The batch is empty if no event arrives in time. Only a single event can exceed `byte_limit`.
         """
         if not self.is_ended:
-            yield from register_stream(self._state, self._options.scope, self._prefix)
+            yield from register_stream(self._state, self._options.scope, self._prefix, waits=False)
         until_ms = self._state.environment().now_ms + max(wait_ms, 1)  # without any time, it would never poll
         while not self.is_ended and len(self._ready) < count and self._ready_bytes < byte_limit:
             left_ms = until_ms - self._state.environment().now_ms
@@ -333,6 +333,7 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
     else:
         if isinstance(start, int):
             start = yield from after_own_commits(state, (yield from start_at(state, scope, start)), start)
+            yield from register_stream(state, scope, start.prefix)
         is_limited = start.prefix and not state.catalogue.authority.may(Right.READ, ALL_DOCUMENTS)
         if is_limited and not (yield from _present(state, start.prefix, scope.namespace))[0]:
             raise other_collection()

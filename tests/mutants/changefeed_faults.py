@@ -98,4 +98,13 @@ FAULTS = (
         tests=("tests/core/node/test_changefeed_start.py",),
         why=_UNTRIED,
     ),
+    Mutant(
+        "shard confirms the start of a changefeed after a transaction",
+        "32",
+        "a feed begins with a part of a transaction",
+        (Edit("zkv/core/node/changefeeds/change_reads.py", "machine.last_part_version + 1", "0"),),
+        seeds=0,
+        tests=("tests/sim/test_feed_starts.py",),
+        why=_UNTRIED,
+    ),
 )

@@ -137,7 +137,7 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/shard/state_machine.py",
-                "self.counter = self.rows.put_prepared(changes, held, self.counter)",
+                "self.counter = self.last_part_version = self.rows.put_prepared(changes, held, self.counter)",
                 "self.rows.put_prepared(changes, held, self.counter - 1)",
             ),
         ),

@@ -6,7 +6,7 @@ A request group is one message with operations of one client for one shard. It i
 from collections.abc import Iterable
 
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, PutBlock, batch_overhead_bytes
-from zkv.core.shard.changefeed.messages import BeginChanges, CausedChanges, Changes, ReadChanges
+from zkv.core.shard.changefeed.messages import BeginChanges, CausedChanges, Changes, ChangesBegun, ReadChanges
 from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges, TimedChanges
 from zkv.core.shard.commands import (
     GROUP_BYTES,
@@ -66,7 +66,7 @@ _OfPins = PinnedGroup | SnapshotHeaders | SpareGroup
 ReservationGroup = Reserve | StampedReserve | EndReservation | RenewReservation | CompareAgeClock
 _OfCaches = RenewLease | RenewWithHits | ReleaseGrants
 Group = LeaderGroup | _OfPins | _OfCaches | ReservationGroup
-_Changes = Changes | CausedChanges | TimedChanges
+_Changes = Changes | ChangesBegun | CausedChanges | TimedChanges
 _OfGrants = Granted | Renewed | WantsHits | Invalidate | Reserved | AgeClock
 PinReply = SnapshotReply | StatePinned | Digest
 _Stamped = StampedValues | StampedPage | StampedReserved

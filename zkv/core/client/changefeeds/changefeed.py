@@ -6,6 +6,7 @@ from typing import ClassVar, Final, NamedTuple
 
 from zkv import limits
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
+from zkv.core.client.changefeeds.start_rounds import ShardVersion, StartRounds
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes, plain_bytes
 from zkv.core.client.request import LINEARIZABLE, WATCH, AtomicRequest, ReplyInfo, Request
@@ -98,7 +99,7 @@ class ChangeWindow(NamedTuple):
     table: int
     is_retry: bool = False
     wants_causes: bool = False
-    is_awaited: bool = False  # see Changefeed
+    rounds: StartRounds | None = None  # of an awaited start
     wants_times: bool = False  # see ReadTimedChanges, also for the next fields
     since: int = 0
     until: int = 0
@@ -117,6 +118,7 @@ class ChangePage(NamedTuple):
     times: tuple[tuple[int, int], ...] = ()
     resolved: int = 0
     kept_after: int = 0
+    begun_in: ShardVersion | None = None  # if the reply is ChangesBegun
 
 
 @dataclass(slots=True, eq=False)
@@ -163,7 +165,7 @@ class Changefeed:
     `take_batch` hands that change to the caller.
 
     `is_awaited` says that the caller waits for the start before it writes. Only then may the start wait for
-    transactions: otherwise the feed could begin after such a write, and miss it.
+    transactions: otherwise the feed could begin after such a write, and miss it. `rounds` is set during such a start.
     """
 
     def __init__(
@@ -198,6 +200,7 @@ class Changefeed:
         self.ranges = [FeedRange(*key_range) for key_range in ranges]
         self.is_resumed = after is not None
         self.is_awaited = False
+        self.rounds: StartRounds | None = None
         self._only: bytes | None = None
 
     @property
@@ -242,6 +245,8 @@ class Changefeed:
         if page.end and page.end != key_range.end:
             self.ranges.insert(place + 1, key_range.cut(page.end))
         self.table_id = page.table
+        if self.rounds is not None:
+            self.rounds.add(page.begun_in, page.position)
         key_range.is_timed, key_range.kept_after = page.is_timed, max(key_range.kept_after, page.kept_after)
         if page.changes:
             key_range.page = page
@@ -284,19 +289,14 @@ class Changefeed:
 
 
 class ChangesRequest(Request[ChangeBatch]):
-    """A request for the next changes of a feed, or with `is_start` for its starting position in each shard.
+    """A request for the next changes of a feed, or with `is_start` for its starting position in each shard."""
 
-    A start can ask all shards again, up to `repeats_left` times. `positions` has the replies of its previous round.
-    """
-
-    __slots__ = ("feed", "is_start", "positions", "repeats_left")
+    __slots__ = ("feed", "is_start")
 
     def __init__(self, feed: Changefeed, *, is_start: bool) -> None:
         super().__init__()
         self.feed = feed
         self.is_start = is_start
-        self.positions: list[tuple[bytes, bytes]] = []
-        self.repeats_left = 0
 
 
 class AwaitedStart(AtomicRequest[ChangePage]):
@@ -308,7 +308,7 @@ class AwaitedStart(AtomicRequest[ChangePage]):
 
 def page_request(table: str, window: ChangeWindow) -> AtomicRequest[ChangePage]:
     """The request for the next changes of one shard."""
-    kind = AwaitedStart if window.is_awaited and not window.position else AtomicRequest
+    kind = AtomicRequest if window.rounds is None else AwaitedStart
     return kind(WATCH, table, LINEARIZABLE, (window,), _only, _REQUEST_BYTES, single=False)
 
 

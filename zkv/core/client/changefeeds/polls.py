@@ -15,10 +15,11 @@ from zkv.core.client.changefeeds.changefeed import (
     needed_keys,
     page_request,
 )
+from zkv.core.client.changefeeds.start_rounds import StartRounds
 from zkv.core.client.request import InnerToken
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.state import ClientState
-from zkv.core.shard.changefeed.messages import CausedChanges, Changes
+from zkv.core.shard.changefeed.messages import CausedChanges, Changes, ChangesBegun
 from zkv.core.shard.changefeed.timed_messages import TimedChanges
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import TableInfo
@@ -26,7 +27,6 @@ from zkv.errors import InvalidRequest, Timeout, ZkvError
 
 POLL_MS: Final = 10_000
 _RETRY_MS: Final = 3_000  # a request after a failed one; if it fails too, the caller gets the error
-_START_REPEATS: Final = 2  # enough for one transaction; the positions of a busy table never stay the same
 
 
 class Poll(InnerToken):
@@ -65,7 +65,7 @@ class ChangefeedPolls:
             return
         self._requests[feed] = request
         if request.is_start and feed.is_awaited and not any(one.position or one.is_asked for one in feed.ranges):
-            request.repeats_left = _START_REPEATS
+            feed.rounds = StartRounds(now_ms)
         self._advance(feed, now_ms)
 
     def next_ms(self) -> int:
@@ -114,15 +114,15 @@ class ChangefeedPolls:
             key_range.is_needed = table is None or _is_needed(feed, key_range, table)
         if request.is_start:
             is_ready = table is not None and all(one.position or not one.is_needed for one in feed.ranges)
-            if is_ready and request.repeats_left:
-                is_ready = _end_round(request)
+            if is_ready and feed.rounds is not None:
+                is_ready = _end_round(feed, feed.rounds, now_ms)
         else:
             is_ready = any(key_range.page is not None and feed.is_wanted(key_range) for key_range in feed.ranges)
             is_ready = is_ready or (feed.until > 0 and not any(map(feed.lags, feed.ranges)))
         if is_ready:
             self._complete(feed, feed.take_batch())
         for key_range in list(feed.ranges):
-            if (feed.wants_times or request.repeats_left) and request.is_start and key_range.position:
+            if (feed.wants_times or feed.rounds is not None) and request.is_start and key_range.position:
                 continue  # so the result of the start has no changes
             if key_range.is_needed and key_range.page is None and not key_range.is_resolving:
                 if key_range.position and feed.lags(key_range):
@@ -141,7 +141,7 @@ class ChangefeedPolls:
             feed.table_id,
             is_retry,
             feed.wants_causes,
-            feed.is_awaited,
+            feed.rounds,
             feed.wants_times,
             0 if key_range.position else feed.since,
             until,
@@ -202,19 +202,17 @@ def change_page(window: ChangeWindow, reply: Changes, info: ShardDescriptor, tab
         times = (reply.times, reply.resolved, reply.kept_after)
         return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner, b"", True, *times)
     causes = reply.causes if isinstance(reply, CausedChanges) else b""
-    return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner, causes)
+    begun_in = (info.shard, info.range_version) if isinstance(reply, ChangesBegun) else None
+    return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner, causes, begun_in=begun_in)
 
 
-def _end_round(start: ChangesRequest) -> bool:
-    """Return whether the positions divide no transaction. If they can, clear them for another round (rule 32)."""
-    ranges = start.feed.ranges
-    positions = [(one.start, one.position) for one in ranges if one.is_needed]
-    if len(positions) == 1 or positions == start.positions:
-        start.repeats_left = 0
+def _end_round(feed: Changefeed, rounds: StartRounds, now_ms: int) -> bool:
+    """Return whether the feed begins at its positions. If not, clear them for another round (rule 32)."""
+    if rounds.is_last:
+        feed.rounds = None
         return True
-    start.positions = positions
-    start.repeats_left -= 1
-    for key_range in ranges:
+    rounds.begin_next(now_ms)
+    for key_range in feed.ranges:
         key_range.position = b""
     return False
 

@@ -1,5 +1,6 @@
 """Serves changefeeds at a node.
 
 `change_reads` returns the changes that a shard has kept, or waits for the next; begin there. `retention` decides how
-long a shard keeps its changes, and `history_cleaner` deletes those that no replica needs.
+long a shard keeps its changes, and `history_cleaner` deletes those that no replica needs. `start_pauses` lets a new
+feed begin between transactions.
 """

@@ -10,11 +10,12 @@ from zkv.core.node.changefeeds.document_changes import has_documents, with_docum
 from zkv.core.node.changefeeds.history_cleaner import HistoryCleaner
 from zkv.core.node.changefeeds.history_options import HistoryOptions
 from zkv.core.node.changefeeds.retention import RetentionKeeper
+from zkv.core.node.changefeeds.start_pauses import StartPauses
 from zkv.core.node.changefeeds.timed_page import covered_range, read_timed_changes, seek, wanted_range
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.times.leader_times import LeaderTimes
 from zkv.core.raft.replica import Role
-from zkv.core.shard.changefeed.messages import BeginChanges, Changes, ReadChanges
+from zkv.core.shard.changefeed.messages import BeginChanges, Changes, ChangesBegun, ReadChanges
 from zkv.core.shard.changefeed.page import common_range, read_changes, wants_apps
 from zkv.core.shard.changefeed.records import has_all, position_of
 from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
@@ -70,6 +71,7 @@ class ChangeReads:
         self._host = host
         self._reply = reply
         self.options = HistoryOptions(follower)
+        self.pauses = StartPauses()
         self._retention = RetentionKeeper(host, self.options)
         self._cleaner = HistoryCleaner(host)
         self.waiting: dict[ShardId, list[WaitingRead]] = {}
@@ -109,10 +111,18 @@ class ChangeReads:
 
     def accept(self, hosted: Hosted, machine: ShardStateMachine, group: ReadChanges, route: ReplyRoute) -> None:
         """Serve a read at the leader, which has confirmed its leadership since the read has arrived."""
+        position = group.position or position_of(machine.counter + 1)
+        if isinstance(group, BeginChanges):
+            retry_ms = self._pause(group) if group.pause_ms else 0
+            if position_of(machine.last_part_version + 1) <= group.earlier <= position:
+                position = group.earlier
+            elif retry_ms:
+                detail = "new changefeeds have paused the transactions of the shard for too long"
+                self._reply(route, Rejected(group.id, Reason.OVERLOADED, EFFECT_NONE, detail, retry_ms=retry_ms // 2))
+                return
         if not group.position and machine.transactions.is_applying_parts:
             self._reply(route, _amid_parts(group))
             return
-        position = group.position or position_of(machine.counter + 1)
         read = WaitingRead(route, group, self._host.now_ms + group.budget_ms, position)
         if not self._serve(hosted, machine, read):
             self.waiting.setdefault(group.shard, []).append(read)
@@ -152,6 +162,11 @@ class ChangeReads:
                 machine = hosted.machine
                 if machine is not None and machine.history.keep_ms and self._times.is_timed(machine):
                     self._times.demand_marks(hosted, machine)
+
+    def _pause(self, group: BeginChanges) -> int:
+        clock, now_ms = self._times.clock, self._host.now_ms
+        clock.advance(now_ms)
+        return self.pauses.extend(group.shard, group.pause_ms, now_ms, clock.wall_ms or now_ms)
 
     def _keep_horizons_ahead(self) -> None:
         """Log ticks between the events of a stream over several shards, so that no event waits for one."""
@@ -269,9 +284,10 @@ def _history_gone(group: ReadChanges, detail: str = "the shard has dropped chang
 
 def _beginning(machine: ShardStateMachine, read: WaitingRead, now: bytes) -> Changes | Rejected:
     """Where a new changefeed begins: at its arrival, or now if the shard has not kept all changes since then."""
+    kind = ChangesBegun if isinstance(read.group, BeginChanges) else Changes
     if read.position > position_of(max(part.dropped for one in machine.history.sequences for part in one.parts)):
-        return Changes(read.group.id, (), read.position)
-    return _amid_parts(read.group) if machine.transactions.is_applying_parts else Changes(read.group.id, (), now)
+        return kind(read.group.id, (), read.position)
+    return _amid_parts(read.group) if machine.transactions.is_applying_parts else kind(read.group.id, (), now)
 
 
 def _amid_parts(group: ReadChanges) -> Rejected:

@@ -12,6 +12,7 @@ from zkv.core.shard.large_values.messages import StoredValue
 from zkv.ids import ShardId
 
 Position = Annotated[bytes, Meta(max_length=VERSION_BYTES + limits.KEY_BYTES_MAX + 17)]
+START_PAUSE_MS_MAX: Final = 700  # well below the time after which the locks of a transaction count as abandoned
 
 # The cause of a change. EXPIRED: the row was deleted or written after its expiry time.
 REQUESTED: Final = 0
@@ -46,8 +47,13 @@ class ReadChanges(Message, tag=6, frozen=True, gc=False):
 class BeginChanges(ReadChanges, tag=59, frozen=True, gc=False):
     """As ReadChanges without a position, but the feed begins after all committed transactions. Protocol version 8.
 
-    The start can wait for locks, and writes that are sent meanwhile can precede it.
+    The start can wait for locks, and writes that are sent meanwhile can precede it. The reply is ChangesBegun. It
+    has the position `earlier`, if that is given and no transaction over several shards has written here since then.
+    The leader refuses the parts of such transactions for up to `pause_ms` (rule 32).
     """
+
+    earlier: Position = b""
+    pause_ms: Annotated[int, Meta(ge=0, le=START_PAUSE_MS_MAX)] = 0
 
 
 class Changes(Message, tag=6, frozen=True, gc=False):
@@ -60,6 +66,10 @@ class Changes(Message, tag=6, frozen=True, gc=False):
     id: int
     changes: tuple[tuple[bytes, int, StoredValue | None], ...]
     position: bytes
+
+
+class ChangesBegun(Changes, tag=59, frozen=True, gc=False):
+    """The reply to BeginChanges. It shows that no node on the way has needed the earlier form. Protocol version 8."""
 
 
 class CausedChanges(Changes, tag=41, frozen=True, gc=False):

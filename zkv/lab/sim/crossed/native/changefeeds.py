@@ -24,7 +24,7 @@ _IDLE_READS_MAX: Final = 10  # so many reads without progress at the end of a ru
 
 @dataclass(slots=True)
 class _Reading:
-    """The progress of one feed. It must return each write that began after `begun_ns`.
+    """The progress of one feed. It must return each write that began after `begun_ns`, and no mere part.
 
     `versions` has the last version that it has returned for each key.
     """
@@ -37,7 +37,7 @@ class _Reading:
 
 
 class Consumer:
-    """Reads the changes of one table. After a drop, it begins a new feed."""
+    """Reads the changes of one table. After a drop, and sometimes without one, it begins a new feed."""
 
     def __init__(self, scene: Scene, model: Model, table: str) -> None:
         self._scene = scene
@@ -47,6 +47,8 @@ class Consumer:
 
     def read(self, worker: Worker) -> Steps[None]:
         """Run one round: begin the feed if necessary, and read its next changes."""
+        if self._reading is not None and worker.rng.random() < 0.1 and self._can_restart(self._reading):
+            self._reading = None
         if self._reading is None:
             feed = Changefeed(self._table, prefix=None, keep_s=_KEEP_S, after=None)
             feed.is_awaited = True
@@ -60,6 +62,10 @@ class Consumer:
             reading.begun_ns, self._reading = self._scene.now_ns(), reading
         with self._scene.coverage.using(matrix.CHANGEFEEDS, [Place(self._table)]):
             yield from self._read_next(self._reading, is_resumed=worker.rng.random() < 0.1)
+
+    def _can_restart(self, reading: _Reading) -> bool:
+        """Whether the feed has returned writes and lacks none, so that a new one can test a start under load."""
+        return bool(reading.writes) and not any(self._missing(reading))
 
     def _read_next(self, reading: _Reading, *, is_resumed: bool) -> Steps[None]:
         try:
@@ -103,7 +109,9 @@ class Consumer:
             idle += len(reading.writes) == before
 
     def _missing(self, reading: _Reading) -> Iterator[str]:
+        seen = {writer for _, writer in reading.writes}
         for writer in self._model.settled():
-            for (table, key), value in writer.writes.items() if writer.began_ns > reading.begun_ns else ():
+            is_due = writer.began_ns > reading.begun_ns or writer in seen
+            for (table, key), value in writer.writes.items() if is_due else ():
                 if table == self._table and value is not None and (key, writer) not in reading.writes:
                     yield f"the write of {key!r} by {writer}"

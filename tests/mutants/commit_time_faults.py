@@ -4,6 +4,7 @@ from tests.mutants.mutant import Edit, Mutant
 
 _OF_SHARD = "tests/core/shard/test_commit_times.py"
 _OF_NODE = "tests/core/node/test_commit_times.py"
+_OF_LATE = "tests/sim/test_late_commits.py"
 _CLOCK = "zkv/core/node/times/node_clock.py"
 
 
@@ -32,6 +33,20 @@ FAULTS = (
         "a seek hides the loss of changes",
         _OF_SHARD,
         Edit("zkv/core/node/changefeeds/timed_page.py", "mark.has(start) and has_all(", "mark.has(start) or has_all("),
+    ),
+    _tested(
+        "shard forgets its late commits",
+        "97",
+        "a stream from a ping lacks a write that has waited for a majority",
+        _OF_LATE,
+        Edit("zkv/core/shard/times/late_commits.py", "self._spans.append((self._older, time))", "pass"),
+    ),
+    _tested(
+        "leader checks its commits without the coordinator",
+        "97",
+        "a stream from a ping lacks a write of a leader whose time lags",
+        _OF_LATE,
+        Edit("zkv/core/node/times/leader_times.py", "asked < clock.answered", "0"),
     ),
     _tested(
         "node follows any time of a client",

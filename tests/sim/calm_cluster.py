@@ -75,12 +75,12 @@ class CalmCluster:
         watched = {one.shard for one in hosted if one.machine and one.machine.history.keep_ms}
         return [one for one in self.shards_of(DOCUMENTS) if one.shard not in watched]
 
-    def separate_replicas(self, shards: Container[int]) -> None:
+    def separate_replicas(self, shards: Container[int], wait_s: float = 3) -> None:
         """Drop all Raft messages of these shards, so that they have no majority."""
         for node in self.cluster.nodes:
             for name in ("step", "append_by_shortcut"):
                 setattr(node.node.host, name, partial(_unless_of, shards, getattr(node.node.host, name)))
-        self.pass_s(3)
+        self.pass_s(wait_s)
 
 
 def _unless_of(shards: Container[int], receive: Callable[..., object], message: Any, sender: str) -> object:

@@ -13,6 +13,7 @@ Time = Annotated[int, Meta(ge=0)]
 
 SPACING: Final = 32  # the number of values of the lowest five bits
 EARLIEST: Final = 1  # before each commit
+LATE_MS: Final = 4_000  # a shard records the commits that may have happened more than this after their times
 _PARTIAL: Final = 8
 _SHARDS: Final = 1_024
 _STEP: Final = SPACING * _SHARDS  # between two values of the counter

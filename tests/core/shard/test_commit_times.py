@@ -20,8 +20,8 @@ def at(second):
     return time_at(second * 1_000)
 
 
-def tick(shard, second, horizon=None):
-    shard.apply((EntryKind.BATCH, TimedBatch(None, at(second), at(horizon or second), (), ())))
+def tick(shard, second, horizon=None, is_check=False):
+    shard.apply((EntryKind.BATCH, TimedBatch(None, at(second), at(horizon or second), (), is_check, ())))
 
 
 def watched(info=LEFT):
@@ -36,7 +36,7 @@ def put(shard, second, key, home=None, participants=(), old_clients=()):
     info, first = shard.machine.descriptor, shard.machine.applied.index + 100 * shard.info.shard
     head = (1, info.shard, info.range_version, 100, ALICE, first, 1, MAJORITY, False)
     group = atomic_group(*head, (Put(key, b""),), home, participants)
-    shard.apply((EntryKind.BATCH, TimedBatch(None, at(second), 0, old_clients, (group,))))
+    shard.apply((EntryKind.BATCH, TimedBatch(None, at(second), 0, old_clients, False, (group,))))
     return shard.machine.times.last
 
 
@@ -127,3 +127,20 @@ def test_each_side_of_a_merge_is_sought_and_read_on_its_own():
     for start, end, times in ((b"c", b"m", of_left[3:]), (b"m", b"x", of_right)):
         found = seek(left.machine, request(start, since=at(33)))
         assert (found.end, times_of(page(left, found.position, start=start))) == (end, times)
+
+
+def test_late_commits_are_known_after_a_merge_a_restart_and_many_others():
+    left, right = watched(), watched(RIGHT)
+    for shard in (left, right) * 2:
+        tick(shard, 2, is_check=True)
+    times = {}
+    for second in range(100, 7_000, 100):
+        times[second + 20] = put(right, second, b"n")
+        tick(right, second, is_check=True)  # it was proposed before the outage too
+        tick(right, second + 30, is_check=True)
+    unchecked = put(right, 8_000, b"n")
+    merged(left, right)
+    restart(left)
+    late = left.machine.times.late
+    assert all(late.earliest_after(at(second)) <= time for second, time in times.items())
+    assert [late.earliest_after(at(second)) for second in (6_920, 9_000)] == [times[6_920], unchecked]

@@ -339,7 +339,8 @@ class MemoryStore:
             return page
         if window.since and not window.position:
             version, time = self.times.seek(start, window.since)
-            return page._replace(is_timed=True, position=position_of(version + 1), kept_after=time)
+            position = position_of(version + 1)
+            return page._replace(is_timed=True, position=position, resolved=window.until, kept_after=time)
         self.times.keep(start, end, self.version)
         if not window.position:
             return page._replace(is_timed=True, kept_after=self.seen.highest)

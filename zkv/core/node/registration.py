@@ -196,6 +196,7 @@ class CoordinatorSession:
         So the memory of a node without a coordinator does not grow.
         """
         self._number += 1
+        self.clock.asked = self._number
         reports = [report for replica in changed if (report := report_of(replica))]
         if new:
             self._sent[self._number] = {replica.replica.id: _key(replica) for replica in new}

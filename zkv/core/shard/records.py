@@ -18,7 +18,7 @@ from zkv.ids import ReplicaId, ShardId
 
 SECOND_COPY: Final = b"z"  # the prefix of its engine key
 CLOCKED: Final = 0x82  # the first byte of a ClockedBatch: in msgpack, a map with two keys
-TIMED: Final = 0x85  # that of a TimedBatch. Each array begins with a higher byte.
+TIMED: Final = 0x86  # that of a TimedBatch. Each array begins with a higher byte.
 
 
 class _BatchClock(msgspec.Struct, frozen=True, gc=False):
@@ -43,6 +43,7 @@ class BatchHead(msgspec.Struct, frozen=True, gc=False):
     time: int = msgspec.field(name="t")
     horizon: int = msgspec.field(name="h")
     old_clients: tuple[bytes, ...] = msgspec.field(name="o")  # the ids of those that pass no times on
+    is_check: bool = msgspec.field(name="k")  # see LateCommits
 
 
 class TimedBatch(BatchHead, frozen=True, forbid_unknown_fields=True, gc=False):

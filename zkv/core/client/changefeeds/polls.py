@@ -125,7 +125,7 @@ class ChangefeedPolls:
             if (feed.wants_times or feed.rounds is not None) and request.is_start and key_range.position:
                 continue  # so the result of the start has no changes
             if key_range.is_needed and key_range.page is None and not key_range.is_resolving:
-                if key_range.position and feed.lags(key_range):
+                if feed.lags(key_range):
                     self._ask(feed, key_range, feed.until, now_ms)
                 elif not key_range.is_asked:
                     self._ask(feed, key_range, 0, now_ms)

@@ -32,6 +32,7 @@ from zkv.ids import ShardId
 
 _CHECK_MS: Final = 250  # how often deadlines are looked for
 _MARK_MS: Final = 1_000  # how often shards without their first mark are looked for
+_COMMITS_MS: Final = 200  # how often shards with unchecked commits are looked for
 _AHEAD_MS: Final = 1_000  # after a request for a resolved time, ticks prepare the shard for the next one for this long
 
 Hosted = LocalReplica[ShardStateMachine]
@@ -66,7 +67,7 @@ class ChangeReads:
         times: LeaderTimes,
     ) -> None:
         self._times = times
-        self._mark_at_ms = 0
+        self._mark_at_ms = self._commits_at_ms = 0
         self._follower = follower
         self._host = host
         self._reply = reply
@@ -156,6 +157,9 @@ class ChangeReads:
         """Drop the changes that no changefeed needs any more. Add the first marks after an upgrade or a merge."""
         self._retention.run()
         self._cleaner.run()
+        if self._host.now_ms >= self._commits_at_ms:
+            self._commits_at_ms = self._host.now_ms + _COMMITS_MS
+            self._times.check_commits()
         if self._host.now_ms >= self._mark_at_ms:
             self._mark_at_ms = self._host.now_ms + _MARK_MS
             for hosted in self._host.hosted.values():
@@ -226,7 +230,7 @@ class ChangeReads:
     ) -> Changes | Rejected | None:
         """Return the reply of a shard with commit times, or None if the read must wait."""
         if not group.position:
-            return _amid_parts(group) if machine.transactions.is_applying_parts else seek(machine, group)
+            return self._seek(hosted, machine, group, is_late=is_late)
         start, end = covered_range(machine, group)
         if not has_all(machine.history.parts, start, end, read.position):
             return _history_gone(group)
@@ -239,6 +243,18 @@ class ChangeReads:
         if page.changes or has_more or is_late or 0 < group.until <= page.resolved:
             return with_document_headers(page)
         return None
+
+    def _seek(
+        self, hosted: Hosted, machine: ShardStateMachine, group: ReadTimedChanges, *, is_late: bool
+    ) -> Changes | Rejected | None:
+        """Reply to a request without a position. An idle shard first logs a tick, to be closed up to `until`."""
+        if machine.transactions.is_applying_parts:
+            return _amid_parts(group)
+        time = min(group.until, self._times.clock.highest)
+        if max(machine.times.last, machine.times.horizon) < time and not is_late:
+            self._times.extend_horizon(hosted, machine, time)
+            return None
+        return seek(machine, group, self._times.closed(hosted, machine, [covered_range(machine, group)]))
 
     def _serve_untimed(self, machine: ShardStateMachine, read: WaitingRead, *, is_late: bool) -> bool:
         group, now = read.group, position_of(machine.counter + 1)

@@ -24,7 +24,7 @@ def covered_range(machine: ShardStateMachine, group: ReadTimedChanges) -> tuple[
     return start, _earliest(end, *borders)
 
 
-def seek(machine: ShardStateMachine, group: ReadTimedChanges) -> TimedChanges:
+def seek(machine: ShardStateMachine, group: ReadTimedChanges, closed: int = 0) -> TimedChanges:
     """Return the last marked position before all changes from `group.since` on, or else the first one that is kept."""
     start, end = covered_range(machine, group)
     best = Mark(machine.counter, machine.times.last, start, end)
@@ -33,7 +33,9 @@ def seek(machine: ShardStateMachine, group: ReadTimedChanges) -> TimedChanges:
             break
         if mark.has(start) and has_all(machine.history.parts, start, end, position_of(mark.version + 1)):
             best = mark
-    return TimedChanges(group.id, (), position_of(best.version + 1), _earliest(end, best.end), kept_after=best.time)
+    resolved = machine.transactions.before_all(machine.transactions.writers_in(start, end), closed)
+    resolved = min(resolved, group.until, machine.times.late.earliest_after(group.until) - 1)
+    return TimedChanges(group.id, (), position_of(best.version + 1), _earliest(end, best.end), (), resolved, best.time)
 
 
 def read_timed_changes(

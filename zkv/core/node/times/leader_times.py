@@ -70,6 +70,8 @@ class LeaderTimes:
         self._follower = follower
         self._paused = paused
         self._ticks: dict[ShardId, _Tick] = {}
+        # By shard and term: the index of a proposed check, or 0 and the last heartbeat that is too early for the next.
+        self._checks: dict[tuple[ShardId, int], tuple[int, int]] = {}
         self._proposed: dict[tuple[ShardId, int, int], _Proposed] = {}
 
     def is_timed(self, machine: ShardStateMachine) -> bool:
@@ -86,7 +88,7 @@ class LeaderTimes:
             time = self._time(machine)
             horizon = self._horizon() if machine.history.keep_ms else 0
             old_clients = [write.group.client for write in writes if write.route not in self.clock.read_times]
-            return encode(TimedBatch(clock, time, horizon, tuple(old_clients), tuple(groups)))
+            return encode(TimedBatch(clock, time, horizon, tuple(old_clients), False, tuple(groups)))
         return encode(groups if clock is None else ClockedBatch(clock, tuple(groups)))
 
     def closed(self, hosted: Hosted, machine: ShardStateMachine, subject: Subject) -> int:
@@ -143,6 +145,21 @@ class LeaderTimes:
         self._tick(hosted, machine)
         return False
 
+    def check_commits(self) -> None:
+        """Propose a check in each shard that needs one, once a heartbeat after its last check has got a reply."""
+        clock, earlier, self._checks = self.clock, self._checks, {}
+        for hosted in self._host.hosted.values():
+            machine, replica = hosted.machine, hosted.replica
+            if machine is None or not machine.times.late.needs_check or not replica.is_current:
+                continue
+            index, asked = earlier.get((hosted.shard, replica.term), (0, clock.asked))
+            if 0 < index <= replica.applied:
+                index, asked = 0, clock.asked
+            elif not index and asked < clock.answered <= clock.asked:
+                self._tick(hosted, machine, is_check=True)
+                index = replica.log.last_index
+            self._checks[hosted.shard, replica.term] = (index, asked)
+
     def _proposed_horizon(self, hosted: Hosted) -> int:
         """Return the horizon of the leader's tick that is not applied yet, or 0."""
         replica, tick = hosted.replica, self._ticks.get(hosted.shard)
@@ -150,12 +167,12 @@ class LeaderTimes:
             return tick.horizon
         return 0
 
-    def _tick(self, hosted: Hosted, machine: ShardStateMachine) -> None:
-        if self._proposed_horizon(hosted) or not hosted.replica.is_current:
+    def _tick(self, hosted: Hosted, machine: ShardStateMachine, *, is_check: bool = False) -> None:
+        if (self._proposed_horizon(hosted) and not is_check) or not hosted.replica.is_current:
             return
         if machine.merging.state.frozen is not None or hosted.shard in self._paused:
             return
-        batch = TimedBatch(None, self._time(machine), self._horizon(), (), ())
+        batch = TimedBatch(None, self._time(machine), self._horizon(), (), is_check, ())
         entry = self._host.activate(hosted).propose(EntryKind.BATCH, encode(batch))
         if entry is not None:
             if len(self._ticks) > len(self._host.hosted):

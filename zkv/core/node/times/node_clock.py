@@ -24,6 +24,7 @@ class NodeClock:
     - `highest` never falls. No commit that the node has applied is later.
     - `unpromised` is the highest read time that a shard could not promise. Replies pass it on (rule 96).
     - `is_agreed`: the coordinator's last reply had a time, so all processes know commit times.
+    - `asked` is the number of the last heartbeat, and `answered` that of the last one whose reply had a time.
     - `read_times` has the connections whose clients know commit times, each with the time that its reads must reach.
 
     The node sets `read_own`, which reads the machine's clock, and `protocol_of`.
@@ -33,6 +34,7 @@ class NodeClock:
         self.highest = 0
         self.unpromised = 0
         self.is_agreed = False
+        self.asked = self.answered = 0
         self.read_times: dict[tuple[NodeId, bytes], int] = {}
         self.read_own: Callable[[], Reading | None] = lambda: None
         self.protocol_of: Callable[[NodeId], int] = lambda node: 0
@@ -45,6 +47,7 @@ class NodeClock:
         """Take the cluster's time of day and its highest time from the coordinator."""
         self.is_agreed = ack.wall_ms > 0
         if self.is_agreed:
+            self.answered = ack.number
             self._cluster_highest = ack.time
             self.follow(ack.time)
             self.set_time_of_day(ack.wall_ms, now_ms)

@@ -20,7 +20,8 @@ class TimedChanges(Changes, tag=64, frozen=True, gc=False):
     """The changes of the requested keys below `end`, without app rows and deletions by expiry or eviction.
 
     - `times` has for each change its commit time or 0, and the last version of its batch.
-    - `resolved`: no change after `position` has or will get a time from 1 up to this one.
+    - `resolved`: no change after `position` has or will get a time from 1 up to this one. For a request without
+      a position: each commit up to this time has happened at most LATE_MS after `until`, by the cluster's time.
     - `kept_after`, for a request without a position: all changes with a later time follow `position`.
     """
 

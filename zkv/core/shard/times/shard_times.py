@@ -11,6 +11,7 @@ from zkv.core.shard.changefeed.records import encode, pack_times
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.metadata import ShardMetadata
 from zkv.core.shard.records import BatchHead
+from zkv.core.shard.times.late_commits import LateCommits
 from zkv.core.shard.times.marks import MARKS_RECORD, Mark, decode_marks, is_due, thinned
 from zkv.core.shard.transactions.locks import TransactionTable
 from zkv.core.shard.transactions.records import TransactionId
@@ -37,6 +38,7 @@ class ShardTimes:
         self.horizon: int
         self.last, self.horizon = _TIMES.unpack(metadata.get(_TIMES_RECORD) or _NO_TIMES)
         self.marks = decode_marks(metadata.get(MARKS_RECORD))
+        self.late = LateCommits(metadata)
         self.entry_time = 0
         self.given: list[dict[int, int]] = []
         self._shard = shard
@@ -52,6 +54,8 @@ class ShardTimes:
         """
         self.entry_time, self.horizon, self.given = head.time, max(self.horizon, head.horizon), []
         self._old_clients = head.old_clients
+        if head.is_check:
+            self.late.check(head.time)
         if not self._history.keep_ms:
             return
         if self.has_marks(own):
@@ -60,6 +64,7 @@ class ShardTimes:
         elif head.horizon:
             self.last = max(self.last, head.time)
             self._add_mark(own, counter)
+            self.late.add(self.last)  # for the commits that were not kept
 
     def begin_commit(self, sequence: int, count: int = 1) -> None:
         """Take the next time for the following changes, and note it for `count` numbers from `sequence` on."""
@@ -113,6 +118,7 @@ class ShardTimes:
     def merge(self, metadata: Mapping[bytes, bytes]) -> None:
         """Continue after the times of a merged shard with these records, and keep its marks."""
         self.last = max(self.last, *_TIMES.unpack(metadata.get(_TIMES_RECORD, _NO_TIMES)))
+        self.late.merge(metadata)
         self.set_marks(self.marks + decode_marks(metadata.get(MARKS_RECORD)))
         self.end_entry()
 
@@ -137,5 +143,7 @@ class ShardTimes:
         self.set_marks([*kept, Mark(counter, self.last, own.start, own.end)])
 
     def _use(self, time: int) -> None:
+        if self.marks:
+            self.late.add(time)
         resolved = self._transactions.before_all(self._transactions.prepared, time - 1)
         self._history.times = pack_times(time, resolved)

@@ -10,6 +10,7 @@ from typing import Final
 from zkv.core.client.changefeeds.changefeed import ChangeBatch
 from zkv.core.client.changefeeds.cursor import decode_cursor
 from zkv.core.client.steps import TimeLimited, Unawaited
+from zkv.core.commit_times import LATE_MS, later_by
 from zkv.core.formats.apps import app_of
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.changefeed.records import position_of
@@ -125,16 +126,26 @@ def _seek_name(scope: Scope, time: int, present: Collection | None) -> Steps[Res
 
 
 def _seek(scope: Scope, prefix: bytes, time: int) -> Steps[ResumeToken | None]:
-    """Return the token for this time, or None if a shard cannot prove that it has all changes since then."""
+    """Return the token for this time, or None if a shard cannot prove that it has all changes since then.
+
+    From an inexact time, the stream also needs the late commits that may have followed the reply with that time.
+    """
     needed = time - 1 if is_commit_time(time - 1) else time  # `TimeOrder` can repeat that commit
+    first = earliest_meant(time)
     feed = feed_after(prefix, None, since=max(earliest_meant(needed), 1))
+    feed.until = max(later_by(time, -LATE_MS), 0) if first < time else 0
     try:
         batch: ChangeBatch = yield feed.start_request()
+        if feed.is_timed and feed.resolved < feed.until:
+            needed = time_after(feed.resolved)
+            first = min(first, needed)
+            feed = feed_after(prefix, None, since=max(first, 1))
+            batch = yield feed.start_request()
     except (HistoryGone, NoSuchTable):
         return None
     if not feed.is_timed or feed.kept_after >= needed:
         return None
-    return ResumeToken(batch.cursor, prefix, str(scope), time=max(earliest_meant(time), time_after(feed.kept_after)))
+    return ResumeToken(batch.cursor, prefix, str(scope), time=max(first, time_after(feed.kept_after)))
 
 
 def _seek_collection(scope: Scope, prefix: bytes, time: int, present: Collection | None) -> Steps[ResumeToken | None]:
@@ -145,6 +156,8 @@ def _seek_collection(scope: Scope, prefix: bytes, time: int, present: Collection
     token = yield from _seek(scope, prefix, time)
     if token is None:
         return None
+    if token.time < earliest_meant(time):  # a late commit can have changed the name
+        time = token.time
     ranges = decode_cursor(token.cursor)[1]
     if present is not None and position_of(present.versions[0] + 1) <= position_at(ranges, present.roots[0] + INDEXES):
         return token

@@ -82,7 +82,10 @@ class CommitTimeChecker:
             reply, is_seek = page.reply, not page.request.position
             for key, position, time in changes:
                 is_before = position < reply.position
-                is_wrong = is_seek and time > reply.kept_after if is_before else 0 < time <= reply.resolved
+                if is_seek:
+                    is_wrong = is_before and time > reply.kept_after
+                else:
+                    is_wrong = not is_before and 0 < time <= reply.resolved
                 if is_wrong and page.covers(key):
                     promise = f"all changes after {reply.kept_after}" if is_before else f"none up to {reply.resolved}"
                     sender = f"shard {page.request.shard}: at {page.at_us} us, {page.node}"

@@ -150,8 +150,10 @@ class EventLog:
 
     def _earliest_allowed(self, time: Timestamp) -> Timestamp:
         """One increment after a commit with several events, a stream may repeat that commit."""
+        if not is_exact(time):  # after a fault, any commit can count as late
+            return Timestamp(0, 0)
         before = timestamp_of(stamp_of(time) - 1)
-        return before if len([event for event in self.events if event.time == before]) > 1 else _meant(time)
+        return before if len([event for event in self.events if event.time == before]) > 1 else time
 
     def check_start_now(self, reading: Reading, commits: Sequence[Commit]) -> None:
         """Check that a stream of the database has the commits after its start, as far as it was read, and no older."""

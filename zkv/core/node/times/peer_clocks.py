@@ -6,6 +6,7 @@ Otherwise its commits would continue at the last time of their shard, and a stre
 from zkv.core.cluster_clock import TOLERANCE_S, Reading
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.times.node_clock import NodeClock
+from zkv.core.protocol.features import COMMIT_TIMES
 from zkv.core.protocol.frames import PeerClock
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.map_follower import MapFollower
@@ -33,7 +34,8 @@ class PeerClocks:
             self._clock.set_time_of_day(int(own.wall_s * 1_000), self._host.now_ms)
             return
         for node in shard_map.nodes:
-            self._send(node, PeerClock(is_question=True))
+            if not 0 < self._clock.protocol_of(node) < COMMIT_TIMES.since:  # such a node could not decode the frame
+                self._send(node, PeerClock(is_question=True))
 
     def receive(self, message: PeerClock, sender: NodeId) -> None:
         """Answer a question. Or take the peer's time of day, or else the own clock if another machine confirms it."""

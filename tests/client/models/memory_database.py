@@ -6,7 +6,10 @@ from typing import Any
 
 import zkv
 from tests.documents.store.shop import Shop
-from zkv.client.documents import Scope
+from zkv.client.documents import Scope, _run
+from zkv.client.migrations.declarations import DeclaredCollection
+from zkv.client.migrations.report import MigrationReport
+from zkv.client.migrations.run import _CollectionRun
 
 
 def database(shop: Shop) -> zkv.Database:
@@ -17,6 +20,15 @@ def database(shop: Shop) -> zkv.Database:
 
     store = shop.new_client()
     return zkv.Database(Scope(ask, lambda: store), "shop")
+
+
+def migrate(*handles: Any) -> None:
+    """Migrate the documents of a collection for the models of these handles."""
+    scope, models = handles[0]._scope, [one._declared for one in handles]
+    declared = DeclaredCollection(models=models, migrations=[])
+    run = _CollectionRun(scope.client_store(), models[0].namespace, declared, MigrationReport(False))
+    _run(scope, run.text_marks())
+    _run(scope, run.documents(lambda *_: None))
 
 
 def holding(model: Any, *documents: dict[str, Any], indexes: Any = (), shop: Shop | None = None) -> Any:

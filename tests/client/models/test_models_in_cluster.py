@@ -11,9 +11,10 @@ from uuid import UUID
 import pymongo
 import pytest
 from bson import CodecOptions
-from pydantic import create_model
+from pydantic import Field, create_model
 
 import zkv
+from tests.client.models.memory_database import migrate
 from tests.client.models.orders import DOCUMENT, ORDERS, VALUES
 from zkv.cli.cluster.status import load_whole_state
 from zkv.monitoring.problems import warnings
@@ -238,6 +239,7 @@ def test_check_lists_the_duplicates_that_an_old_model_has_written(app: zkv.App) 
 @pytest.mark.parametrize("is_sharded", [False, True])
 def test_two_releases_store_each_id_once(cluster: Cluster, app: zkv.App, is_sharded: bool) -> None:
     raw = app.client.documents("shop").create_collection(f"twins{is_sharded}", sharded=is_sharded)
+    migrate(app.collection(raw.name, create_model("New", id=UUID)))
 
     def insert_all(kind: Any) -> None:
         model = create_model("Thing", id=kind)
@@ -250,6 +252,24 @@ def test_two_releases_store_each_id_once(cluster: Cluster, app: zkv.App, is_shar
     with ThreadPoolExecutor() as pool:
         list(pool.map(insert_all, [UUID, str]))
     assert sorted(one.id.int for one in app.collection(raw.name, create_model("New", id=UUID)).find()) == [*range(30)]
+
+
+@pytest.mark.parametrize("is_sharded", [False, True])
+def test_first_inserts_and_other_texts_fail_no_transaction(app: zkv.App, is_sharded: bool) -> None:
+    raw = app.client.documents("shop").create_collection(f"first{is_sharded}", sharded=is_sharded)
+    model = create_model("Thing", id=int, note=(str, Field("", alias="remark")))
+    things = app.collection(raw.name, model)
+    raw.insert_one({"_id": "07"})
+    with app.client.transaction() as txn:
+        things.within(txn).insert_one(model(id=1))
+        things.insert_one(model(id=2))
+        raw.insert_one({"_id": "settings"})
+    with pytest.raises(zkv.DocumentError, match="E11000"), app.client.transaction() as txn:
+        things.within(txn).insert_one(model(id=7))
+    with app.client.transaction() as txn:
+        raw.within(txn).delete_one({"_id": "07"})
+        things.within(txn).insert_one(model(id=7))
+    assert set(raw.distinct("_id")) == {1, 2, 7, "settings"}
 
 
 def test_old_model_meets_the_values_of_a_migration(cluster: Cluster, app: zkv.App) -> None:

@@ -11,7 +11,7 @@ import pytest
 from pydantic import create_model
 
 import zkv
-from tests.client.models.memory_database import database, holding
+from tests.client.models.memory_database import database, holding, migrate
 from tests.client.models.orders import DAY, ID
 from tests.documents.store.shop import Shop
 from zkv.documents.store.layout.collection import Namespace
@@ -63,6 +63,7 @@ def test_id_meets_its_text(value: Any, text: str, is_sharded: bool) -> None:
 def test_text_of_an_old_model_meets_its_value(value: Any, text: str) -> None:
     old, new, base = create_model("Old", id=str), create_model("New", id=type(value)), database(Shop())
     base.collection("things", new).insert_one(new(id=value))
+    migrate(base.collection("things", new))
     with duplicate():
         base.collection("things", old).insert_one(old(id=text))
 
@@ -94,13 +95,17 @@ def test_existing_duplicates_stay_writable_and_a_union_keeps_both_types() -> Non
     assert holding(model, {"key": str(ID)}, indexes=indexes).insert_one(model(key=ID)).inserted_id
 
 
-def test_sharded_collection_is_searched_for_text_ids_only_once_it_has_one() -> None:
+@pytest.mark.parametrize("is_migrated", [False, True])
+def test_sharded_collection_is_searched_for_text_ids_only_once_it_has_one(is_migrated: bool) -> None:
     model, base = create_model("Thing", id=UUID), database(shop := Shop())
     base.create_collection("things", sharded=True)
     things = base.collection("things", model)
+    if is_migrated:
+        migrate(things)
     counts = [shop.requests_of(partial(things.insert_one, model(id=UUID(int=number)))) for number in range(3)]
     assert counts[-1] == 1
     things.raw.insert_one({"_id": str(ID)})
+    shop.wait(0 if is_migrated else 10)
     with duplicate():
         things.insert_one(model(id=ID))
 

@@ -10,7 +10,7 @@ import pytest
 from pydantic import create_model
 
 import zkv
-from tests.client.models.memory_database import database
+from tests.client.models.memory_database import database, migrate
 from tests.client.models.orders import ID
 from tests.documents.store.shop import Shop
 from zkv.client.documents import Scope
@@ -35,6 +35,7 @@ def releases(shard_key: str | None) -> tuple[Shop, Any, Any]:
     old, new = (database(shop).collection("things", one, indexes=[zkv.Index("key", unique=True)]) for one in (Old, New))
     new.ensure_indexes()
     old.ensure_indexes()
+    migrate(new)
     return shop, old, new
 
 
@@ -68,11 +69,27 @@ def test_old_model_is_refused_only_while_the_twin_exists(shard_key: str | None, 
 def test_other_models_and_raw_store_text_beside_a_number() -> None:
     base, first = database(Shop()), create_model("First", id=int, name=str, kind=(Literal["a", "b"], "a"))
     base.collection("things", first).insert_many([first(id=id, name="") for id in range(3)])
+    migrate(base.collection("things", first))
     for id, fields in enumerate([{"title": (str, "")}, {"name": (str, ""), "kind": (str, "c")}]):
         model = create_model("Second", id=str, **fields)
         base.collection("things", model).insert_one(model(id=str(id)))
     base.collection("things").insert_one({"_id": "2", "name": ""})
     assert base.collection("things").count_documents({}) == 6
+
+
+@pytest.mark.parametrize("kind", [int, UUID])
+@pytest.mark.parametrize("is_migrated", [False, True])
+def test_two_models_of_one_program_share_an_id_in_both_orders(kind: Any, is_migrated: bool) -> None:
+    user, profile = create_model("User", id=kind, value=int), create_model("Profile", id=str, value=str)
+    base = database(Shop())
+    users, profiles = base.collection("things", user), base.collection("things", profile)
+    first, second = (1, 2) if kind is int else (ID, UUID(int=2))
+    users.insert_one(user(id=first, value=0))
+    if is_migrated:
+        migrate(users, profiles)
+    profiles.insert_many([profile(id=str(id), value="a") for id in (first, second)])
+    users.insert_one(user(id=second, value=0))
+    assert users.raw.count_documents({}) == 4
 
 
 def insert(shop: Shop, things: Any, model: Any, in_transaction: bool, before_request: Any = lambda one: one) -> None:

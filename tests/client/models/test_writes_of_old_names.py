@@ -7,13 +7,13 @@ from pydantic import AliasChoices, BaseModel, Field, create_model
 
 import zkv
 from tests.client.models.carts import Renamed
-from tests.client.models.memory_database import database, holding
+from tests.client.models.memory_database import database, holding, migrate
 from tests.documents.store.shop import Shop
 from zkv.client.migrations.forms import require_equal_names
 from zkv.documents.migrations import Rejected
 from zkv.documents.store.catalogue.validators import keeps_before, require_valid, validation_of
 from zkv.documents.store.layout.bson_codec import decode, encode
-from zkv.documents.store.layout.collection import Collection, Namespace, encode_indexes, with_indexes
+from zkv.documents.store.layout.collection import Collection, Namespace, TextReader, encode_indexes, with_indexes
 
 
 class Old(BaseModel):
@@ -96,6 +96,7 @@ def test_model_with_both_names_writes_each_of_them() -> None:
 def test_old_name_that_is_still_the_python_name_is_refused() -> None:
     old, new = releases(Old, Aliased)
     new.insert_one(Aliased(id=1, remark="a"))
+    migrate(new)
     old.replace_one({}, Old(id=1, rank=1))
     for change in ({"$set": {"note": "a"}}, {"$set": {"note": "b"}}, {"$unset": {"note": 1}}):
         with pytest.raises(zkv.DocumentError, match="renamed `note` to `remark`"):
@@ -103,9 +104,20 @@ def test_old_name_that_is_still_the_python_name_is_refused() -> None:
     assert old.raw.find_one() == {"_id": 1, "remark": "a", "rank": 1}
 
 
+@pytest.mark.parametrize("is_migrated", [False, True])
+def test_second_model_adds_a_field_with_the_python_name_of_another(is_migrated: bool) -> None:
+    other, aliased = releases(Old, Aliased)
+    aliased.insert_one(Aliased(id=1, remark="a"))
+    if is_migrated:
+        migrate(aliased, other)
+    other.update_one({}, {"$set": {"note": "b"}})
+    assert (aliased.find_one().note, other.find_one().note) == ("a", "b")
+
+
 def test_stored_field_with_the_python_name_of_another_stays_writable() -> None:
     other, aliased = releases(Old, Aliased)
     other.raw.insert_one({"_id": 1, "remark": "a", "note": None})
+    migrate(aliased)
     aliased.update_one({}, {"$set": {"note": "b"}})
     other.update_one({}, {"$set": {"note": "c"}})
     assert (aliased.find_one().note, other.find_one().note) == ("b", "c")
@@ -121,10 +133,11 @@ def test_rename_holds_only_at_the_paths_of_its_model(path: str) -> None:
 
 
 @pytest.mark.parametrize("options", [{}, {"validator": {"_id": 1}}, {"changeStreamPreAndPostImages": {"enabled": 1}}])
-def test_renames_are_in_a_field_of_the_index_row_that_release_0_6_keeps(options: Any) -> None:
+def test_records_are_in_a_field_of_the_index_row_that_release_0_6_keeps(options: Any) -> None:
     empty = Collection(Namespace("shop", "things"), b"", b"", {}, ())
     renames = frozenset(releases(Renamed)[0]._declared.form.renames)
     collection = empty._replace(validation=validation_of(options), renames=renames)
+    collection = collection._replace(text_readers=frozenset([TextReader("_id", "int", (), ())]), has_text={"_id": True})
     row = decode(encode_indexes(collection))
     assert (
         with_indexes(empty, encode({name: row[name] for name in ("next", "validation", "indexes")}), ()) == collection

@@ -13,7 +13,8 @@ from zkv.client.migrations.forms import in_form, require_equal_names
 from zkv.client.migrations.queues import migrate_queues
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
 from zkv.client.models.methods import Declaration
-from zkv.client.models.text_twins import readers_of
+from zkv.client.models.renames import of_migration
+from zkv.client.models.text_twins import common_readers
 from zkv.client.tasks.definitions import AppTasks
 from zkv.core.client.memo_deletion import drop_results_of_app
 from zkv.core.client.steps import Steps
@@ -75,8 +76,9 @@ class _CollectionRun:
         )
 
     def text_marks(self) -> Steps[None]:
-        for one in () if self._report.is_check else self._declared.models:
-            yield from self._store.renew_text_marks(self._namespace, partial(readers_of, one.form))
+        forms = [one.form for one in self._declared.models]
+        if forms and not self._report.is_check:
+            yield from self._store.renew_text_marks(self._namespace, partial(common_readers, forms))
 
     def documents(self, progress: Progress) -> Steps[None]:
         store, report = self._store, self._report
@@ -107,6 +109,9 @@ class _CollectionRun:
         form, admit = partial(self._in_form, models), partial(require_equal_names, models)
         migrations, writes = self._declared.migrations, not report.is_check
         for model in models if writes else ():
+            others = [one.mapping for one in models if one.mapping.model is not model.mapping.model]
+            fields = [field for one in others for field in one.fields]
+            model.form.renames.update(of_migration(model.form.own_renames, fields))
             yield from record_renames(store, self._namespace, model.form)
         yield from migrate_documents(store, self._namespace, migrations, form, add_page, writes=writes, admit=admit)
         # Without a step, they could only find a key that has moved to another document during the scan.

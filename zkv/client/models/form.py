@@ -4,7 +4,7 @@ Nearly all documents are in the model's form, and pass unchanged. Any other is r
 stand for the stored ones. A document that is no valid model, such as one of another model, matches as it is stored.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, datetime
 from functools import cached_property, lru_cache, partial
@@ -16,7 +16,7 @@ from zkv.client.models.conversion import Conversion
 from zkv.client.models.deviations import TextField, deviations, selector, text_field
 from zkv.client.models.form_checks import FieldChecks
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.renames import Renames, new_names, renames_in
+from zkv.client.models.renames import Renames, new_names, of_writes, renames_in
 from zkv.client.models.shapes import Field, Refused, converts_objects
 from zkv.client.models.spellings import IN_ANY_DOCUMENT, may_begin, parse_text, with_parsed
 from zkv.client.models.stored_tests import LOGICAL, OF_STORED, both_versions, has_any, split, stored_paths, with_stored
@@ -28,7 +28,7 @@ from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths, filter_paths
 from zkv.documents.store.catalogue.forms import Deviation
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
-from zkv.documents.store.layout.collection import Collection, Index, Rename
+from zkv.documents.store.layout.collection import Collection, Index, Rename, TextReader
 from zkv.documents.updates.update import Targets, Update
 from zkv.errors import CodecError
 
@@ -102,17 +102,18 @@ class ModelForm(Generic[M]):
         field = self.text_field(path)
         return field is None or may_begin(field.kind, value, text)
 
-    def without_text(self, document: Document, paths: Sequence[str]) -> Document:
+    def without_text(self, document: Document, paths: Sequence[str], readers: Iterable[TextReader] = ()) -> Document:
         """Return the document with the values that its texts at these paths stand for.
 
-        In a document that is no valid model, only UUIDs and dates count. Its "7" can be the text of another model.
+        A document that is no valid model can be one of another model. So only its UUIDs and dates count, and only
+        at the paths of the `readers` that a migration has recorded.
         """
         lens = self.lens(frozenset(paths), True)
         if lens.passes((document,)):
             return document
         with suppress(DocumentError):  # a value that cannot be stored equals no stored one
             document = lens.shown(document)
-        for path in paths:
+        for path in sorted({one.path for one in readers}.intersection(paths)):
             if (field := self.text_field(path)) and field.shape.only in IN_ANY_DOCUMENT:
                 document = with_parsed(
                     document, path.split("."), partial(parse_text, self.mapping.model, field.shape.only)
@@ -136,7 +137,7 @@ class ModelForm(Generic[M]):
     def merged(self, stored: Document, shown: Document, new: Document, written: Any) -> Document:
         """Return the document to store after a write has made `new` of `shown`. Raises Refused."""
         mapping = self.mapping
-        merge = Merge(Values(mapping.times), Renames(() if self.renames == self.own_renames else tuple(self.renames)))
+        merge = Merge(Values(mapping.times), Renames(() if self.renames <= self.own_renames else tuple(self.renames)))
         merged = merge.fields((stored, shown, new), mapping.model, mapping.fields, written, mapping.load)
         return {"_id": None} | merged | {"_id": stored["_id"]}
 
@@ -147,8 +148,8 @@ class ModelForm(Generic[M]):
 
     @cached_property
     def renames(self) -> set[Rename]:
-        """The `own_renames`, and those that writes have found in the collection."""
-        return set(self.own_renames)
+        """The `own_renames` that writes store, and those that writes have found in the collection."""
+        return of_writes(self.own_renames)
 
     @cached_property
     def names(self) -> frozenset[str]:
@@ -294,7 +295,7 @@ class _FormUpdate(NamedTuple):
     def _has_new_name(self, document: Document) -> bool:
         """Whether the document has, at any depth, a name to which another model has renamed a field."""
         form = self.form
-        return form.renames != form.own_renames and has_any(document, new_names(tuple(form.renames)))
+        return not form.renames <= form.own_renames and has_any(document, new_names(tuple(form.renames)))
 
     def _operators(self, shown: Document) -> list[tuple[str, list[str]]]:
         """List each operator with a path that it writes. A `$rename` writes two, or none if its source is missing."""

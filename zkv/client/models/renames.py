@@ -4,14 +4,15 @@ An object that began with the new name has no copy and no mark (see `old_names`)
 leftover. Therefore the collection records its renames, and such a write is refused. A record has three texts:
 
 - `("alias", "lines.note", "remark")`: at this path, a model reads `note` as an alias of the stored name `remark`.
-- `("python", "lines.note", "remark")`: the same, but `note` is the field's name in Python.
+- `("python", "lines.note", "remark")`: the same, but `note` is the field's name in Python. Most such aliases are no
+  renames, so only a migration records them.
 - `("same", "gifts.", "lines.")`: the first path has the model of the second. So a model can contain itself.
 
 A path leaves out the positions in arrays, and has `*` for the key of a dict.
 """
 
 from collections import deque
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
@@ -29,18 +30,40 @@ _SAME: Final = "same"
 def renames_in(fields: Sequence[Field]) -> set[Rename]:
     """Return the records of a model with these fields, and of its nested models."""
     records: set[Rename] = set()
+    for parent, field in _all_fields(fields, records):
+        records |= {(_PYTHON if old == field.name else _ALIAS, parent + old, field.stored) for old in field.other_names}
+    return _if_any_name(records)
+
+
+def of_writes(records: set[Rename]) -> set[Rename]:
+    """Select the records that a model's first write stores."""
+    return _if_any_name({one for one in records if one[0] != _PYTHON})
+
+
+def of_migration(records: set[Rename], other_fields: Sequence[Field]) -> set[Rename]:
+    """Select all records but those of Python names that other models store. All nested paths count as one."""
+    taken = {(bool(parent), field.stored) for parent, field in _all_fields(other_fields, set())}
+    unrelated = {(_PYTHON, path, new) for _, path, new in records if ("." in path, path.rpartition(".")[2]) in taken}
+    return _if_any_name(records - unrelated)
+
+
+def _if_any_name(records: set[Rename]) -> set[Rename]:
+    return records if new_names(records) else set()
+
+
+def _all_fields(fields: Sequence[Field], records: set[Rename]) -> Iterator[tuple[str, Field]]:
+    """Yield the fields at any depth, each after its object's path. A repeated model only adds one of `records`."""
     first_paths: dict[Any, str] = {}
     waiting = deque(("", one) for one in fields if one.stored != "_id")
     while waiting:
         parent, field = waiting.popleft()
-        records |= {(_PYTHON if old == field.name else _ALIAS, parent + old, field.stored) for old in field.other_names}
+        yield parent, field
         for path, kind in _nested_models(field, parent):
             if kind in first_paths:
                 records.add((_SAME, path, first_paths[kind]))
             else:
                 first_paths[kind] = path
                 waiting += [(path, one) for one in fields_in(kind)]
-    return records if new_names(records) else set()
 
 
 def _nested_models(field: Field, parent: str) -> list[tuple[str, Any]]:

@@ -17,7 +17,7 @@ from zkv.client.models.building import build, by_pydantic
 from zkv.client.models.shapes import ANY, is_pydantic
 from zkv.client.models.values import Values
 
-IN_ANY_DOCUMENT: Final = (UUID, date)  # a text counts as one of these also in a document that is no valid model
+IN_ANY_DOCUMENT: Final = (UUID, date)  # after a migration, their texts count also in a document that is no valid model
 _NOT_HEX: Final = re.compile(rb"[^0-9a-f]")
 _NOT_DECIMAL: Final = re.compile(rb"[e\x80-\xff].*|[^0-9]", re.DOTALL)  # with an exponent, or digits of another script
 

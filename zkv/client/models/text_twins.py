@@ -1,6 +1,6 @@
 """Lets a model that stores text meet its twin: the value that another model reads from that text, as 7 from "007".
 
-The collection lists those models as `TextReader`s. `text_duplicates` has the opposite direction.
+A migration records those models as `TextReader`s. `text_duplicates` has the opposite direction.
 """
 
 from collections.abc import Iterator, Sequence
@@ -40,6 +40,15 @@ def readers_of(form: ModelForm[Any], collection: Collection) -> list[TextReader]
             required = tuple(sorted(one.stored for one in tested if one.is_required))
             tags = tuple(sorted((one.stored, *texts) for one in tested if (texts := _tags(one))))
             readers.append(TextReader(path, field.shape.only.__name__, required, tags))
+    return readers
+
+
+def common_readers(forms: Sequence[ModelForm[Any]], collection: Collection) -> list[TextReader]:
+    """List the readers of these models, except at the paths where one of them may store text of its own."""
+    readers = [one for form in forms for one in readers_of(form, collection)]
+    for form in forms:
+        names = {one.stored for one in form.mapping.fields}
+        readers = [one for one in readers if form.text_field(one.path) or one.path.partition(".")[0] not in names]
     return readers
 
 

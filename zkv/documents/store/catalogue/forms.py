@@ -3,7 +3,7 @@
 Filters, sorts and updates then work on that form. Indexes have the stored values: see `planning.other_forms`.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -67,7 +67,7 @@ class TextSearch(NamedTuple):
     - `can_move`: a write of another field can bring a text into these keys.
     - `keeps_text`: the write that asks for this search does so.
     - `is_for_twin`: the write stores a text, and the only prefix is the whole key of the value that it stands for.
-    - `unrecorded`: the readers that the collection must have before the write. Such a search does not run.
+    - `unrecorded`: the readers whose paths need a mark before the write. Such a search does not run.
     """
 
     prefixes: Sequence[bytes]
@@ -143,7 +143,7 @@ class Form(Protocol):
         """Whether a text that the caller sees as this value can begin so."""
         ...
 
-    def without_text(self, document: Document, paths: Sequence[str]) -> Document:
+    def without_text(self, document: Document, paths: Sequence[str], readers: Iterable[TextReader] = ()) -> Document:
         """Return the document with the values that its texts at these paths stand for."""
         ...
 

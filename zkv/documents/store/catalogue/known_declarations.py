@@ -49,6 +49,8 @@ class KnownDeclarations:
     tried_for_reads: set[bytes] = field(default_factory=set)
     compared: dict[bytes, tuple[Collection, int, list[Declared]]] = field(default_factory=dict)
     reported: set[bytes] = field(default_factory=set)
+    without_text: frozenset[str] = frozenset()  # the paths at which the last search has found no text
+    text_search_due_ms: dict[str, int] = field(default_factory=dict)  # by path
 
     def note_drop(self, fingerprints: set[bytes]) -> None:
         """Let the next write build these indexes again, if it declares them. Reads leave them absent."""

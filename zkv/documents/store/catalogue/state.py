@@ -4,6 +4,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple
 
+from zkv.core.shard.atomic_batch import CheckRange
 from zkv.documents.collation import Collation
 from zkv.documents.environment import Environment
 from zkv.documents.errors import WriteConflict
@@ -65,6 +66,7 @@ class StoreState(NamedTuple):
     is_on_snapshot: bool = False
     journal: Journal | None = None  # that of the transaction
     has_read: Callable[[bytes], bool] | None = None  # whether the transaction has found the row with this key
+    has_written_in: Callable[[CheckRange], bool] | None = None  # whether it has put or deleted a row in this range
     reads: Reads | None = None  # gets what the queries of the command read
     given_disk: Disk | None = None  # in place of that of the environment
     allows_disk: bool = True

@@ -182,7 +182,7 @@ class Collection(NamedTuple):
     - `placement`: the fields of that key whose hash chooses a document's bucket. If it is empty, that of `_id` does.
     - `cleared_at`: the value of `next_index` when all indexes were last dropped at once.
     - `renames`: the records of the fields that writing or migrated models have renamed.
-    - `text_readers`: the writing models that read a text in `_id` or a unique index as another type.
+    - `text_readers`: the migrated models that read a text in `_id` or a unique index as another type.
     - `has_text`: for their paths, whether a document may have text there. It is empty while `is_in_one_shard`.
     """
 
@@ -365,10 +365,8 @@ def encode_indexes(collection: Collection) -> bytes:
         {
             **placed,
             **({"cleared": collection.cleared_at} if collection.cleared_at else {}),
-            **({"readers": sorted(collection.text_readers)} if collection.text_readers else {}),
-            **({"text": sorted(collection.has_text.items())} if collection.has_text else {}),
             "next": collection.next_index,
-            "validation": _with_renames(collection.validation, collection.renames),
+            "validation": _with_model_records(collection),
             "placed" if placed else "indexes": [
                 {
                     "number": index.number,
@@ -387,20 +385,21 @@ def encode_indexes(collection: Collection) -> bytes:
     )
 
 
-def _with_renames(validation: bytes, renames: frozenset[Rename]) -> bytes:
-    """Put the renames into the encoded validator. Release 0.6.0 copies that, but drops unknown fields of the row."""
-    if not renames:
-        return validation
-    return encode({"renames": sorted(renames), **(decode(validation) if validation else _NO_VALIDATION)})
+def _with_model_records(collection: Collection) -> bytes:
+    """Encode the validator with the records of models. Release 0.6.0 copies it, but drops unknown fields of the row."""
+    if not (collection.renames or collection.text_readers):
+        return collection.validation
+    records = [sorted(collection.renames), sorted(collection.text_readers), sorted(collection.has_text.items())]
+    return encode({"models": records, **(decode(collection.validation) if collection.validation else _NO_VALIDATION)})
 
 
-def _without_renames(stored: bytes) -> tuple[bytes, frozenset[Rename]]:
-    """Undo `_with_renames`."""
+def _without_model_records(stored: bytes) -> tuple[bytes, list[list[Any]]]:
+    """Undo `_with_model_records`."""
     validation = decode(stored) if stored else {}
-    if "renames" not in validation:
-        return stored, frozenset()
-    renames = frozenset((kind, path, name) for kind, path, name in validation.pop("renames"))
-    return b"" if validation == _NO_VALIDATION else encode(validation), renames
+    if "models" not in validation:
+        return stored, [[], [], []]
+    records = validation.pop("models")
+    return b"" if validation == _NO_VALIDATION else encode(validation), records
 
 
 def _with_decoys(indexes: Sequence[Index]) -> list[Index]:
@@ -475,17 +474,16 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
         )
         for row in content["indexes"]
     )
-    validation, renames = _without_renames(content.get("validation", b""))
+    validation, (renames, readers, has_text) = _without_model_records(content.get("validation", b""))
     return collection._replace(
         indexes=_without_decoys(indexes),
         next_index=content["next"],
         cleared_at=content.get("cleared", 0),
-        renames=renames,
+        renames=frozenset((kind, path, name) for kind, path, name in renames),
         text_readers=frozenset(
-            TextReader(path, kind, tuple(required), tuple(map(tuple, tags)))
-            for path, kind, required, tags in content.get("readers", ())
+            TextReader(path, kind, tuple(required), tuple(map(tuple, tags))) for path, kind, required, tags in readers
         ),
-        has_text=dict(content.get("text", ())),
+        has_text=dict(has_text),
         versions=tuple(versions),
         validation=validation,
     )

@@ -243,9 +243,8 @@ class FormMatches(Matches):
                     continue
                 if self._search is None or not as_stored.matches(document):  # no filter tests the distance
                     what = f"documents of {self._namespace} have `{deviation.path}` in an older form"
-                    raise DocumentError(
-                        f"{what}, which the search would miss; run `zkv migrate`", Code.IllegalOperation
-                    )
+                    advice = "run `zkv migrate`; if it lists the field as kept, set the value in a migration"
+                    raise DocumentError(f"{what}, which the search would miss; {advice}", Code.IllegalOperation)
 
     def _ranges_of(self, collection: Collection, risks: Risks) -> list[_Range]:
         ranges = []

@@ -38,7 +38,8 @@ class Found(NamedTuple):
 
 def id_search(form: Form, collection: Collection, id: Any) -> TextSearch:
     """Build the search for the texts that the caller sees as this `_id`."""
-    return TextSearch(text_prefixes(collection, "_id"), partial(form.may_begin, "_id", id), partial(_has_id, form, id))
+    prefixes = text_prefixes(collection, "_id")
+    return TextSearch(prefixes, partial(form.may_begin, "_id", id), partial(_has_id, form, collection, id))
 
 
 def text_prefixes(collection: Collection, path: str) -> list[bytes]:
@@ -99,5 +100,5 @@ def _next_start(may_begin: Callable[[bytes], bool], prefix: bytes, rest: bytes) 
     return after_prefix(prefix + rest[:wrong])
 
 
-def _has_id(form: Form, id: Any, document: Document) -> bool:
-    return encode_key(form.without_text(document, ["_id"])["_id"]) == encode_key(id)
+def _has_id(form: Form, collection: Collection, id: Any, document: Document) -> bool:
+    return encode_key(form.without_text(document, ["_id"], collection.text_readers)["_id"]) == encode_key(id)

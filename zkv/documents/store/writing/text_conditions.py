@@ -16,14 +16,18 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersio
 from zkv.core.shard.commands import Put
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.catalogue.forms import TextSearch
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.keys import SLASH, STAMP, key_group_of
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.sources.text_searches import run_searches
+from zkv.documents.store.reading.unchecked_requests import outside_transaction
+from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
+from zkv.documents.store.sources.text_searches import Found, run_searches
 from zkv.documents.store.writing.row_operations import Change
 from zkv.documents.store.writing.unique_keys import duplicate
+from zkv.errors import NoSuchTable
 
 
 class AssumeEmpty(Request[bool]):
@@ -59,10 +63,11 @@ def text_conditions(
             return [*empty, *puts]
         if (yield AssumeEmpty(empty)):
             return puts
+    if state.is_in_transaction and (yield from _passes_unchecked(state, collection, searches)):
+        return []
     stamps = [] if state.is_in_transaction else (yield from _unchanged_stamps(changes))
     found = yield from run_searches(collection, searches, state.run_all)
-    if any(page.rows for one in found for page in one.pages):
-        state.duplicates.add(collection.prefixes[0], state.environment().now_ms)
+    _note_text(state, collection, found)
     for one in found:
         if one.documents:
             change = next(change for change in changes if one.search in change.searches)
@@ -72,6 +77,28 @@ def text_conditions(
         return puts
     pages = [page for one in found if one.search.can_move or one.search.is_for_twin for page in one.pages]
     return [*dict.fromkeys(pages), *stamps, *puts]
+
+
+def _passes_unchecked(state: StoreState, collection: Collection, searches: Sequence[TextSearch]) -> Steps[bool]:
+    """Whether a transaction finds no duplicate, and need not depend on the texts that it has passed.
+
+    Until a migration, another model may store any text, so that must cause no conflict. The exceptions are a text that
+    this model's own updates can move, and the transaction's buffered writes, which only its checked reads see.
+    """
+    if collection.text_readers or any(one.can_move or one.keeps_text for one in searches):
+        return False
+    try:
+        found = yield from outside_transaction(run_searches(collection, searches, state.run_all))
+    except (ChangedCollection, NoSuchTable):  # the transaction can have created or changed the collection
+        return False
+    _note_text(state, collection, found)
+    assert state.has_written_in is not None
+    return not any(one.documents or any(map(state.has_written_in, one.pages)) for one in found)
+
+
+def _note_text(state: StoreState, collection: Collection, found: Sequence[Found]) -> None:
+    if any(page.rows for one in found for page in one.pages):
+        state.duplicates.add(collection.prefixes[0], state.environment().now_ms)
 
 
 def _dependent() -> DocumentError:

@@ -2,10 +2,11 @@
 
 Each commit requires the version of the index row, which has `Collection.text_readers` and `Collection.has_text`. So:
 
-- A model stores its `TextReader` before its first unique value. Every later model that writes text there knows of it.
+- A migration stores a model's `TextReader`. Every later model that writes text there knows of it. No write does that,
+  because a new index row fails open transactions, and because the text can belong to an unrelated model.
 - A path is marked as free of text only in a commit that finds none. Every writer changes the mark before it stores one.
 
-Release 0.6.0 ignores the marks when it writes a document, and drops them when it changes an index.
+Release 0.6.0 ignores the marks when it writes a document, and drops them in a `collMod`.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -34,11 +35,9 @@ def _has_text(document: Document, path: str) -> bool:
     return type(document["_id"]) is str if path == "_id" else str in map(type, index_values(document, path))
 
 
-def is_recorded(collection: Collection, reader: TextReader) -> bool:
-    """Whether the collection has all marks of this reader."""
-    if reader not in collection.text_readers:
-        return False
-    return collection.is_in_one_shard or reader.path in collection.has_text
+def lacks_mark(collection: Collection, reader: TextReader) -> bool:
+    """Whether `has_text` lacks the path of a stored reader, as after the collection was spread or restored."""
+    return not collection.is_in_one_shard and reader.path not in collection.has_text
 
 
 def with_readers(

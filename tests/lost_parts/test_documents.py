@@ -105,6 +105,17 @@ def prefix_of(shop, name=USERS):
     return shop.run(shop.client._state.catalogue.current(name)).prefixes[0]
 
 
+def test_stamp_is_no_lost_document():
+    said = []
+    for stamps in ([], [k.STAMP + b"ab"]):
+        shop = filled_shop()
+        prefix = prefix_of(shop)
+        for stamp in stamps:
+            shop.memory.store(prefix + stamp, (1, b""))
+        said.append(repair(shop, lose(shop, prefix + k.UNIQUE_ENTRY, prefix + k.MOVES)))
+    assert said[0] == said[1]
+
+
 def writer(shop, rng, ids):
     """Returns steps that sometimes change a document, and keep `ids` up to date."""
     numbers = count()

@@ -146,6 +146,8 @@ class CollectionRepair:
         collection, again = self._collection, []
         by_document: dict[bytes, list[Delete]] = {}
         for entry, version, value in entries:
+            if entry.partition(k.SLASH)[2].startswith(k.STAMP):  # it names no document
+                continue
             key = yield from self._document_of(entry, value)
             if not self._only or has_key(self._only, key):
                 by_document.setdefault(key, []).append(Delete(entry, version))

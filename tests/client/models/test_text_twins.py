@@ -14,7 +14,8 @@ from tests.client.models.memory_database import database, migrate
 from tests.client.models.orders import ID
 from tests.documents.store.shop import Shop
 from zkv.client.documents import Scope
-from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.bson_codec import decode
+from zkv.documents.store.layout.collection import Namespace, encode_indexes, with_indexes
 from zkv.documents.store.reading.intercepted_requests import with_requests
 
 THINGS = Namespace("shop", "things")
@@ -90,6 +91,19 @@ def test_two_models_of_one_program_share_an_id_in_both_orders(kind: Any, is_migr
     profiles.insert_many([profile(id=str(id), value="a") for id in (first, second)])
     users.insert_one(user(id=second, value=0))
     assert users.raw.count_documents({}) == 4
+
+
+def test_decoy_shares_its_number_with_no_stored_row() -> None:
+    model, shop = create_model("Thing", key=(str | None, None)), Shop()
+    things = database(shop).collection("things", model, indexes=[zkv.Index("key", unique=True)])
+    things.insert_many([model(), model()])
+    collection = shop.run(shop.client._state.catalogue.current(THINGS))
+    numbers = {one["number"] for one in decode(encode_indexes(collection))["indexes"]}
+    [decoy] = numbers - {one.number for one in collection.indexes}
+    assert decoy != 0  # that of stamps and locators
+    for index in collection.indexes:
+        late = collection._replace(indexes=(index._replace(number=decoy),))
+        assert with_indexes(late, encode_indexes(late), late.versions) == late
 
 
 def insert(shop: Shop, things: Any, model: Any, in_transaction: bool, before_request: Any = lambda one: one) -> None:

@@ -21,7 +21,7 @@ HASHED_ID: Mapping[str, Any] = {"_id": "hashed"}
 # The condition of a partial index that leaves out null. An index sees the three deprecated types as other ones.
 NOT_NULL: Final = {"$type": [name for name in TYPE_NUMBERS if name not in ("null", "undefined", "dbPointer", "symbol")]}
 COMPANION: Final = ".with-nulls-"  # in the name of an index: see `indexes.companions`
-_DECOY_NUMBER: Final = 0  # no index has it
+_DECOY_NUMBER: Final = 0xC000  # release 0.6.0 validates and drops the rows with it, and 0 has the locators and stamps
 CHANGEABLE: Final = ("expireAfterSeconds", "hidden")  # the options of an index that `collMod` can set
 _NO_RENEWAL: Final = ("ICU 9999", "it needs a gateway of zkv 0.7.0")
 _NO_VALIDATION: Final[Document] = {"validator": {}, "moderate": False, "before": False}
@@ -411,6 +411,8 @@ def _with_decoys(indexes: Sequence[Index]) -> list[Index]:
 
     Its rebuilds confuse indexes of one name. So there is no decoy during a build, and `_NO_RENEWAL` lets it start none.
     """
+    if any(index.number == _DECOY_NUMBER for index in indexes):
+        return list(indexes)
     unready = {index.name for index in indexes if not index.is_ready}
     stored = []
     for index in indexes:
@@ -425,15 +427,19 @@ def _with_decoys(indexes: Sequence[Index]) -> list[Index]:
 
 def _without_decoys(stored: Sequence[Index]) -> tuple[Index, ...]:
     """Undo `_with_decoys`. An index takes the options of its decoy, which `collMod` of release 0.6.0 changes."""
-    decoys = {one.name: one.options for one in stored if one.number == _DECOY_NUMBER}
+    decoys = {one.name: one.options for one in stored if _is_decoy(one)}
     indexes = []
     for index in stored:
         if index.name not in decoys:
             indexes.append(index)
-        elif index.number != _DECOY_NUMBER:
+        elif not _is_decoy(index):
             changed = {name: value for name, value in decoys[index.name].items() if name in CHANGEABLE}
             indexes.append(index._replace(options={**index.options, **changed}))
     return tuple(indexes)
+
+
+def _is_decoy(index: Index) -> bool:
+    return index.number == _DECOY_NUMBER and index.kind == "2dsphere" and index.kind not in index.key_pattern.values()
 
 
 def _stored_options(index: Index) -> Document:

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,6 +18,7 @@ from zkv.deploy.backup_service import update_backup_service
 from zkv.deploy.bundle import GATEWAY_PORTS
 from zkv.deploy.plan import RECORD, Machine, Plan
 from zkv.deploy.private_files import as_json, write_file
+from zkv.deploy.restart_turns import restart_turn
 from zkv.deploy.safe_stop import reason_to_wait
 from zkv.deploy.units import GATEWAY_USER, KEYS_GROUP, SERVER_USER, unit_name
 from zkv.errors import StartError, ZkvError
@@ -96,8 +97,9 @@ def install(plan: Plan, *, wait_s: float, force: bool) -> Iterator[str]:
             _require_free_ports(settings)
         if not is_running or role in changed:
             if is_running and not force:
-                yield from _wait_until_spare(plan, role, wait_s)
-            _restart(unit, settings)
+                yield from _restart_when_spare(plan, role, wait_s)
+            else:
+                _restart(unit, settings)
             plan.record.started[role] = plan.digests[role]
             _save_record(plan)
             yield f"{'restarted' if is_running else 'started'} {unit}"
@@ -167,10 +169,14 @@ def _check_in_unit(unit: str) -> None:
         raise StartError(f"{unit} refuses its settings: {_last_line(unit, 'err')}", advice=advice) from None
 
 
-def _wait_until_spare(plan: Plan, role: str, wait_s: float) -> Iterator[str]:
-    """Return when the unit may stop, and yield a line if that takes time. Raises StartError after `wait_s`."""
+def _restart_when_spare(plan: Plan, role: str, wait_s: float) -> Iterator[str]:
+    """Restart the unit once it may stop, and yield a line if that takes time. Raises StartError after `wait_s`."""
     end_s, is_told = time.monotonic() + wait_s, False
-    while reason := _reason_to_wait(plan, role):
+    while True:
+        with ExitStack() as turn:  # a host that waits has no turn, because another host may need one to recover
+            if not (reason := _reason_to_wait(plan, role, turn)):
+                _restart(unit_name(role), plan.settings[role])
+                return
         if time.monotonic() >= end_s:
             advice = "repeat this command when `zkv health` succeeds; --force restarts it anyway"
             raise StartError(f"{unit_name(role)} was not restarted: {reason}", advice=advice)
@@ -180,20 +186,23 @@ def _wait_until_spare(plan: Plan, role: str, wait_s: float) -> Iterator[str]:
         time.sleep(_HEALTH_POLL_S)
 
 
-def _reason_to_wait(plan: Plan, role: str) -> str:
-    """Ask the cluster, with the address and keys of this host's gateway, why the unit must not stop. "": it may."""
+def _reason_to_wait(plan: Plan, role: str, turn: ExitStack) -> str:
+    """Ask the cluster, with the address and keys of this host's gateway, why the unit must not stop. "": it may.
+
+    The answer holds until the caller closes `turn`.
+    """
     settings, gateway = plan.settings[role], plan.settings["gateway"]
     is_ready = _READY in [_probe(address, "/readyz") for address in _probe_addresses(settings)]
     try:
-        with connect(_between_commas(gateway["address"]), keys=Path("/etc/zkv", gateway["keys"])) as client:
-            state = read_until_caught_up(
-                lambda: state_of(client.status(), client.shard_map()), time.monotonic, time.sleep
-            )
+        address, keys = _between_commas(gateway["address"]), Path("/etc/zkv", gateway["keys"])
+        client = turn.enter_context(connect(address, keys=keys))
+        lacks_turn = turn.enter_context(restart_turn(client, is_ready=is_ready))
+        state = read_until_caught_up(lambda: state_of(client.status(), client.shard_map()), time.monotonic, time.sleep)
     except ZkvError as error:
         return f"it is ready, but the health of its cluster is unknown: {error.what}" if is_ready else ""
     if reason := reason_to_wait(state, role, settings["id"], is_ready=is_ready):
         return "; ".join([reason, *(problem.what for problem in find_problems(state) if problem.kind.fails)])
-    return ""
+    return lacks_turn
 
 
 def _restart(unit: str, settings: Mapping[str, Any]) -> None:

@@ -26,7 +26,7 @@ from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.run import simulate
 for plan in (Plan(), Plan(elastic=True, coordinators=3)):
     report = simulate(1, plan)
-    print(report.result, report.trace)
+    print(report.result, report.trace, *report.failures)
 """
 
 
@@ -71,7 +71,7 @@ def checked_build(python: str, folder: Path, *, scope: str = "hot", tree: Path =
     with ThreadPoolExecutor() as pool:
         compiled, interpreted = pool.map(traces, [python] * 2, [folder / "unpacked", folder / "source"])
     if compiled != interpreted:
-        raise SystemExit("the simulator runs differently with and without compilation")
+        raise SystemExit(f"the simulator runs differently\nwith compilation:\n{compiled}and without:\n{interpreted}")
     return wheel
 
 

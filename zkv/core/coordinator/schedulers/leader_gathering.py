@@ -49,7 +49,8 @@ class _Machine:
     def observe(self, reports: list[CpuReport], passed_ms: int, now_ms: int) -> None:
         """Update whether this machine's leaders gather, from the CPU reports of its nodes, the newest last."""
         used, requests = sum([one.used for one in reports]), sum([one.requests for one in reports])
-        demand, newest = used + sum([one.waiting for one in reports]), reports[-1]
+        waiting = sum([one.waiting for one in reports])  # within an addition, mypyc would take it for an int
+        demand, newest = used + waiting, reports[-1]
         available = min(used + newest.free, newest.cores)
         part, margin = (_LOAD_KEPT, _CORES_MARGIN) if self.is_gathered else (1.0, 0.0)
         is_loaded = requests >= part * limits.GATHER_REQUESTS and demand >= part * _LOAD_CORES

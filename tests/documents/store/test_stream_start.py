@@ -217,3 +217,43 @@ def test_rename_of_a_sharded_collection_is_skipped_in_all_buckets(seed, of_other
         shop.run(other.insert(PEOPLE, [{"_id": 7, "t": 7}]))
     found = kinds(all_events(shop, watch(shop, collection="", startAtOperationTime=time)))
     assert found == ([("insert", 7)] if of_other == "after" else [])
+
+
+def end_a_stream(shop, end, *stages):
+    """Return a stream that `end` has ended, and the name that it watches. That name then gets the document 1."""
+    name = {"new name": "people", "dropDatabase": ""}.get(end, "users")
+    stream = watch(shop, *stages, collection=name)
+    if end == "drop":
+        shop.run(shop.client.drop_collection(USERS))
+    elif end == "dropDatabase":
+        shop.run(shop.client.drop_database("shop"))
+    elif end == "replaced":
+        shop.run(shop.client.rename_collection(ORDERS, USERS, drop_target=True))
+    else:
+        shop.run(shop.client.rename_collection(USERS, PEOPLE))
+    shop.run(shop.client.insert(Namespace("shop", name or "users"), [{"_id": 1}]))
+    return stream, name
+
+
+@pytest.mark.parametrize("end", ["drop", "rename", "new name", "replaced", "dropDatabase"])
+@pytest.mark.parametrize("is_timed", [False, True])
+def test_stream_that_resumes_just_before_its_invalidate_ends_with_it(is_timed, end, watched_shop):
+    shop, _ = watched_shop
+    shop.memory.is_timed = is_timed
+    stream, name = end_a_stream(shop, end)
+    *_, last, invalidate = all_events(shop, stream)
+    for option in ("resumeAfter", "startAfter"):
+        resumed = watch(shop, collection=name, **{option: last["_id"]})
+        assert resumed.resume_token.encode() == last["_id"]
+        assert all_events(shop, resumed) == [invalidate]
+        assert resumed.is_exhausted
+    assert kinds(all_events(shop, watch(shop, collection=name, startAfter=invalidate["_id"]))) == [("insert", 1)]
+
+
+@pytest.mark.parametrize("end", ["drop", "new name", "dropDatabase"])
+def test_last_token_is_after_an_invalidate_that_the_pipeline_hides(end, watched_shop):
+    shop, _ = watched_shop
+    stream, name = end_a_stream(shop, end, {"$match": {"operationType": {"$ne": "invalidate"}}})
+    all_events(shop, stream)
+    following = watch(shop, collection=name, startAfter=stream.resume_token.encode())
+    assert kinds(all_events(shop, following)) == [("insert", 1)]

@@ -19,6 +19,7 @@ _NOT_A_TOKEN = 40647
 _PLAIN_FIELDS = ("cursor", "prefix", "scope", "returned", "key", "part", "is_end")
 _TIME_FIELD = "commits"  # the only further name that release 0.6.0 accepts in `_data`; it ignores the value
 _TIME = struct.Struct(">QI?")
+_ENDING = struct.Struct(">QQ")  # follows `_TIME` in the token of the event before an `invalidate`
 
 
 class ResumeToken(NamedTuple):
@@ -28,6 +29,7 @@ class ResumeToken(NamedTuple):
     - `scope`: what the stream watches. Only a stream with the same scope accepts the token.
     - `time`, `passed`: the stream has passed all events before this time, and so many of the events with this time.
     - `is_end`: this is the token of an `invalidate` event, after which only a new stream can begin.
+    - `ending`: if only the `invalidate` event remains, its time and the stamp of the drop or rename.
     - `is_merged`: the fields above say everything. The others are then only for gateways of release 0.6.0.
 
     The folder `release_0_6` writes and reads the other fields:
@@ -49,11 +51,14 @@ class ResumeToken(NamedTuple):
     time: int = 0
     passed: int = 0
     is_merged: bool = False
+    ending: tuple[int, int] | None = None
 
     def encode(self) -> dict[str, Any]:
         """Return the token as drivers get it: hexadecimal BSON in `_data`, and any `commits` in `_commits`."""
         fields: dict[str, Any] = {name: value for name, value in zip(_PLAIN_FIELDS, self, strict=False) if value}
         fields[_TIME_FIELD] = _TIME.pack(self.time, self.passed, self.is_merged)
+        if self.ending:
+            fields[_TIME_FIELD] += _ENDING.pack(*self.ending)
         commits = {"_commits": [f"{number:x}-{key.hex()}" for number, key in self.commits]} if self.commits else {}
         return {"_data": encode(fields).hex().upper(), **commits}
 
@@ -103,8 +108,10 @@ def parse_token(given: Mapping[str, Any]) -> ResumeToken:
         raise DocumentError(what, _NOT_A_TOKEN)
     try:
         fields = decode(bytes.fromhex(data))
-        time, passed, is_merged = _TIME.unpack(fields.pop(_TIME_FIELD, bytes(_TIME.size)))
-        token = ResumeToken(**{"prefix": b"", **fields}, time=time, passed=passed, is_merged=is_merged)
+        packed = fields.pop(_TIME_FIELD, bytes(_TIME.size))
+        time, passed, is_merged = _TIME.unpack_from(packed)
+        ending = _ENDING.unpack(packed[_TIME.size :]) if len(packed) > _TIME.size else None
+        token = ResumeToken(**{"prefix": b"", **fields}, time=time, passed=passed, is_merged=is_merged, ending=ending)
         if not all(map(isinstance, token, (str, bytes, str, str, bytes, int, bool))) or token.part < 0:
             raise TypeError("a field has another type")
         for cursor in filter(None, (token.cursor, token.returned)):

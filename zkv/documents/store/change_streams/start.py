@@ -14,6 +14,7 @@ from zkv.core.commit_times import LATE_MS, later_by
 from zkv.core.formats.apps import app_of
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.changefeed.records import position_of
+from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.store.catalogue.catalogue import rows_with_prefix
 from zkv.documents.store.catalogue.state import StoreState
@@ -76,6 +77,11 @@ def start_at(state: StoreState, scope: Scope, time: int) -> Steps[ResumeToken]:
         "the changes since that time are not kept: no change stream had run on these collections by then, "
         "or the shards have dropped them"
     )
+
+
+def unclear_name(scope: Scope) -> DocumentError:
+    """Build the error for a drop or rename that may have happened before the start time, or after it."""
+    return history_lost(f"{scope} was dropped or renamed around that time; open the stream, then read")
 
 
 def after_own_commits(state: StoreState, token: ResumeToken, time: int) -> Steps[ResumeToken]:

@@ -30,7 +30,13 @@ from zkv.documents.store.change_streams.release_0_6.stamps import is_left_out, i
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
 from zkv.documents.store.change_streams.rights_after_rename import ProvenNames
 from zkv.documents.store.change_streams.row_events import Event
-from zkv.documents.store.change_streams.start import after_own_commits, register_stream, start_at, start_now
+from zkv.documents.store.change_streams.start import (
+    after_own_commits,
+    register_stream,
+    start_at,
+    start_now,
+    unclear_name,
+)
 from zkv.documents.store.change_streams.time_order import TimeOrder
 from zkv.documents.store.changes.cluster_time import reading_time, timestamp_of
 from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME, SHARD
@@ -84,6 +90,7 @@ class ChangeStream:
         self._ready: deque[tuple[bytes, ResumeToken]] = deque()
         self._ready_bytes = 0
         self.is_ended = False
+        self._end: ResumeToken | None = None  # the token of the `invalidate` event
         self._uuids: dict[bytes, bytes | None] = {}  # by the id of the collection
         self._readable: dict[bytes, Collection | None] = {}  # as they were read after the last changes arrived
         self._proven = ProvenNames()
@@ -123,6 +130,8 @@ class ChangeStream:
             content, self.resume_token = self._ready.popleft()
             self._ready_bytes -= len(content)
             batch.append(content)
+        if self._end and not self._ready:  # the pipeline can have hidden that event
+            self.resume_token = self._end
         return batch
 
     def _read(self, timeout_s: float) -> Steps[None]:
@@ -214,29 +223,46 @@ class ChangeStream:
         if self._options.is_expanded and event.collection and event.type != DROP_DATABASE:
             uuid = event.record.get("uuid") or (yield from self._uuid(event.collection))
             fields = {"collectionUUID": Binary(uuid, UUID_SUBTYPE), **fields} if uuid else fields
-        end = (
-            (yield from self._token_of_end(event, change, token)) if self._options.scope.ends_with(event.type) else None
-        )
-        self._emit(event, change, kind, fields, token)
-        if end is not None:
-            self._emit(event, change, _INVALIDATE, {}, end)
-            self.is_ended = True
+        time = event.stamp if self._state.catalogue.clock.is_mixed() else change.time or event.stamp
+        head = {**transaction_fields(event), "operationType": kind}
+        if not self._options.scope.ends_with(event.type):
+            self._emit(head, time, fields, token)
+            return
+        self._refuse_earlier_end(event, change)
+        end = yield from self._token_of_end(event.stamp, token)
+        self._emit(head, time, fields, token._replace(ending=(time, event.stamp)))
+        self._invalidate(time, end)
 
-    def _token_of_end(self, event: Event, change: Change, token: ResumeToken) -> Steps[ResumeToken]:
-        """Build the token of the `invalidate` event, from which `startAfter` continues.
+    def end_if_due(self) -> Steps[None]:
+        """Queue the `invalidate` event if the stream resumes after the drop or rename that causes it."""
+        if self.resume_token.ending:
+            time, stamp = self.resume_token.ending
+            end = yield from self._token_of_end(stamp, self.resume_token._replace(ending=None))
+            self._invalidate(time, end)
 
-        A stream of one collection has no position in the shards of the name's next collection, so it looks one up.
-        Raises DocumentError if the event is before the stream's start time: a program that applied that drop again
-        would delete what it has copied since.
+    def _invalidate(self, time: int, end: ResumeToken) -> None:
+        self._emit({"operationType": _INVALIDATE}, time, {}, end)
+        self.is_ended, self._end = True, end
+
+    def _refuse_earlier_end(self, event: Event, change: Change) -> None:
+        """Raise DocumentError if this drop or rename is before the stream's start time.
+
+        A program that applied that drop again would delete what it has copied since.
         """
         time = event.stamp if is_surely_stamp(self._start_time) else change.time or event.stamp
         if 0 < time < self._start_time:
-            raise history_lost(f"{token.scope} was dropped or renamed around that time; open the stream, then read")
+            raise unclear_name(self._options.scope)
+
+    def _token_of_end(self, stamp: int, token: ResumeToken) -> Steps[ResumeToken]:
+        """Build the token of the `invalidate` event, from which `startAfter` continues.
+
+        A stream of one collection has no position in the shards of the name's next collection, so it looks one up.
+        """
         if not self._prefix:
             return token._replace(is_end=True)
         # In this order, the cursor precedes a successor that is not found.
         present = yield from start_now(self._state, self._options.scope, b"")
-        successor = yield from successor_of(self._prefix, event.stamp)
+        successor = yield from successor_of(self._prefix, stamp)
         return ResumeToken(*successor, token.scope, is_end=True) if successor else present._replace(is_end=True)
 
     @property
@@ -298,17 +324,15 @@ class ChangeStream:
             self._uuids[collection] = row.value if row is not None else None
         return self._uuids[collection]
 
-    def _emit(self, source: Event, change: Change, kind: str, fields: Mapping[str, Any], token: ResumeToken) -> None:
+    def _emit(self, head: Mapping[str, Any], time: int, fields: Mapping[str, Any], token: ResumeToken) -> None:
         """Add the common fields to an event, run it through the stream's pipeline, and queue the result."""
         now_ms = self._state.environment().now_ms
-        stamp = source.stamp if self._state.catalogue.clock.is_mixed() else change.time or source.stamp
         identity = token.encode()
         event: Document = {
             "_id": identity,
-            **transaction_fields(source),
-            "operationType": kind,
-            "clusterTime": timestamp_of(stamp or reading_time(now_ms)),
-            "wallTime": DatetimeMS(wall_ms_at(stamp) if stamp else now_ms),
+            **head,
+            "clusterTime": timestamp_of(time or reading_time(now_ms)),
+            "wallTime": DatetimeMS(wall_ms_at(time) if time else now_ms),
             **fields,
         }
         for result in cast(Iterable[Document], self._run.feed([event])):  # these stages never wait
@@ -338,7 +362,9 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
         if is_limited and not (yield from _present(state, start.prefix, scope.namespace))[0]:
             raise other_collection()
     state.catalogue.clock.own_commits.is_wanted = True
-    return ChangeStream(state, options, start)
+    stream = ChangeStream(state, options, start)
+    yield from stream.end_if_due()
+    return stream
 
 
 def _present(state: StoreState, collection: bytes, likely: Namespace) -> Steps[tuple[bool, Collection | None]]:

@@ -21,6 +21,13 @@ FAULTS = (
         Edit("zkv/core/shard/times/shard_times.py", "max(self.last, self.entry_time)", "self.entry_time"),
     ),
     _tested(
+        "node ignores a time that a peer has given out",
+        "95",
+        "a commit is earlier than its prepares",
+        _OF_NODE,
+        Edit("zkv/core/node/times/peer_clocks.py", "return now_ms < end_ms", "return False"),
+    ),
+    _tested(
         "leader promises times above its horizon",
         "96",
         "the next leader commits before a resolved time",

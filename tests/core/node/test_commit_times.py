@@ -70,9 +70,28 @@ def test_forwarded_writes_are_later_than_what_their_client_has_seen():
     assert shard.send(poll(start.position))[0].times == ((reply.times[1], 1), (reply.times[2], 2))
 
 
-def test_time_from_the_far_future_is_ignored():
-    [reply] = Timed().send(write(1, Put(b"a", b"")), time=2**64 - 1, read_time=2**64 - 1)
-    assert time_at(WALL_MS) < reply.times[1] < time_at(WALL_MS + 1_000)
+def test_time_from_the_far_future_is_ignored_if_no_node_confirms_it():
+    shard, group = Timed(), write(1, Put(b"a", b""))
+    shard.send(group, time=2**64 - 1)
+    shard.pass_ms(3_000, 50)
+    [reply] = shard.send(group, time=2**64 - 1, read_time=2**64 - 1)
+    assert time_at(WALL_MS) < reply.times[1] < time_at(WALL_MS + 4_000)
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+@pytest.mark.parametrize("ahead_ms", [0, 600_000])
+def test_write_is_later_than_a_far_time_that_only_another_node_knows(is_forwarded, ahead_ms):
+    shard, seen, group = Timed(), time_at(WALL_MS + 600_000), write(1, Put(b"a", b""))
+    informed, other = shard.others(shard.name)
+    shard.machines[informed].node.from_coordinator(HeartbeatAck(0, True, WALL_MS + ahead_ms, seen))
+    to = other if is_forwarded else shard.name
+    assert [one.reason for one in shard.send(group, read(b"a"), time=seen, to=to)] == [Reason.OVERLOADED] * 2
+    seen = later_by(seen, 1_000 if ahead_ms else 1)  # the client has got further replies
+    assert shard.send(group, time=seen, to=to)[0].times[1] > seen
+
+
+def test_far_time_does_not_delay_other_tables():
+    assert type(Timed("default").send(write(1, Put(b"a", b"")), time=2**64 - 1)[0]) is Written
 
 
 def test_received_time_counts_although_the_read_time_is_ignored():

@@ -137,12 +137,14 @@ class PeerHeartbeat(Message, tag=134, frozen=True, gc=False):
 class PeerClock(Message, tag=217, frozen=True, gc=False):
     """Node to node: the question for the cluster's time of day, or its answer. Protocol version 8.
 
-    `wall_ms` is that time, or 0 if the sender has not learnt it either. `clock` is the clock of its machine.
+    `wall_ms` is that time, or 0 if the sender has not learnt it either. `clock` is the clock of its machine, and
+    `time` its highest commit time.
     """
 
     is_question: bool
     wall_ms: Annotated[int, msgspec.Meta(ge=0)] = 0
     clock: Reading | None = None
+    time: Time = 0
 
 
 class BulkPart(Message, frozen=True, gc=False):

@@ -2,6 +2,8 @@
 
 from collections.abc import Callable, Container, Iterable
 
+from msgspec.structs import replace
+
 from zkv.core.message import Message
 from zkv.core.node.clients.load_meter import LoadMeter
 from zkv.core.node.clients.slowed_users import SWEEP_MS, Delayed
@@ -10,6 +12,7 @@ from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.refusals import Refusal, frame_refusal
 from zkv.core.node.request_service import RequestService
+from zkv.core.node.times.peer_clocks import PeerClocks
 from zkv.core.protocol.access_messages import ClientRequest, Login, UserRequest
 from zkv.core.protocol.frames import (
     Forward,
@@ -31,6 +34,7 @@ from zkv.ids import NodeId
 
 _THIS_NODE = NodeId("")
 _ABOVE_RATE = Refusal(Reason.OVERLOADED, "the user exceeds its rate limit (see `zkv user list`)", 3 * SWEEP_MS)
+_TIME_AHEAD = Refusal(Reason.OVERLOADED, "the node has yet to learn a commit time that the client has seen; retry", 10)
 
 
 class ClientFrames:
@@ -47,6 +51,7 @@ class ClientFrames:
         access: UserAccess,
         pending: PendingWrites,
         backlogged: Container[bytes],
+        peer_clocks: PeerClocks,
     ) -> None:
         self.users: dict[bytes, str] = {}  # of each connection with requests in this turn; `run_turn` clears it
         self.meter: LoadMeter | None = None  # the process sets it
@@ -55,6 +60,7 @@ class ClientFrames:
         self._access = access
         self._pending = pending
         self._clock = pending.clock
+        self._peer_clocks = peer_clocks
         self._owners = pending.owners.known
         self._backlogged = service.queued.backlogged = backlogged
 
@@ -65,7 +71,8 @@ class ClientFrames:
         if refusal is not None:
             self._refuse(frame.groups, route, refusal)
             return
-        self._note_times(frame, route)
+        if not self._note_times(frame, route):
+            frame = self._refuse_ahead(frame, route)
         for group in frame.groups:
             if self.meter is not None:
                 self.meter.begin(origin, group)
@@ -75,7 +82,8 @@ class ClientFrames:
         """Return the reply to `group`, the frame's only request group, or None if the frame needs `submit`."""
         if frame_refusal(frame, cluster, backlogged=origin in self._backlogged) is not None:
             return None
-        self._note_times(frame, (_THIS_NODE, origin))
+        if not self._note_times(frame, (_THIS_NODE, origin)):
+            return None
         return self._service.read_by_shortcut(group)
 
     def reply_to(self, frame: RequestFrame, map_version: int, values: Values) -> ReplyFrame:
@@ -106,7 +114,8 @@ class ClientFrames:
         elif not user:
             self._refuse(frame.groups, route, LOGGED_OUT if message.token else NOT_LOGGED_IN)
         else:
-            self._note_times(frame, route)
+            if not self._note_times(frame, route):
+                frame = self._refuse_ahead(frame, route)
             self.users[origin] = user
             owner = self._owners.get(origin)
             if owner is None or owner.user != user:
@@ -200,11 +209,22 @@ class ClientFrames:
             else:
                 self._submit(admitted, route, forward=forward)
 
-    def _note_times(self, frame: RequestFrame, route: tuple[NodeId, bytes]) -> None:
+    def _note_times(self, frame: RequestFrame, route: tuple[NodeId, bytes]) -> bool:
+        """Return whether the node has reached the time that the client has received."""
         if type(frame) is TimedRequestFrame:
             self._clock.on_request(route, frame.time, frame.read_time)
-        else:
-            self._clock.read_times.pop(route, None)  # an earlier connection may have had the same id
+            return frame.time <= self._clock.highest
+        self._clock.read_times.pop(route, None)  # an earlier connection may have had the same id
+        return True
+
+    def _refuse_ahead(self, frame: RequestFrame, route: ReplyRoute) -> RequestFrame:
+        """Refuse the requests that must wait until a peer confirms the frame's time, and return the rest (rule 95)."""
+        assert isinstance(frame, TimedRequestFrame)
+        if not self._peer_clocks.awaits(route.origin, frame.time):
+            return frame
+        must_wait = self._service.times.needs_client_time
+        self._refuse(filter(must_wait, frame.groups), route, _TIME_AHEAD)
+        return replace(frame, groups=tuple([group for group in frame.groups if not must_wait(group)]))
 
     def _has_line(self, origin: bytes) -> bool:
         return ReplyRoute(_THIS_NODE, origin) in self._service.queued.lines

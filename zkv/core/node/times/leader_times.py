@@ -14,11 +14,12 @@ from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
 from zkv.core.node.times.node_clock import NodeClock
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard.atomic_batch import CHANGING_ROWS, Append, AppendLarge, AtomicGroup, DeleteOnward, PutBlock
-from zkv.core.shard.commands import Put
+from zkv.core.shard.commands import Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.descriptor import members_of
 from zkv.core.shard.expiry.records import Expire
+from zkv.core.shard.read_views.messages import PauseWrites
 from zkv.core.shard.records import TIMED, ClockedBatch, TimedBatch, decode_timed_batch, encode
-from zkv.core.shard.request_groups import WritingGroup
+from zkv.core.shard.request_groups import Group, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.core.shardmap.map_follower import MapFollower
@@ -28,6 +29,7 @@ from zkv.ids import ShardId, TableId
 HORIZON_MS: Final = 500  # a longer time needs fewer ticks, but a new leader's times are ahead by as much
 _HORIZON_MS_MIN: Final = 10  # above a time that is ahead of the time of day already
 _REMEMBERED_MAX: Final = 256
+_ON_ROWS: Final = (WriteGroup, AtomicGroup, ReadGroup, ScanGroup, PauseWrites)
 _WITH_FURTHER_KEYS: Final = frozenset({Append, AppendLarge, DeleteOnward, PutBlock})
 
 Hosted = LocalReplica[ShardStateMachine]
@@ -80,6 +82,13 @@ class LeaderTimes:
         if has_documents is None:
             return machine.times.last > 0
         return has_documents and self._may_log(machine)
+
+    def needs_client_time(self, group: Group) -> bool:
+        """Whether the request reads, writes or commits documents, so that it must follow what its client has seen."""
+        if isinstance(group, AtomicGroup) and self._commits_documents([group]):
+            return True
+        info = None if self._follower.map is None else self._follower.map.shards.get(group.shard)
+        return isinstance(group, _ON_ROWS) and (info is None or bool(self._has_documents(info.table)))
 
     def payload(self, machine: ShardStateMachine, writes: list[PendingWrite], clock: Expire | None = None) -> bytes:
         """Encode a BATCH entry. It has a time if the shard has documents, or decides a transaction on documents."""

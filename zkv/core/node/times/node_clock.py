@@ -14,6 +14,7 @@ AHEAD_MS_MAX: Final = 60_000  # a client's time is ignored if it is further ahea
 # If the cluster's times are further ahead already, a client may exceed them by this much. It is less than the interval
 # of heartbeats, so no client can make them run away.
 _EXCESS_MS_MAX: Final = 100
+_PEER_EXCESS_MS_MAX: Final = 5  # the same for the time of a peer, which is asked more often
 _ROUTES_MAX: Final = 40_000
 _LAST_SWEEP: Final = (NodeId(""), b"last sweep")  # in `read_times`, the routes before it are silent since then
 
@@ -40,7 +41,7 @@ class NodeClock:
         self.protocol_of: Callable[[NodeId], int] = lambda node: 0
         self.wall_ms = 0  # the cluster's time of day at the last `advance`; 0: the node has not learnt it yet
         self._offset_ms: int | None = None
-        self._cluster_highest = 0
+        self._cluster_highest = self._peer_limit = 0
         self._sweep_at_ms = 0
 
     def on_heartbeat_ack(self, ack: HeartbeatAck, now_ms: int) -> None:
@@ -48,7 +49,7 @@ class NodeClock:
         self.is_agreed = ack.wall_ms > 0
         if self.is_agreed:
             self.answered = ack.number
-            self._cluster_highest = ack.time
+            self._cluster_highest, self._peer_limit = ack.time, 0
             self.follow(ack.time)
             self.set_time_of_day(ack.wall_ms, now_ms)
         if now_ms >= self._sweep_at_ms:
@@ -70,6 +71,11 @@ class NodeClock:
     def follow(self, time: int) -> None:
         """Follow a time that comes from a node or a coordinator."""
         self.highest = max(self.highest, time)
+
+    def follow_peer(self, time: int, wall_ms: int) -> None:
+        """Follow a peer's time. Until the next heartbeat, also accept the times that this peer will give to clients."""
+        self.follow(time)
+        self._peer_limit = max(self._peer_limit, time_at(wall_ms + AHEAD_MS_MAX), later_by(time, _PEER_EXCESS_MS_MAX))
 
     def note_unpromised(self, time: int) -> None:
         """Note that a read with this read time may have missed an earlier commit."""
@@ -106,4 +112,4 @@ class NodeClock:
         wall_ms = self.wall_ms
         if not wall_ms and (own := self.read_own()) is not None:
             wall_ms = int(own.wall_s * 1_000)
-        return max(time_at(wall_ms + AHEAD_MS_MAX), later_by(self._cluster_highest, _EXCESS_MS_MAX))
+        return max(time_at(wall_ms + AHEAD_MS_MAX), later_by(self._cluster_highest, _EXCESS_MS_MAX), self._peer_limit)

@@ -1,7 +1,10 @@
 """Gives a node the cluster's time of day if it has started while no coordinator answers (rule 98).
 
 Otherwise its commits would continue at the last time of their shard, and a stream from a later time would miss them.
+A node also asks its peers if a client has received a time that seems too far ahead (rule 95).
 """
+
+from typing import Final
 
 from zkv.core.cluster_clock import TOLERANCE_S, Reading
 from zkv.core.multiraft.multiraft import MultiRaft
@@ -12,6 +15,10 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import NodeId
 
+_ASK_MS: Final = 100  # the shortest time between two questions about the times of clients
+_CONFIRM_MS: Final = 3_000  # a client's time is ignored if no peer or coordinator has confirmed it by then
+_UNCONFIRMED_MAX: Final = 10_000
+
 
 class PeerClocks:
     """Asks the other nodes for the time of day, and answers them."""
@@ -21,6 +28,8 @@ class PeerClocks:
         self._clock = clock
         self._follower = follower
         self._me = me
+        self._ask_at_ms = 0
+        self._unconfirmed: dict[bytes, tuple[int, int]] = {}  # by connection, a time and the end of the wait for it
 
     def run(self) -> None:
         """Ask if the time is unknown and a shard keeps changes with times. A cluster on one host has only one clock."""
@@ -33,7 +42,24 @@ class PeerClocks:
         if len({address.rsplit(":", 1)[0] for address in addresses}) == 1 and (own := self._clock.read_own()):
             self._clock.set_time_of_day(int(own.wall_s * 1_000), self._host.now_ms)
             return
-        for node in shard_map.nodes:
+        self._ask()
+
+    def awaits(self, origin: bytes, time: int) -> bool:
+        """Ask the peers about a client's time that the node has not followed. Return whether the client must wait."""
+        now_ms = self._host.now_ms
+        first, end_ms = self._unconfirmed.pop(origin, (0, 0))
+        if first <= self._clock.highest:
+            first, end_ms = time, now_ms + _CONFIRM_MS
+        self._unconfirmed[origin] = (first, end_ms)
+        if len(self._unconfirmed) > _UNCONFIRMED_MAX:
+            del self._unconfirmed[next(iter(self._unconfirmed))]
+        if self._ask_at_ms <= now_ms < end_ms:
+            self._ask_at_ms = now_ms + _ASK_MS
+            self._ask()
+        return now_ms < end_ms
+
+    def _ask(self) -> None:
+        for node in self._follower.map.nodes if self._follower.map is not None else ():
             if not 0 < self._clock.protocol_of(node) < COMMIT_TIMES.since:  # such a node could not decode the frame
                 self._send(node, PeerClock(is_question=True))
 
@@ -41,8 +67,10 @@ class PeerClocks:
         """Answer a question. Or take the peer's time of day, or else the own clock if another machine confirms it."""
         clock, own, other = self._clock, self._clock.read_own(), message.clock
         if message.is_question:
-            self._send(sender, PeerClock(is_question=False, wall_ms=clock.wall_ms, clock=own))
-        elif message.wall_ms > clock.wall_ms and not clock.is_agreed:  # an earlier answer may have been delayed
+            self._send(sender, PeerClock(is_question=False, wall_ms=clock.wall_ms, clock=own, time=clock.highest))
+            return
+        clock.follow_peer(message.time, message.wall_ms)
+        if message.wall_ms > clock.wall_ms and not clock.is_agreed:  # an earlier answer may have been delayed
             clock.set_time_of_day(message.wall_ms, self._host.now_ms)
         elif not clock.wall_ms and own and other and _confirms(other, own):
             clock.set_time_of_day(int(own.wall_s * 1_000), self._host.now_ms)

@@ -133,8 +133,7 @@ class StreamTimes(Use, MongoLoad):
         else:
             reading = Reading("", began_ns=self.scene.now_ns())
         self._readings.append(reading)
-        refusals = () if is_exact(reading.time) else (Code.ChangeStreamHistoryLost,)  # if it would repeat a drop
-        with allowed(*refusals):
+        with allowed(*_refusals(reading)):
             for waits in self.rng.choice(((1,), (2,), (2,), (0, 1), (1, 1))):
                 await self._read(reading, waits)
 
@@ -233,10 +232,21 @@ class StreamTimes(Use, MongoLoad):
             events = log.events_from(copy.name, copy.time)
             earlier = [] if is_exact(copy.time) else log.events_from(copy.name, Timestamp(0, 0))
             if events and all(event.identity is not None for event in (*earlier, *events)):
-                await self._read_to_end(log, reading := Reading(copy.name, copy.time))
+                reading = Reading(copy.name, copy.time)
+                with allowed(*_refusals(reading)):
+                    await persist(partial(self._read, reading, 0))
+                if reading.token is None:
+                    self.counts["refused starts at an inexact time"] += 1
+                    continue
+                await self._read_to_end(log, reading)
                 contents = dict(copy.contents)
                 for event in reading.events:
                     apply_to(contents, event)
                 expect(contents, log.states[-1][copy.name], f"the stream after {copy}")
                 self.counts["copies followed to the end"] += 1
                 return
+
+
+def _refusals(reading: Reading) -> tuple[int, ...]:
+    """A stream from an inexact time begins earlier. That can be before a drop, or before the shards kept changes."""
+    return () if is_exact(reading.time) else (Code.ChangeStreamHistoryLost,)

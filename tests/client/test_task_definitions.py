@@ -98,7 +98,7 @@ def test_key_gets_all_arguments_by_position() -> None:
         ("def f(a: zkv.Client): ...", {}, "argument a of task f cannot be stored"),
         ("def f(a, txn: zkv.Transaction): ...", {}, "first parameter"),
         ("async def f(txn: zkv.Transaction): ...", {}, "AsyncTransaction"),
-        ("def f(a): ...", {"cron": "* * * * *"}, "schedule cannot give"),
+        ("def f(a): ...", {"cron": "* * * * *"}, "cron passes none"),
         ("def f(): ...", {"retries": 3}, "no option retries"),
         ("def f(): ...", {"final": "KeyError"}, "final"),
         ("def f(): ...", {"time_limit_s": 0}, "time_limit_s"),

@@ -56,7 +56,7 @@ class AppProgram:
 
     def sources(self) -> Sequence[Source[Any]]:
         for queue in set(self.queues) - {task.options.queue for task in self._tasks}:
-            LOG.warning("no task has the queue %s, so it can have only jobs from earlier versions of the app", queue)
+            LOG.warning("no task uses the queue %s; only jobs from earlier versions of the app can be in it", queue)
         return task_sources(
             self._app.name,
             [task.worker_options() for task in self._tasks],

@@ -30,7 +30,7 @@ def load(settings: Settings) -> Program:
     """Import the target, also from the current directory, and set up logging. Raises InvalidRequest."""
     name, colon, attribute = settings.target.partition(":")
     if not all(part.isidentifier() for part in name.split(".")) or (colon and not attribute.isidentifier()):
-        raise InvalidRequest(f"a worker runs MODULE, MODULE:APP or MODULE:FUNCTION, not {settings.target!r}")
+        raise InvalidRequest(f"the argument must be MODULE, MODULE:APP or MODULE:FUNCTION, not {settings.target!r}")
     module = _imported(name)
     set_up_logging()
     if not attribute:
@@ -78,7 +78,7 @@ def _imported(name: str) -> ModuleType:
     try:
         return when_available(lambda: import_module(name))
     except ModuleNotFoundError as error:
-        advice = "install it, or start the worker in the directory that has it"
+        advice = "install it, or start the worker in the directory that contains it"
         if name.endswith(".py"):
             advice = "name it as MODULE or MODULE:FUNCTION, without .py"
         raise InvalidRequest(f"{name} cannot be imported: {error}", advice=advice) from error

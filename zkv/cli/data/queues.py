@@ -329,7 +329,7 @@ def resume(
 def _task_rows(of_app: str, name: str) -> TaskRows:
     rows = rows_of(_table_of(_TABLE, of_app), name, of_app)
     if not isinstance(rows, TaskRows):
-        raise typer.BadParameter(f"{name} is no queue of tasks{_name_hint(rows)}")
+        raise typer.BadParameter(f"{name} is not a queue of tasks{_name_hint(rows)}")
     return rows
 
 
@@ -473,7 +473,7 @@ def _cell(text: str) -> str:
 def _open(client: zkv.Client, table: str, of_app: str | None, name: str) -> QueueRows:
     table = _table_of(table, of_app)
     if table_named(ShardMap(client.shard_map()), table).delimiter != DELIMITER:
-        raise zkv.InvalidRequest(f'a queue needs a range table with the delimiter "/", and table {table} is none')
+        raise zkv.InvalidRequest(f'a queue needs a range table with the delimiter "/", but table {table} is not one')
     return rows_of(table, name, app=of_app or "")
 
 

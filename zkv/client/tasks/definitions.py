@@ -74,7 +74,7 @@ class AppTasks:
     def add_hook(self, hook: Callable[[RunningJob], Any]) -> None:
         """Register a hook. Raises InvalidRequest."""
         if not callable(hook) or wraps_coroutine(hook) or inspect.isasyncgenfunction(inspect.unwrap(hook)):
-            raise InvalidRequest(f"{hook!r} cannot wrap jobs", advice="use a plain `def` with one `yield`")
+            raise InvalidRequest(f"{hook!r} cannot be an around_job hook", advice="use a plain `def` with one `yield`")
         self.hooks.append(contextmanager(hook) if inspect.isgeneratorfunction(hook) else hook)
 
     def task_of(self, job_id: str) -> "TaskDefinition":
@@ -91,7 +91,7 @@ class TaskDefinition:
 
     def __init__(self, app: AppTasks, function: Callable[..., Any], arguments: TaskArguments) -> None:
         if not callable(function):
-            raise InvalidRequest(f"a task is a function, not {function!r}", advice="give options by keyword")
+            raise InvalidRequest(f"@app.task needs a function, not {function!r}", advice="give options by keyword")
         given: dict[str, Any] = dict(arguments)
         if unknown := given.keys() - TaskArguments.__optional_keys__:
             advice = f"the options are {', '.join(TaskArguments.__annotations__)}"
@@ -158,7 +158,7 @@ class TaskDefinition:
             what = f"task {self.name} takes the wrong kind of transaction"
             raise InvalidRequest(what, advice=f"annotate it as zkv.{kind.__name__}")
         if self._has_schedule and signature.required:
-            what = f"a schedule cannot give task {self.name} its argument {signature.required[0]}"
+            what = f"task {self.name} requires the argument {signature.required[0]}, but cron passes none"
             raise InvalidRequest(what, advice="give the parameter a default")
         return signature
 

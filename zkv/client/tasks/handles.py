@@ -74,7 +74,7 @@ class _Handle(Generic[R_co]):
         if status.has_ended:
             return status
         if job.is_changed:
-            raise InvalidRequest(f"job {self._id} runs only after the commit", advice="wait for its result after that")
+            raise InvalidRequest(f"job {self._id} runs only after the commit", advice="commit before you call result")
         raise Conflict(f"job {self._id} has ended since the transaction read it")
 
     def _result(self, timeout_s: Duration | None) -> Steps[R_co]:
@@ -88,7 +88,7 @@ class _Handle(Generic[R_co]):
         if status.state == "cancelled":
             raise JobFailed(f"{name} was cancelled", advice="queue it again if it should run")
         if status.result is None and signature.has_result:
-            raise ResultGone(f"{name} has no result: {status.error or 'that has expired, or the job was never queued'}")
+            raise ResultGone(f"{name} has no result: {status.error or 'it has expired, or the job was never queued'}")
         if status.state == "absent" and not self._was_queued:
             what = f"{name} was never queued, or has finished without a result"
             raise ResultGone(what, advice="let the task return a value, which shows that it has run")

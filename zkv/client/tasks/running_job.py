@@ -43,5 +43,7 @@ def current_job() -> RunningJob:
     """Return the job whose task makes this call. Raises InvalidRequest outside of a job."""
     job = RUNNING.get()
     if job is None:
-        raise InvalidRequest("no job of a task is running here", advice="use `enqueue` in place of a direct call")
+        raise InvalidRequest(
+            "current_job() was called outside of a job", advice="use `enqueue`; a direct call has no job"
+        )
     return job

@@ -24,7 +24,7 @@ class _Selection:
     def __init__(self, app: AppTasks, task: str | None, state: str | None, queue: str | None) -> None:
         for name in task, queue:
             if not isinstance(name, str | None):
-                raise InvalidRequest(f"a task or queue is selected by its name, not by {name!r}")
+                raise InvalidRequest(f"task and queue must be names (str), not {name!r}")
         self._app = app
         self._chosen = JobFilter(task, state)
         self._chosen.states()

@@ -77,7 +77,9 @@ class _Part:
             value = self._codec.decode(b"", data)
         except CodecError as error:
             what = f"{self._name} cannot be read: {error.__cause__}"
-            raise CodecError(what, advice="let its annotation accept what earlier versions stored") from error.__cause__
+            raise CodecError(
+                what, advice="change its type annotation so that it also accepts the stored value"
+            ) from error.__cause__
         if self._dropped and checks_fields and (field := self._dropped.first(data, value)) is not None:
             raise _would_drop(f"{self._name} would lose the field", field)
         return value

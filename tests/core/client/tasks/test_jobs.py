@@ -114,7 +114,7 @@ def test_dead_letter_is_requeued_into_its_subqueue_or_discarded(site: TaskSite) 
         assert site.do(end(job_id))
     assert site.runs[0][1].record.subqueue == site.runs[1][1].record.subqueue
     assert site.do(site.jobs(SERIAL).status(job_id)).state == "cancelled"
-    with pytest.raises(InvalidRequest, match="only the jobs of tasks"):
+    with pytest.raises(InvalidRequest, match="reserved for tasks"):
         site.do(queue.claim(0))
 
 

@@ -114,7 +114,7 @@ class QueueRows:
     def __init__(self, table: str, name: str, *, app: str = "") -> None:
         most = limits.QUEUE_NAME_CHARACTERS_MAX
         if not isinstance(name, str) or not 0 < len(name) <= most or "/" in name:
-            raise InvalidRequest(f'the name of a queue is a str of 1 to {most} characters without "/", not {name!r}')
+            raise InvalidRequest(f'queue name must be a str of 1 to {most} characters without "/", not {name!r}')
         if isinstance(table, str) and is_redis_database(table):
             raise InvalidRequest(f"table {table} is a Redis database, which can evict rows", advice="use another table")
         self.table = table
@@ -141,7 +141,7 @@ class QueueRows:
     def dead_key(self, job_id: str) -> bytes:
         """The key of the record of a dead letter. Raises InvalidRequest."""
         if not isinstance(job_id, str):
-            raise InvalidRequest(f"the id of a job is a str, not {type(job_id).__name__}")
+            raise InvalidRequest(f"job id must be a str, not {type(job_id).__name__}")
         return ops.key_bytes(self.dead.start + ops.plain_bytes(job_id, "id"))
 
     def timed_key(self, due_ms: int, job_id: str = "") -> bytes:
@@ -162,7 +162,7 @@ class QueueRows:
         try:
             return msgspec.msgpack.decode(value, type=Record)
         except (ValueError, TypeError, RecursionError) as error:  # TypeError: the header of a large value
-            what = f"the row {key!r} in table {self.table} is no record of queue {self.name}"
+            what = f"the row {key!r} in table {self.table} is not a record of queue {self.name}"
             raise CodecError(what, table=self.table, key=key, advice="delete it, or use another table") from error
 
     def data_in(self, body: bytes) -> bytes:
@@ -346,5 +346,5 @@ def _results(results: Sequence[object], reply: ReplyInfo) -> Sequence[object] | 
 def _perhaps_claimed(error: ZkvError, *, is_claimed: bool) -> ZkvError:
     error = error.with_effect("done" if is_claimed else error.effect)
     if error.effect != "none":
-        error.advice = "claim again; a job that this call has claimed is free when its lease expires"
+        error.advice = "claim again; a job that this call has claimed returns to the queue when its lease expires"
     return error

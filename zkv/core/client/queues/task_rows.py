@@ -56,7 +56,7 @@ class TaskRows(QueueRows):
         try:
             return msgspec.msgpack.decode(value, type=kind)
         except (ValueError, RecursionError) as error:
-            what = f"the row {key!r} in table {self.table} is no {kind.__name__} of queue {self.name}"
+            what = f"the row {key!r} in table {self.table} is not a {kind.__name__} of queue {self.name}"
             raise CodecError(what, table=self.table, key=key, advice="delete it") from error
 
     def leased(self, held: Sequence[ScanRow]) -> Steps[set[bytes]]:

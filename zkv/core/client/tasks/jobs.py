@@ -88,7 +88,7 @@ class TaskJobs:
         if wait_ms and at_ms is not None:
             raise InvalidRequest("at and delay_s cannot be combined")
         if not isinstance(key, str):
-            raise InvalidRequest(f"the key of a job is a str, not {type(key).__name__}")
+            raise InvalidRequest(f"the key of a job must be a str, not {type(key).__name__}")
         job_id = "" if id is None else self._options.job_id(id)
         ready_ms, has_passed = self._around.wall_ms() + wait_ms, False
         if at_ms is not None:

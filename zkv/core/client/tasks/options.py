@@ -52,7 +52,7 @@ class TaskOptions(NamedTuple):
     def job_id(self, given: str) -> str:
         """Return the id of the job that a caller means by a job's id, or by an id of its own choice."""
         if not isinstance(given, str) or not given:
-            raise InvalidRequest(f"the id of a job is a str that is not empty, not {given!r}")
+            raise InvalidRequest(f"job id must be a non-empty str, not {given!r}")
         return given if self.has_job(given) else tasks.job_id(tasks.digest_of(given), self.queue, self.tag)
 
 
@@ -74,7 +74,7 @@ def task_options(  # noqa: PLR0913 - they are the options of the decorator
     _require_text(name, "the name of a task")
     _require_text(queue, "queue")
     if "/" in queue:
-        raise InvalidRequest(f'the name of a queue has no "/", but {queue!r} has')
+        raise InvalidRequest(f'queue name {queue!r} must not contain "/"')
     if concurrency is not None and (type(concurrency) is not int or concurrency < 1):
         raise InvalidRequest(f"concurrency must be an integer of at least 1, not {concurrency!r}")
     if has_key and concurrency is None and rate is None:
@@ -107,7 +107,7 @@ def _schedule(name: str, cron: str | None, timezone: str) -> tasks.Schedule | No
     _require_text(cron, "cron")
     _require_text(timezone, "timezone")
     if next_tick_ms(cron, timezone, 0) == inf:
-        raise InvalidRequest(f"cron={cron!r} never ticks")
+        raise InvalidRequest(f"cron={cron!r} matches no date")
     return tasks.Schedule(name, cron, timezone)
 
 

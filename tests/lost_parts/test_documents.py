@@ -232,7 +232,7 @@ def test_a_large_document_without_a_piece_is_deleted(is_of_older_release, monkey
     key = next(key for key in shop.memory.keys if key.startswith(prefix_of(shop) + kind))
     shop.memory.pieces.clear()
     said = repair(shop, lose(shop, key if is_of_older_release else key + b"\0", key + b"\1"))
-    assert said[0] == "Deleted the document { _id: 7 } of shop.users: it has lost a part."
+    assert said[0] == "Deleted the document { _id: 7 } of shop.users: part of its data was lost."
     assert valid_ids(shop) == [8]
 
 

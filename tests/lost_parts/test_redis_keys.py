@@ -106,7 +106,7 @@ def test_a_sorted_set_with_one_outdated_tree_is_deleted(database):
     assert said == []
     database.rows |= {key: row for key, row in before.items() if key >= border}
     database.run(repair(loss, said))
-    assert said == ["Deleted the Redis key 'ZADD' of table redis-0: it has lost a part."]
+    assert said == ["Deleted the Redis key 'ZADD' of table redis-0: part of its data was lost."]
 
 
 @pytest.mark.parametrize(

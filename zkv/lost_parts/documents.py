@@ -215,7 +215,7 @@ class CollectionRepair:
 
     def _delete_incomplete(self, key: bytes, version: int, header: bytes) -> Steps[None]:
         if (yield from self._write(key, version, [*map(Delete, [key, *piece_keys(key, header)])])):
-            self._report(f"Deleted {document_name(self._collection.namespace, key)}: it has lost a part.")
+            self._report(f"Deleted {document_name(self._collection.namespace, key)}: part of its data was lost.")
 
     def _resolve_duplicate(self, row: ScanRow, entry: ScanRow) -> Steps[None]:
         """Delete a unique entry that names another document, or move this document away if the other needs it."""

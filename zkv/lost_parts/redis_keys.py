@@ -94,7 +94,7 @@ class _Key:
             with suppress(ConditionFailed):  # the key was renamed again
                 yield ops.put(self._prefix, self._key, table=self._table, if_absent=True)
         elif deleted := (yield from self._delete(version)):
-            report(f"Deleted {key_name(self._table, deleted)}: it has lost a part.")
+            report(f"Deleted {key_name(self._table, deleted)}: part of its data was lost.")
 
     def _is_complete(self) -> Steps[bool]:
         sums = []

@@ -33,7 +33,7 @@ def repair_table(
     names = {collection.id: collection.namespace for collection in collections}
 
     def on_deletion(key: bytes) -> None:
-        report(f"Deleted {_value_name(table.name, names, key)}: it has lost a part.")
+        report(f"Deleted {_value_name(table.name, names, key)}: part of its data was lost.")
 
     for loss in losses:
         if not loss.is_outdated:

@@ -48,7 +48,7 @@ class Kind(Enum):
     SCRUB_OVERDUE = "scrub_overdue", _WARNING, "see the reason in its log, and check its disk"
     BACKUP_OVERDUE = "backup_overdue", _WARNING, "schedule `zkv backup`, or see its log"
     BACKUP_FAILS = "backup_fails", _WARNING, "see its log, as with `journalctl -u zkv-backups`"
-    DROP_WAITS = "drop_waits", _WARNING, "start its nodes; after a loss for good, see `zkv recover drop`"
+    DROP_WAITS = "drop_waits", _WARNING, "start its nodes; if they cannot return, see `zkv recover drop`"
     TTL_UNSERVED = "ttl_unserved", _WARNING, "start a MongoDB gateway, which deletes the expired documents"
     JOBS_UNSERVED = "jobs_unserved", _WARNING, "start a worker that has the task, or see `zkv queues cancel`"
     DEAD_LETTERS = "dead_letters", _WARNING, "read their errors with `zkv queues show`, then requeue or discard them"

@@ -21,13 +21,13 @@ def shard_problems(state: ClusterState) -> Iterator[Problem]:
         yield Problem(Kind.DROP_WAITS, f"the drop of {listed('shard', dropped)} has not finished")
     for shard in needed:
         if needs_recovery(state.map, shard):
-            yield Problem(Kind.NO_LEADER, recovery_advice(state.map, shard), "see Emergencies in the manual")
+            yield Problem(Kind.NO_LEADER, recovery_advice(state.map, shard), "see docs/operate/emergencies.md")
     for line in absent_node_lines(state):
         yield Problem(Kind.FEW_COPIES, line)
     if others := set(state.under_replicated).difference(*shards_of_absent_nodes(state).values()):
         yield Problem(Kind.FEW_COPIES, f"too few copies: {listed('shard', sorted(others))}")
     for name, reason in sorted(state.coordinator.waiting_drops.items()):
-        advice = f"after a loss for good, see `zkv recover drop {name}`"
+        advice = f"if the nodes cannot return, see `zkv recover drop {name}`"
         yield Problem(Kind.DROP_WAITS, f"the drop of table {name} waits: {reason}", advice)
     names = sorted(table.name for table in state.map.tables.values() if table.replicas < 3)
     if names and len(state.map.nodes) > 1:

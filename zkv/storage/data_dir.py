@@ -336,7 +336,8 @@ def _check_owner(path: Path, owner: DirOwner, audit_log: Path | None) -> DataDir
     # The log is created before the engine. A coordinator votes before it knows its cluster.
     if missing and (identity.cluster or stored_kind(path / "rows")):
         raise CorruptionError(
-            f"the data directory {path} has lost its {missing}", advice=f"restore it, or {REJOIN_ADVICE}"
+            f"the data directory {path} has lost its {missing}",
+            advice=f"if the files were only moved, put them back; otherwise {REJOIN_ADVICE}",
         )
     return identity
 

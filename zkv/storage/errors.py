@@ -3,9 +3,9 @@
 from zkv.errors import StorageError
 
 REJOIN_ADVICE = (
-    "only if `zkv status` shows a leader for every shard while this process is down, move the data directory away, "
-    "keep it until `zkv health` succeeds, and restart: the node rejoins empty and copies its data from the other "
-    "nodes; otherwise keep the directory, and see docs/operate/emergencies.md"
+    "run `zkv status` while this process is down. If every shard has a leader, move the data directory away and "
+    "restart: the node rejoins empty and copies its data from the other nodes. Keep the old directory until "
+    "`zkv health` succeeds. If a shard lacks a leader, leave the directory in place and see docs/operate/emergencies.md"
 )
 
 

@@ -132,21 +132,21 @@ def _plan_with_leader(addresses: list[str], timeout_s: float) -> RecoveryPlan:
 def _show(plan: RecoveryPlan, omitted: list[str]) -> None:
     if plan.order is not None:
         names, nodes = ", ".join(plan.coordinator.group), ", ".join(plan.order.survivors)
-        print(f"Coordinators: {names} continue. All others are given up.")
+        print(f"Coordinators: {names} continue. All others are removed from the group.")
         for line in omitted:
             print(f"  Left out: {line}.")
         print("  If one is still starting, wait for it before you confirm, or use `zkv coordinators add` afterwards.")
         print(f"Shard map: {plan.coordinator.name} rebuilds it from version {plan.order.map_version}, with {nodes}.")
         print("  Later changes of tables, users and settings are lost.")
         if plan.order.lost:
-            print(f"Nodes: the old data of {', '.join(plan.order.lost)} is given up, also if it returns.")
+            print(f"Nodes: the old data of {', '.join(plan.order.lost)} will not be used, even if it returns.")
     for source in plan.shards:
         table = plan.map.tables[source.info.table].name
         print(f"Shard {source.info.shard} of table {table} continues on {source.node}: {_loss_of(source)}.")
     for info in plan.without_copy:
         print(f"Shard {info.shard} of table {plan.map.tables[info.table].name} has no usable copy on a running node.")
         if plan.order is not None and any(voter.node in plan.order.lost for voter in info.membership.voters):
-            print("  The recovery gives up its copies too. If their nodes can return, start them first.")
+            print("  Its copies cannot be used after the recovery. If their nodes can return, start them first.")
 
 
 def _loss_of(source: ShardSource) -> str:
@@ -162,7 +162,7 @@ def _finish(client: zkv.Client, plan: RecoveryPlan) -> None:
     finish(client, [Loss(info.table, info.start, info.end, is_outdated=True) for info in recovered])
     if plan.without_copy:
         tables = ", ".join(sorted({plan.map.tables[info.table].name for info in plan.without_copy}))
-        advice = "start those of their nodes that were not given up, or drop them by docs/operate/emergencies.md"
+        advice = "start their nodes unless the recovery excluded them, or drop the tables (docs/operate/emergencies.md)"
         raise NotPossible(f"these tables have shards without a usable copy: {tables}", advice=advice)
     if plan.unrepaired:
         commands = ", ".join(f"`zkv recover shard {one.info.shard} --from {one.node}`" for one in plan.unrepaired)

@@ -142,7 +142,7 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
         waited_ms = now_ms - pending.since_ms
         if table.table in self._closings.tables():
             reason = self._closings.wait_reason(table.table) if waited_ms >= REPORTED_WAIT_MS else ""
-            what = f"table {table.name} is being dropped in the background, and that waits: {reason}"
+            what = f"table {table.name} is being dropped in the background, but must wait: {reason}"
             return AdminError(request.id, "Unavailable", what, EFFECT_UNKNOWN) if reason else None
         if awaited := self._deletions.awaited_nodes(table.table):
             what = (

@@ -131,7 +131,8 @@ class CoordinatorPeers:
         elif now_ms - self._leader_seen_ms >= NO_LEADER_MS:
             active = self.active_incarnations(now_ms)
             silent = [name for name in self.addresses(wanted) if name not in active]
-            missing = f"no answer from {', '.join(silent)}" if silent else "too few have data, or --group differs"
+            no_quorum = "too few members still have their data, or their --group options differ"
+            missing = f"no answer from {', '.join(silent)}" if silent else no_quorum
             has_formed = wanted or any(hello.replica for hello in self.known.values())
             advice = RECOVERY_ADVICE if has_formed else "a new group forms once all its members run"
             self._log(self.info.name, f"no coordinator leads the group: {missing}; {advice}")

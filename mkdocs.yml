@@ -1,6 +1,6 @@
 # The site of the manual: `bin/docs`.
 site_name: zkv
-site_description: One durable store for a Python application's documents, tasks and cache
+site_description: zkv is a sharded, replicated key-value store over ZeroMQ, with documents, tasks and a cache for Python applications.
 site_dir: build/site
 use_directory_urls: false
 
@@ -67,6 +67,7 @@ nav:
       - guides/http.md
   - Operate:
       - operate/deploy.md
+      - operate/checklist.md
       - operate/processes.md
       - operate/networks.md
       - operate/kubernetes.md
@@ -84,6 +85,7 @@ nav:
       - operate/point-in-time.md
       - operate/import.md
       - operate/upgrade.md
+      - operate/troubleshooting.md
       - operate/emergencies.md
       - operate/total-loss.md
       - operate/performance.md

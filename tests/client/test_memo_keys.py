@@ -106,7 +106,7 @@ def test_argument_without_a_stable_key_is_refused() -> None:
     cycle: list[object] = []
     cycle.append(cycle)
     for value in (object(), [Point(object())], Point, page, iter([]), cycle):
-        with pytest.raises(zkv.InvalidRequest, match="argument item of page has no stable key"):
+        with pytest.raises(zkv.InvalidRequest, match="argument item of page cannot be part of a cache key"):
             key(value)
 
 

@@ -37,7 +37,7 @@ def refused(addresses: Iterable[str]) -> list[str]:
 def require(addresses: Iterable[str]) -> None:
     """Raise InvalidRequest if the running test may not use one of the addresses."""
     if others := ",".join(refused(addresses)):
-        what = f"this test uses zkv's fixtures, and {others} is not a cluster of the tests"
+        what = f"this test uses zkv's fixtures, but connects to {others}, which the tests did not start"
         marker = f'@pytest.mark.zkv_allow("{others}")'
         raise InvalidRequest(what, advice=f"give no address and leave ZKV_ADDRESS unchanged, or add {marker}")
 

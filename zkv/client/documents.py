@@ -114,7 +114,7 @@ class Scope(NamedTuple, Generic[A]):
     def require_no_transaction(self) -> None:
         """Raise DocumentError if this is the scope of a transaction."""
         if self.buffer is not None:
-            raise DocumentError("a transaction cannot have another one within it", Code.IllegalOperation)
+            raise DocumentError("transactions cannot be nested", Code.IllegalOperation)
 
 
 def require_kind(txn: object, kind: type) -> None:

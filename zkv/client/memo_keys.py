@@ -96,7 +96,7 @@ class CallKeys:
     def require_parameter(self, parameter: str, option: str) -> None:
         """Raise InvalidRequest, which names `option`, unless this parameter has one value and is part of the key."""
         if self._parameter(parameter, option).kind in VARIADIC or parameter in self._ignored:
-            what = f"{option} names the parameter {parameter} of {self.name}, which is ignored or has several values"
+            what = f"{option} cannot use the parameter {parameter} of {self.name}: it is ignored, *args or **kwargs"
             raise InvalidRequest(what, advice="name another parameter")
 
     def values_of(self, parameter: str, args: tuple[object, ...], kwargs: _Named) -> list[Any]:
@@ -118,7 +118,7 @@ class CallKeys:
 
     def _parameter(self, name: object, option: str) -> Parameter:
         if not isinstance(name, str) or name not in self._parameters:
-            what = f"{option} names {name!r}, which is no parameter of {self.name}"
+            what = f"{option} names {name!r}, which is not a parameter of {self.name}"
             raise InvalidRequest(what, advice=f"its parameters are ({', '.join(self._parameters)})")
         return self._parameters[name]
 
@@ -178,7 +178,7 @@ class CallKeys:
         try:
             return written(value)
         except (TypeError, RecursionError) as error:
-            what = f"the argument {name} of {self.name} has no stable key: {error}"
+            what = f"the argument {name} of {self.name} cannot be part of a cache key: {error}"
             advice = "pass a value that identifies it, such as its id, or `ignore` it if no result depends on it"
             raise InvalidRequest(what, advice=advice) from None
 

@@ -28,7 +28,7 @@ def function_name(function: Any) -> tuple[str, str]:
     function = without_caches(function)
     inner = inspect.unwrap(function, stop=inspect.ismethod)
     if not inspect.isfunction(inner) or inner.__name__ == "<lambda>" or inner.__closure__:
-        raise _refusal(function, "it is a closure, a lambda, or no plain function")
+        raise _refusal(function, "it is a closure, a lambda, or not a plain function")
     name = full_name(inner)
     if _owns_name(function, inner):
         _reserve(name, function, inner)
@@ -126,5 +126,5 @@ def _place(function: FunctionType) -> str:
 
 
 def _refusal(function: object, reason: str) -> InvalidRequest:
-    what = f"{function!r} has no name that identifies it: {reason}"
-    return InvalidRequest(what, advice="give memoize a `name` that only functions with the same results have")
+    what = f"cannot derive a unique cache key for {function!r}: {reason}"
+    return InvalidRequest(what, advice="give memoize a `name` that is unique to this function and its state")

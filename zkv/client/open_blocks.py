@@ -31,5 +31,5 @@ class TransactionBlock:
 def require_no_transaction(caller: Hashable) -> None:
     """Raise InvalidRequest if the thread or task is inside the block of a transaction."""
     if caller in _depths():
-        what = "the block of a job cannot begin inside a transaction, which would commit the writes of a failed attempt"
+        what = "`with job:` cannot begin inside a transaction, which would commit the writes of a failed attempt"
         raise InvalidRequest(what, advice="begin the transaction inside `with job:`")

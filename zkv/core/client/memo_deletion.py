@@ -39,7 +39,7 @@ def drop_results(table: str, prefix: bytes, is_wanted: IsWanted, attempts: int =
         if (yield from _drop_at_once(table, prefix, is_wanted)):
             return
         yield Pause(attempt * _PAUSE_S)
-    what = "other callers have stored cached results during each attempt to drop them all, so some can be outdated"
+    what = "stale results may remain, because other callers stored results during each attempt to clear the cache"
     raise Conflict(what, advice="try again", effect="unknown")
 
 
@@ -53,7 +53,7 @@ def _drop_by_pages(table: str, prefix: bytes, is_wanted: IsWanted) -> Steps[None
     while (request := scan.next_request()) is not None:
         page = yield from result_of(request)
         if page.partitioner != Partitioner.RANGE:
-            what = f"a scan of the hash table {table} could miss a result that is derived from an outdated one"
+            what = f"invalidate_all needs `group` on the hash table {table}, where a scan could miss a stale result"
             raise InvalidRequest(what, advice="give memoize `group=True`, or use an app or a range table")
         scan.add_page(page)
         if keys := [key for key, _, value in page.rows if is_wanted(key, value)]:

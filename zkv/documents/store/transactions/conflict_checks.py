@@ -215,7 +215,7 @@ class Reads:
             if self.ranges or absent:
                 yield from self.commit(lambda: [*self.ranges, *absent])
         except DocumentTooLarge as error:
-            raise Conflict("the transaction has read too much to check it beside other writes") from error
+            raise Conflict("the transaction read too much data to be checked against concurrent writes") from error
         yield from one_by_one(_version_reads(rows, Replies()))
 
 

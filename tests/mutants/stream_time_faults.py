@@ -25,8 +25,8 @@ FAULTS = (
         "96",
         "a stream returns a later event before those of a transaction",
         _PAGE,
-        "machine.transactions.writers_in(start, end)",
-        "()",
+        "        resolved = machine.transactions.before_all(machine.transactions.writers_in(start, end), closed)",
+        "        resolved = closed",
     ),
     _fault(
         "resolved time passes a proposed write",

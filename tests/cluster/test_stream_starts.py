@@ -50,6 +50,28 @@ def test_single_gateway_repeats_none_of_its_writes_before_a_ping(cluster, shop):
         assert first_id(shop.orders, later) == "of the app"
 
 
+@pytest.mark.parametrize("way", ["drop", "drop and insert", "rename", "replace"])
+def test_single_gateway_knows_that_its_drop_was_before_a_ping(cluster, shop, way):
+    watched, other = shop[way], shop[f"other of {way}"]
+    shop.watch().close()
+    app = zkv.App("shop", target(cluster), timeout_s=30)
+    with app.client:
+        app.collection(way).insert_one({"_id": "old"})
+    if way == "replace":
+        other.insert_one({"_id": "old"})
+        other.rename(way, dropTarget=True)
+    elif way == "rename":
+        watched.rename(other.name)
+    else:
+        watched.drop()
+    if way != "drop":
+        watched.insert_one({"_id": "before"})
+    reply = shop.command("ping")
+    watched.insert_one({"_id": "after"})
+    for time in (reply["operationTime"], reply["$clusterTime"]["clusterTime"]):
+        assert first_id(watched, time) == "after"
+
+
 def test_restore_refuses_earlier_times_and_continues_after_them(cluster, shop, tmp_path):
     options = [str(tmp_path / "backup"), "--table=documents", "--address", cluster.address, "--keys", str(cluster.keys)]
     shop.stock.insert_one({"_id": "saved"})

@@ -123,12 +123,12 @@ def test_a_stream_just_after_an_event_has_the_rest_of_its_command_in_other_bucke
 @pytest.mark.parametrize(
     ("command", "watched", "is_refused"),
     [
-        ({"drop": "people"}, "people", False),
+        ({"drop": "people"}, "people", True),
         ({"drop": "pets"}, "people", False),
         ({"drop": "people"}, 1, False),
         ({"dropDatabase": 1}, 1, True),
-        ({"renameCollection": "shop.people", "to": "shop.new", "$db": "admin"}, "people", False),
-        ({"renameCollection": "shop.people", "to": "shop.new", "$db": "admin"}, "new", False),
+        ({"renameCollection": "shop.people", "to": "shop.new", "$db": "admin"}, "people", True),
+        ({"renameCollection": "shop.people", "to": "shop.new", "$db": "admin"}, "new", True),
     ],
 )
 @pytest.mark.slow
@@ -137,6 +137,7 @@ def test_a_stream_at_the_time_of_a_read_does_not_end_with_what_the_read_has_seen
 ) -> None:
     shop.insert("shop.pets", {"_id": 0})
     shop.ok("admin", {"aggregate": 1, "pipeline": [{"$changeStream": {}}], "cursor": {}})
+    shop.gateways[0].replica_set.has_others = True
     shop.ok("admin", command)
     shop.ok("admin", insert(1))
     read = shop.ok("admin", {"find": "people"})
@@ -292,3 +293,41 @@ def test_a_stream_at_the_time_of_a_ping_has_a_write_of_a_shard_that_lags(shop, m
         shop.ok("admin", insert(1))
     for time in (ping["operationTime"], ping["$clusterTime"]["clusterTime"]):
         assert watch(shop, startAtOperationTime=time) == [1]
+
+
+def replace_people(shop: Secured, way: str) -> None:
+    if way == "replace":
+        shop.ok("admin", {"renameCollection": "shop.pets", "to": "shop.people", "dropTarget": True, "$db": "admin"})
+    elif way == "rename":
+        shop.ok("admin", {"renameCollection": "shop.people", "to": "shop.new", "$db": "admin"})
+    else:
+        shop.ok("admin", {"drop": "people"})
+    shop.ok("admin", insert(1))
+
+
+@pytest.mark.parametrize("way", ["drop", "rename", "replace"])
+@pytest.mark.parametrize("has_others", [False, True])
+def test_no_stream_from_a_ping_passes_a_later_drop_in_a_shard_that_lags(shop, monkeypatch, has_others, way):
+    shop.insert("shop.pets", {"_id": 0})
+    shop.gateways[0].replica_set.has_others = has_others
+    lagging = (commit_time_after(later_by(start, ms), 2) for start in [shop.seen.highest] for ms in range(1, 900))
+    shop.seen.note(later_by(shop.seen.highest, 900))
+    ping = shop.ok("admin", {"ping": 1})
+    with monkeypatch.context() as patch:
+        patch.setattr("tests.documents.store.memory_times.commit_time_after", lambda *_: next(lagging))
+        replace_people(shop, way)
+    for time in (ping["operationTime"], ping["$clusterTime"]["clusterTime"]):
+        stage = {"$changeStream": {"startAtOperationTime": time}}
+        reply = shop.run("admin", {"aggregate": "people", "pipeline": [stage], "cursor": {}})
+        assert reply.get("code") == Code.ChangeStreamHistoryLost
+
+
+@pytest.mark.parametrize("has_others", [False, True])
+def test_a_stream_from_a_ping_begins_in_a_new_collection_long_after_a_drop(shop, monkeypatch, has_others):
+    shop.gateways[0].replica_set.has_others, wall_s = has_others, machine.wall_s
+    shop.ok("admin", {"drop": "people"})
+    monkeypatch.setattr(machine, "wall_s", lambda: wall_s() + 10)
+    shop.ok("admin", {"create": "people"})
+    time = shop.ok("admin", {"ping": 1})["operationTime"]
+    shop.ok("admin", insert(2))
+    assert watch(shop, startAtOperationTime=time) == [2]

@@ -7,7 +7,7 @@ earlier commits. A commit has one time in all shards, so the stream has it whole
 from contextlib import suppress
 from typing import Final
 
-from zkv.core.client.changefeeds.changefeed import ChangeBatch
+from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch
 from zkv.core.client.changefeeds.cursor import decode_cursor
 from zkv.core.client.steps import TimeLimited, Unawaited
 from zkv.core.commit_times import LATE_MS, later_by
@@ -31,7 +31,7 @@ from zkv.documents.store.changes.cluster_time import (
     marked,
     time_after,
 )
-from zkv.documents.store.changes.collection_event_notes import name_at
+from zkv.documents.store.changes.collection_event_notes import gate_in, name_at
 from zkv.documents.store.changes.feed import RowFeed, feed_after, position_at, present_position
 from zkv.documents.store.changes.reused_names import watch_row
 from zkv.documents.store.layout import requests
@@ -70,7 +70,7 @@ def start_at(state: StoreState, scope: Scope, time: int) -> Steps[ResumeToken]:
         raise history_lost(
             "this time says only when an event, a batch or a retry's outcome was read; use a resume token"
         )
-    sought = None if (yield from is_stamp(time)) else (yield from _seek_name(scope, time, present))
+    sought = None if (yield from is_stamp(time)) else (yield from _seek_name(state, scope, time, present))
     if token := sought or (yield from start_at_checkpoint(scope, time)):
         return token
     raise history_lost(
@@ -84,22 +84,36 @@ def unclear_name(scope: Scope) -> DocumentError:
     return history_lost(f"{scope} was dropped or renamed around that time; open the stream, then read")
 
 
-def after_own_commits(state: StoreState, token: ResumeToken, time: int) -> Steps[ResumeToken]:
-    """Move a token that lies before the `time` of a reply to the first commit that may have followed that reply."""
+def after_own_commits(state: StoreState, scope: Scope, token: ResumeToken, time: int) -> Steps[ResumeToken]:
+    """Move a token that lies before the `time` of a reply to the first commit that may have followed that reply.
+
+    If the gateway had dropped or renamed the watched collection by then, no earlier commit concerns the stream.
+    """
     earlier = state.catalogue.clock.own_commits.before(time) if 0 < token.time < time else None
     if not earlier:
         return token
     feed, end_ms = feed_after(token.prefix, token.cursor), state.environment().now_ms + _RESOLVE_MS
-    first = max(token.time, marked(time, OF_READ))
+    since, last = token.time, max(token.time, marked(time, OF_READ))
+    unknown = [last]  # the times from `since` on of the commits that may have followed the reply
+    seeks_drop = bool(scope.collection) and not token.prefix
     with suppress(HistoryGone):  # the stream reports it
         while state.environment().now_ms < end_ms:
-            batch: ChangeBatch = yield TimeLimited(feed.next_request(until=first), _RESOLVE_MS / 1_000)
+            batch: ChangeBatch = yield TimeLimited(feed.next_request(until=last), _RESOLVE_MS / 1_000)
             changes = [one for one in each(batch.changes) if not app_of(one.key)]
             if lacks_times(feed, changes):
                 break
-            first = min([first, *[one.time for one in changes if one.time >= token.time and one.time not in earlier]])
-            if feed.resolved >= first:
-                return token._replace(time=first)
+            for change in each(changes):
+                if change.time not in earlier:
+                    unknown.append(change.time)
+                elif seeks_drop and change.time < last and name_at(since, change) == scope.namespace:
+                    since = time_after(change.time)
+            unknown = [one for one in unknown if one >= since]
+            first = min(unknown)
+            token = token._replace(time=first if feed.resolved >= first else since)
+            if not seeks_drop:
+                last = first
+            if feed.resolved >= last:
+                break
     return token
 
 
@@ -121,12 +135,12 @@ def _watched_key(scope: Scope) -> bytes:
     return CATALOGUE_WATCHED + "\0".join(scope).encode() + b"\0"
 
 
-def _seek_name(scope: Scope, time: int, present: Collection | None) -> Steps[ResumeToken | None]:
+def _seek_name(state: StoreState, scope: Scope, time: int, present: Collection | None) -> Steps[ResumeToken | None]:
     """Seek in the collection that had the watched name at this time, or else in the whole table."""
-    if present is not None and (token := (yield from _seek_collection(scope, present.id, time, present))):
+    if present is not None and (token := (yield from _seek_collection(state, scope, present.id, time, present))):
         return token
     for key, _, _ in (yield from rows_with_prefix(_watched_key(scope))) if scope.collection else ():
-        if token := (yield from _seek_collection(scope, key[-COLLECTION_ID_BYTES:], time, None)):
+        if token := (yield from _seek_collection(state, scope, key[-COLLECTION_ID_BYTES:], time, None)):
             return token
     return (yield from _seek(scope, b"", time))
 
@@ -154,10 +168,13 @@ def _seek(scope: Scope, prefix: bytes, time: int) -> Steps[ResumeToken | None]:
     return ResumeToken(batch.cursor, prefix, str(scope), time=max(first, time_after(feed.kept_after)))
 
 
-def _seek_collection(scope: Scope, prefix: bytes, time: int, present: Collection | None) -> Steps[ResumeToken | None]:
+def _seek_collection(
+    state: StoreState, scope: Scope, prefix: bytes, time: int, present: Collection | None
+) -> Steps[ResumeToken | None]:
     """As `_seek`, but also None unless this collection had the watched name then. Pass `present` if it has it now.
 
     Each change of the name writes the index row. If that row can be later than the time, the changes show the name.
+    Raises DocumentError if an inexact time leaves open which collection had the name.
     """
     token = yield from _seek(scope, prefix, time)
     if token is None:
@@ -167,12 +184,49 @@ def _seek_collection(scope: Scope, prefix: bytes, time: int, present: Collection
     ranges = decode_cursor(token.cursor)[1]
     if present is not None and position_of(present.versions[0] + 1) <= position_at(ranges, present.roots[0] + INDEXES):
         return token
-    feed, end = RowFeed(prefix, token.cursor), (yield from present_position(prefix))
     try:
-        while (batch := (yield from feed.batch_before(end))) is not None:
-            names = [name for change in each(batch.changes) if (name := name_at(time, change)) is not None]
-            if names:
-                return token if scope.has(names[0]) else None
+        gain, name = yield from _names_around(token, time)
+        had_name = present is not None if name is None else scope.has(name)
+        if not had_name:
+            return None
+        if gain is not None and (yield from _may_end_stream(state, scope, gain, time)):
+            raise unclear_name(scope)
     except HistoryGone:
         return None
-    return token if present is not None else None
+    return token
+
+
+def _names_around(token: ResumeToken, time: int) -> Steps[tuple[Change | None, Namespace | None]]:
+    """Search the creation, renames and drop of the token's collection. Raises HistoryGone.
+
+    Returns the last of them between the token and `time`, and the name at `time` if a later one shows it.
+    """
+    last: Change | None = None
+    feed, end = RowFeed(token.prefix, token.cursor), (yield from present_position(token.prefix))
+    while (batch := (yield from feed.batch_before(end))) is not None:
+        for change in each(batch.changes):
+            if (name := name_at(time, change)) is not None:
+                return last, name
+            if name_at(token.time if last is None else last.time, change) is not None:
+                last = change
+    return last, None
+
+
+def _may_end_stream(state: StoreState, scope: Scope, gain: Change, time: int) -> Steps[bool]:
+    """Whether a drop or rename may have followed the reply with this inexact time, although its own time is earlier.
+
+    `gain` has given the watched name to a collection. If it is a creation, the name's previous collection decides.
+    """
+    earlier = state.catalogue.clock.own_commits.before(time)
+    if gain.time in earlier:
+        return False
+    if name_at(gain.time, gain) is not None:  # a rename
+        return True
+    gate = gate_in(gain.key, gain.stored)
+    if gate is None or not gate.after:
+        return False
+    former = yield from _seek(scope, gate.after[0][:COLLECTION_ID_BYTES], time)
+    if former is None:
+        return True
+    loss, _ = yield from _names_around(former, time)
+    return loss is not None and loss.time not in earlier

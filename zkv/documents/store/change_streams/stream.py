@@ -356,7 +356,7 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
         yield from register_stream(state, scope, prefix)
     else:
         if isinstance(start, int):
-            start = yield from after_own_commits(state, (yield from start_at(state, scope, start)), start)
+            start = yield from after_own_commits(state, scope, (yield from start_at(state, scope, start)), start)
             yield from register_stream(state, scope, start.prefix)
         is_limited = start.prefix and not state.catalogue.authority.may(Right.READ, ALL_DOCUMENTS)
         if is_limited and not (yield from _present(state, start.prefix, scope.namespace))[0]:

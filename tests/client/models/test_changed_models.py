@@ -232,7 +232,7 @@ def test_model_with_extras_decides_about_them() -> None:
     things.replace_one({}, Open(a=1))
     assert things.raw.find_one() == {"_id": 0, "n": 1, "a": 1}
     assert holding(Closed, {"of_other_model": 1}).replace_one({}, Closed(n=2)).modified_count == 1
-    with pytest.raises(zkv.DocumentError, match="no valid Closed"):
+    with pytest.raises(zkv.DocumentError, match="an invalid Closed"):
         holding(Closed, {"n": 1, "of_new_release": 1}).replace_one({}, Closed(n=2))
 
 

@@ -70,7 +70,7 @@ def test_codec_options_decide_the_values(app: zkv.App) -> None:
     ("function", "text"),
     [
         (lambda pet: pet["name"], "KeyError: 'name'"),
-        (lambda pet: pet | {"name": "Tom"}, "returns nothing"),
+        (lambda pet: pet | {"name": "Tom"}, "return nothing"),
         (lambda pet: pet.update(name=object()), "BSON has no type for document.name"),
     ],
 )

@@ -197,7 +197,7 @@ def test_update_must_leave_a_model_that_is_read_as_stored(db: zkv.Database, upda
     users.insert_one(ada)
     for method in (users.update_one, users.update_many, users.find_one_and_update):
         for query in ({"id": ID}, {"email": "a"}):
-            with pytest.raises(zkv.DocumentError, match="no valid User") as caught:
+            with pytest.raises(zkv.DocumentError, match="an invalid User") as caught:
                 method(query, update)
             assert (caught.value.code, caught.value.effect) == (121, "none")
     assert users.find_one() == ada
@@ -218,7 +218,7 @@ def test_reads_validate_also_a_nested_model_of_another_library(db: zkv.Database)
 
     db.things.insert_one({"_id": 1, "stock": {"count": -1}})
     for model in models(stock=Stock) + models(stock=dict[str, NonNegativeInt]):
-        with pytest.raises(zkv.CodecError, match=r"shop\.things: the document 1 is no valid.*greater than"):
+        with pytest.raises(zkv.CodecError, match=r"shop\.things: the document 1 is not a valid.*greater than"):
             db.collection("things", model).find().to_list()
 
 
@@ -307,7 +307,7 @@ def test_find_one_by_id_takes_one_request_and_validates_its_model(id: Any) -> No
     assert counters.find_one({"id": id}) == model(id=id)
     assert shop.requests_of(lambda: counters.find_one({"id": id})) == 1
     counters.raw.update_one({}, {"$set": {"n": "many"}})
-    with pytest.raises(zkv.CodecError, match="is no valid Counter"):
+    with pytest.raises(zkv.CodecError, match="is not a valid Counter"):
         counters.find_one({"id": id})
     database(shop).counters.drop()
     assert counters.find_one({"id": id}) is None

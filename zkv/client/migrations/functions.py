@@ -34,7 +34,7 @@ def migration_of(
             document = types.returned(before) if types.has_options else _loaded(before, Values(times))
             result = function(document)
             if result is not None and result is not document:
-                raise TypeError("a migration changes its argument, and returns nothing")
+                raise TypeError("a migration must change its argument in place, and return nothing")
             return stored(document, "document")
         except NotBrief:
             raise

@@ -35,7 +35,7 @@ class DeclaredIndexes:
 
     def __init__(self, mapping: ModelMapping[Any], indexes: Indexes) -> None:
         if not isinstance(indexes, list | tuple) or not all(isinstance(one, Index | str) for one in indexes):
-            raise InvalidRequest('indexes is a list such as ["name", zkv.Index("email", unique=True)]')
+            raise InvalidRequest('indexes must be a list such as ["name", zkv.Index("email", unique=True)]')
         self._mapping = mapping
         self._indexes = [Index(one) if isinstance(one, str) else one for one in indexes]
         self.is_empty = not indexes

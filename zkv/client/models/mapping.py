@@ -36,9 +36,11 @@ class ModelMapping(Generic[M]):
 
     def __init__(self, model: type[M], times: Times, collection: str) -> None:
         if not is_model(model) or is_root_model(model):
-            raise InvalidRequest(f"a model is a pydantic model with fields, a dataclass or a Struct, not {model!r}")
+            raise InvalidRequest(
+                f"a model must be a pydantic model with fields, a dataclass or a Struct, not {model!r}"
+            )
         if times not in get_args(Times):
-            raise InvalidRequest(f'times is "exact", "utc" or "naive", not {times!r}')
+            raise InvalidRequest(f'times must be "exact", "utc" or "naive", not {times!r}')
         self.model = model
         self.times: Times = times
         self.read_times: Times = "utc" if times == "exact" else times  # a time that was read from text has any zone
@@ -136,7 +138,7 @@ class ModelMapping(Generic[M]):
         except ZkvError:
             raise
         except Exception as error:
-            what = f"the document {shown(document.get('_id'))} is no valid {self.model.__name__}"
+            what = f"the document {shown(document.get('_id'))} is not a valid {self.model.__name__}"
             advice = "give new fields a default, or correct it through the collection's `raw`"
             raise self._refusal(error, what, advice, effect) from error
 
@@ -179,7 +181,7 @@ class ModelMapping(Generic[M]):
         except (ZkvError, NotBrief):  # from the meter of the operation
             raise
         except Exception as error:
-            what = f"the write would leave no valid {self.model.__name__} in {self._collection}: {error}"
+            what = f"the write would leave an invalid {self.model.__name__} in {self._collection}: {error}"
             raise DocumentError(what, Code.DocumentValidationFailure) from error
 
     def _require_kept(self, before: Document | None, after: Document) -> None:

@@ -81,7 +81,7 @@ class Translation:
     def update(self, update: Spec, upserted: Document | None) -> Document:
         """Translate an update. `upserted` is the translated filter of an upsert, which also stores the defaults."""
         if not isinstance(update, Mapping) or not update or not all(name.startswith("$") for name in update):
-            raise Refused("an update is a dict of $ operators", f"use replace_one; for a pipeline, {_USE_RAW}")
+            raise Refused("an update must be a dict of $ operators", f"use replace_one; for a pipeline, {_USE_RAW}")
         stored: Document = {operator: {} for operator in update}
         for operator, changes in update.items():
             for name, value in _items(changes):
@@ -208,7 +208,7 @@ def _items(given: object) -> list[tuple[str, Any]]:
 
 def _add(stored: Document, name: str, value: Any) -> None:
     if name in stored:
-        raise Refused(f"two of its parts mean `{name}`", "name it once, or join conditions with $and")
+        raise Refused(f"two of its keys refer to the field `{name}`", "name it once, or join conditions with $and")
     stored[name] = value
 
 

@@ -167,7 +167,7 @@ class Merge:
             ]
         for at in unclear:
             if names := sorted(self._undeclared(stored[at], shown[at], shape)):
-                what = f"item {at} of a list has the undeclared field `{names[0]}`, whose new place is unclear"
+                what = f"list item {at} has the undeclared field `{names[0]}`, but no clear match in the new list"
                 raise Refused(what, "change the list with update_one, or give the model of its items a field `id`")
         return pairs
 

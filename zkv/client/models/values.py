@@ -253,7 +253,7 @@ def parsed(value: Any, shape: Shape, place: str) -> Any:
         if type(value) is str and _is_url(kind):
             return kind(value)
     except (ValueError, DecimalException, InvalidId):
-        raise Refused(f"the text for {place} is no {kind.__name__}", "correct the value") from None
+        raise Refused(f"the text for {place} is not a valid {kind.__name__}", "correct the value") from None
     return value
 
 

@@ -1,4 +1,4 @@
-"""A sharded, replicated, durable key-value store over ZeroMQ.
+"""zkv is a sharded, replicated key-value store over ZeroMQ, with documents, tasks and a cache for Python applications.
 
 client = zkv.connect("127.0.0.1:7400")
 client.put("greeting", "hello")

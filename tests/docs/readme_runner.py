@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
@@ -22,6 +23,7 @@ from zkv.lab.chaos import isolation
 README = ROOT / "README.md"
 ACTIVATE = ". .venv/bin/activate"
 _WITHIN_S = 120
+_VARYING_NUMBER = re.compile(r"~[\d.]+")
 
 
 def command_of(start: str) -> str:
@@ -44,14 +46,22 @@ def until_ctrl_c(code: str) -> Iterator[Path]:
     assert "Traceback" not in path.read_text()
 
 
+def has_its_share(shell: Shell, explain_node: str) -> bool:
+    printed = shell.run(explain_node, must_succeed=True)
+    [(replicas, share)] = re.findall(r"it has (\d+) replicas.*\nits fair share by weight is ([\d.]+)", printed)
+    return int(replicas) >= 0.8 * float(share)  # the balancer tolerates a small difference in each table
+
+
 def run_blocks(shell: Shell) -> None:
     assert f"`{ACTIVATE}`" in prose_of(README)
     shell.run(ACTIVATE, must_succeed=True)
     for block in blocks_of(README):
         for command, shown in block.steps():
+            if command.startswith("zkv explain node"):
+                wait_until(partial(has_its_share, shell, command), "the new node has its share", within_s=_WITHIN_S)
             printed = shell.run(command, must_succeed=True)
             sys.stdout.write(f"$ {command}\n{printed}")
-            assert is_shown(printed, shown), f"the README shows:\n{shown}"
+            assert is_shown(printed, _VARYING_NUMBER.sub("...", shown)), f"the README shows:\n{shown}"
         if block.file_name:
             Path(block.file_name).write_text(block.code)
         elif block.language == "python":
@@ -80,13 +90,15 @@ def main(directory: Path) -> int:
     os.chdir(directory)
     signal.signal(signal.SIGINT, signal.default_int_handler)  # children would inherit an ignored signal
     shell, is_clone = Shell(directory), Path("Procfile").exists()
-    with until_ctrl_c(
-        f"exec {command_of('bin/up')}" if is_clone else f"{ACTIVATE}; exec {command_of('zkv up')}"
-    ) as log:
+    up = f"exec {command_of('bin/up')}" if is_clone else f"{ACTIVATE}; exec {command_of('zkv up')}"
+    with until_ctrl_c(up) as log:
         wait_until(lambda: "Press Ctrl-C" in log.read_text(), "the cluster serves", within_s=_WITHIN_S)
         run_blocks(shell)
     if is_clone:
         run_procfile(shell)
+    with until_ctrl_c(up) as log:
+        wait_until(lambda: "Press Ctrl-C" in log.read_text(), "the cluster serves again", within_s=_WITHIN_S)
+        assert shell.run("zkv get city", must_succeed=True).strip() == "Madrid"
     return 0
 
 

@@ -225,7 +225,8 @@ def _app_of_line(arguments: list[str]) -> typer.Typer:
 
 def _empty_app() -> typer.Typer:
     app = typer.Typer(
-        help="""A sharded, replicated, durable key-value store over ZeroMQ.
+        help="""\
+    zkv is a sharded, replicated key-value store over ZeroMQ, with documents, tasks and a cache for Python applications.
 
     Exit codes: 0 success, 1 rejected or failed, 2 wrong usage, 3 no such key, 4 unavailable or timed out.
     Example: zkv put greeting hello && zkv get greeting""",

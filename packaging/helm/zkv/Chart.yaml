@@ -1,6 +1,6 @@
 apiVersion: v2
 name: zkv
-description: A sharded, replicated, durable store with gateways for HTTP, Redis and MongoDB clients
+description: zkv is a sharded, replicated key-value store over ZeroMQ, with documents, tasks and a cache for Python applications.
 type: application
 version: 0.7.0
 appVersion: "0.7.0"

@@ -6,7 +6,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 import weakref
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -20,6 +19,7 @@ import zkv
 from tests.client.fake_server import FakeServer
 from tests.core.client.fake_shards import REPLY_LOST
 from zkv.client.future import ResultFuture
+from zkv.client.io_thread import IoThread
 from zkv.core.client import operations as ops
 from zkv.core.client.request import READ, KeyRequest
 from zkv.core.protocol.messages import MapAnswer, Welcome
@@ -63,12 +63,24 @@ def test_requests_of_many_threads_share_messages(server: FakeServer, client: zkv
 def test_unreachable_addresses_are_named_in_error(server: FakeServer) -> None:
     with ClaimedPorts(2) as claimed:
         addresses = [f"127.0.0.1:{port}" for port in claimed.ports]
-        began = time.monotonic()
         with pytest.raises(zkv.Unavailable) as error:
             zkv.connect(*addresses, timeout_s=0.5)
-    assert time.monotonic() - began < 2
     assert all(address in str(error.value) for address in addresses)
     assert error.value.effect == "none"
+
+
+@pytest.mark.interpreted
+def test_connect_has_one_deadline_for_all_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
+    timeouts_ms, ask = [], IoThread.ask
+
+    def record(io: IoThread, request: Any, deadline_ms: int, now_ms: int) -> Any:
+        timeouts_ms.append(deadline_ms - now_ms)
+        return ask(io, request, deadline_ms, now_ms)
+
+    monkeypatch.setattr(IoThread, "ask", record)
+    with ClaimedPorts(2) as claimed, pytest.raises(zkv.Unavailable):
+        zkv.connect(*[f"127.0.0.1:{port}" for port in claimed.ports], timeout_s=0.05)
+    assert timeouts_ms == [50]
 
 
 def test_one_reachable_address_is_enough(server: FakeServer) -> None:

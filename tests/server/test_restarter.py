@@ -7,6 +7,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -20,14 +21,20 @@ pytestmark = pytest.mark.timing
 WITHIN_S = 20.0
 # The child appends its pid to a file and then runs the code of the test.
 CHILD = "import os, sys, time, signal; open(sys.argv[1], 'a').write(f'{os.getpid()}\\n'); "
+AS_MODULE = ("-m", "zkv.server.restarter")
+WITH_LONG_PAUSE = (
+    "-c",
+    "import sys; from zkv.server import restarter;"
+    "restarter.PAUSE_S_MIN = 3_600.0; sys.exit(restarter.main(sys.argv[1:]))",
+)
 
 
 class Restarted:
     """A restarter under test, and the pids of its children so far."""
 
-    def __init__(self, folder: Path, then: str) -> None:
+    def __init__(self, folder: Path, then: str, program: tuple[str, str] = AS_MODULE) -> None:
         self.pids_file = folder / "pids"
-        command = [sys.executable, "-m", "zkv.server.restarter", "child", "--"]
+        command = [sys.executable, *program, "child", "--"]
         command += [sys.executable, "-c", CHILD + then, str(self.pids_file)]
         self.process = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
         self.lines: list[str] = []
@@ -116,12 +123,12 @@ def test_signal_stops_child_before_restarter(
     assert [pid for pid in running.pids() if is_running(pid)] == []
 
 
-def test_signal_ends_pause(restart: Callable[[str], Restarted]) -> None:
-    running = restart("sys.exit(1)")
-    running.wait_until(lambda: len(running.lines) == 5)  # the pause is now 3.2 s
-    started_s = time.monotonic()
-    assert running.stop(signal.SIGTERM) == 0
-    assert time.monotonic() - started_s < 2.0
+def test_signal_ends_pause(tmp_path: Path) -> None:
+    with closing(Restarted(tmp_path, "sys.exit(1)", WITH_LONG_PAUSE)) as running:
+        running.wait_until(lambda: len(running.lines) == 1)
+        assert "restarting in 3600.0 s" in running.lines[0]
+        assert running.stop(signal.SIGTERM) == 0
+        assert len(running.pids()) == 1
 
 
 def test_pause_doubles_to_maximum_and_resets_after_stable_run() -> None:

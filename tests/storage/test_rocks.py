@@ -68,15 +68,24 @@ def test_lack_of_descriptors_is_not_corruption(tmp_path: Path) -> None:
     assert subprocess.run(command, capture_output=True, check=True).stdout == b"OutOfFiles"
 
 
+PRIORITIES = """
+import os, sys
+from contextlib import closing
+from pathlib import Path
+from zkv.storage.rocks import RocksEngine
+with closing(RocksEngine(Path(sys.argv[1]))):
+    tasks = Path("/proc/self/task").iterdir()
+    compactions = [int(task.name) for task in tasks if (task / "comm").read_text().strip() == "rocksdb:low"]
+    for thread in [os.getpid(), *compactions]:
+        print(os.sched_getscheduler(thread), os.getpriority(os.PRIO_PROCESS, thread))
+"""
+
+
 @pytest.mark.skipif(not hasattr(os, "SCHED_IDLE"), reason="this system has no SCHED_IDLE")
 def test_compactions_have_the_priority_of_the_process(tmp_path: Path) -> None:
-    with closing(RocksEngine(tmp_path / "rows")):
-        compactions = [
-            task for task in Path("/proc/self/task").iterdir() if (task / "comm").read_text() == "rocksdb:low\n"
-        ]
-        assert compactions, "no RocksDB thread has this name"
-        assert {os.sched_getscheduler(int(task.name)) for task in compactions} == {os.sched_getscheduler(0)}
-        assert {os.getpriority(os.PRIO_PROCESS, int(task.name)) for task in compactions} == {os.nice(0)}
+    # RocksDB keeps the threads of earlier tests, which miss a `renice` of pytest. So the test needs a new process.
+    process, *compactions = subprocess.check_output([sys.executable, "-c", PRIORITIES, tmp_path / "rows"]).splitlines()
+    assert set(compactions) == {process}
 
 
 def test_compactions_lag_until_they_have_merged_the_flushed_files(tmp_path: Path) -> None:

@@ -102,11 +102,10 @@ def after_own_commits(state: StoreState, scope: Scope, token: ResumeToken, time:
             changes = [one for one in each(batch.changes) if not app_of(one.key)]
             if lacks_times(feed, changes):
                 break
-            for change in each(changes):
-                if change.time not in earlier:
-                    unknown.append(change.time)
-                elif seeks_drop and change.time < last and name_at(since, change) == scope.namespace:
-                    since = time_after(change.time)
+            own = [one for one in changes if seeks_drop and one.time in earlier and one.time < last]
+            drops = [time_after(one.time) for one in each(own) if name_at(since, one) == scope.namespace]
+            since = max([since, *drops])
+            unknown += [one.time for one in changes if one.time not in earlier]
             unknown = [one for one in unknown if one >= since]
             first = min(unknown)
             token = token._replace(time=first if feed.resolved >= first else since)

@@ -25,7 +25,7 @@ FAULTS = (
         "95",
         "a commit is earlier than its prepares",
         _OF_NODE,
-        Edit("zkv/core/node/times/peer_clocks.py", "return now_ms < end_ms", "return False"),
+        Edit("zkv/core/node/times/peer_clocks.py", "return must_wait", "return False"),
     ),
     _tested(
         "leader promises times above its horizon",

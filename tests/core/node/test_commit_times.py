@@ -12,6 +12,7 @@ from zkv import limits
 from zkv.core.commit_times import later_by, time_at
 from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.node.times.node_clock import NodeClock
+from zkv.core.node.times.peer_clocks import PeerClocks
 from zkv.core.protocol.access_messages import UserRequest
 from zkv.core.protocol.frames import TimedRequestFrame
 from zkv.core.protocol.messages import HeartbeatAck, PromoteReplica
@@ -88,6 +89,35 @@ def test_write_is_later_than_a_far_time_that_only_another_node_knows(is_forwarde
     assert [one.reason for one in shard.send(group, read(b"a"), time=seen, to=to)] == [Reason.OVERLOADED] * 2
     seen = later_by(seen, 1_000 if ahead_ms else 1)  # the client has got further replies
     assert shard.send(group, time=seen, to=to)[0].times[1] > seen
+
+
+@pytest.mark.parametrize("answers", ["coordinator", "peers"])
+def test_far_time_is_not_ignored_while_an_answer_is_missing(monkeypatch, answers):
+    shard, group, far = Timed(), write(1, Put(b"a", b"")), time_at(WALL_MS + 600_000)
+    silent, receive = shard.machines[shard.others(shard.name)[0]].node.periodic_work.peer_clocks, PeerClocks.receive
+    monkeypatch.setattr(PeerClocks, "receive", lambda self, *given: self is silent or receive(self, *given))
+    earlier = shard.node.clock.asked
+    shard.send(group, time=far)
+    shard.pass_ms(4_000, 50)
+    shard.node.from_coordinator(HeartbeatAck(earlier, True, WALL_MS))
+    assert shard.send(group, time=far)[0].reason == Reason.OVERLOADED
+    if answers == "peers":
+        monkeypatch.undo()
+        shard.send(group, time=far)
+    else:
+        shard.node.clock.asked += 1
+        shard.node.from_coordinator(HeartbeatAck(shard.node.clock.asked, True, WALL_MS))
+    assert shard.send(group, time=far)[0].times[1] < far
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_ignored_read_time_is_unpromised_only_for_its_client(is_forwarded):
+    shard, far, frames = Timed(), time_at(WALL_MS + 600_000), []
+    shard.send(poll())
+    shard.watch = lambda _, turn: frames.extend(frame for _, frame in turn.answers)
+    shard.send(read(b"a"), read_time=far, to=shard.others(shard.name)[0] if is_forwarded else shard.name)
+    assert frames[0].unpromised == far
+    assert not any(one.node.clock.unpromised for one in shard.machines.values())
 
 
 def test_far_time_does_not_delay_other_tables():

@@ -50,7 +50,8 @@ def to_clients(
         if route.node:
             continue
         if route in clock.read_times:
-            frame = TimedReplyFrame(map_version, me, tuple(answers.pop(route)), clock.highest, clock.unpromised)
+            unpromised = clock.take_unpromised(route)
+            frame = TimedReplyFrame(map_version, me, tuple(answers.pop(route)), clock.highest, unpromised)
             frames.append((route.origin, frame))
         else:
             frames.append((route.origin, ReplyFrame(map_version, me, tuple(answers.pop(route)))))

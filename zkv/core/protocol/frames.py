@@ -138,13 +138,14 @@ class PeerClock(Message, tag=217, frozen=True, gc=False):
     """Node to node: the question for the cluster's time of day, or its answer. Protocol version 8.
 
     `wall_ms` is that time, or 0 if the sender has not learnt it either. `clock` is the clock of its machine, and
-    `time` its highest commit time.
+    `time` its highest commit time. An answer has the `number` of its question.
     """
 
     is_question: bool
     wall_ms: Annotated[int, msgspec.Meta(ge=0)] = 0
     clock: Reading | None = None
     time: Time = 0
+    number: int = 0
 
 
 class BulkPart(Message, frozen=True, gc=False):

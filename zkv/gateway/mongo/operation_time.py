@@ -128,10 +128,10 @@ class ReplyTimes:
         """
         seen = self._seen.received
         latest = marked(seen, OF_CLUSTER) if seen > EARLIEST else reading_time(int(machine.wall_s() * 1_000))
-        if time <= self._seen.unpromised and not is_commit_time(time):  # a full disk, rule 96
-            time = 0
         if time > latest:
             time = marked(seen, OF_GATEWAY) if time % SPACING == OF_GATEWAY else latest
+        elif time <= self._seen.unpromised and not is_commit_time(time):  # rule 96
+            time = 0
         self._own.add((time, latest))
         return time_fields(latest, time or min(latest, reading_time(wall_ms_at(latest))))
 

@@ -89,7 +89,8 @@ class ClientFrames:
     def reply_to(self, frame: RequestFrame, map_version: int, values: Values) -> ReplyFrame:
         """Return the frame for a result of `read_by_shortcut`."""
         if type(frame) is TimedRequestFrame:
-            return TimedReplyFrame(map_version, self._service.me, (values,), self._clock.highest)
+            unpromised = frame.read_time if frame.read_time > self._clock.highest else 0
+            return TimedReplyFrame(map_version, self._service.me, (values,), self._clock.highest, unpromised)
         return ReplyFrame(map_version, self._service.me, (values,))
 
     def submit_for_user(

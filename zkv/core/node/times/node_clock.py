@@ -43,6 +43,7 @@ class NodeClock:
         self._offset_ms: int | None = None
         self._cluster_highest = self._peer_limit = 0
         self._sweep_at_ms = 0
+        self._ignored: dict[tuple[NodeId, bytes], int] = {}  # by connection, a read time that was too far ahead
 
     def on_heartbeat_ack(self, ack: HeartbeatAck, now_ms: int) -> None:
         """Take the cluster's time of day and its highest time from the coordinator."""
@@ -85,12 +86,21 @@ class NodeClock:
         """Note the times in a client's frame."""
         if time > self.highest and time <= self._limit():
             self.highest = time
-        if self.highest < read_time <= self._limit():
-            self.highest = read_time
+        if read_time > self.highest:
+            if read_time <= self._limit():
+                self.highest = read_time
+            else:
+                self._ignored[route] = read_time
         routes = self.read_times
         if routes.pop(route, None) is None and len(routes) >= _ROUTES_MAX:
             del routes[next(iter(routes))]  # it is silent for the longest time
         routes[route] = read_time
+
+    def take_unpromised(self, route: tuple[NodeId, bytes]) -> int:
+        """Return `unpromised` for the next reply to an own client. Only that client learns of an ignored time."""
+        if route not in self._ignored:
+            return self.unpromised
+        return max(self.unpromised, min(self._ignored.pop(route), self.read_times[route]))
 
     def read_time(self, route: tuple[NodeId, bytes]) -> int:
         """Return the time up to which the reads of this connection must see all commits, or 0."""
@@ -107,6 +117,7 @@ class NodeClock:
         first = routes.index(_LAST_SWEEP) + 1 if _LAST_SWEEP in self.read_times else 0
         self.read_times = {route: self.read_times[route] for route in routes[first:]}
         self.read_times[_LAST_SWEEP] = 0
+        self._ignored = {route: time for route, time in self._ignored.items() if route in self.read_times}
 
     def _limit(self) -> int:
         wall_ms = self.wall_ms

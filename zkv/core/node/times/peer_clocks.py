@@ -4,7 +4,7 @@ Otherwise its commits would continue at the last time of their shard, and a stre
 A node also asks its peers if a client has received a time that seems too far ahead (rule 95).
 """
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from zkv.core.cluster_clock import TOLERANCE_S, Reading
 from zkv.core.multiraft.multiraft import MultiRaft
@@ -16,8 +16,17 @@ from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import NodeId
 
 _ASK_MS: Final = 100  # the shortest time between two questions about the times of clients
-_CONFIRM_MS: Final = 3_000  # a client's time is ignored if no peer or coordinator has confirmed it by then
+_CONFIRM_MS: Final = 3_000  # a client's time is ignored no earlier than this
 _UNCONFIRMED_MAX: Final = 10_000
+
+
+class _Unconfirmed(NamedTuple):
+    """A client's time, with the numbers of the last heartbeat and the last question before it arrived."""
+
+    time: int
+    since_ms: int
+    heartbeat: int
+    question: int
 
 
 class PeerClocks:
@@ -29,7 +38,9 @@ class PeerClocks:
         self._follower = follower
         self._me = me
         self._ask_at_ms = 0
-        self._unconfirmed: dict[bytes, tuple[int, int]] = {}  # by connection, a time and the end of the wait for it
+        self._unconfirmed: dict[bytes, _Unconfirmed] = {}  # by connection
+        self._asked = 0  # the number of the last question
+        self._answered: dict[NodeId, int] = {}
 
     def run(self) -> None:
         """Ask if the time is unknown and a shard keeps changes with times. A cluster on one host has only one clock."""
@@ -47,28 +58,47 @@ class PeerClocks:
     def awaits(self, origin: bytes, time: int) -> bool:
         """Ask the peers about a client's time that the node has not followed. Return whether the client must wait."""
         now_ms = self._host.now_ms
-        first, end_ms = self._unconfirmed.pop(origin, (0, 0))
-        if first <= self._clock.highest:
-            first, end_ms = time, now_ms + _CONFIRM_MS
-        self._unconfirmed[origin] = (first, end_ms)
+        first = self._unconfirmed.pop(origin, None)
+        if first is None or first.time <= self._clock.highest:
+            first = _Unconfirmed(time, now_ms, self._clock.asked, self._asked)
+        self._unconfirmed[origin] = first
         if len(self._unconfirmed) > _UNCONFIRMED_MAX:
             del self._unconfirmed[next(iter(self._unconfirmed))]
-        if self._ask_at_ms <= now_ms < end_ms:
+        must_wait = now_ms < first.since_ms + _CONFIRM_MS or not self._has_answers(first)
+        if must_wait and self._ask_at_ms <= now_ms:
             self._ask_at_ms = now_ms + _ASK_MS
             self._ask()
-        return now_ms < end_ms
+        return must_wait
+
+    def _has_answers(self, time: _Unconfirmed) -> bool:
+        """Whether the coordinator, or else each peer, has answered a question that was asked after the time arrived."""
+        if time.heartbeat < self._clock.answered <= self._clock.asked:
+            return True
+        if self._follower.map is None:
+            return False
+        return all(self._answered.get(node, 0) > time.question for node in self._peers())
+
+    def _peers(self) -> list[NodeId]:
+        """Return the other nodes, except those that could not decode a question."""
+        nodes = [] if self._follower.map is None else list(self._follower.map.nodes)
+        return [one for one in nodes if one != self._me and not 0 < self._clock.protocol_of(one) < COMMIT_TIMES.since]
 
     def _ask(self) -> None:
-        for node in self._follower.map.nodes if self._follower.map is not None else ():
-            if not 0 < self._clock.protocol_of(node) < COMMIT_TIMES.since:  # such a node could not decode the frame
-                self._send(node, PeerClock(is_question=True))
+        self._asked += 1
+        for node in self._peers():
+            self._send(node, PeerClock(is_question=True, number=self._asked))
 
     def receive(self, message: PeerClock, sender: NodeId) -> None:
         """Answer a question. Or take the peer's time of day, or else the own clock if another machine confirms it."""
         clock, own, other = self._clock, self._clock.read_own(), message.clock
         if message.is_question:
-            self._send(sender, PeerClock(is_question=False, wall_ms=clock.wall_ms, clock=own, time=clock.highest))
+            answer = PeerClock(
+                is_question=False, wall_ms=clock.wall_ms, clock=own, time=clock.highest, number=message.number
+            )
+            self._send(sender, answer)
             return
+        if message.number <= self._asked:  # or else the question is from before a restart
+            self._answered[sender] = message.number
         clock.follow_peer(message.time, message.wall_ms)
         if message.wall_ms > clock.wall_ms and not clock.is_agreed:  # an earlier answer may have been delayed
             clock.set_time_of_day(message.wall_ms, self._host.now_ms)

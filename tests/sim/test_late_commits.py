@@ -114,3 +114,24 @@ def test_late_write_before_the_kept_changes_is_reported(calm: CalmCluster, monke
     calm.pass_s(3)
     with pytest.raises(InvariantViolation, match=f"error {Code.ChangeStreamHistoryLost.value}:"):
         ids_from(calm, time)
+
+
+@pytest.mark.parametrize("gateway", [0, 1])
+def test_lagging_write_just_before_the_kept_changes_is_reported(calm: CalmCluster, gateway: int) -> None:
+    time = ping(calm)
+    time = Timestamp(time.time + 2, time.inc)  # as from a node that is 2 s ahead of the shard's leader
+    calm.insert("orders", 1)
+    keep_changes(calm)
+    with pytest.raises(InvariantViolation, match=f"error {Code.ChangeStreamHistoryLost.value}:"):
+        calm.watch("orders", gateway, startAtOperationTime=time)
+
+
+@pytest.mark.parametrize(("watched", "gateway", "resumes"), [("orders", 0, False), (1, 0, False), ("orders", 1, True)])
+def test_time_after_a_stream_of_its_gateway_is_accepted(
+    calm: CalmCluster, watched: str | int, gateway: int, resumes: bool
+) -> None:
+    options = {"resumeAfter": calm.watch(watched)["postBatchResumeToken"]} if resumes else {}
+    calm.watch(watched, gateway, **options)
+    reply = calm.command(gateway, ping=1)
+    calm.insert("orders", 1)
+    assert ids_from(calm, reply["operationTime"]) == ids_from(calm, reply["$clusterTime"]["clusterTime"]) == [1]

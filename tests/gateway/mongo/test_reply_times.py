@@ -10,10 +10,13 @@ from bson import Binary, Int64, Timestamp
 from tests.gateway.mongo.held_writes import hold_first_write, insert
 from tests.gateway.mongo.secured import Document, Secured, frame
 from zkv.core.client.request import SCAN, AtomicRequest, CommitRequest, KeyRequest
-from zkv.core.commit_times import commit_time_after, later_by
+from zkv.core.client.seen_time import SeenTime
+from zkv.core.commit_times import commit_time_after, later_by, time_at
 from zkv.documents.errors import Code
-from zkv.documents.store.changes.cluster_time import timestamp_of
+from zkv.documents.store.changes.cluster_time import OF_CLUSTER, OF_GATEWAY, Clock, stamp_of, timestamp_of
+from zkv.documents.store.changes.inexact_times import gateway_of
 from zkv.errors import Timeout
+from zkv.gateway.mongo.operation_time import ReplyTimes
 from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.net import machine
 
@@ -331,3 +334,15 @@ def test_a_stream_from_a_ping_begins_in_a_new_collection_long_after_a_drop(shop,
     time = shop.ok("admin", {"ping": 1})["operationTime"]
     shop.ok("admin", insert(2))
     assert watch(shop, startAtOperationTime=time) == [2]
+
+
+def test_only_commands_after_an_opened_stream_have_times_from_its_floor() -> None:
+    seen, clock = SeenTime(), Clock()
+    times = ReplyTimes(seen, 7, clock)
+    seen.note(time_at(1_000_000))
+    before = times.fields(times.start(None, OF_GATEWAY).time)
+    running = times.start(None, OF_CLUSTER)
+    floor = clock.inexact.raise_floor(time_at(998_000), OF_CLUSTER)  # the watched shard lags
+    replies = [before] + [times.fields(one.time, one.earlier) for one in (running, times.start(None, OF_CLUSTER))]
+    given = [stamp_of(reply["operationTime"]) for reply in replies]
+    assert [(gateway_of(time), time >= floor) for time in given] == [(7, False), (7, False), (7, True)]

@@ -106,7 +106,7 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
     if call is not None:
         record_command(gateway.activity, call, reply)
         if time is not None and not call.is_repetition:  # the time of an earlier attempt's write is unknown
-            reply.update(gateway.times.fields(time.time))
+            reply.update(gateway.times.fields(time.time, time.earlier))
     return reply
 
 

@@ -27,13 +27,14 @@ from zkv.documents.store.changes.cluster_time import (
     OF_CLUSTER,
     OF_GATEWAY,
     OF_READ,
+    Clock,
     is_commit_time,
     marked,
     reading_time,
     stamp_of,
     timestamp_of,
 )
-from zkv.documents.store.changes.own_commits import OwnCommits
+from zkv.documents.store.changes.inexact_times import GATEWAY_TAGS
 from zkv.documents.store.layout.keys import CATALOGUE_NAMES, is_in_bucket
 from zkv.gateway.mongo.raw_replies import RawDocument
 from zkv.net import machine
@@ -45,11 +46,15 @@ _TAGS: Final = 8_190  # of gateways, in the names of their snapshots; release 0.
 
 
 class CommandTime:
-    """The `operationTime` of one command. For a write, `before_request` makes it the time of its first commit."""
+    """The `operationTime` of one command. For a write, `before_request` makes it the time of its first commit.
 
-    __slots__ = ("_is_final", "time")
+    `earlier` is the gateway's last inexact time before the command.
+    """
 
-    def __init__(self, time: int) -> None:
+    __slots__ = ("_is_final", "earlier", "time")
+
+    def __init__(self, time: int, earlier: int = 0) -> None:
+        self.earlier = earlier
         self.time = time
         self._is_final = time % SPACING != OF_READ
 
@@ -91,12 +96,14 @@ def time_fields(cluster: int, operation: int) -> Mapping[str, Any]:
 class ReplyTimes:
     """Gives the times of one gateway. `seen` is that of its client, and `number` its random number."""
 
-    def __init__(self, seen: SeenTime, number: int, own: OwnCommits) -> None:
-        seen.on_commits = own.add
-        self._own = own
+    def __init__(self, seen: SeenTime, number: int, clock: Clock) -> None:
+        seen.on_commits = clock.own_commits.add
+        self._own = clock.own_commits
+        self._inexact = clock.inexact
         self._seen = seen
         self._number = number
         self._tag = number % _TAGS
+        self._inexact.tag = self._tag % GATEWAY_TAGS
         self._last_name = 0
         self._offset_ms = -inf  # the cluster's time is at least this far ahead of the monotonic clock
 
@@ -117,21 +124,26 @@ class ReplyTimes:
             mark = OF_CLUSTER
         if (time >> 32) * 1_000 > now_ms + GATEWAY_MARGIN_MS // 2:  # another gateway may not follow it
             mark = OF_CLUSTER
-        time = marked(time, mark)
+        time = marked(time, mark) if mark == OF_READ else self._inexact.tagged(time, mark)
         self._seen.follow(time)
-        return CommandTime(time)
+        return CommandTime(time, self._inexact.last)
 
-    def fields(self, time: int) -> Mapping[str, Any]:
+    def fields(self, time: int, earlier: int = 0) -> Mapping[str, Any]:
         """Return `$clusterTime` and `operationTime` for a reply. `time` is 0 if no stream may begin at the reply.
 
-        Nodes ignore a time that is too far ahead. So a reply has no later time than one that a node has returned.
+        Nodes ignore a time that is too far ahead. So only its tag makes a time later than those of the nodes.
         """
         seen = self._seen.received
-        latest = marked(seen, OF_CLUSTER) if seen > EARLIEST else reading_time(int(machine.wall_s() * 1_000))
-        if time > latest:
-            time = marked(seen, OF_GATEWAY) if time % SPACING == OF_GATEWAY else latest
+        if seen > EARLIEST:
+            reached, latest = marked(seen, OF_CLUSTER), self._inexact.give(seen, OF_CLUSTER)
+        else:
+            reached = latest = reading_time(int(machine.wall_s() * 1_000))
+        if time > reached:
+            time = self._inexact.tagged(seen, OF_GATEWAY) if time % SPACING == OF_GATEWAY else latest
         elif time <= self._seen.unpromised and not is_commit_time(time):  # rule 96
             time = 0
+        if time % SPACING == OF_CLUSTER and earlier < self._inexact.floor:  # it may have read before a stream opened
+            time = min(earlier, latest)
         self._own.add((time, latest))
         return time_fields(latest, time or min(latest, reading_time(wall_ms_at(latest))))
 
@@ -144,12 +156,15 @@ class ReplyTimes:
         latest = max(self._last_name, seen if seen > EARLIEST else time_at(int(machine.wall_s() * 1_000)))
         self._last_name = ((latest // SPACING // _TAGS + 1) * _TAGS + self._tag) * SPACING + OF_READ
         if seen <= EARLIEST or seen < wanted:
-            return timestamp_of(marked(self._last_name, OF_CLUSTER))
+            self._last_name = self._inexact.give(self._last_name, OF_CLUSTER)
+            return timestamp_of(self._last_name)
         self._seen.follow(self._last_name)
         return timestamp_of(self._last_name)
 
     def avoid_gateways(self, numbers: Iterable[int]) -> None:
         """Change the tag if another gateway has chosen it with one of these numbers."""
-        taken, number = {one % _TAGS for one in numbers}, self._number // _TAGS  # random: the other can change too
-        while self._tag in taken:
+        taken = {one % _TAGS % GATEWAY_TAGS for one in numbers}
+        number = self._number // _TAGS  # random: the other can change too
+        while self._tag % GATEWAY_TAGS in taken and len(taken) < GATEWAY_TAGS:
             self._tag, number = number % _TAGS, number + 1
+        self._inexact.tag = self._tag % GATEWAY_TAGS

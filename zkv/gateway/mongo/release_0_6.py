@@ -37,7 +37,7 @@ class UpgradeTimes(ReplyTimes):
     """As `ReplyTimes`, but with stamps while the releases are mixed."""
 
     def __init__(self, seen: SeenTime, members: ReplicaSet, clock: Clock) -> None:
-        super().__init__(seen, members.number, clock.own_commits)
+        super().__init__(seen, members.number, clock)
         clock.is_mixed = lambda: members.has_release_0_6 or seen.received == EARLIEST
         clock.tag = tag_bits(self._tag)
         self._clock = clock
@@ -54,10 +54,10 @@ class UpgradeTimes(ReplyTimes):
             return _StampTime(clock.stamp(now_ms) | READ_BIT)
         return CommandTime(clock.stamp(now_ms, ticks=0) | READ_BIT)
 
-    def fields(self, time: int) -> Mapping[str, Any]:
+    def fields(self, time: int, earlier: int = 0) -> Mapping[str, Any]:
         """Return `$clusterTime` and `operationTime` for a reply."""
         if not self._clock.is_mixed():
-            return super().fields(time)
+            return super().fields(time, earlier)
         now_ms = _now_ms()
         return time_fields(self._clock.stamp(now_ms, ticks=0) | READ_BIT, time or reading_time(now_ms))
 

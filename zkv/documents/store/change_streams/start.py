@@ -19,6 +19,7 @@ from zkv.documents.meter import each
 from zkv.documents.store.catalogue.catalogue import rows_with_prefix
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.merged_feed import lacks_times
+from zkv.documents.store.change_streams.opened_streams import resolved_before
 from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.release_0_6.checkpoints import is_stamp, start_at_checkpoint, store_checkpoint
 from zkv.documents.store.change_streams.release_0_6.start_now import start_without_times
@@ -147,7 +148,7 @@ def _seek_name(state: StoreState, scope: Scope, time: int, present: Collection |
 def _seek(scope: Scope, prefix: bytes, time: int) -> Steps[ResumeToken | None]:
     """Return the token for this time, or None if a shard cannot prove that it has all changes since then.
 
-    From an inexact time, the stream also needs the late commits that may have followed the reply with that time.
+    From an inexact time, the stream also needs the earlier commits that may have followed the reply with that time.
     """
     needed = time - 1 if is_commit_time(time - 1) else time  # `TimeOrder` can repeat that commit
     first = earliest_meant(time)
@@ -156,12 +157,13 @@ def _seek(scope: Scope, prefix: bytes, time: int) -> Steps[ResumeToken | None]:
     try:
         batch: ChangeBatch = yield feed.start_request()
         if feed.is_timed and feed.resolved < feed.until:
-            needed = time_after(feed.resolved)
-            first = min(first, needed)
+            first = min(first, time_after(feed.resolved))
             feed = feed_after(prefix, None, since=max(first, 1))
             batch = yield feed.start_request()
     except (HistoryGone, NoSuchTable):
         return None
+    if first <= feed.kept_after < time:  # the missing changes must all have preceded the reply
+        needed = (yield from resolved_before(prefix, time)) + 1
     if not feed.is_timed or feed.kept_after >= needed:
         return None
     return ResumeToken(batch.cursor, prefix, str(scope), time=max(first, time_after(feed.kept_after)))

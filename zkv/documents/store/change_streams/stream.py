@@ -24,6 +24,7 @@ from zkv.documents.store.change_streams.event_fields import (
     transaction_fields,
 )
 from zkv.documents.store.change_streams.last_names import LastNames
+from zkv.documents.store.change_streams.opened_streams import store_opening
 from zkv.documents.store.change_streams.options import FINAL, Scope, StreamOptions, history_lost
 from zkv.documents.store.change_streams.release_0_6.bucket_order import BucketOrder, can_merge
 from zkv.documents.store.change_streams.release_0_6.stamps import is_left_out, is_surely_stamp
@@ -362,6 +363,7 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
         if is_limited and not (yield from _present(state, start.prefix, scope.namespace))[0]:
             raise other_collection()
     state.catalogue.clock.own_commits.is_wanted = True
+    yield from store_opening(state, start.prefix)
     stream = ChangeStream(state, options, start)
     yield from stream.end_if_due()
     return stream

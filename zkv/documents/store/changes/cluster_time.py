@@ -14,6 +14,7 @@ from typing import Final
 from bson import Timestamp
 
 from zkv.core.commit_times import SPACING, later_by, time_at
+from zkv.documents.store.changes.inexact_times import InexactTimes
 from zkv.documents.store.changes.own_commits import OwnCommits
 from zkv.documents.store.layout import limits
 
@@ -34,10 +35,11 @@ class Clock:
     With `wants_stamps`, the writes of documents get stamps too. `tag` has the low bits of each stamp.
     """
 
-    __slots__ = ("_registered", "is_mixed", "last", "own_commits", "tag", "wants_stamps")
+    __slots__ = ("_registered", "inexact", "is_mixed", "last", "own_commits", "tag", "wants_stamps")
 
     def __init__(self) -> None:
         self.own_commits = OwnCommits()
+        self.inexact = InexactTimes()
         self.is_mixed: Callable[[], bool] = bool
         self.wants_stamps = False
         self.tag = INEXACT

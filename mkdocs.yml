@@ -15,6 +15,7 @@ theme:
 extra_javascript: [assets/mermaid.min.js] # bin/docs fetches it
 
 plugins:
+  - meta # applies the .meta.yml of a folder to its pages
   - search:
       separator: '[\s\-,:!=\[\]()"`/.]+'
 

@@ -51,7 +51,9 @@ def test_all_batches_and_commands_show_the_moment_of_the_first(shop: Secured) ->
     assert shop.ok("reader", {"count": "people", **SNAPSHOT})["n"] == len(PEOPLE) + 1
 
 
-def test_time_names_a_snapshot_only_for_its_user_and_gateway(shop: Secured) -> None:
+def test_time_names_a_snapshot_only_for_its_user_and_gateway(shop: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
+    now_s = machine.wall_s()
+    monkeypatch.setattr(machine, "wall_s", lambda: now_s - 1)  # so that the time of day separates no two replies
     same = {**FIND, **at(begin(shop)["atClusterTime"])}
     assert shop.run("reader", same, gateway=1)["code"] == Code.SnapshotTooOld
     assert shop.run("admin", same)["code"] == Code.SnapshotTooOld

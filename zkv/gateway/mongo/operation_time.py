@@ -158,7 +158,7 @@ class ReplyTimes:
         if seen <= EARLIEST or seen < wanted:
             self._last_name = self._inexact.give(self._last_name, OF_CLUSTER)
             return timestamp_of(self._last_name)
-        self._seen.follow(self._last_name)
+        self._seen.follow(self._last_name + SPACING)  # so that no later reply has the same time
         return timestamp_of(self._last_name)
 
     def avoid_gateways(self, numbers: Iterable[int]) -> None:

@@ -104,7 +104,7 @@ class _Definition:
         """Return the operations. They write all index rows, so clients forget what they have cached."""
         first_key = b"".join([row[0] for row in (yield from self._snapshot.pages(self._id).next())[:1]])
         found = named or self._unnamed(first_key)
-        marks = [prefix + k.HAS_ROOT for prefix in found.prefixes]
+        marks = found.root_marks
         places = index_row_keys([*found.with_roots().roots, *found.prefixes])
         garbage, dropped = k.CATALOGUE_GARBAGE + self._id, k.CATALOGUE_DROPPED + self._id
         rows = yield from self._snapshot.read([*places, *marks, garbage, dropped])

@@ -12,14 +12,21 @@ from tests.documents.store.change_streams import events, kinds, watch
 from tests.documents.store.cut_memory import CutMemory
 from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
+from zkv.core.client.changefeeds.cursor import decode_cursor
 from zkv.core.client.request import CommitRequest
 from zkv.core.formats.apps import queue_prefix
+from zkv.core.shard.changefeed.records import position_of
+from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
+from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.changes.feed import RowFeed, position_at, present_position
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.keys import COPIES, HAS_ROOT, PIECE, TABLE, kind_of
+from zkv.documents.store.layout.keys import COPIES, DOCUMENT, HAS_ROOT, PIECE, TABLE, kind_of
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.operations.restores import SavedRow, is_restored_last, restore_catalogue
+from zkv.documents.store.spreading.cut_requests import cut_collection
 
 BY_MAIL = [{"key": {"mail": 1}, "name": "by_mail", "unique": True}]
 CASELESS = {"collation": {"locale": "en", "strength": 2}}
@@ -128,6 +135,43 @@ def test_a_stream_from_before_the_cut_has_each_event_once_and_in_order(shop: Sho
     assert kinds(seen) == [*expected, ("update", 19), ("update", 2), ("drop", None), ("invalidate", None)]
     for event in [event for event in seen if event["operationType"] == "update"]:
         assert event["fullDocument"]["money"] == event["updateDescription"]["updatedFields"]["money"]
+
+
+@pytest.mark.parametrize("action", ["write", "cut"])
+def test_a_bucket_is_neither_written_nor_cut_before_its_shard_has_the_mark_of_its_root(shop: Shop, action: str) -> None:
+    catalogue = Catalogue(shop.environment, ALL_RIGHTS)
+    shop.run(catalogue.add_roots(shop.run(catalogue.current(USERS))))
+    [listed] = shop.run(catalogue.all_names())
+    mark, version = listed.prefixes[0] + HAS_ROOT, shop.memory.version
+    steps = {"write": shop.new_client().insert(USERS, [{}]), "cut": cut_collection(catalogue, listed, [mark])}
+    paused = Paused(shop, steps[action])
+    while paused.request is not None and mark not in getattr(paused.request, "items", ()):  # a read waits for a lock
+        paused.advance()
+    assert (shop.memory.version, mark in shop.memory.cuts) == (version, False)
+
+
+def test_a_feed_passes_a_shard_whose_versions_are_below_that_of_the_root(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Release 0.6.0 can have cut a bucket while the mark of its root was only prepared."""
+    [listed] = shop.run(shop.client.collections())
+    feed, border = RowFeed(listed.id, shop.run(present_position(listed.id))), listed.prefixes[0] + b"z"
+    pay(shop, 1)
+    last, page_of = position_of(shop.memory.version), shop.memory._changes_page
+
+    def lagging_page(window, most=None):
+        page = page_of(window, most)
+        return page._replace(position=last) if window.start == border else page
+
+    spread(shop)
+    shop.memory.cuts = [border, after_prefix(listed.prefixes[0])]
+    monkeypatch.setattr(shop.memory, "_changes_page", lagging_page)
+    pay(shop, 2)
+    end, kinds_of_rows = shop.run(present_position(listed.id)), []
+    while (batch := Paused(shop, feed.batch_before(end)).finish()) is not None:
+        kinds_of_rows += [kind_of(change.key) for change in batch.changes]
+        assert position_at(decode_cursor(batch.cursor)[1], border) <= last
+    assert [kind for kind in kinds_of_rows if kind in (DOCUMENT, COPIES)] == [DOCUMENT, COPIES]
 
 
 def test_a_stream_has_large_documents_and_large_transactions(shop: Shop) -> None:

@@ -54,7 +54,6 @@ from zkv.documents.store.layout.keys import (
     CATALOGUE_NAMES,
     COUNT,
     DESCRIPTION,
-    HAS_ROOT,
     INDEXES,
     RENAMED,
     former_key,
@@ -517,7 +516,7 @@ def index_rows(collection: Collection) -> list[AtomicOperation]:
 
 
 def _root_marks(collection: Collection) -> list[AtomicOperation]:
-    return [Put(prefix + HAS_ROOT, b"") for prefix in collection.prefixes if collection.has_roots]
+    return [Put(key, b"") for key in collection.root_marks if collection.has_roots]
 
 
 def _removal(collection: Collection, stamp: int, successor: Collection | None = None) -> list[AtomicOperation]:
@@ -595,7 +594,7 @@ def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
             raise IsView(View(namespace, collection.options, name_row.version))
         rows = [row for row in (yield from read_rows(index_row_keys(collection.roots))).values() if row is not None]
         counts = [prefix + COUNT for prefix in collection.prefixes]
-        earlier = (yield from read_rows(counts)) if collection.has_roots else {}
+        earlier = (yield from read_rows([*counts, *collection.root_marks])) if collection.has_roots else {}
         again = yield from read_rows([key, former_key(*namespace)])
         before, name_row, former = name_row, again[key], again[former_key(*namespace)]
         if name_row != before:
@@ -603,7 +602,7 @@ def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
         if len(rows) < len(collection.prefixes):
             raise incomplete(namespace)
         if len({row.value for row in rows}) == 1:
-            count = sum(int(row.value) for row in earlier.values() if row is not None)
+            count = sum(int(row.value) for row in map(earlier.get, counts) if row is not None)
             collection = collection._replace(former=former.value if former is not None else None, earlier_count=count)
             return with_indexes(collection, rows[0].value, [row.version for row in rows])
     raise WriteConflict(f"other clients changed the collection {namespace} too often")

@@ -101,6 +101,7 @@ class RowFeed:
         self._roots = BucketRoots()
         self._ended: list[FeedRange] = []  # for `batch_before`: the ranges without further changes
         self._lagging: list[bytes] = []  # buckets with unread changes from before they got their roots
+        self._behind: set[bytes] = set()  # the starts of ranges whose changes end before the version of the root
 
     def next_batch(self, timeout_s: float, only: bytes | None = None) -> Steps[ChangeBatch]:
         """Return the next changes, and wait up to `timeout_s` if there are none. An empty batch can come earlier.
@@ -155,7 +156,17 @@ class RowFeed:
 
     def _unread(self, bucket: bytes, ranges: Sequence[FeedRange]) -> list[FeedRange]:
         end = position_of(self._roots.versions[bucket] or 0)
-        return [one for one in ranges if one.start.startswith(bucket) and one.position < end]
+        return [one for one in ranges if self._is_merged(one, bucket) and one.position < end]
+
+    def _is_merged(self, key_range: FeedRange, bucket: bytes) -> bool:
+        return key_range.start.startswith(bucket) and key_range.start not in self._behind
+
+    def _reached(self, ranges: Sequence[FeedRange], bucket: bytes, position: bytes) -> tuple[RangePosition, ...]:
+        """The positions of the ranges after all changes of this bucket before `position` were read."""
+        return tuple(
+            RangePosition(one.start, one.end, max(one.position, position if self._is_merged(one, bucket) else b""))
+            for one in ranges
+        )
 
     def _earlier_changes(self, bucket: bytes) -> Steps[ChangeBatch]:
         """Return the next changes that the bucket had before it got its root, merged from its shards by version.
@@ -176,16 +187,18 @@ class RowFeed:
             if page.changes:
                 one.page, end = page, min(end, page.position)
                 pages.append(page)
+            elif page.position <= one.position:  # release 0.6.0 has cut the bucket while its root was only prepared
+                self._behind.add(one.start)
             else:
                 one.position = page.position
         found = [row for page in pages for row in page.changes if position_of(row[1], row[0]) < end]
         times = {row[1]: time for page in pages for row, (time, _) in zip(page.changes, page.times, strict=False)}
         changes = []
         for row in sorted(found, key=lambda row: row[1]):
-            after = _reached(ranges, bucket, position_of(row[1] + 1))
+            after = self._reached(ranges, bucket, position_of(row[1] + 1))
             changes.append(Change(row, table, after, 0, after[0].position))
             changes[-1].time = times.get(row[1], 0)
-        return ChangeBatch(changes, encode_cursor(table, _reached(ranges, bucket, end)))
+        return ChangeBatch(changes, encode_cursor(table, self._reached(ranges, bucket, end)))
 
 
 def present_position(prefix: bytes) -> Steps[str]:
@@ -222,11 +235,3 @@ def cut_at(ranges: list[FeedRange], border: bytes) -> int:
         return place - 1
     ranges.insert(place, ranges[place - 1].cut(border))
     return place
-
-
-def _reached(ranges: Sequence[FeedRange], bucket: bytes, position: bytes) -> tuple[RangePosition, ...]:
-    """The positions of the ranges after all changes of this bucket before `position` were read."""
-    return tuple(
-        RangePosition(one.start, one.end, max(one.position, position) if one.start.startswith(bucket) else one.position)
-        for one in ranges
-    )

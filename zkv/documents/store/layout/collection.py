@@ -11,7 +11,7 @@ from zkv.documents.scalars.types import TYPE_NUMBERS
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.buckets import bucket_of, bucket_prefixes
-from zkv.documents.store.layout.keys import INDEXES, ROOT, index_prefix
+from zkv.documents.store.layout.keys import HAS_ROOT, INDEXES, ROOT, index_prefix
 from zkv.documents.values.order import OBJECT, STRING
 
 Rename = tuple[str, str, str]  # see `zkv.client.models.renames`
@@ -219,6 +219,11 @@ class Collection(NamedTuple):
     def has_roots(self) -> bool:
         """Whether the buckets have roots. Their rows can then be in several shards, whose versions are unrelated."""
         return bool(self.root_prefixes)
+
+    @property
+    def root_marks(self) -> list[bytes]:
+        """The keys of the rows HAS_ROOT. A client reads them before it uses the roots or cuts a bucket (rule 65)."""
+        return [prefix + HAS_ROOT for prefix in self.prefixes]
 
     def with_roots(self) -> "Collection":
         """Return the same collection with a root for each bucket."""

@@ -153,7 +153,7 @@ class CollectionRestore:
 
     def _create(self) -> Steps[bool]:
         new = self._new._replace(versions=(0,) * len(self._new.roots))
-        marks = [Put(prefix + k.HAS_ROOT, b"") for prefix in new.prefixes if new.has_roots]
+        marks = [Put(key, b"") for key in new.root_marks if new.has_roots]
         name = PutIf(k.name_key(*new.namespace), encode_name_row(new), 0)
         lease = PutWithTtl(k.CATALOGUE_LEASES + new.namespace.collection.encode(), b"", limits.LEASE_MS)
         operations = [name, lease, *unused_id_checks(new.id), *marks, *index_rows(new)]

@@ -84,6 +84,8 @@ def cut_collection(catalogue: Catalogue, listed: Collection, keys: list[bytes]) 
             return
         if collection.has_roots or (yield from catalogue.add_roots(collection)):
             break
+    if keys:
+        yield requests.read_rows(listed.root_marks)
     for key in keys:
         yield admin.cut_group(TABLE, key)
 

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -67,7 +68,9 @@ def test_disk_without_free_bytes_loses_no_data(small_disk: SmallDisk, tmp_path: 
             cluster.wait_until_whole()
             small_disk.fill(left=0)
             for first in range(0, len(keys), 50):
-                client.mput({key: rows[key] for key in keys[first : first + 50]})
+                # Whenever node1 has made room, it gets leaderships. It refuses writes while it is full and leads.
+                write = partial(client.mput, {key: rows[key] for key in keys[first : first + 50]})
+                wait_until(write, "the leaders have free space")
             assert "not started again" not in node.output()
             small_disk.make_room()
             cluster.wait_until_whole(within_s=120.0)

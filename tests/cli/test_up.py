@@ -204,6 +204,18 @@ def test_nodes_are_added_stopped_killed_and_started(
     start(base_port).wait_for(lambda: up.pid("node4") != killed, "the next run starts the added node")
 
 
+def test_the_next_run_does_not_start_a_removed_node(start: Callable[..., Up], base_port: int) -> None:
+    up = start(base_port, "--no-gateway")
+    up.wait_until_serving()
+    assert run(["up", "add", "--data", str(up.data)]) == 0
+    for words in (["drain", "node4"], ["remove", "node4", "--yes"]):
+        assert run(["nodes", *words, "--address", f"127.0.0.1:{base_port}"]) == 0
+    assert run(["up", "stop", "node4", "--data", str(up.data)]) == 0
+    assert up.stop(signal.SIGTERM) == 0
+    start(base_port, "--no-gateway").wait_until_serving()
+    assert run(["up", "start", "node4", "--data", str(up.data)]) == 1
+
+
 @pytest.mark.parametrize(
     ("words", "status", "line"),
     [

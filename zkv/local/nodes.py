@@ -1,11 +1,13 @@
 """Adds, stops, kills and starts the nodes of a running `zkv up`."""
 
 import signal
+from collections.abc import Collection, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from zkv.core.protocol.addresses import PORT_MAX
+from zkv.core.shardmap.messages import MapSnapshot, NodeAdminState
 from zkv.errors import NotPossible
 from zkv.local.cluster import HOST, LocalCluster
 from zkv.local.orders import Action, Done, Order
@@ -23,6 +25,17 @@ def added_nodes(data: Path) -> tuple[int, ...]:
     path = data / _ADDED_FILE
     words = path.read_text().split() if path.is_file() else []
     return tuple(number for number in range(1, NODES_MAX + 1) if str(number) in words)
+
+
+def forget_removed_nodes(data: Path, shard_map: MapSnapshot, exited: Collection[str]) -> None:
+    """Keep later runs from starting the added nodes that have exited and are no members of the cluster."""
+    members = {node.node for node in shard_map.nodes if node.admin_state != NodeAdminState.REMOVED}
+    removed = set(exited) - members
+    _record_added(data, [number for number in added_nodes(data) if f"node{number}" not in removed])
+
+
+def _record_added(data: Path, numbers: Iterable[int]) -> None:
+    (data / _ADDED_FILE).write_text(" ".join(map(str, numbers)))
 
 
 class LocalNodes:
@@ -66,7 +79,7 @@ class LocalNodes:
             port = grown.nodes[name]
             if name in self._cluster.nodes or (self._data / name).exists() or port > PORT_MAX or not is_free(port):
                 continue
-            (self._data / _ADDED_FILE).write_text(" ".join(map(str, grown.added)))
+            _record_added(self._data, grown.added)
             self._cluster = grown
             return name
         what = f"each of node1 to node{NODES_MAX} exists, or its port is in use"

@@ -67,8 +67,11 @@ class Processes:
         """
         if not self._is_stdout_open:
             return "stdout is closed"
-        exited = [name for name, process in self._running.items() if process.poll() is not None]
-        return next((f"{name} has exited" for name in exited if name in self._needed), "")
+        return next((f"{name} has exited" for name in self.exited() if name in self._needed), "")
+
+    def exited(self) -> list[str]:
+        """Return the names of the processes that have exited."""
+        return [name for name, process in self._running.items() if process.poll() is not None]
 
     def stdout(self) -> TextIO | None:
         """A stream that prints between the lines of the processes, and likewise never waits for a reader."""

@@ -8,7 +8,7 @@ import signal
 import sys
 import time
 from collections.abc import Mapping
-from contextlib import redirect_stdout
+from contextlib import redirect_stdout, suppress
 from dataclasses import replace
 from pathlib import Path
 from types import FrameType
@@ -28,7 +28,7 @@ from zkv.local.cluster_log import LOG_FILE
 from zkv.local.data_dir import lock_data_dir
 from zkv.local.gateway import ADDRESSES, EXAMPLES, GATEWAY, LocalGateway
 from zkv.local.health import serves
-from zkv.local.nodes import LocalNodes, added_nodes
+from zkv.local.nodes import LocalNodes, added_nodes, forget_removed_nodes
 from zkv.local.orders import Action, Done, Order, drop_orders, execute_orders
 from zkv.local.ports import check_ports
 from zkv.local.procfile import Command, Processes, read_procfile
@@ -192,10 +192,16 @@ class _Run:
                 execute_orders(self._data, self._execute)
                 time.sleep(_POLL_S)
             reason = self._processes.stop_reason()
+            self._forget_removed_nodes()
         if not self._stopping:
             raise StartError(f"all processes were stopped: {reason}", advice=f"see the last lines of {log}")
         note("stopped; the data is kept")
         return 0
+
+    def _forget_removed_nodes(self) -> None:
+        if added_nodes(self._data) and (exited := self._processes.exited()):
+            with suppress(ZkvError), zkv.connect(*self._coordinators, timeout_s=2.0, keys=self._keys) as client:
+                forget_removed_nodes(self._data, client.shard_map(), exited)
 
     def _wait_until_serving(self) -> bool:
         """Return True when the cluster serves, or False if it stops before."""

@@ -6,10 +6,12 @@ describes. Unlike `Queue.counts`, these operations never write, and read a bound
 
 import re
 from contextlib import suppress
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from zkv.core.client import operations as ops
 from zkv.core.client.large_values.reads import get_header, read_range
 from zkv.core.client.queues.queue import QueueCounts, counts_of
 from zkv.core.client.queues.rows import QueueRows, Record, Span, name_of
@@ -25,7 +27,7 @@ from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import CodecError, InvalidRequest, ValueReplaced
 from zkv.limits import QUEUE_NAME_CHARACTERS_MAX
 
-_ROWS_PER_READ: Final = 100  # in the search for the next queue
+_ROWS_PER_READ: Final = 100  # in the search for the next queue, or for the oldest job
 _COUNTED_MAX: Final = 1_000  # rows of each state, for a QueueStatus
 _ID: Final = re.compile(rb"[0-9a-f]{1,12}")  # its first digits; they also bound an estimate
 
@@ -107,7 +109,11 @@ def count_jobs(rows: QueueRows, most: int) -> Steps[Counted]:
     are_cut = (ready.is_cut or due.is_cut or held.is_cut, later.is_cut, held.is_cut, dead.is_cut)
     at_least = [state for state, is_cut in zip(counts._fields, are_cut, strict=True) if is_cut]
     free = [row for row in held.rows if row[0].removesuffix(LEASE) not in leased]
-    return Counted(counts, at_least, _earliest_ms(rows, [*free, *ready.rows, *due.rows[:1]]))
+    if isinstance(rows, TaskRows) and cancelled:
+        oldest = yield from _first_uncancelled(rows, _oldest_first(rows, [*free, *ready.rows, *due.rows]))
+    else:
+        oldest = next(iter(_oldest_first(rows, [*free, *ready.rows, *due.rows[:1]])), None)
+    return Counted(counts, at_least, None if oldest is None else oldest.ready_ms)
 
 
 def read_status(table: str, name: str, wall_ms: int, app: str = "") -> Steps[QueueStatus]:
@@ -120,7 +126,8 @@ def read_status(table: str, name: str, wall_ms: int, app: str = "") -> Steps[Que
         if "dead" in at_least:
             dead = yield from _estimate(table, rows.dead.start)
         length = max(length, (yield from _estimate(table, rows.body_key(""))) - dead)
-    oldest_s = None if counts.ready else 0.0
+    has_unread_backlog = "ready" in at_least and "claimed" not in at_least  # all that were read can be cancelled
+    oldest_s = None if counts.ready or has_unread_backlog else 0.0
     if ready_ms is not None:
         oldest_s = max(wall_ms - ready_ms, 0) / 1_000
     paused = isinstance(rows, TaskRows) and (yield from is_paused(rows))
@@ -187,12 +194,24 @@ def _only_jobs(rows: QueueRows, timed: _FirstRows) -> _FirstRows:
     return _FirstRows([row for row in timed.rows if rows.has_job(row)], timed.is_cut)
 
 
-def _earliest_ms(rows: QueueRows, records: list[ScanRow]) -> int | None:
-    times_ms = []
-    for row in records:
+def _oldest_first(rows: QueueRows, found: list[ScanRow]) -> list[Record]:
+    """Return the records that have a `ready_ms`, sorted by it."""
+    records = []
+    for row in found:
         with suppress(CodecError):  # a row of another program
-            times_ms.append(rows.record(row).ready_ms)
-    return min([time_ms for time_ms in times_ms if time_ms is not None], default=None)
+            records.append(rows.record(row))
+    return sorted([one for one in records if one.ready_ms is not None], key=attrgetter("ready_ms"))
+
+
+def _first_uncancelled(rows: TaskRows, records: list[Record]) -> Steps[Record | None]:
+    """The record of a cancelled job can stay until a worker reaches it."""
+    for start in range(0, len(records), _ROWS_PER_READ):
+        by_key = {rows.cancel_key(one.id, one.nonce): one for one in records[start : start + _ROWS_PER_READ]}
+        cancels = yield from result_of(ops.mget(list(by_key), table=rows.table))
+        for key, record in by_key.items():
+            if cancels[key] is None:
+                return record
+    return None
 
 
 def _queue_names(page: ScanPage, app: str) -> list[str]:

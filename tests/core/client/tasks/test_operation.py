@@ -34,6 +34,31 @@ def test_counts_and_overview(site: TaskSite) -> None:
         worker.kill()
 
 
+def oldest_s(site: TaskSite) -> float | None:
+    return site.do(read_status(apps.TABLE, "tasks:default", site.wall_ms(), site.name)).oldest_s
+
+
+@pytest.mark.parametrize(("concurrency", "delay_s"), [(None, 0), (1, 0), (None, 0.1)])
+def test_cancelled_job_is_not_the_oldest(site: TaskSite, concurrency: int | None, delay_s: float) -> None:
+    mail, ids = task_options("mail", concurrency=concurrency), []
+    for _ in range(2):
+        ids += site.enqueue(mail, delay_s=delay_s)
+        site.pass_ms(2_000)
+    assert site.do(site.jobs(mail).cancel(ids[0]))
+    assert oldest_s(site) == pytest.approx(2, abs=0.5)
+    assert site.do(site.jobs(mail).cancel(ids[1]))
+    assert oldest_s(site) == 0
+
+
+def test_age_behind_many_cancelled_jobs_is_unknown(site: TaskSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkv.monitoring.queues._COUNTED_MAX", 2)
+    mail = task_options("mail")
+    for job_id in site.enqueue(mail, 6):
+        assert site.do(site.jobs(mail).cancel(job_id))
+    site.enqueue(mail)
+    assert oldest_s(site) is None
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("full", ["table", "disk"])
 def test_new_worker_drains_a_queue_that_is_full(full: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -49,6 +49,11 @@ def test_tasks_are_listed_and_their_dead_letters_changed(
     queues(f"{show} unknown", 3)
     queues(f"{show} {ids[0]} --after {ids[1]}", 2)
 
+    [running] = app.jobs(state="running")
+    assert "is running; to cancel it, pause" in queues(f"cancel tasks:default {running.id} --app shop", 3)
+    assert "`zkv queues discard`" in queues(f"cancel tasks:default {ids[0]} --app shop", 3)
+    assert "`zkv queues jobs`" in queues("cancel tasks:default my-own-id --app shop", 3)
+
     assert "name the queue tasks:default" in queues("requeue default --app shop --all")
     queues(f"requeue tasks:default {ids[0]} --app shop")
     queues("discard tasks:default --all --yes --app shop")

@@ -40,6 +40,11 @@ app = typer.Typer(invoke_without_command=True)
 _TABLE: Final = "queues"
 _CELL_CHARACTERS: Final = 80
 _CELL_BYTES: Final = 4 * (_CELL_CHARACTERS + 1)
+_CANCEL_ADVICE: Final = {
+    "running": "; to cancel it, pause the queue, stop the worker that `zkv queues running` shows, and repeat this",
+    "dead": "; `zkv queues discard` deletes it",
+    "absent": "; use an id that `zkv queues jobs` shows",
+}
 _DONE: Final = {"cancel": "cancelled", "run_now": "queued", "requeue": "requeued", "discard": "discarded"}
 _INDENT: Final = " " * 14
 AppOption = Annotated[str | None, typer.Option("--app", metavar="NAME", help="The app that has the queues.")]
@@ -498,6 +503,11 @@ def _change(client: zkv.Client, rows: QueueRows, action: Action, chosen: list[st
             print(_DONE[action], job_id)
         else:
             missing.append(job_id)
+    if action == "cancel":
+        assert isinstance(rows, TaskRows)
+        for job_id in missing:
+            state = run(client.ask, StoredJob(rows, job_id).status()).state
+            note(f"job {job_id} is {state}{_CANCEL_ADVICE.get(state, '')}")
     _require_found(rows, missing, kind)
 
 

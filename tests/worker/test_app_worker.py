@@ -113,3 +113,13 @@ def test_jobs_that_wait_for_a_process_do_not_start_together(zkv_client: zkv.Clie
         start_worker(stack, "slow_import")
         first, second = (job.result(timeout_s=WITHIN_S) for job in jobs)
     assert abs(second - first) > 0.5
+
+
+def test_warning_about_an_unused_queue_names_the_used_ones(caplog: pytest.LogCaptureFixture) -> None:
+    app = zkv.App("lab", "127.0.0.1:1")  # it does not connect
+
+    @app.task(queue="devices")
+    def calibrate() -> None: ...
+
+    AppProgram(app._tasks, Settings(target="lab", queues=("tasks:devices",))).sources()
+    assert "the tasks need --queue devices" in caplog.text

@@ -55,8 +55,13 @@ class AppProgram:
         self.callees = {task.name: _TaskCallee(task, settings.time_limit_s) for task in self._tasks}
 
     def sources(self) -> Sequence[Source[Any]]:
-        for queue in set(self.queues) - {task.options.queue for task in self._tasks}:
-            LOG.warning("no task uses the queue %s; only jobs from earlier versions of the app can be in it", queue)
+        used = {task.options.queue for task in self._tasks}
+        for queue in set(self.queues) - used:
+            LOG.warning(
+                "no task uses the queue %s; only jobs from earlier versions of the app can be in it; the tasks need %s",
+                queue,
+                " ".join(f"--queue {name}" for name in sorted(used)),
+            )
         return task_sources(
             self._app.name,
             [task.worker_options() for task in self._tasks],

@@ -222,7 +222,9 @@ def test_left_job_keeps_its_only_attempt(zkv_client: zkv.Client, drops: bool, mo
         run_jobs(old)
     assert cause in job.status().error
     assert job.status().attempts == 0
-    assert [(one.kind, one.count) for one in old.migrate(check=True).problems] == [("jobs", 1)]
+    [problem] = old.migrate(check=True).problems
+    assert (problem.kind, problem.count) == ("jobs", 1)
+    assert "may_drop=" in problem.detail
     app = dropping if drops else new
     assert not app.migrate(check=True).problems
     wait_until(lambda: run_jobs(app) == 1, "the job runs")

@@ -2,6 +2,7 @@
 
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, count_in
 from zkv.client.tasks.definitions import AppTasks
+from zkv.client.tasks.signature import WouldDrop
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.steps import Steps
 from zkv.core.client.tasks.inventory import drop_schedule, stored_queues, stored_schedules, task_names, visit_jobs
@@ -46,7 +47,8 @@ def _check_jobs(rows: TaskRows, tasks: AppTasks, report: MigrationReport) -> Ste
         try:
             task.signature.with_defaults(task.signature.decode(data))
         except InvalidRequest as error:
-            finding = MigrationFinding("jobs", task.name, "the arguments no longer fit", detail=error.what)
+            detail = f"{error.what}; {error.advice}" if isinstance(error, WouldDrop) else error.what
+            finding = MigrationFinding("jobs", task.name, "the arguments no longer fit", detail=detail)
             count_in(report.problems, finding, [job_id])
 
     yield from visit_jobs(rows, check)

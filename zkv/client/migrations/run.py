@@ -28,7 +28,7 @@ from zkv.documents.store.index_builds.duplicates import DuplicateFinder
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.store.layout.collection import Namespace
 
-_UNKNOWN: Final = "if only a function declares it, open that collection in the module and migrate again"
+_UNKNOWN: Final = "if your code still needs this index, declare it at the top level of the module and migrate again"
 _KEPT: Final = "filters and indexes can miss the changed value; if it should be stored, set it in a migration"
 
 

@@ -146,7 +146,7 @@ class _Session:
 
     async def command(self, command: Document) -> Document:
         fields, self._transaction = self._transaction, _continued(self._transaction)
-        return checked(await self._ask(command | fields))
+        return checked(await self._ask(command | fields, max(PATIENT_S, command.get("maxTimeMS", 0) / 1_000)))
 
     async def write(self, command: Document) -> Document:
         self._number += 1

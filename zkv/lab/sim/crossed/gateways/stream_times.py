@@ -37,6 +37,7 @@ _EXCLUDED: Final = (matrix.EVICTION, matrix.DROP, matrix.RESTORE, matrix.BACKUP_
 _PLACES: Final = (Place(keys.TABLE),)
 _PAUSE_S: Final = 0.5
 _WAIT_MS: Final = 600
+_OPEN_MS: Final = 60_000  # a start from before a collection was cut takes several round trips for each bucket
 _LAST_WAITS: Final = 30  # for an event that must come
 _DROPS: Final = 0.4  # the share of the steps of one client that drop or rename a collection
 
@@ -66,7 +67,8 @@ class StreamTimes(Use, MongoLoad):
         await self._shard()
         await self._read(self._whole, 0)
         for gateway in range(self.driver.gateways):  # so its times are after the start of the kept changes
-            await self.write(update(NAMES[1], {"_id": -1}, {"$set": {"value": self.unique()}}, upsert=True), gateway)
+            async with self.session(gateway) as session:  # a hasty write could go to another gateway
+                await session.write(update(NAMES[1], {"_id": -1}, {"$set": {"value": self.unique()}}, upsert=True))
 
     async def _shard(self) -> None:
         with allowed(Code.InvalidOptions, Code.AlreadyInitialized, *DROPPED):  # a writer has created the collection
@@ -152,7 +154,7 @@ class StreamTimes(Use, MongoLoad):
             options["startAtOperationTime"] = reading.time
         command = {"aggregate": reading.name or 1, "pipeline": [{"$changeStream": options}], "cursor": {"batchSize": 0}}
         async with self.session() as session:
-            cursor = (await session.command(command))["cursor"]
+            cursor = (await session.command(command | {"maxTimeMS": _OPEN_MS}))["cursor"]
             reading.opened_ns = min(reading.opened_ns, self.scene.now_ns())
             self._take(reading, cursor)
             number, name = Int64(cursor["id"]), cursor["ns"].partition(".")[2]

@@ -1,6 +1,6 @@
 """An older release changes a renamed field in a document that a newer release has inserted."""
 
-from typing import Any
+from typing import Any, Literal
 
 import pytest
 from pydantic import AliasChoices, BaseModel, Field, create_model
@@ -176,3 +176,39 @@ def test_unchecked_write_of_the_old_name_is_never_destroyed(base: Any, extra: st
     else:
         things.update_one({}, {"$unset": {name: 1}})
         check(None)
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+@pytest.mark.parametrize("path", ["", "items.0."])
+def test_model_with_only_the_new_name_removes_the_copy_with_the_field(path: str, *, is_changed: bool) -> None:
+    latest: Any = create_model("Latest", id=int, remark=(str | None, None))
+    second, third = releases(*[create_model("Whole", __base__=one, items=list[one]) for one in (Nullable, latest)])
+    second.raw.insert_one({"_id": 1, "note": "a", "items": [{"id": 2, "note": "a"}]})
+    migrate(second)
+    if is_changed:
+        third.update_one({}, {"$set": {f"{path}remark": "b"}})
+    third.update_one({}, {"$unset": {f"{path}remark": 1}})
+    second.replace_one({}, second.find_one())
+    for read in (second.find_one(), third.find_one()):
+        assert (read.remark, read.items[0].remark) == (("a", None) if path else (None, "a"))
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+@pytest.mark.parametrize(
+    ("own", "fitting", "other"),
+    [({"kind": (Literal["user"], "user")}, {"kind": "user"}, {"kind": "page"}), ({"mail": str}, {"mail": "a"}, {})],
+)
+def test_rename_does_not_concern_the_documents_of_other_models(
+    own: Any, fitting: Any, other: Any, *, is_nested: bool
+) -> None:
+    both, path = {"note": "a", "remark": "b"}, "note"
+    models = [Old, create_model("User", __base__=Renamed, **own)]
+    if is_nested:
+        both, path = {"part": {"id": 1, **both}}, "part.note"
+        models = [create_model("Page", part=Old), create_model("User", part=Renamed, **own)]
+    old, new = releases(*models)
+    new.raw.insert_many([{"_id": 1, **both, **fitting}, {"_id": 2, **both, **other}])
+    new.update_one({"_id": 1}, {"$set": {path.replace("note", "remark"): "c"}})
+    assert old.update_one({"_id": 2}, {"$set": {path: "d"}}).modified_count == 1
+    with pytest.raises(zkv.DocumentError, match="renamed"):
+        old.update_one({"_id": 1}, {"$set": {path: "d"}})

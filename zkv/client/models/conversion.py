@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+from zkv.client.models.alignment import aligned
 from zkv.client.models.building import build, by_pydantic
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.old_names import with_field
 from zkv.client.models.shapes import Field, Refused, Shape, extra_of, fields_in, is_pydantic
-from zkv.client.models.undeclared import aligned
 from zkv.client.models.values import StoredSet, Values
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.values import MISSING, sort_key
@@ -94,13 +94,25 @@ class Conversion:
             by_key = {sort_key(one): one for one in read}
             forms = [self._forms(one, shape.items) for one in stored]
             partners = [next((by_key[key] for key in keys if key in by_key), MISSING) for keys in forms]
-        elif len(stored) == len(read):
-            partners = aligned(read, stored) if shape.items.models else read
+        elif (found := self._partners(stored, read, shape)) is not None:
+            partners = found
         else:
             self._kept.add(place)
             return stored
         new = [self._value(one, partners[at], shape.item(at), place) for at, one in enumerate(stored)]
+        if is_set:
+            new = list({sort_key(one): one for one in new}.values())
         return sorted(new, key=sort_key) if is_set and not _is_same(new, stored) else new
+
+    def _partners(self, stored: list[Any], read: list[Any], shape: Shape) -> list[Any] | None:
+        """Return the read version of each stored item, or None if that is unclear."""
+        if len(stored) != len(read):
+            return None
+        if {dict, list}.isdisjoint(map(type, stored)):
+            return read
+        items, is_sure = aligned(Values(self._mapping.read_times), stored, read, shape)
+        by_item = dict(zip(map(id, items), read, strict=True))
+        return [by_item[id(one)] for one in stored] if is_sure else None
 
     def _forms(self, stored: Any, shape: Shape) -> list[Any]:
         """List the sort keys of a value itself, of its text, and of what each class of the shape makes of it."""

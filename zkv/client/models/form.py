@@ -17,7 +17,7 @@ from zkv.client.models.deviations import TextField, deviations, selector, text_f
 from zkv.client.models.form_checks import FieldChecks
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.renames import Renames, new_names, of_writes, renames_in
-from zkv.client.models.shapes import Field, Refused, converts_objects
+from zkv.client.models.shapes import Field, Refused, Shape, converts_objects
 from zkv.client.models.spellings import IN_ANY_DOCUMENT, may_begin, parse_text, with_parsed
 from zkv.client.models.stored_tests import LOGICAL, OF_STORED, both_versions, has_any, split, stored_paths, with_stored
 from zkv.client.models.undeclared import MOVED, RESIZED, SAVED, Merge
@@ -42,6 +42,7 @@ class ModelForm(Generic[M]):
 
     def __init__(self, mapping: ModelMapping[M]) -> None:
         self.mapping = mapping
+        self.shape = Shape(mapping.model)
         self.deviations: Callable[[str], Sequence[Deviation]] = lru_cache(_CACHED)(partial(deviations, mapping))
         self.lens: Callable[[Paths, bool], ModelLens] = lru_cache(_CACHED)(partial(ModelLens, self))
         self.text_field: Callable[[str], TextField | None] = lru_cache(_CACHED)(partial(text_field, mapping))
@@ -137,14 +138,16 @@ class ModelForm(Generic[M]):
     def merged(self, stored: Document, shown: Document, new: Document, written: Any) -> Document:
         """Return the document to store after a write has made `new` of `shown`. Raises Refused."""
         mapping = self.mapping
-        merge = Merge(Values(mapping.times), Renames(() if self.renames <= self.own_renames else tuple(self.renames)))
+        merge = Merge(
+            Values(mapping.read_times), Renames(() if self.renames <= self.own_renames else tuple(self.renames))
+        )
         merged = merge.fields((stored, shown, new), mapping.model, mapping.fields, written, mapping.load)
         return {"_id": None} | merged | {"_id": stored["_id"]}
 
     @cached_property
     def own_renames(self) -> set[Rename]:
         """The records of the fields that this model has renamed."""
-        return renames_in(self.mapping.fields)
+        return renames_in(self.mapping.model, self.mapping.fields)
 
     @cached_property
     def renames(self) -> set[Rename]:
@@ -198,6 +201,10 @@ class ModelLens(FieldChecks):
             read = self._form.defaults([one for one in fields if one.stored not in declared])
         return declared | read
 
+    def both_versions(self, document: Mapping[str, Any], shown: Document) -> Document:
+        """Return what a filter from `split` tests."""
+        return both_versions(Values(self._form.mapping.read_times), document, shown, self._form.shape)
+
     def _is_generated(self, field: Field, document: Document) -> bool:
         """Whether no name and no validator supplies the field, and it can have another default at each read."""
         if field.default is None or field.is_constant or not document.keys().isdisjoint(field.names):
@@ -235,13 +242,17 @@ class _FormFilter:
         if self._lens.passes((document,)):
             return self._usual.matches(document)
         shown = self._lens.shown(document)
-        return self._split.matches(both_versions(document, shown)) if self._split else self._usual.matches(shown)
+        if self._split:
+            return self._split.matches(self._lens.both_versions(document, shown))
+        return self._usual.matches(shown)
 
     def position(self, document: Mapping[str, Any]) -> int | None:
         if self._lens.passes((document,)):
             return self._usual.position(document)
         shown = self._lens.shown(document)
-        return self._split.position(both_versions(document, shown)) if self._split else self._usual.position(shown)
+        if self._split:
+            return self._split.position(self._lens.both_versions(document, shown))
+        return self._usual.position(shown)
 
     def for_page(self, documents: Sequence[Mapping[str, Any]]) -> Callable[[Mapping[str, Any]], bool] | None:
         return self._usual.matches if self._lens.passes(documents) else None
@@ -268,7 +279,7 @@ class _FormUpdate(NamedTuple):
             needs_all = self.is_replacement and self._has_new_name(document)  # to see which fields a save changes
             shown = (self.form.lens(None, False) if needs_all else self.lens).shown_to_write(document)
             for path in stored_paths(self.spec, self.array_filters):
-                shown = with_stored(document, shown, path)
+                shown = with_stored(Values(self.form.mapping.read_times), document, shown, self.form.shape, path)
             operators = self._operators(shown)
             for _, path in operators:
                 _keep_missing(document, shown, path)

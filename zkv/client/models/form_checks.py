@@ -21,7 +21,7 @@ from bson.binary import UUID_SUBTYPE
 from zkv.client.models.building import STORED_AS_TEXT
 from zkv.client.models.shapes import ANY, Field, Shape, fields_in, has_hooks, is_array, is_model
 from zkv.client.models.values import Values
-from zkv.documents.values import MISSING
+from zkv.documents.values import MISSING, sort_key
 
 _SUBTYPE: Final = attrgetter("subtype")
 _STORED_TYPES: Final[dict[type, tuple[type, ...]]] = {
@@ -74,7 +74,7 @@ class FormCheck:
             return True
         if Binary in types and not self._is_free and set(map(_SUBTYPE, _only(Binary, stored))) != {UUID_SUBTYPE}:
             return False
-        if list in types and not self._items.passes(list(chain.from_iterable(_only(list, stored)))):
+        if list in types and not self._pass_as_arrays(_only(list, stored)):
             return False
         return dict not in types or self._pass_as_objects(_only(dict, stored))
 
@@ -86,6 +86,11 @@ class FormCheck:
     @cached_property
     def _entries(self) -> "FormCheck":
         return FormCheck(self._values, self._shape.entries if self._shape.entries.options else ANY, self._path[1:])
+
+    def _pass_as_arrays(self, stored: list[Any]) -> bool:
+        if not self._items.passes(list(chain.from_iterable(stored))):
+            return False
+        return self._shape.only not in (set, frozenset) or not _has_equal_items(stored)
 
     def _pass_as_objects(self, stored: list[Any]) -> bool:
         if not self._shape.models:
@@ -154,6 +159,14 @@ class FieldChecks:
         if self._has_order:
             return set(map(tuple, stored)) == {self._names}
         return set(self._names).issuperset(chain.from_iterable(stored))
+
+
+def _has_equal_items(arrays: list[Any]) -> bool:
+    try:
+        sizes = list(map(len, map(set, arrays)))
+    except TypeError:  # an object, an array or a decimal
+        sizes = [len(set(map(sort_key, one))) for one in arrays]
+    return sizes != list(map(len, arrays))
 
 
 def _only(kind: type, values: list[Any]) -> list[Any]:

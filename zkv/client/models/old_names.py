@@ -5,7 +5,7 @@ mark `_zkv_copy_note`, which is a digest of the value. The mark tells a copy fro
 that name, and it shows whether an older release has changed or removed the copy.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from hashlib import blake2b
 from typing import Any, Final
 
@@ -70,6 +70,12 @@ def unread_names(stored: Mapping[str, Any], field: Field) -> Iterator[str]:
 def has_copy(stored: Mapping[str, Any], old: str) -> bool:
     """Whether this old name is marked as a copy, so that a read notices a new value of it."""
     return _MARK + old in stored
+
+
+def without_copies(stored: Document, old_names: Iterable[str]) -> Document:
+    """Return the object without those of the old names that are copies, and without their marks."""
+    removed = {name for old in old_names if has_copy(stored, old) for name in (old, _MARK + old)}
+    return {name: one for name, one in stored.items() if name not in removed}
 
 
 def without_unused_marks(stored: Any) -> Any:

@@ -7,10 +7,13 @@ leftover. Therefore the collection records its renames, and such a write is refu
 - `("python", "lines.note", "remark")`: the same, but `note` is the field's name in Python. Most such aliases are no
   renames, so only a migration records them.
 - `("same", "gifts.", "lines.")`: the first path has the model of the second. So a model can contain itself.
+- `("reader", "lines.", ...)`: the `Signature` of a model at this path, as JSON. The records within an object apply only
+  if it fits one of them, because the documents of other models can have the same names.
 
 A path leaves out the positions in arrays, and has `*` for the key of a dict.
 """
 
+import json
 from collections import deque
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
@@ -18,6 +21,7 @@ from typing import Any, Final, NamedTuple
 
 from zkv.client.models.old_names import has_copy
 from zkv.client.models.shapes import Field, Refused, Shape, fields_in
+from zkv.client.models.signatures import Signature, signature_of
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Rename
 from zkv.documents.values import MISSING, sort_key
@@ -25,11 +29,12 @@ from zkv.documents.values import MISSING, sort_key
 _ALIAS: Final = "alias"
 _PYTHON: Final = "python"
 _SAME: Final = "same"
+_READER: Final = "reader"
 
 
-def renames_in(fields: Sequence[Field]) -> set[Rename]:
+def renames_in(kind: Any, fields: Sequence[Field]) -> set[Rename]:
     """Return the records of a model with these fields, and of its nested models."""
-    records: set[Rename] = set()
+    records = {_reader("", kind, fields)}
     for parent, field in _all_fields(fields, records):
         records |= {(_PYTHON if old == field.name else _ALIAS, parent + old, field.stored) for old in field.other_names}
     return _if_any_name(records)
@@ -48,11 +53,17 @@ def of_migration(records: set[Rename], other_fields: Sequence[Field]) -> set[Ren
 
 
 def _if_any_name(records: set[Rename]) -> set[Rename]:
-    return records if new_names(records) else set()
+    """Return no records if none names a field. Leave out the readers with no other record at or below their path."""
+    paths = [path for kind, path, _ in records if kind != _READER] if new_names(records) else []
+    return {one for one in records if any(path.startswith(one[1]) for path in paths)}
+
+
+def _reader(path: str, kind: Any, fields: Sequence[Field]) -> Rename:
+    return _READER, path, json.dumps(signature_of(kind, fields))
 
 
 def _all_fields(fields: Sequence[Field], records: set[Rename]) -> Iterator[tuple[str, Field]]:
-    """Yield the fields at any depth, each after its object's path. A repeated model only adds one of `records`."""
+    """Yield the fields at any depth, each after its object's path. Each nested model adds one of `records`."""
     first_paths: dict[Any, str] = {}
     waiting = deque(("", one) for one in fields if one.stored != "_id")
     while waiting:
@@ -63,6 +74,7 @@ def _all_fields(fields: Sequence[Field], records: set[Rename]) -> Iterator[tuple
                 records.add((_SAME, path, first_paths[kind]))
             else:
                 first_paths[kind] = path
+                records.add(_reader(path, kind, fields_in(kind)))
                 waiting += [(path, one) for one in fields_in(kind)]
 
 
@@ -85,7 +97,7 @@ def _models_in(shape: Shape, path: str, outer: Sequence[Any] = ()) -> list[tuple
 
 def new_names(records: Collection[Rename]) -> frozenset[str]:
     """Return the names to which fields were renamed, at any path."""
-    return frozenset([new for kind, _, new in records if kind != _SAME])
+    return frozenset([new for kind, _, new in records if kind in (_ALIAS, _PYTHON)])
 
 
 class Renames(NamedTuple):
@@ -99,6 +111,20 @@ class Renames(NamedTuple):
         paths = {f"{path}{step}." for path in self.paths for step in (name, "*")}
         paths |= {first for kind, path, first in self.records if kind == _SAME and path in paths}
         return Renames(self.records, [one for one in paths if any(path.startswith(one) for _, path, _ in self.records)])
+
+    def of_object(self, stored: Document) -> "Renames":
+        """Leave out the paths at which no recorded model can read this object."""
+        unfit: set[str] = set()
+        fit: set[str] = set()
+        for kind, path, signature in self.records:
+            if kind == _READER and path in self.paths:
+                (fit if Signature(*json.loads(signature)).fits(stored) else unfit).add(path)
+        return Renames(self.records, [one for one in self.paths if one in fit or one not in unfit])
+
+    def old_names(self, new: str) -> list[str]:
+        """List the names that other models read if the object lacks `new`."""
+        found = [path for kind, path, name in self.records if kind in (_ALIAS, _PYTHON) and name == new]
+        return [path.rpartition(".")[2] for path in found if path[: path.rfind(".") + 1] in self.paths]
 
     def hiding(self, stored: Document, old: str) -> list[str]:
         """List the names in the object that other models read in place of `old`.

@@ -3,7 +3,9 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from zkv.client.models.undeclared import aligned
+from zkv.client.models.alignment import aligned
+from zkv.client.models.shapes import Shape, fields_in
+from zkv.client.models.values import Values
 from zkv.documents.query.conditions import is_operators
 from zkv.documents.store.layout.bson_codec import Document
 
@@ -15,20 +17,28 @@ _SHOWN: Final = "\0shown"
 _PAIRED: Final = "\0paired"
 
 
-def both_versions(stored: Mapping[str, Any], shown: Document) -> Document:
+def both_versions(values: Values, stored: Mapping[str, Any], shown: Document, shape: Shape) -> Document:
     """Return what a filter from `split` tests."""
-    return shown | {_STORED: stored, _PAIRED: _paired(stored, shown)}
+    return shown | {_STORED: stored, _PAIRED: _paired(values, stored, shown, shape)}
 
 
-def _paired(stored: Any, shown: Any) -> Any:
+def _paired(values: Values, stored: Any, shown: Any, shape: Shape) -> Any:
     """Give each object at any depth its two versions, so that `$elemMatch` can test both for the same item."""
     if isinstance(shown, list):
-        items = aligned(stored, shown) if isinstance(stored, list) else [None] * len(shown)
-        return list(map(_paired, items, shown))
+        items = aligned(values, stored, shown, shape).items if isinstance(stored, list) else [None] * len(shown)
+        return [_paired(values, items[at], one, shape.item(at)) for at, one in enumerate(shown)]
     if not isinstance(shown, dict):
         return shown
     stored = stored if isinstance(stored, dict) else {}
-    return {name: _paired(stored.get(name), one) for name, one in shown.items()} | {_STORED: stored, _SHOWN: shown}
+    shapes = _shapes_in(values, shown, shape)
+    parts = {name: _paired(values, stored.get(name), one, shapes[name]) for name, one in shown.items()}
+    return parts | {_STORED: stored, _SHOWN: shown}
+
+
+def _shapes_in(values: Values, shown: Document, shape: Shape) -> dict[str, Shape]:
+    """Return the shape of each value of an object."""
+    fields = fields_in(values.model_of(shown, shape)) if shape.models else ()
+    return dict.fromkeys(shown, shape.entries) | {one.stored: one.shape for one in fields}
 
 
 def split(spec: Mapping[str, Any], *, is_of_item: bool = False) -> Document:
@@ -80,16 +90,18 @@ def _tested(condition: Any, path: list[str]) -> Iterator[list[str]]:
             yield from _tested(one, path if name.startswith("$") else path + name.split("."))
 
 
-def with_stored(stored: Any, shown: Any, path: Sequence[str]) -> Any:
+def with_stored(values: Values, stored: Any, shown: Any, shape: Shape, path: Sequence[str]) -> Any:
     """Return `shown` with the stored values at a path, which enters arrays."""
     if not path or (isinstance(stored, list) and path[0].isdecimal()):
         return stored
     if isinstance(stored, list) and isinstance(shown, list):
-        return [with_stored(old, one, path) for old, one in zip(aligned(stored, shown), shown, strict=True)]
+        items = aligned(values, stored, shown, shape).items
+        return [with_stored(values, items[at], one, shape.item(at), path) for at, one in enumerate(shown)]
     if not isinstance(stored, dict) or not isinstance(shown, dict):
         return shown
     if path[0] in stored:
-        return shown | {path[0]: with_stored(stored[path[0]], shown.get(path[0]), path[1:])}
+        inner = _shapes_in(values, shown, shape).get(path[0], shape.entries)
+        return shown | {path[0]: with_stored(values, stored[path[0]], shown.get(path[0]), inner, path[1:])}
     return shown if path[1:] else {name: one for name, one in shown.items() if name != path[0]}
 
 

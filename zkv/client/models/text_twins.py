@@ -6,16 +6,15 @@ A migration records those models as `TextReader`s. `text_duplicates` has the opp
 from collections.abc import Iterator, Sequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
-from enum import Enum
 from functools import partial
 from operator import not_
-from typing import Any, Final, Literal
+from typing import Any, Final
 from uuid import UUID
 
 from bson import ObjectId
 
 from zkv.client.models.form import ModelForm
-from zkv.client.models.shapes import Field, converts_objects
+from zkv.client.models.signatures import Signature, signature_of
 from zkv.client.models.spellings import IN_ANY_DOCUMENT, parse_text, with_parsed
 from zkv.documents.store.catalogue.forms import TextSearch
 from zkv.documents.store.indexes.entries import has_same_entries
@@ -33,13 +32,11 @@ def readers_of(form: ModelForm[Any], collection: Collection) -> list[TextReader]
     """Describe how the model reads text in `_id` and in the fields of unique indexes."""
     mapping, readers = form.mapping, []
     unique = [path for index in collection.indexes if index.is_unique for path, _ in index.fields]
-    fields = [one for one in mapping.fields if one.stored != "_id" and not one.other_names]
     for path in dict.fromkeys(["_id", *unique]):
         if field := form.text_field(path):
-            tested = [] if field.shape.only in IN_ANY_DOCUMENT or converts_objects(mapping.model) else fields
-            required = tuple(sorted(one.stored for one in tested if one.is_required))
-            tags = tuple(sorted((one.stored, *texts) for one in tested if (texts := _tags(one))))
-            readers.append(TextReader(path, field.shape.only.__name__, required, tags))
+            is_in_any = field.shape.only in IN_ANY_DOCUMENT
+            signature = Signature() if is_in_any else signature_of(mapping.model, mapping.fields)
+            readers.append(TextReader(path, field.shape.only.__name__, *signature))
     return readers
 
 
@@ -50,14 +47,6 @@ def common_readers(forms: Sequence[ModelForm[Any]], collection: Collection) -> l
         names = {one.stored for one in form.mapping.fields}
         readers = [one for one in readers if form.text_field(one.path) or one.path.partition(".")[0] not in names]
     return readers
-
-
-def _tags(field: Field) -> list[str]:
-    """List the texts that a field accepts, if it is a literal or an enum."""
-    if field.converts or not all(kind is Literal or isinstance(kind, type(Enum)) for kind, _ in field.shape.options):
-        return []
-    values = [one.value if isinstance(one, Enum) else one for one in field.shape.choices]
-    return [one for one in values if isinstance(one, str)]
 
 
 def twin_searches(
@@ -96,6 +85,4 @@ def _versions(model: type, readers: Sequence[TextReader], paths: Sequence[str], 
 
 
 def _reads(reader: TextReader, document: Document) -> bool:
-    if reader.kind not in _KINDS or not all(name in document for name in reader.required):
-        return False
-    return all(document[name] in texts for name, *texts in reader.tags if isinstance(document.get(name), str))
+    return reader.kind in _KINDS and Signature(reader.required, reader.tags).fits(document)

@@ -9,8 +9,9 @@ from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import Any, Final
 
+from zkv.client.models.alignment import aligned
 from zkv.client.models.building import build
-from zkv.client.models.old_names import held_names, with_field
+from zkv.client.models.old_names import held_names, with_field, without_copies
 from zkv.client.models.renames import Renames, require_noticed
 from zkv.client.models.shapes import Field, Refused, Shape, extra_of, fields_in, has_hooks
 from zkv.client.models.values import Values
@@ -53,8 +54,8 @@ class Merge:
         self._values = values
         self._renames = renames
 
-    def _within(self, name: str) -> "Merge":
-        return Merge(self._values, self._renames.within(name)) if self._renames.records else self
+    def _within(self, renames: Renames, name: str) -> "Merge":
+        return Merge(self._values, renames.within(name)) if renames.records else self
 
     def fields(
         self,
@@ -76,28 +77,20 @@ class Merge:
         if written is SAVED and has_hooks(kind):  # a validator can read an old name, which would undo the write
             others = {name: one for name, one in others.items() if not _changes_model(read, new, {name: one})}
         merged = {name: one for name, one in stored.items() if name in names or name in others}
+        renames = self._renames.of_object(stored) if self._renames.records else self._renames
         for field in fields:
             part = _part(written, field.stored)
-            if part is not None and self._renames.records and not self._admits(versions, field.stored, names, written):
+            if part is not None and renames.records and not _admits(renames, versions, field.stored, names, written):
                 continue
             if part is not None and (field.stored in shown or field.stored in new):
                 old = next((stored[name] for name in field.names if name in stored), MISSING)
-                inner = self._within(field.stored)
+                inner = self._within(renames, field.stored)
                 value = inner._value(old, shown.get(field.stored), new.get(field.stored, MISSING), field.shape, part)
                 merged = with_field(merged, field, value, keeps_copies=extra_of(kind) != "forbid")
+                if value is MISSING:  # another model would read a copy in place of the field
+                    merged = without_copies(merged, set(self._renames.old_names(field.stored)) - names)
         merged |= {name: one for name, one in new.items() if name not in names}
         return {name: merged[name] for name in new} if merged.keys() == new.keys() else merged
-
-    def _admits(self, versions: Sequence[Document], name: str, own: set[str], written: Any) -> bool:
-        """Whether to write a field that another model may have renamed. Raises Refused if that would miss a change."""
-        stored, shown, new = versions
-        for hiding in self._renames.hiding(stored, name):
-            if hiding in own:
-                continue
-            if not isinstance(written, dict) and sort_key(shown.get(name)) == sort_key(new.get(name)):
-                return name in stored  # a saved default would look like a value of the old name
-            require_noticed(stored, name, hiding, new.get(name, MISSING))
-        return True
 
     def _value(self, stored: Any, shown: Any, new: Any, shape: Shape, written: Any) -> Any:
         if written is None:
@@ -105,7 +98,7 @@ class Merge:
         if written is MOVED:
             return new
         if all(isinstance(one, list) for one in (stored, shown, new)):
-            return self._items(aligned(stored, shown), shown, new, shape, written)
+            return self._items(self._aligned(stored, shown, shape), shown, new, shape, written)
         if not all(isinstance(one, dict) for one in (stored, shown, new)) or shape.allows(object):
             return new
         if not shape.models:
@@ -118,6 +111,16 @@ class Merge:
             return new
         return self.fields((stored, shown, new), kind, fields_in(kind), written, partial(self._read, kind))
 
+    def _aligned(self, stored: list[Any], shown: list[Any], shape: Shape) -> list[Any]:
+        """Return the stored item of each shown one. Raises Refused if a wrong guess would matter."""
+        items, is_sure = aligned(self._values, stored, shown, shape)
+        if is_sure:
+            return items
+        if names := sorted(self._undeclared(stored, shown, shape)):
+            what = f"list items with the undeclared field `{names[0]}` cannot be matched, as a validator changes them"
+            raise Refused(what, "store the items in the model's form by a migration, or through `raw`")
+        return shown
+
     def _read(self, kind: Any, stored: Document) -> Any:
         return build(kind, self._values.load_fields(stored, kind))
 
@@ -127,7 +130,7 @@ class Merge:
         merged = {}
         for name, one in new.items():
             old = name if name in shown else removed.pop(sort_key(one), name)
-            inner = self._within(name)
+            inner = self._within(self._renames, name)
             merged[name] = inner._value(stored.get(old, MISSING), shown.get(old), one, shape, _part(written, name))
         return merged
 
@@ -188,7 +191,8 @@ class Merge:
         parts: list[tuple[Any, Any, Shape]] = []
         names: set[str] = set()
         if isinstance(stored, list) and isinstance(shown, list):
-            parts = [(*pair, shape.items) for pair in zip(aligned(stored, shown), shown, strict=True)]
+            items = aligned(self._values, stored, shown, shape).items
+            parts = [(*pair, shape.items) for pair in zip(items, shown, strict=True)]
         elif isinstance(stored, dict) and isinstance(shown, dict):
             fields = fields_in(self._values.model_of(shown, shape)) if shape.models else []
             known = {name: (one, shape.entries) for name, one in shown.items()}
@@ -197,6 +201,18 @@ class Merge:
             parts = [(one, *known[name]) for name, one in stored.items() if name in known]
             names = stored.keys() - known.keys()
         return names.union(*(self._undeclared(*part) for part in parts))
+
+
+def _admits(renames: Renames, versions: Sequence[Document], name: str, own: set[str], written: Any) -> bool:
+    """Whether to write a field that another model may have renamed. Raises Refused if that would miss a change."""
+    stored, shown, new = versions
+    for hiding in renames.hiding(stored, name):
+        if hiding in own:
+            continue
+        if not isinstance(written, dict) and sort_key(shown.get(name)) == sort_key(new.get(name)):
+            return name in stored  # a saved default would look like a value of the old name
+        require_noticed(stored, name, hiding, new.get(name, MISSING))
+    return True
 
 
 def _part(written: Any, name: str) -> Any:
@@ -228,26 +244,6 @@ def _changes_model(read: Callable[[Document], Any], new: Document, more: Documen
         return bool(first == last != with_more)
     except (ValueError, TypeError):  # the check of the write reports it
         return False
-
-
-def aligned(stored: list[Any], shown: list[Any]) -> list[Any]:
-    """Return the stored item of each shown one. A set or a validator can have reordered or dropped items."""
-    if len(stored) == len(shown) and not any(map(_differences, stored, shown)):
-        return stored
-    if {dict, list}.isdisjoint(map(type, stored)):
-        return shown
-    left, found = list(stored), []
-    for item in shown:
-        distances = [_differences(one, item) for one in left]
-        found.append(left.pop(distances.index(min(distances))) if left else MISSING)
-    return found
-
-
-def _differences(stored: Any, shown: Any) -> int:
-    """Count the scalars that both versions have in the same type, but with different values."""
-    if isinstance(stored, dict) and isinstance(shown, dict):
-        return sum(_differences(stored[name], shown[name]) for name in stored.keys() & shown.keys())
-    return type(stored) is type(shown) and not isinstance(stored, list) and sort_key(stored) != sort_key(shown)
 
 
 def _grouped(items: dict[int, Any], identity: Callable[[Any], Hashable]) -> dict[Hashable, list[int]]:

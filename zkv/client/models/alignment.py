@@ -1,0 +1,113 @@
+"""Finds the stored item of each item that a model shows in a list.
+
+A set or a validator can reorder or drop items, and a read converts their types and names. So each stored item is read
+alone, and compared with the shown ones. All values here are BSON.
+"""
+
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from zkv.client.models.building import build, by_pydantic
+from zkv.client.models.shapes import Shape, fields_in
+from zkv.client.models.values import Values
+from zkv.documents.values import MISSING, sort_key
+
+
+class Alignment(NamedTuple):
+    """`items` has the stored version of each shown item, or MISSING.
+
+    It is not sure if a validator of the whole list has changed the items, and the rest allows two answers.
+    """
+
+    items: list[Any]
+    is_sure: bool = True
+
+
+def aligned(values: Values, stored: list[Any], shown: list[Any], shape: Shape) -> Alignment:
+    """Match the two versions of a list that has this shape."""
+    if _contains(stored, shown):
+        return Alignment(stored)
+    read = _read_alone(values, stored, shape)
+    if {dict, list}.isdisjoint(map(type, stored)):
+        return Alignment(stored if _contains(read, shown) else shown)
+    places = _nearest(read, shown, _differences)
+    is_exact = all(at is not None and not _differences(read[at], one) for at, one in zip(places, shown, strict=True))
+    is_sure = is_exact or places == _nearest(stored, shown, _differences_within_types)
+    return Alignment([MISSING if at is None else stored[at] for at in places], is_sure)
+
+
+def _contains(stored: Any, shown: Any) -> bool:
+    """Whether the stored value has all that is shown, at the same places."""
+    if isinstance(stored, dict) and isinstance(shown, dict):
+        return all(name in stored and _contains(stored[name], one) for name, one in shown.items())
+    if isinstance(stored, list) and isinstance(shown, list):
+        return len(stored) == len(shown) and all(map(_contains, stored, shown))
+    return sort_key(stored) == sort_key(shown)
+
+
+def _read_alone(values: Values, stored: Any, shape: Shape) -> Any:
+    """Return a value as its own annotation reads it, or unchanged if only an outer validator can read it."""
+    if isinstance(stored, list):
+        return [_read_alone(values, one, shape.item(at)) for at, one in enumerate(stored)]
+    if isinstance(stored, dict) and shape.models:
+        return _read_object(values, stored, shape)
+    if isinstance(stored, dict):
+        return {name: _read_alone(values, one, shape.entries) for name, one in stored.items()}
+    if not shape.allows(type(stored)) and not shape.allows(object):
+        for kind, _ in shape.options:
+            with suppress(Exception):  # any error of a validator
+                return values.store(_built(kind, values.load(stored, shape)), shape, "an item")
+    return stored
+
+
+def _read_object(values: Values, stored: dict[str, Any], shape: Shape) -> Any:
+    """The result lacks the defaults that can differ between two reads."""
+    kind = values.model_of(stored, shape)
+    fields = [one for one in fields_in(kind) if not one.is_constant and not one.is_required]
+    generated = {one.stored for one in fields if stored.keys().isdisjoint(one.names)}
+    with suppress(Exception):  # any error of a validator
+        read = values.store(_built(kind, values.load_fields(stored, kind)), shape, "an item")
+        return {name: one for name, one in read.items() if name not in generated}
+    return stored
+
+
+def _built(kind: Any, plain: Any) -> Any:
+    """An enclosing pydantic model accepts more types than msgspec does."""
+    try:
+        return build(kind, plain)
+    except ValueError:
+        if "pydantic" not in sys.modules:
+            raise
+    return by_pydantic(kind, plain)
+
+
+def _nearest(stored: Sequence[Any], shown: Sequence[Any], distance: Callable[[Any, Any], int]) -> list[int | None]:
+    """Give each shown item the position of the first remaining stored item that differs least."""
+    left = list(range(len(stored)))
+    places: list[int | None] = []
+    for item in shown:
+        distances = []
+        for at in left:
+            distances.append(distance(stored[at], item))
+            if not distances[-1]:
+                break
+        places.append(left.pop(distances.index(min(distances))) if left else None)
+    return places
+
+
+def _differences(read: Any, shown: Any) -> int:
+    """Count the different values under the names that both versions have."""
+    if isinstance(read, dict) and isinstance(shown, dict):
+        return sum(_differences(read[name], shown[name]) for name in read.keys() & shown.keys())
+    if isinstance(read, list) and isinstance(shown, list) and len(read) == len(shown):
+        return sum(map(_differences, read, shown))
+    return sort_key(read) != sort_key(shown)
+
+
+def _differences_within_types(stored: Any, shown: Any) -> int:
+    """Count the scalars that both versions have in the same type, but with different values."""
+    if isinstance(stored, dict) and isinstance(shown, dict):
+        return sum(_differences_within_types(stored[name], shown[name]) for name in stored.keys() & shown.keys())
+    return type(stored) is type(shown) and not isinstance(stored, list) and sort_key(stored) != sort_key(shown)

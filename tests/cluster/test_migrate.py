@@ -362,7 +362,7 @@ def test_prune_keeps_the_unique_rule_of_a_model_that_only_a_function_opens(relea
     notes().ensure_indexes()
     report = app.migrate(check=True, prune=True)
     assert listed(report.problems) == {"the unique index remark_1 is not dropped": []}
-    assert [(one.what, "function" in one.detail) for one in report.steps] == [("drop the index remark_-1", True)]
+    assert [(one.what, "top level" in one.detail) for one in report.steps] == [("drop the index remark_-1", True)]
     with pytest.raises(zkv.NotPossible, match="drop_index"):
         app.migrate(prune=True)
     assert tickets.raw.index_information().keys() == {"_id_", "remark_1"}

@@ -150,7 +150,8 @@ class MemoryStore:
             return None
         if isinstance(request, TimeLimited):
             batch = self.answer(request.request)
-            if isinstance(batch, ChangeBatch) and not batch.changes and not request.request.feed.until:
+            feed = request.request.feed if isinstance(batch, ChangeBatch) and not batch.changes else None
+            if feed is not None and (not feed.until or feed.resolved < feed.until):
                 self.wait(request.timeout_s)
             return batch
         self.before(request)

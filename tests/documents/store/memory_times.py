@@ -8,6 +8,8 @@ from zkv.core.commit_times import commit_time_after, time_at
 from zkv.errors import HistoryGone
 from zkv.net import machine
 
+_REACHED_MS = 1_000  # a poll takes no time here, so it reaches a time of the near future at once
+
 
 class MemoryTimes:
     """One clock for all shards and clients. `wall_ms` returns the cluster's time of day."""
@@ -44,7 +46,8 @@ class MemoryTimes:
 
     def added_to(self, page: ChangePage, last_version: int, until: int) -> ChangePage:
         """Return the page with its times. It has the changes up to `last_version`."""
-        self.seen.note(until)
+        if until <= time_at(self.wall_ms() + _REACHED_MS):
+            self.seen.note(until)
         later = [time for version, (time, _) in self.of_versions.items() if version > last_version]
         times = tuple(self.of_versions.get(version, (0, version)) for _, version, _ in page.changes)
         return page._replace(is_timed=True, times=times, resolved=later[0] - 1 if later else self.seen.highest)

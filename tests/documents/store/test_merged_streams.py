@@ -119,6 +119,18 @@ def test_a_stream_from_a_future_time_has_no_earlier_event():
     assert ids(all_events(shop, stream)) == [2]
 
 
+@pytest.mark.parametrize("is_renamed", [False, True])
+def test_a_stream_from_a_future_time_follows_the_collection_that_has_the_name_by_then(is_renamed):
+    shop, other = in_four_shards(), USERS._replace(collection="other")
+    watch(shop)
+    stream = watch(shop, startAtOperationTime=bson.Timestamp(shop.now_ms // 1_000 + 100, 0))
+    shop.run(shop.client.rename_collection(USERS, other) if is_renamed else shop.client.drop_collection(USERS))
+    shop.wait(100)
+    shop.run(shop.client.insert(other, [{"_id": 1}]))
+    shop.insert({"_id": 2})
+    assert ids(all_events(shop, stream)) == [2]
+
+
 def test_a_stream_begins_before_the_first_commit_time_at_a_checkpoint_of_an_older_gateway():
     shop = in_four_shards()
     shop.memory.is_timed = False

@@ -336,6 +336,21 @@ def test_a_stream_from_a_ping_begins_in_a_new_collection_long_after_a_drop(shop,
     assert watch(shop, startAtOperationTime=time) == [2]
 
 
+@pytest.mark.parametrize("way", ["drop", "rename", "replace"])
+@pytest.mark.parametrize("reader", [0, 1])
+def test_a_stream_from_a_ping_begins_after_a_drop_that_an_opened_stream_has_seen(shop, way, reader):
+    shop.insert("shop.pets", {"_id": 0})
+    shop.ok("admin", {"aggregate": "pets", "pipeline": [{"$changeStream": {}}], "cursor": {}})
+    for gateway in shop.gateways:
+        gateway.replica_set.has_others = True
+    replace_people(shop, way)
+    watch(shop)
+    ping = shop.ok("admin", {"ping": 1})
+    shop.ok("admin", insert(2))
+    for time in (ping["operationTime"], ping["$clusterTime"]["clusterTime"]):
+        assert watch(shop, reader, startAtOperationTime=time) == [2]
+
+
 def test_only_commands_after_an_opened_stream_have_times_from_its_floor() -> None:
     seen, clock = SeenTime(), Clock()
     times = ReplyTimes(seen, 7, clock)

@@ -27,13 +27,13 @@ _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
 _WAIT_MS: Final = 2_000  # for each step, because a stream must resume although a shard is unavailable
 
 
-def store_opening(state: StoreState, prefix: bytes) -> Steps[None]:
+def store_opening(state: StoreState, scope: str, prefix: bytes) -> Steps[None]:
     """Store the row for a stream that begins or resumes, unless this gateway has done so lately. Errors are ignored."""
     clock, now_ms = state.catalogue.clock, state.environment().now_ms
     if clock.inexact.tag is None:
         return
     name = _name_of(clock.inexact.tag, prefix)
-    if not clock.is_due(name + bytes([clock.is_mixed()]), now_ms):  # it is due again after an upgrade
+    if not clock.is_due(name + bytes([clock.is_mixed()]) + scope.encode(), now_ms):  # also after an upgrade or rename
         return
     feed = feed_after(prefix, None)
     with suppress(ZkvError):

@@ -69,7 +69,8 @@ def start_at(state: StoreState, scope: Scope, time: int) -> Steps[ResumeToken]:
     present = (yield from state.catalogue.current(Namespace(*scope))) if scope.collection else None
     if is_reading_time(time):
         raise history_lost(
-            "this time says only when an event, a batch or a retry's outcome was read; use a resume token"
+            "this time says only when an event, a batch or a retry's outcome was read; "
+            "use a resume token, or the time of a find's first reply"
         )
     sought = None if (yield from is_stamp(time)) else (yield from _seek_name(state, scope, time, present))
     if token := sought or (yield from start_at_checkpoint(scope, time)):
@@ -82,7 +83,7 @@ def start_at(state: StoreState, scope: Scope, time: int) -> Steps[ResumeToken]:
 
 def unclear_name(scope: Scope) -> DocumentError:
     """Build the error for a drop or rename that may have happened before the start time, or after it."""
-    return history_lost(f"{scope} was dropped or renamed around that time; open the stream, then read")
+    return history_lost(f"{scope} was dropped or renamed around that time; read it again, and begin at that time")
 
 
 def after_own_commits(state: StoreState, scope: Scope, token: ResumeToken, time: int) -> Steps[ResumeToken]:
@@ -136,13 +137,33 @@ def _watched_key(scope: Scope) -> bytes:
 
 
 def _seek_name(state: StoreState, scope: Scope, time: int, present: Collection | None) -> Steps[ResumeToken | None]:
-    """Seek in the collection that had the watched name at this time, or else in the whole table."""
+    """Seek in the collection that had the watched name at this time, or else in the whole table.
+
+    Until the time has come, any collection can get the name. If the whole table refuses the time, it has come.
+    """
+    if present is not None:
+        if not (yield from _is_resolved(state, present.id, earliest_meant(time) - 1)):
+            if token := (yield from _seek(scope, b"", time)):
+                return token
+        present = yield from state.catalogue.current(Namespace(*scope))
     if present is not None and (token := (yield from _seek_collection(state, scope, present.id, time, present))):
         return token
     for key, _, _ in (yield from rows_with_prefix(_watched_key(scope))) if scope.collection else ():
         if token := (yield from _seek_collection(state, scope, key[-COLLECTION_ID_BYTES:], time, None)):
             return token
     return (yield from _seek(scope, b"", time))
+
+
+def _is_resolved(state: StoreState, prefix: bytes, time: int) -> Steps[bool]:
+    """Wait briefly until no drop or rename can get a time up to this one. Each writes in all shards of the prefix."""
+    feed, end_ms = feed_after(prefix, None), state.environment().now_ms + _RESOLVE_MS
+    with suppress(HistoryGone, NoSuchTable):  # the seek meets that too
+        yield feed.start_request()
+        while feed.is_timed and max(feed.kept_after, feed.resolved) < time:
+            if state.environment().now_ms >= end_ms:
+                return False
+            yield TimeLimited(feed.next_request(until=time), _RESOLVE_MS / 1_000)
+    return True
 
 
 def _seek(scope: Scope, prefix: bytes, time: int) -> Steps[ResumeToken | None]:
@@ -162,11 +183,15 @@ def _seek(scope: Scope, prefix: bytes, time: int) -> Steps[ResumeToken | None]:
             batch = yield feed.start_request()
     except (HistoryGone, NoSuchTable):
         return None
-    if first <= feed.kept_after < time:  # the missing changes must all have preceded the reply
-        needed = (yield from resolved_before(prefix, time)) + 1
+    passed = feed.kept_after  # the stream has no commit up to this time
+    if first < time:
+        before_reply = yield from resolved_before(prefix, time)
+        passed = max(passed, before_reply)
+        if first <= feed.kept_after < time:  # the missing changes must all have preceded the reply
+            needed = before_reply + 1
     if not feed.is_timed or feed.kept_after >= needed:
         return None
-    return ResumeToken(batch.cursor, prefix, str(scope), time=max(first, time_after(feed.kept_after)))
+    return ResumeToken(batch.cursor, prefix, str(scope), time=max(first, time_after(passed)))
 
 
 def _seek_collection(

@@ -363,7 +363,7 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
         if is_limited and not (yield from _present(state, start.prefix, scope.namespace))[0]:
             raise other_collection()
     state.catalogue.clock.own_commits.is_wanted = True
-    yield from store_opening(state, start.prefix)
+    yield from store_opening(state, str(scope), start.prefix)
     stream = ChangeStream(state, options, start)
     yield from stream.end_if_due()
     return stream

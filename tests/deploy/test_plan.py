@@ -18,7 +18,7 @@ from zkv.deploy.bundle import parse_bundle
 from zkv.deploy.cluster_directory import write_bundles
 from zkv.deploy.plan import RECORD, Machine, Plan, Request, make_plan
 from zkv.deploy.private_files import as_json
-from zkv.errors import StartError
+from zkv.errors import StartError, Unavailable
 
 
 class Host:
@@ -252,3 +252,19 @@ def test_file_of_release_0_6_is_rewritten(host: Host) -> None:
     host.write("etc/zkv/gateway.toml", f"{heading}\n{head}\n\n[gateway]\ndrain = 3\n")
     settings = host.install().settings["gateway"]
     assert (settings["address"], settings["drain"]) == ("a:7400,b:7400,c:7400", 3)
+
+
+def test_process_is_ready_at_the_metrics_address_of_its_last_start(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    def unreachable(address: str, keys: Path) -> None:
+        raise Unavailable("no coordinator answers")
+
+    first = host.install()
+    [old, *_] = first.record.probes["node"] = installation._probe_addresses(first.settings["node"])
+    host.write(RECORD, as_json(first.record))
+    host.edit("node", old.rpartition(":")[2], "9000")
+    monkeypatch.setattr(installation, "connect", unreachable)
+    monkeypatch.setattr(installation, "_probe", lambda address, path: "ok" if address == old else None)
+    plan = host.install()
+    assert old not in installation._probe_addresses(plan.settings["node"])
+    with pytest.raises(StartError, match="it is ready, but the health of its cluster is unknown"):
+        list(installation._restart_when_spare(plan, "node", 0))

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from zkv.deploy import installation
+from zkv.deploy.plan import Record
 from zkv.deploy.restart_turns import LOCK, restart_turn
 from zkv.testing import Cluster
 
@@ -24,15 +25,16 @@ def cluster() -> Iterator[Cluster]:
 def test_three_hosts_at_once_keep_a_majority(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     steps = []
 
-    def restart(unit: str, settings: dict) -> None:
+    def restart(plan: SimpleNamespace, role: str) -> None:
         steps.append("stop")
-        cluster.terminate(settings["id"])
-        cluster.start(settings["id"])
+        cluster.terminate(plan.settings[role]["id"])
+        cluster.start(plan.settings[role]["id"])
         steps.append("back")
 
     def install(node: str) -> None:
         settings = {"node": {"id": node, "metrics": ":1"}, "gateway": {"address": "", "keys": ""}}
-        list(installation._restart_when_spare(SimpleNamespace(settings=settings), "node", 120))
+        plan = SimpleNamespace(settings=settings, record=Record(1, "", ""))
+        list(installation._restart_when_spare(plan, "node", 120))
 
     monkeypatch.setattr(installation, "connect", lambda address, keys: cluster.client())
     monkeypatch.setattr(installation, "_probe", lambda address, path: "ok")

@@ -99,8 +99,8 @@ def install(plan: Plan, *, wait_s: float, force: bool) -> Iterator[str]:
             if is_running and not force:
                 yield from _restart_when_spare(plan, role, wait_s)
             else:
-                _restart(unit, settings)
-            plan.record.started[role] = plan.digests[role]
+                _restart(plan, role)
+            plan.record.started[role], plan.record.probes[role] = plan.digests[role], _probe_addresses(settings)
             _save_record(plan)
             yield f"{'restarted' if is_running else 'started'} {unit}"
     yield from update_backup_service(plan, _run)
@@ -175,7 +175,7 @@ def _restart_when_spare(plan: Plan, role: str, wait_s: float) -> Iterator[str]:
     while True:
         with ExitStack() as turn:  # a host that waits has no turn, because another host may need one to recover
             if not (reason := _reason_to_wait(plan, role, turn)):
-                _restart(unit_name(role), plan.settings[role])
+                _restart(plan, role)
                 return
         if time.monotonic() >= end_s:
             advice = "repeat this command when `zkv health` succeeds; --force restarts it anyway"
@@ -192,7 +192,7 @@ def _reason_to_wait(plan: Plan, role: str, turn: ExitStack) -> str:
     The answer holds until the caller closes `turn`.
     """
     settings, gateway = plan.settings[role], plan.settings["gateway"]
-    is_ready = _READY in [_probe(address, "/readyz") for address in _probe_addresses(settings)]
+    is_ready = bool(_ready_processes(plan, role))
     try:
         address, keys = _between_commas(gateway["address"]), Path("/etc/zkv", gateway["keys"])
         client = turn.enter_context(connect(address, keys=keys))
@@ -205,13 +205,20 @@ def _reason_to_wait(plan: Plan, role: str, turn: ExitStack) -> str:
     return lacks_turn
 
 
-def _restart(unit: str, settings: Mapping[str, Any]) -> None:
+def _ready_processes(plan: Plan, role: str) -> set[int]:
+    """Return the numbers of the role's ready processes. They can still listen at the addresses of their last start."""
+    places = {*enumerate(_probe_addresses(plan.settings[role])), *enumerate(plan.record.probes.get(role, ()))}
+    return {number for number, address in places if _probe(address, "/readyz") == _READY}
+
+
+def _restart(plan: Plan, role: str) -> None:
     """Start the unit anew, and wait for its processes.
 
     Those that were ready must become ready again, so that a loop over the hosts is a rolling restart. Others need only
     finish their start, since they may wait for a host that is not installed yet.
     """
-    were_ready = {address: _probe(address, "/readyz") == _READY for address in _probe_addresses(settings)}
+    unit, ready = unit_name(role), _ready_processes(plan, role)
+    were_ready = {address: number in ready for number, address in enumerate(_probe_addresses(plan.settings[role]))}
     _run("systemctl", "restart", unit)
     end_s = time.monotonic() + _WAIT_S
     while _is_running(unit) and time.monotonic() < end_s:

@@ -23,12 +23,16 @@ _COUNT_MAX: Final = 16  # of the processes of one kind that are chosen by the co
 
 
 class Record(msgspec.Struct):
-    """What the last installation has set up. `started` has, by role, the digest of the files at the last start."""
+    """What the last installation has set up.
+
+    By role, `started` has the digest of the files at the last start, and `probes` the metrics addresses since then.
+    """
 
     number: int
     data: str
     mount: str
     started: dict[str, str] = {}
+    probes: dict[str, list[str]] = {}
 
 
 class Machine(NamedTuple):
@@ -117,7 +121,9 @@ def make_plan(request: Request, machine: Machine) -> Plan:
     directories = {parent / role: USERS[role] for parent in (data, data / "tmp") for role in roles}
     for path in directories:
         _refuse_foreign_directory(path, is_first=last is None or data != Path(last.data))
-    record = Record(bundle.host.number, str(data), str(mount), last.started if last is not None else {})
+    record = Record(bundle.host.number, str(data), str(mount))
+    if last is not None:
+        record.started, record.probes = last.started, last.probes
     return Plan(record, directories, files, settings, digests)
 
 

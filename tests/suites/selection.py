@@ -73,6 +73,14 @@ ONLY_IN_FULL_SUITE = frozenset(
                 "http_deep_documents_in_the_console",
             )
         ),
+        *(
+            f"tests/cluster/test_flipped_bits.py::test_a_flipped_bit_costs_at_most_its_block[{trial}]"
+            for trial in range(2, 6)
+        ),
+        "tests/cluster/test_cut_files.py::test_no_acknowledged_write_is_lost[3]",
+        "tests/cluster/test_cut_files.py::test_no_table_or_user_is_lost[2]",
+        "tests/core/coordinator/test_growing_cluster.py::test_writes_spread_within_three_minutes[3600]",
+        "tests/core/coordinator/test_growing_cluster.py::test_writes_spread_beside_large_idle_shards",
         # Each of these scripts runs until it has used the 30 s of SCRIPT_COMMANDS_S_MAX.
         "tests/gateway/test_misuses.py::test_second_client_is_answered[redis_scripts_with_endless_commands]",
         # These guard no promise, and a busy machine can hide a slow node.

@@ -42,12 +42,13 @@ def test_single_gateway_repeats_none_of_its_writes_before_a_ping(cluster, shop):
     app = zkv.App("shop", target(cluster), timeout_s=30)
     with app.client:
         app.collection("orders").insert_one({"_id": "of the app"})
-    for time in (reply["operationTime"], reply["$clusterTime"]["clusterTime"]):
-        assert first_id(shop.orders, time) == first_id(shop, time) == "of the app"
+        for time in (reply["operationTime"], reply["$clusterTime"]["clusterTime"]):
+            assert first_id(shop.orders, time) == first_id(shop, time) == "of the app"
+        app.collection("orders").insert_one({"_id": "after the streams"})
     later = shop.command("ping")["operationTime"]
     shop.orders.insert_one({"_id": "last"})
     if later.time - reply["operationTime"].time < 4:  # the gateway cannot tell whether the app wrote before this ping
-        assert first_id(shop.orders, later) == "of the app"
+        assert first_id(shop.orders, later) == "after the streams"
 
 
 @pytest.mark.parametrize("way", ["drop", "drop and insert", "rename", "replace"])

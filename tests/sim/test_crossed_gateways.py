@@ -104,8 +104,12 @@ def test_migrations_lose_no_write_in_an_outage() -> None:
 
 @pytest.mark.release
 def test_copies_and_streams_from_times_agree_with_the_events() -> None:
-    report = simulate(3, Plan(crossed=True, include=(STREAM_TIMES, matrix.MERGE), network="loopback"))
-    assert (report.result, report.failures) == ("passed", [])
     checks = ("driver commits", "Python commits", "starts at a time", "starts read to the end")
-    assert all(report.outcomes[f"{STREAM_TIMES} {check}"] for check in checks)
-    assert report.outcomes["resolved times"] > 0
+    missing = {"resolved times", *(f"{STREAM_TIMES} {check}" for check in checks)}
+    for seed in range(1, 11):  # not each seed reaches each check
+        report = simulate(seed, Plan(crossed=True, include=(STREAM_TIMES, matrix.MERGE), network="loopback"))
+        assert (report.result, report.failures) == ("passed", [])
+        missing -= {name for name, count in report.outcomes.items() if count}
+        if not missing:
+            break
+    assert not missing

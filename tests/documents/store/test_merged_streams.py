@@ -122,6 +122,7 @@ def test_a_stream_from_a_future_time_has_no_earlier_event():
 @pytest.mark.parametrize("is_renamed", [False, True])
 def test_a_stream_from_a_future_time_follows_the_collection_that_has_the_name_by_then(is_renamed):
     shop, other = in_four_shards(), USERS._replace(collection="other")
+    shop.memory.cuts.append(b"catalogue/")  # a shard that keeps no changes
     watch(shop)
     stream = watch(shop, startAtOperationTime=bson.Timestamp(shop.now_ms // 1_000 + 100, 0))
     shop.run(shop.client.rename_collection(USERS, other) if is_renamed else shop.client.drop_collection(USERS))

@@ -142,9 +142,10 @@ def _seek_name(state: StoreState, scope: Scope, time: int, present: Collection |
     Until the time has come, any collection can get the name. If the whole table refuses the time, it has come.
     """
     if present is not None:
-        has_come = yield from _is_resolved(state, present.id, earliest_meant(time) - 1)
-        if not has_come and (token := (yield from _seek(scope, b"", time))):
-            return token
+        if not (yield from _is_resolved(state, present.id, earliest_meant(time) - 1)):
+            yield from present_position(b"")  # all shards keep their changes from now on
+            if token := (yield from _seek(scope, b"", time)):
+                return token
         present = yield from state.catalogue.current(Namespace(*scope))
     if present is not None and (token := (yield from _seek_collection(state, scope, present.id, time, present))):
         return token

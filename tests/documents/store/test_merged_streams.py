@@ -132,6 +132,37 @@ def test_a_stream_from_a_future_time_follows_the_collection_that_has_the_name_by
     assert ids(all_events(shop, stream)) == [2]
 
 
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_a_lagging_shard_hides_no_drop_before_the_start(is_dropped, monkeypatch):
+    shop = in_four_shards()
+    memory, page_of = shop.memory, shop.memory._changes_page
+    memory.cuts.append(b"catalogue/")  # a shard that keeps no changes, so the whole table refuses the start
+    watch(shop)
+    early, lag_ends_ms = commit_time_after(memory.seen.highest, 1), shop.now_ms + 9_000
+    shop.wait(1)
+
+    def lagging_page(window, most=None):
+        page = page_of(window, most)
+        return page._replace(resolved=0, kept_after=min(page.kept_after, early - 1)) if window.prefix else page
+
+    def end_lag(_):
+        if shop.now_ms >= lag_ends_ms:
+            memory.before, memory._changes_page = lambda _: None, page_of
+            with monkeypatch.context() as patch:
+                patch.setattr("tests.documents.store.memory_times.commit_time_after", lambda *_: early)
+                if is_dropped:
+                    shop.run(shop.new_client().drop_collection(USERS))
+
+    def written():
+        stream = watch(shop, startAtOperationTime=timestamp_of(commit_time_after(early, 1)))
+        shop.wait(9)
+        shop.insert({"_id": 2})
+        return ids(all_events(shop, stream))
+
+    memory.before, memory._changes_page = end_lag, lagging_page
+    assert written() == [2]
+
+
 def test_a_stream_begins_before_the_first_commit_time_at_a_checkpoint_of_an_older_gateway():
     shop = in_four_shards()
     shop.memory.is_timed = False

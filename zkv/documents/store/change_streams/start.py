@@ -5,6 +5,7 @@ earlier commits. A commit has one time in all shards, so the stream has it whole
 """
 
 from contextlib import suppress
+from math import inf
 from typing import Final
 
 from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch
@@ -139,13 +140,18 @@ def _watched_key(scope: Scope) -> bytes:
 def _seek_name(state: StoreState, scope: Scope, time: int, present: Collection | None) -> Steps[ResumeToken | None]:
     """Seek in the collection that had the watched name at this time, or else in the whole table.
 
-    Until the time has come, any collection can get the name. If the whole table refuses the time, it has come.
+    Until the time has come, any collection can get the name. If the whole table refuses the time, it has come in
+    another shard. The collection's shards then lag, and the start waits for them.
     """
     if present is not None:
-        if not (yield from _is_resolved(state, present.id, earliest_meant(time) - 1)):
-            yield from present_position(b"")  # all shards keep their changes from now on
+        last = earliest_meant(time) - 1
+        if not (yield from _is_resolved(state, present.id, last, _RESOLVE_MS)):
+            table = feed_after(b"", None)
+            yield table.start_request()  # all shards keep their changes from now on
             if token := (yield from _seek(scope, b"", time)):
                 return token
+            if table.is_timed:
+                yield from _is_resolved(state, present.id, last, inf)
         present = yield from state.catalogue.current(Namespace(*scope))
     if present is not None and (token := (yield from _seek_collection(state, scope, present.id, time, present))):
         return token
@@ -155,9 +161,9 @@ def _seek_name(state: StoreState, scope: Scope, time: int, present: Collection |
     return (yield from _seek(scope, b"", time))
 
 
-def _is_resolved(state: StoreState, prefix: bytes, time: int) -> Steps[bool]:
-    """Wait briefly until no drop or rename can get a time up to this one. Each writes in all shards of the prefix."""
-    feed, end_ms = feed_after(prefix, None), state.environment().now_ms + _RESOLVE_MS
+def _is_resolved(state: StoreState, prefix: bytes, time: int, wait_ms: float) -> Steps[bool]:
+    """Wait until no drop or rename can get a time up to this one. Each writes in all shards of the prefix."""
+    feed, end_ms = feed_after(prefix, None), state.environment().now_ms + wait_ms
     with suppress(HistoryGone, NoSuchTable):  # the seek meets that too
         yield feed.start_request()
         while feed.is_timed and max(feed.kept_after, feed.resolved) < time:

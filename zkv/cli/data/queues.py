@@ -503,11 +503,12 @@ def _change(client: zkv.Client, rows: QueueRows, action: Action, chosen: list[st
             print(_DONE[action], job_id)
         else:
             missing.append(job_id)
-    if action == "cancel":
+    if action == "cancel" and missing:
         assert isinstance(rows, TaskRows)
         for job_id in missing:
             state = run(client.ask, StoredJob(rows, job_id).status()).state
-            note(f"job {job_id} is {state}{_CANCEL_ADVICE.get(state, '')}")
+            note(f"zkv: not cancelled: job {job_id} is {state}{_CANCEL_ADVICE.get(state, '')}")
+        raise typer.Exit(o.NO_SUCH_KEY)
     _require_found(rows, missing, kind)
 
 

@@ -1,7 +1,7 @@
 """Derives from a model in which other forms a document can hold the value at a path, and still be read."""
 
 from collections.abc import Iterator, Sequence
-from datetime import date, datetime, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from types import NoneType
 from typing import Any, Final, NamedTuple
@@ -21,6 +21,7 @@ from zkv.client.models.shapes import (
     is_model,
     is_pydantic,
 )
+from zkv.client.models.text_forms import changed_texts, is_address
 from zkv.client.models.values import Values
 from zkv.documents.store.catalogue.forms import NO_UUID_TESTS, TYPE_NAMES, Cause, Deviation
 from zkv.documents.store.layout.bson_codec import Document, encode
@@ -73,11 +74,13 @@ def deviations(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, ...]:
         return ()
     values = Values(mapping.times)
     of_missing = () if path == "_id" else _of_missing_field(base, steps, values)
-    of_objects = [base] if _indexed(shape).models and path != "_id" else []
+    of_parts = [base] if _indexed(shape).models and path != "_id" else []
+    if patterns := changed_texts(_indexed(shape)):
+        of_parts.append(base._replace(cause=Cause.SPELLING, values=patterns))
     has_validator = any(step.field.converts or converts_objects(step.kind) for step in steps)
     if path != "_id" and (has_validator or any(map(converts_objects, _indexed(shape).models))):
-        return (*of_missing, base._replace(cause=Cause.VALIDATOR, values=_kept_types(steps, values)), *of_objects)
-    return (*of_missing, *_of_types(base, steps, _indexed(shape), values), *of_objects)
+        return (*of_missing, base._replace(cause=Cause.VALIDATOR, values=_kept_types(steps, values)), *of_parts)
+    return (*of_missing, *_of_types(base, steps, _indexed(shape), values), *of_parts)
 
 
 def selector(mapping: ModelMapping[Any], path: str, place: int) -> bytes:
@@ -188,6 +191,8 @@ def _of_types(base: Deviation, steps: Sequence[_Step], shape: Shape, values: Val
     is_lax = any(is_pydantic(step.kind) for step in steps)
     ranks = {STRING for kind, _ in shape.options if kind in _FROM_TEXT}
     ranks.update(rank for kind in own if is_lax for rank in _BY_PYDANTIC.get(kind, ()))
+    if is_lax and any(kind is time or is_address(kind) for kind, _ in shape.options):
+        ranks.update((NUMBER, BINARY))
     if base.path == "_id":  # see `Form.other_ids`
         ranks.discard(BINARY)
     if own and steps[-1].field.converts:
@@ -214,6 +219,8 @@ def _tests(mapping: ModelMapping[Any], deviation: Deviation) -> Iterator[Documen
         yield from _validator_tests(mapping, path.split("."), steps)
     elif cause is Cause.NO_UUID:
         yield from ({path: test} for test in NO_UUID_TESTS)
+    elif cause is Cause.SPELLING:
+        yield from ({path: {"$regex": pattern}} for pattern in deviation.values)
     elif cause is Cause.TYPE:
         yield {path: {"$type": [TYPE_NAMES[rank] for rank in deviation.values]}}
     elif cause is Cause.ROUNDING:

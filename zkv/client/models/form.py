@@ -26,7 +26,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths, filter_paths
-from zkv.documents.store.catalogue.forms import Deviation
+from zkv.documents.store.catalogue.forms import Cause, Deviation
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import Collection, Index, Rename, TextReader
 from zkv.documents.updates.update import Targets, Update
@@ -172,6 +172,11 @@ class ModelForm(Generic[M]):
     def reads_text_ids(self) -> bool:
         """Whether the model reads a text in `_id` as a value of another type."""
         return self.text_field("_id") is not None
+
+    @cached_property
+    def respells_ids(self) -> bool:
+        """Whether the model can read a text in `_id` as another text."""
+        return any(one.cause is Cause.SPELLING for one in self.deviations("_id"))
 
 
 class ModelLens(FieldChecks):

@@ -3,6 +3,7 @@
 A test takes the values of a whole page at once, so its time in Python does not grow with the number of documents.
 """
 
+import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from datetime import date, datetime, time, timedelta
@@ -20,6 +21,7 @@ from bson.binary import UUID_SUBTYPE
 
 from zkv.client.models.building import STORED_AS_TEXT
 from zkv.client.models.shapes import ANY, Field, Shape, fields_in, has_hooks, is_array, is_model
+from zkv.client.models.text_forms import changed_texts
 from zkv.client.models.values import Values
 from zkv.documents.values import MISSING, sort_key
 
@@ -60,7 +62,8 @@ class FormCheck:
         types = stored_types(shape, values)
         self._is_free = types is None
         self._types = (types or set()) | ({type(MISSING)} if may_lack else set())
-        self._scalars = self._types - {list, dict, Binary}
+        self._changed_texts = [re.compile(one).search for one in changed_texts(shape)]
+        self._scalars = self._types - {list, dict, Binary, *([str] if self._changed_texts else [])}
         self._objects: dict[Any, FieldChecks] = {}
 
     def passes(self, stored: list[Any]) -> bool:
@@ -72,6 +75,8 @@ class FormCheck:
             return False
         if self._shape.allows(object):
             return True
+        if str in types and self._has_changed_text(_only(str, stored)):
+            return False
         if Binary in types and not self._is_free and set(map(_SUBTYPE, _only(Binary, stored))) != {UUID_SUBTYPE}:
             return False
         if list in types and not self._pass_as_arrays(_only(list, stored)):
@@ -86,6 +91,9 @@ class FormCheck:
     @cached_property
     def _entries(self) -> "FormCheck":
         return FormCheck(self._values, self._shape.entries if self._shape.entries.options else ANY, self._path[1:])
+
+    def _has_changed_text(self, stored: list[str]) -> bool:
+        return any(any(map(search, stored)) for search in self._changed_texts)
 
     def _pass_as_arrays(self, stored: list[Any]) -> bool:
         if not self._items.passes(list(chain.from_iterable(stored))):

@@ -177,6 +177,11 @@ def is_root_model(kind: object) -> bool:
     return bool(getattr(kind, "__pydantic_root_model__", False))
 
 
+def is_url(kind: object) -> bool:
+    """Whether this is one of pydantic's classes of URLs, which have no public base in common."""
+    return hasattr(kind, "unicode_string")
+
+
 def extra_of(kind: Any) -> str:
     """Return what a model does with undeclared fields: "ignore", "allow" or "forbid"."""
     if issubclass(kind, msgspec.Struct):

@@ -32,6 +32,7 @@ from zkv.client.models.shapes import (
     is_model,
     is_pydantic,
     is_root_model,
+    is_url,
 )
 from zkv.core.client.codec_diagnosis import changed_part
 from zkv.documents.store.layout.bson_codec import decode, encode
@@ -250,7 +251,7 @@ def parsed(value: Any, shape: Shape, place: str) -> Any:
             return Decimal(repr(value))
         if type(value) is str and kind in _FROM_TEXT:
             return _FROM_TEXT[kind](value)
-        if type(value) is str and _is_url(kind):
+        if type(value) is str and is_url(kind):
             return kind(value)
     except (ValueError, DecimalException, InvalidId):
         raise Refused(f"the text for {place} is not a valid {kind.__name__}", "correct the value") from None
@@ -276,7 +277,7 @@ def _store_scalar(value: Any, place: str) -> Any:
         return value.total_seconds()
     if isinstance(value, bytearray):
         return bytes(value)
-    if isinstance(value, (time, *STORED_AS_TEXT)) or _is_url(type(value)):
+    if isinstance(value, (time, *STORED_AS_TEXT)) or is_url(type(value)):
         return str(value)
     advice = "give a pydantic field a serializer and a validator, and use the serialized value in queries"
     raise _NoBsonType(f"BSON has no type for {place} ({type(value).__name__})", advice)
@@ -288,7 +289,3 @@ def _serialized(model: Any, name: str, refused: Refused) -> Any:
         return model.model_dump(mode="json", include={name}, by_alias=False, round_trip=True, warnings=False)[name]
     except (AttributeError, KeyError, TypeError, ValueError):
         raise Refused(str(refused), refused.advice) from None
-
-
-def _is_url(kind: type) -> bool:
-    return hasattr(kind, "unicode_string")  # pydantic's classes of URLs have no public base in common

@@ -41,6 +41,7 @@ class Cause(Enum):
     NESTED = 5  # the value is an object, whose fields deviate, have another order, or are undeclared
     VALIDATOR = 6  # a validator can make any value of a missing field or another type; if only of that, the own classes
     NO_UUID = 7  # text or other binary data stands for a UUID
+    SPELLING = 8  # a text can stand for another text; regular expressions of which each such text matches one
 
 
 class Deviation(NamedTuple):
@@ -48,6 +49,7 @@ class Deviation(NamedTuple):
 
     - `has_nulls`: documents in the caller's form can have null as their index value.
     - `has_arrays`: the path leads through an array.
+    - `texts`: for a SPELLING, all stored texts by which the matches of one query deviate, if it has read them.
     """
 
     path: str
@@ -55,6 +57,7 @@ class Deviation(NamedTuple):
     values: tuple[Any, ...] = ()
     has_nulls: bool = False
     has_arrays: bool = False
+    texts: tuple[str, ...] | None = None
 
 
 class TextSearch(NamedTuple):
@@ -133,6 +136,11 @@ class Form(Protocol):
     @property
     def reads_text_ids(self) -> bool:
         """Whether the caller can see a text in `_id` as a value of another type."""
+        ...
+
+    @property
+    def respells_ids(self) -> bool:
+        """Whether the caller can see a text in `_id` as another text. Even a query by one `_id` then needs a plan."""
         ...
 
     def other_ids(self, id: Any) -> Sequence[str]:

@@ -33,7 +33,7 @@ from zkv.documents.store.layout.collection import NOT_NULL, Collection, Index
 from zkv.documents.store.planning.index_ranges import WHOLE_LENGTH_MAX
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.special_indexes import Spec
-from zkv.documents.store.sources.bson_prefilters import RawTest, or_other_type, raw_test
+from zkv.documents.store.sources.bson_prefilters import RawTest, or_matching_text, or_other_type, raw_test
 from zkv.documents.store.sources.nearest import NearReader
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.text.fields import TextFields
@@ -42,6 +42,7 @@ from zkv.documents.values import encode_key, order, sort_key
 
 _OF_MISSING: Final = (Cause.DEFAULT, Cause.NAME)
 _WITHOUT_RANGE: Final = (Cause.NESTED, Cause.VALIDATOR)
+_WITHOUT_OWN_RANGE: Final = (*_WITHOUT_RANGE, Cause.SPELLING)  # only a guard index shows these
 _AFTER: Final = b"\xff"  # more than any byte that follows an encoded value in a key
 _TYPE_RANGES: Final = {  # by the first rank, the last rank, and whether the index is descending
     (low, high, descending): whole._replace(low=first.low).key_range(descending=descending)
@@ -89,7 +90,7 @@ class Risks:
         self._paths = list(spec) if self._is_plain else list(tested_paths(spec))
         self._ranges: Mapping[str, Sequence[Interval]] | None = None
         for path in () if self._is_plain else _paths_tested_as_stored(spec):
-            self.assumed += [one for one in self._at(path) if one.cause not in _WITHOUT_RANGE]
+            self.assumed += [one for one in self._at(path) if one.cause not in _WITHOUT_OWN_RANGE]
         for index in plan.indexes:
             self._add_index(index)
         if "_id" in self._paths or "_id" in ordered:
@@ -105,12 +106,15 @@ class Risks:
         uuids = {one.path for one in possible if one.cause is Cause.NO_UUID}  # no prefilter tests these
         spec = {name: condition for name, condition in self._spec.items() if name not in uuids}
         converted = [one for one in possible if one.cause is Cause.VALIDATOR and one.values]
-        others = [one for one in possible if one not in (*renamed, *binary, *converted)]
+        respelled = [one for one in possible if one.cause is Cause.SPELLING]
+        others = [one for one in possible if one not in (*renamed, *binary, *converted, *respelled)]
         test = raw_test(widened(self._form, spec, others), takes_bytes=bool(binary)) if spec else None
         if test is None:
             return None
         for one in converted:
             test = or_other_type(test, one.path, one.values)
+        for one in respelled:
+            test = or_matching_text(test, one.path, one.values)
         names = [name.encode() + b"\0" for one in renamed for name in one.values]
         if not names:
             return test
@@ -172,7 +176,7 @@ class Risks:
             is_missing = one.cause in _OF_MISSING
             # An index has the same entry for None and a missing field, and a sparse one has none for the latter.
             is_hidden = is_missing and (one.has_nulls or (index is not None and index.is_sparse))
-            if is_hidden or not prefixes or one.cause in _WITHOUT_RANGE:
+            if is_hidden or not prefixes or one.cause in _WITHOUT_OWN_RANGE:
                 self._add_guard_index(one)
                 continue
             for low, high in self._key_ranges(one, descending):
@@ -326,8 +330,8 @@ def _has_path(index: Index, path: str) -> bool:
 
 
 def usual_guard_indexes(form: Form, collection: Collection) -> list[Index]:
-    """List the guard indexes for equality on the shard key and on each index, and then those for an index's order."""
-    risks = [Risks(form, collection, Plan(), dict.fromkeys(collection.placement), ())]
+    """List the guard indexes for equality on the shard key, `_id` and each index, then those for an index's order."""
+    risks = [Risks(form, collection, Plan(), dict.fromkeys([*collection.placement, "_id"]), ())]
     for is_sorted in (False, True):
         for index in collection.ready_indexes:
             plan, paths = Plan(scans=(Scan(index, ()),)), [path for path, _ in index.fields if "$" not in path]
@@ -351,6 +355,8 @@ def _stored_tests(deviation: Deviation, spec: Spec) -> list[Any]:
         return list(NO_UUID_TESTS)
     if deviation.cause is Cause.TYPE:
         return [{"$type": [TYPE_NAMES[rank] for rank in deviation.values]}]
+    if deviation.cause is Cause.SPELLING:
+        return [{"$type": "string"} if deviation.texts is None else {"$in": list(deviation.texts)}]
     if deviation.cause is Cause.ROUNDING:  # one range in each condition, also for an index with arrays
         return [{"$elemMatch": {"$gte": one.low, "$lte": one.high}} for one in _rounded(deviation, spec)]
     return [None]

@@ -1,14 +1,14 @@
 """Runs the query of a caller that sees documents in a form of its own. `planning.other_forms` explains the guards."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from zkv.core.client.scan import ScanPage
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query.used_paths import sort_paths
-from zkv.documents.store.catalogue.forms import Deviation, Form, encoded_other_ids, required_id
+from zkv.documents.store.catalogue.forms import Cause, Deviation, Form, encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, decode
@@ -33,8 +33,10 @@ from zkv.documents.store.sources.dropped_collection_checks import NeedsOtherPlan
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.store.sources.text_searches import with_text_id
 from zkv.documents.text.fields import ALL_FIELDS
+from zkv.documents.values.index_entries import index_values
 
 T = TypeVar("T")
+_TEXTS_MAX: Final = 100  # for more stored spellings, a plan reads all texts of its index
 _Range = tuple[Deviation, bytes, bytes]  # the keys of a guard in one bucket
 
 
@@ -52,7 +54,7 @@ class FormMatches(Matches):
     All plans allow for these, and for those in `_assumed`.
     """
 
-    _absent: Sequence[Deviation] = ()  # a scan has shown that the search misses no document with these
+    _absent: Sequence[Deviation] = ()  # a scan has shown that the plans miss no document with these
     _earlier: Sequence[_Range] = ()  # guards that were read before this attempt, and so before all of its requests
     _text_ids: list[str] | None = None  # the unusual texts for the filter's `_id`s; None before the search for them
 
@@ -220,31 +222,58 @@ class FormMatches(Matches):
         """Make the next plans allow for these deviations. Raises DocumentError if a search would miss a document."""
         for deviation in found:
             search = next((one for one in risks if deviation.path in one.searched), None)
-            if deviation.path == "_id":
-                yield from self._search_ids(collection, list(named_ids(self._planned_spec)))
-            if search is None:
-                self._present.append(deviation)
-            else:
+            if search is not None:
                 yield from self._require_no_miss(collection, search, deviation)
                 self._absent = [*self._absent, deviation]
+            elif deviation.cause is Cause.SPELLING:
+                self._present += yield from self._spellings(collection, risks, deviation)
+                self._absent = [*self._absent, deviation]
+            else:
+                if deviation.path == "_id":
+                    yield from self._search_ids(collection, list(named_ids(self._planned_spec)))
+                self._present.append(deviation)
+
+    def _spellings(
+        self, collection: Collection, risks: Sequence[Risks], deviation: Deviation
+    ) -> Steps[list[Deviation]]:
+        """Read the documents that may deviate. If one does, return the deviation with the `texts` of the matches."""
+        scan, is_present, texts = self._scan_of(collection, risks, deviation), False, set[str]()
+        while not scan.is_finished:
+            for document in self._deviating((yield from scan.next_page()), deviation):
+                is_present = True
+                if self.filter.matches(document):
+                    texts.update(one for one in index_values(document, deviation.path) if isinstance(one, str))
+            if len(texts) > _TEXTS_MAX:
+                return [deviation]
+        return [deviation._replace(texts=tuple(sorted(texts)))] if is_present else []
 
     def _require_no_miss(self, collection: Collection, search: Risks, deviation: Deviation) -> Steps[None]:
         """Read the documents with the deviation. Raises DocumentError if one matches only as it is read."""
-        scan = Matches(self._state, self._namespace, Query(decode(self._form.selector(deviation))))
-        for guard in search.guards:
-            if guard.deviation == deviation and guard.by is not None:
-                scan.plans, scan._planned_for = [Plan(scans=(Scan(guard.by, (KeyRange(),)),))], collection
-        lens = self._form.lens(None if deviation.path == ALL_FIELDS else frozenset((deviation.path,)), True)
-        as_stored = self._query._replace(form=None).compile_filter()
+        scan, as_stored = (
+            self._scan_of(collection, [search], deviation),
+            self._query._replace(form=None).compile_filter(),
+        )
         while not scan.is_finished:
-            for document in exact_page((yield from scan.next_page())):
-                is_same = all(value == document.get(name) for name, value in lens.shown(document).items())
-                if is_same or not self.filter.matches(document):
-                    continue
+            for document in filter(self.filter.matches, self._deviating((yield from scan.next_page()), deviation)):
                 if self._search is None or not as_stored.matches(document):  # no filter tests the distance
                     what = f"documents of {self._namespace} have `{deviation.path}` in an older form"
                     advice = "run `zkv migrate`; if it lists the field as kept, set the value in a migration"
                     raise DocumentError(f"{what}, which the search would miss; {advice}", Code.IllegalOperation)
+
+    def _scan_of(self, collection: Collection, risks: Sequence[Risks], deviation: Deviation) -> Matches:
+        """Begin a query for the documents that may have the deviation. It reads their guard index, if that exists."""
+        scan = Matches(self._state, self._namespace, Query(decode(self._form.selector(deviation))))
+        for guard in [guard for one in risks for guard in one.guards]:
+            if guard.deviation == deviation and guard.by is not None:
+                scan.plans, scan._planned_for = [Plan(scans=(Scan(guard.by, (KeyRange(),)),))], collection
+        return scan
+
+    def _deviating(self, page: Sequence[Stored], deviation: Deviation) -> Iterator[Document]:
+        """Yield the documents in which the caller sees another value than the stored one."""
+        lens = self._form.lens(None if deviation.path == ALL_FIELDS else frozenset((deviation.path,)), True)
+        for document in exact_page(page):
+            if any(value != document.get(name) for name, value in lens.shown(document).items()):
+                yield document
 
     def _ranges_of(self, collection: Collection, risks: Risks) -> list[_Range]:
         ranges = []

@@ -7,6 +7,7 @@ a field with the last name of the path, at some depth, that is an array or has s
 for that field.
 """
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from math import inf
@@ -66,6 +67,18 @@ def or_other_type(test: RawTest, name: str, classes: Sequence[type]) -> RawTest:
     """Widen a test to the documents in which the field `name` is no plain scalar of one of these classes."""
     own = set(map(_SCALAR_TYPES.get, classes))
     other = _with_field(_utf8(name) + b"\0", {kind: None for kind in _TYPES if kind not in own})
+    return lambda content: test(content) or other(content)
+
+
+def or_matching_text(test: RawTest, path: str, patterns: Sequence[str]) -> RawTest:
+    """Widen a test to the documents that have an array at the path, or a string that matches one of the patterns."""
+    searches = [re.compile(one).search for one in patterns]
+
+    def matches(content: bytes, at: int) -> tuple[bool]:
+        text = content[at + 4 : at + 3 + _INT(content, at)[0]].decode(errors="replace")
+        return (any(search(text) for search in searches),)
+
+    other = _with_field(_utf8(path.rpartition(".")[2]) + b"\0", {0x02: (matches, True, True), 0x04: None})
     return lambda content: test(content) or other(content)
 
 

@@ -1,0 +1,215 @@
+"""A field changes from `str` to a class that is also stored as text, and whose read changes some texts."""
+
+import random
+import re
+from datetime import time
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6Interface, IPv6Network
+from pathlib import Path, PureWindowsPath
+from typing import Any, Literal
+
+import pytest
+from pydantic import (
+    AnyUrl,
+    BaseModel,
+    EmailStr,
+    HttpUrl,
+    IPvAnyAddress,
+    IPvAnyNetwork,
+    PostgresDsn,
+    RedisDsn,
+    create_model,
+)
+
+import zkv
+from tests.client.models.memory_database import holding, migrate
+from tests.documents.store.shop import Shop
+from zkv.client.models.building import build, by_pydantic
+from zkv.client.models.shapes import Shape
+from zkv.client.models.text_forms import changed_texts
+from zkv.documents.regex.pattern import compile_pattern
+from zkv.documents.store.layout.collection import Namespace
+
+URLS = [
+    "https://a.com/",
+    "http://a.b_c.org:8080/x/y.html?q=1&r={2}#top",
+    "http://10.0.0.1/",
+    "https://a.com/O'Neil%20B",
+]
+URL_PARTS = [
+    *"/.:?#@%\\ '\"<`{^|[]Aa0é\t",
+    "//",
+    "/..",
+    "/.",
+    "%2e",
+    "%41",
+    ":80",
+    ":443",
+    ":21",
+    "0x",
+    "xn--",
+    ";",
+    "=",
+]
+V6 = [
+    "::1",
+    "::",
+    "2001:db8::8a2e:370:7334",
+    "fe80::",
+    "1:2:3:0:5:6:7:8",
+    "1:0:3::7:8",
+    str(IPv6Address("::ffff:1.2.3.4")),
+]
+IP_PARTS = [*":0A1./%", "::", ":0", "0:", ":0:0", ":1", "1:", "1.2.3.4", "/255.0.0.0", "/0.255.255.255", "ffff:"]
+USUAL = {  # texts that a read keeps, and parts from which others are drawn
+    time: (
+        ["10:00:00", "23:59:59.120000", "10:00:00+00:00", "10:00:00.000001-05:30"],
+        [*"0:.,Zz+-1\u2212", ":00", "00:00"],
+    ),
+    Path: (["a", "/", ".", "/a/b.txt", "../a/.b", "a/.."], [*"/.a\n", "/.", "./", "//"]),
+    PureWindowsPath: (["a", ".", "c:\\a\\b.txt", "..\\a\\.b"], [*"/\\.a:", "\\.", ".\\", "\\\\"]),
+    HttpUrl: (URLS, URL_PARTS),
+    AnyUrl: ([*URLS, "s3://Bucket/a", "mailto:a@b.com", "file:///a/b", "ftp://a/", "x://a:1?b"], URL_PARTS),
+    IPv4Address: (["10.0.0.1"], IP_PARTS),
+    IPv4Network: (["10.0.0.0/8", "0.0.0.0/0", "10.0.0.1/32"], IP_PARTS),
+    IPv4Interface: (["10.0.0.1/8"], IP_PARTS),
+    IPv6Address: (V6, IP_PARTS),
+    IPv6Network: (["2001:db8::/32", "::/0", "::1/128"], IP_PARTS),
+    IPv6Interface: (["2001:db8::1/64"], IP_PARTS),
+    IPvAnyAddress: ([*V6, "10.0.0.1"], IP_PARTS),
+    IPvAnyNetwork: (["10.0.0.0/8", "2001:db8::/32"], IP_PARTS),
+    EmailStr: (
+        ["Ada.L+x@a.com", "info@a.com", "Infos@a.com", "josé@münchen.de", "иван@почта.рф"],
+        [*'AIa .<>"@éÉßς\u0301。', "xn--mnchen-3ya.", "Ada <"],
+    ),
+}
+CHANGED = [  # a class, a stored text, and two usual texts between which it is read
+    (time, "10:00", "09:00:00", "10:00:01"),
+    (HttpUrl, "https://B.com", "https://a.com/", "https://c.com/"),
+    (HttpUrl | Literal[""] | None, "https://b.com", "https://a.com/", "https://c.com/"),
+    (Path, "./b/", "a", "c"),
+    (IPv6Address, "0::2", "::1", "::3"),
+    (IPvAnyNetwork, "10.0.0.2", "10.0.0.1/32", "10.0.0.3/32"),
+    (EmailStr, "a@B.com", "a@a.com", "a@c.com"),
+    (RedisDsn, "redis://b", "redis://a:6379/0", "redis://c:6379/0"),
+    (PostgresDsn, "postgres://b:05,c", "postgres://a", "postgres://c"),
+    (time, 36_000, "09:00:00", "10:00:01"),
+    (IPv4Address, 2, "0.0.0.1", "0.0.0.3"),
+]
+INDEXES = {
+    "none": [],
+    "plain": ["value"],
+    "unique": [zkv.Index("value", unique=True)],
+    "second": [zkv.Index([("rank", 1), ("value", -1)])],
+    "shard key": [],
+}
+
+
+def is_matched(kind: Any, text: str) -> bool:
+    found = [re.search(one, text) is not None for one in changed_texts(Shape(kind))]
+    assert found == [compile_pattern(one).matches(text) for one in changed_texts(Shape(kind))]
+    return any(found)
+
+
+def drawn_texts(kind: Any, count: int) -> set[str]:
+    draw, (usual, parts), texts = random.Random(1), USUAL[kind], set()
+    for _ in range(count):
+        text = draw.choice(usual)
+        for _ in range(draw.randint(1, 3)):
+            at = draw.randint(0, len(text))
+            text = text[:at] + draw.choice(["", draw.choice(parts)]) + text[at + draw.choice([0, 0, 1, 2, 3, 99]) :]
+        texts.add(text)
+    return texts
+
+
+@pytest.mark.parametrize("count", [500, pytest.param(20_000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("kind", USUAL, ids=lambda kind: kind.__name__)
+def test_each_text_that_a_read_changes_is_matched(kind: Any, count: int) -> None:
+    assert [text for text in USUAL[kind][0] if is_matched(kind, text)] == []
+    missed = []
+    for text in drawn_texts(kind, count):
+        for read in (by_pydantic, build):
+            try:
+                is_changed = str(read(kind, text)) != text
+            except (ValueError, TypeError):
+                continue
+            if is_changed and not is_matched(kind, text):
+                missed.append(text)
+    assert missed == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [time, Path, PureWindowsPath, AnyUrl, IPv6Network, EmailStr])
+def test_long_text_of_another_writer_is_not_refused(kind: Any) -> None:
+    for text in ("1" * 300_000, "http://a/?" + "a'@:" * 75_000, "1:" * 150_000):
+        is_matched(kind, text)  # it compares the store's result with that of `re`
+
+
+@pytest.mark.parametrize("index", INDEXES)
+@pytest.mark.parametrize(("kind", "text", "lower", "higher"), CHANGED)
+def test_queries_see_the_text_that_a_read_returns(kind: Any, text: Any, lower: str, higher: str, index: str) -> None:
+    shop, model = Shop(), create_model("Thing", id=int, rank=int, value=kind)
+    if index == "shard key":
+        shop.run(shop.client.shard_collection(Namespace("shop", "things"), {"value": "hashed"}))
+    stored = [{"rank": 1, "value": one} for one in (lower, text, higher)]
+    things = holding(model, *stored, indexes=INDEXES[index], shop=shop)
+    first, value, last = (things.find_one({"id": id}).value for id in range(3))
+    for filter in ({"value": value}, {"rank": 1, "value": {"$gt": first, "$lt": last}}):
+        assert ([one.id for one in things.find(filter)], things.count_documents(filter)) == ([1], 1)
+    assert things.count_documents({"value": {"$ne": value}}) == 2
+    assert [one.id for one in things.find({"rank": 1}, sort="value")] == [0, 1, 2]
+    assert things.update_one({"value": value}, {"$set": {"rank": 2}}).modified_count == 1
+    assert things.delete_many({"value": value}).deleted_count == 1
+
+
+@pytest.mark.parametrize("path", ["times", "slots.at", "by_day.monday"])
+@pytest.mark.parametrize("has_index", [False, True])
+def test_text_within_a_field_is_found(path: str, has_index: bool) -> None:
+    class Slot(BaseModel):
+        at: time
+
+    class Week(BaseModel):
+        times: list[time]
+        slots: list[Slot]
+        by_day: dict[str, time]
+
+    stored = {"times": ["09:00:00", "10:00"], "slots": [{"at": "10:00"}], "by_day": {"monday": "10:00"}}
+    weeks = holding(Week, stored, indexes=[path] if has_index else [])
+    assert weeks.count_documents({path: time(10)}) == 1
+    assert weeks.count_documents({path: "10:00"}) == 0
+
+
+def test_id_is_found_by_the_text_that_a_read_returns() -> None:
+    class Site(BaseModel):
+        id: HttpUrl
+        hits: int = 0
+
+    sites = holding(Site, {"_id": "https://a.com"}, {"_id": "https://b.com/"})
+    filter = {"id": HttpUrl("https://a.com/")}
+    assert sites.update_one(filter, {"$inc": {"hits": 1}}, upsert=True).matched_count == 1
+    assert [sites.find_one(filter).hits, *(one.hits for one in sites.find(filter))] == [1, 1]
+    assert sites.delete_one(filter).deleted_count == 1
+    assert sites.raw.distinct("_id") == ["https://b.com/"]
+
+
+class Page(BaseModel):
+    url: HttpUrl
+
+
+def examined(cursor: Any) -> int:
+    return cursor.explain()["executionStats"]["totalDocsExamined"]
+
+
+@pytest.mark.parametrize("text", ["https://b.com", "https://user@b.com/"])  # a read keeps the second
+def test_index_still_serves_beside_an_unusual_text(text: str) -> None:
+    pages = holding(Page, *({"url": f"https://a.com/{n}"} for n in range(100)), indexes=["url"])
+    assert examined(pages.find({"url": "https://a.com/7"})) == 1
+    pages.raw.insert_one({"url": text})
+    assert examined(pages.find({"url": "https://a.com/7"})) <= 2
+    assert examined(pages.find({"url": text})) <= 2
+    migrate(pages)
+    assert examined(pages.find(sort="url", limit=1)) <= 2
+
+
+def test_many_changed_texts_are_found() -> None:
+    pages = holding(Page, *({"url": f"https://a{n}.com"} for n in range(150)), indexes=["url"])
+    assert pages.count_documents({"url": {"$gt": "https://a.com/"}}) == 150

@@ -62,13 +62,16 @@ ONLY_IN_FULL_SUITE = frozenset(
                 "mongodb_unread_large_documents",
                 "mongodb_unfinished_commands_of_many_connections",
                 "mongodb_long_pipeline",
+                "mongodb_open_cursors",
                 "redis_long_pipeline",
                 "redis_endless_subscriptions",
                 "redis_large_executions_of_many_connections",
                 "redis_long_replies_of_many_connections",
                 "redis_large_transactions_of_many_connections",
                 "redis_command_of_empty_arguments",
+                "redis_unfinished_commands_of_many_connections",
                 "http_long_pipeline",
+                "http_huge_batches",
                 "http_unfinished_bodies_of_many_connections",
                 "http_deep_documents_in_the_console",
             )
@@ -76,6 +79,17 @@ ONLY_IN_FULL_SUITE = frozenset(
         *(
             f"tests/cluster/test_flipped_bits.py::test_a_flipped_bit_costs_at_most_its_block[{trial}]"
             for trial in range(2, 6)
+        ),
+        *(  # one backup of each of these releases is still restored
+            f"tests/released/test_release.py::test_backup_of_a_release_is_restored_whole[{case}]"
+            for case in ("0.3.0, continuous", "0.4.0, encrypted", "0.5.0, encrypted")
+        ),
+        "tests/cluster/test_backup_owners.py::test_rebuilt_cluster_restores_and_adopts[encrypted points in S3]",
+        "tests/cluster/test_health.py::test_hung_disk_is_not_healthy[coordinator]",
+        "tests/sim/test_transfers.py::test_many_clients_keep_a_share_of_the_rate_of_one[150-8-100-0.4]",
+        *(
+            f"tests/sim/test_twin.py::test_shortcut_turns_are_equal_to_those_of_the_twin_under_events[{use}]"
+            for use in ("cached reads", "large values", "TTLs")
         ),
         "tests/cluster/test_cut_files.py::test_no_acknowledged_write_is_lost[3]",
         "tests/cluster/test_cut_files.py::test_no_table_or_user_is_lost[2]",
@@ -92,6 +106,18 @@ ONLY_IN_FULL_SUITE = frozenset(
         # These take minutes. `tests/released/test_usage.py` guards the same promise.
         "tests/released/test_last_manual.py::test_guides_run",
         "tests/released/test_last_manual.py::test_shop_passes_its_tests",
+        # Each of these takes up to a minute. Other tests of the same file guard its promise.
+        "tests/released/test_release.py::test_redis_collections_of_format_3_become_trees_that_a_backup_restores",
+        "tests/cluster/test_upgrade_of_rows.py::test_new_and_old_gateways_share_large_documents_with_old_and_new_nodes",
+        "tests/cluster/test_upgrade_of_drops.py::test_drop_after_the_upgrade_keeps_a_commit_whose_leader_was_killed",
+        # These guard costs, and no promise about data.
+        *(
+            f"tests/growth/test_growth.py::test_no_count_grows_without_a_reason[{sizes}]"
+            for sizes in ("shards+tables", "closed_clients+finished_jobs")
+        ),
+        "tests/growth/test_waiting_tasks.py::"
+        "test_other_keys_and_an_idle_minute_cost_as_without_the_waiting_jobs[concurrency-100000]",
+        "tests/cluster/test_gathering.py::test_leaders_gather_under_load_and_spread_when_that_is_turned_off",
         # This test checks the measurement, not the product.
         "tests/bench/test_costs.py::test_two_runs_count_the_same_in_each_function",
         # This case needs both cores for a minute. The smaller case of the same test guards the promise.

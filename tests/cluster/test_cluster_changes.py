@@ -9,7 +9,7 @@ import pytest
 
 import zkv
 from tests.cluster.load import CheckedLoad
-from tests.cluster.waits import wait_until
+from tests.cluster.waits import has_no_operators, wait_until
 from zkv.core.client import admin
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.testing import Cluster
@@ -38,12 +38,6 @@ def replica_count(client: zkv.Client, node: str) -> int:
 
 def wait_until_empty(client: zkv.Client, node: str) -> None:
     wait_until(lambda: replica_count(client, node) == 0, f"{node} has no replicas", within_s=120)
-
-
-def has_no_operators(client: zkv.Client) -> bool:
-    """Whether the coordinator reports no running operator."""
-    status = client.status().get("coordinator")
-    return status is not None and status["operators"] == []
 
 
 @pytest.mark.release

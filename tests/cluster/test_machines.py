@@ -18,7 +18,8 @@ from redis.retry import Retry
 
 import zkv
 from tests.cluster.machines import Machine, http, is_ready, machines
-from tests.cluster.waits import wait_until
+from tests.cluster.waits import has_no_operators, wait_until
+from zkv.core.client import admin
 from zkv.exit_codes import Exit
 from zkv.ids import machine_of
 
@@ -114,8 +115,11 @@ def test_any_one_of_three_machines_stops_under_load(tmp_path: Path) -> None:
         write(three[0], "first")
         written = []
         with zkv.connect(three[0].cluster, timeout_s=60) as client:
+            wait_until(lambda: is_spread(client), "each machine has one replica of each shard")
+            # During a move within a machine, that machine briefly has two of a shard's four voters.
+            client.ask(admin.change_settings(balance=False)).result()
             for lost in three:
-                wait_until(lambda: is_spread(client), "each machine has one replica of each shard")
+                wait_until(lambda: has_no_operators(client) and is_spread(client), "no replica moves")
                 others = [one for one in three if one is not lost]
                 written += stop_under_load(client, lost, others)
                 assert [one.served() for one in others] == [set(product(("http", "redis", "mongo"), "12"))] * 2

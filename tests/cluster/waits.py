@@ -21,3 +21,9 @@ def wait_until(condition: Callable[[], bool], what: str, *, within_s: float = 60
             reason = "the condition does not hold"
         assert time.monotonic() < end, f"timeout after {within_s:g} s: {what} ({reason})"
         time.sleep(_POLL_S)
+
+
+def has_no_operators(client: zkv.Client) -> bool:
+    """Whether a coordinator answers, and none reports a running operator."""
+    lists = [one["operators"] for one in client.status().values() if one and "operators" in one]
+    return bool(lists) and not any(lists)

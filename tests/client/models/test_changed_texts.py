@@ -2,21 +2,24 @@
 
 import random
 import re
-from datetime import time
+from datetime import date, datetime, time
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6Interface, IPv6Network
 from pathlib import Path, PureWindowsPath
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
+from uuid import UUID
 
 import pytest
 from pydantic import (
     AnyUrl,
     BaseModel,
     EmailStr,
+    Field,
     HttpUrl,
     IPvAnyAddress,
     IPvAnyNetwork,
     PostgresDsn,
     RedisDsn,
+    Secret,
     create_model,
 )
 
@@ -34,6 +37,9 @@ URLS = [
     "http://a.b_c.org:8080/x/y.html?q=1&r={2}#top",
     "http://10.0.0.1/",
     "https://a.com/O'Neil%20B",
+    "https://Key:P%40w@a.com:81/a|b",
+    "http://[2001:db8::1]:81/",
+    "http://u@[1:0:3::8]/",
 ]
 URL_PARTS = [
     *"/.:?#@%\\ '\"<`{^|[]Aa0é\t",
@@ -66,9 +72,14 @@ USUAL = {  # texts that a read keeps, and parts from which others are drawn
         [*"0:.,Zz+-1\u2212", ":00", "00:00"],
     ),
     Path: (["a", "/", ".", "/a/b.txt", "../a/.b", "a/.."], [*"/.a\n", "/.", "./", "//"]),
-    PureWindowsPath: (["a", ".", "c:\\a\\b.txt", "..\\a\\.b"], [*"/\\.a:", "\\.", ".\\", "\\\\"]),
+    PureWindowsPath: (["a", ".", "c:\\a\\b.txt", "..\\a\\.b", "\\\\host\\share\\a"], [*"/\\.a:", "\\.", ".\\", "\\\\"]),
     HttpUrl: (URLS, URL_PARTS),
-    AnyUrl: ([*URLS, "s3://Bucket/a", "mailto:a@b.com", "file:///a/b", "ftp://a/", "x://a:1?b"], URL_PARTS),
+    AnyUrl: (
+        [*URLS, "s3://Bucket/a", "ssh://git@a.com/b", "mailto:a@b.com", "file:///a/b", "ftp://a/", "x://a:1?b"],
+        URL_PARTS,
+    ),
+    PostgresDsn: (["postgres://u:p@a:5432/b", "postgresql://a/b?c=d"], [*URL_PARTS, ","]),
+    RedisDsn: (["redis://:p@a:6379/0", "redis://[::1]:1/2"], URL_PARTS),
     IPv4Address: (["10.0.0.1"], IP_PARTS),
     IPv4Network: (["10.0.0.0/8", "0.0.0.0/0", "10.0.0.1/32"], IP_PARTS),
     IPv4Interface: (["10.0.0.1/8"], IP_PARTS),
@@ -78,7 +89,14 @@ USUAL = {  # texts that a read keeps, and parts from which others are drawn
     IPvAnyAddress: ([*V6, "10.0.0.1"], IP_PARTS),
     IPvAnyNetwork: (["10.0.0.0/8", "2001:db8::/32"], IP_PARTS),
     EmailStr: (
-        ["Ada.L+x@a.com", "info@a.com", "Infos@a.com", "josé@münchen.de", "иван@почта.рф"],
+        [
+            "Ada.L+x@a.com",
+            "info@a.com",
+            "Infos@a.com",
+            "josé@münchen.de",
+            "иван@почта.рф",
+            "a@\u03b4\u03bf\u03ba\u03b9\u03bc\u03ae.gr",
+        ],
         [*'AIa .<>"@éÉßς\u0301。', "xn--mnchen-3ya.", "Ada <"],
     ),
 }
@@ -92,6 +110,7 @@ CHANGED = [  # a class, a stored text, and two usual texts between which it is r
     (EmailStr, "a@B.com", "a@a.com", "a@c.com"),
     (RedisDsn, "redis://b", "redis://a:6379/0", "redis://c:6379/0"),
     (PostgresDsn, "postgres://b:05,c", "postgres://a", "postgres://c"),
+    (HttpUrl, b"https://b.com/", "https://a.com/", "https://c.com/"),
     (time, 36_000, "09:00:00", "10:00:01"),
     (IPv4Address, 2, "0.0.0.1", "0.0.0.3"),
 ]
@@ -155,6 +174,7 @@ def test_queries_see_the_text_that_a_read_returns(kind: Any, text: Any, lower: s
     first, value, last = (things.find_one({"id": id}).value for id in range(3))
     for filter in ({"value": value}, {"rank": 1, "value": {"$gt": first, "$lt": last}}):
         assert ([one.id for one in things.find(filter)], things.count_documents(filter)) == ([1], 1)
+    assert list(map(str, things.distinct("value"))) == list(map(str, (first, value, last)))
     assert things.count_documents({"value": {"$ne": value}}) == 2
     assert [one.id for one in things.find({"rank": 1}, sort="value")] == [0, 1, 2]
     assert things.update_one({"value": value}, {"$set": {"rank": 2}}).modified_count == 1
@@ -178,36 +198,104 @@ def test_text_within_a_field_is_found(path: str, has_index: bool) -> None:
     assert weeks.count_documents({path: "10:00"}) == 0
 
 
-def test_id_is_found_by_the_text_that_a_read_returns() -> None:
-    class Site(BaseModel):
-        id: HttpUrl
-        hits: int = 0
+@pytest.mark.parametrize("has_index", [False, True])
+@pytest.mark.parametrize(
+    ("kind", "stored", "value"),
+    [
+        (list[time] | Literal["all"], ["10:00"], time(10)),
+        (list[date] | str, ["2026-07-01"], date(2026, 7, 1)),
+        (dict[str, time], {"a": "10:00"}, {"a": time(10)}),
+        (dict[str, int], {"a": "5"}, {"a": 5}),
+        (dict[int, str], {"007": "a"}, {7: "a"}),
+        (list[tuple[time, time]], [["10:00", "11:00"]], (time(10), time(11))),
+        (Annotated[HttpUrl | str, Field(union_mode="left_to_right")], "https://a.com", HttpUrl("https://a.com")),
+        (Secret[date], "2026-07-01", date(2026, 7, 1)),
+    ],
+)
+def test_value_within_a_union_or_container_is_found(kind: Any, stored: Any, value: Any, has_index: bool) -> None:
+    things = holding(create_model("Thing", value=kind), {"value": stored}, indexes=["value"] if has_index else [])
+    assert things.count_documents({"value": value}) == 1
 
-    sites = holding(Site, {"_id": "https://a.com"}, {"_id": "https://b.com/"})
-    filter = {"id": HttpUrl("https://a.com/")}
-    assert sites.update_one(filter, {"$inc": {"hits": 1}}, upsert=True).matched_count == 1
-    assert [sites.find_one(filter).hits, *(one.hits for one in sites.find(filter))] == [1, 1]
-    assert sites.delete_one(filter).deleted_count == 1
-    assert sites.raw.distinct("_id") == ["https://b.com/"]
+
+class Stock(BaseModel):
+    count: int
+
+
+@pytest.mark.parametrize("indexes", [[], [zkv.Index("$**")]])
+@pytest.mark.parametrize(
+    ("kind", "stored", "key"),
+    [
+        (time, "10:00", "10:00:00"),
+        (int, "007", "7"),
+        (UUID, UUID(int=7).hex, str(UUID(int=7))),
+        (date, "0", "1970-01-01"),
+    ],
+)
+def test_key_that_a_read_changes_keeps_its_value(kind: Any, stored: str, key: str, indexes: Any) -> None:
+    documents = [{"slots": {stored: {"count": 5, "note": "kept"}}}] * 3
+    things = holding(create_model("Thing", id=int, slots=dict[kind, Stock]), *documents, indexes=indexes)
+    assert things.count_documents({f"slots.{key}.count": 5}) == 3
+    things.replace_one({"id": 0}, things.find_one({"id": 0}))
+    things.update_one({"id": 1}, {"$inc": {f"slots.{key}.count": 1}})
+    migrate(things)
+    assert [one["slots"] for one in things.raw.find()] == [{key: {"count": n, "note": "kept"}} for n in (5, 6, 5)]
+
+
+def test_write_refuses_two_keys_that_are_read_as_one() -> None:
+    things = holding(create_model("Thing", counts=dict[int, int]), {"counts": {"7": 1, "007": 2}})
+    with pytest.raises(zkv.DocumentError, match="two keys"):
+        things.update_one({}, {"$inc": {"counts.8": 1}})
+
+
+@pytest.mark.parametrize(
+    ("kind", "stored"),
+    [(HttpUrl, "https://a.com"), (EmailStr, "a@B.com"), (IPv4Address, 2), (time, 60), (datetime, 60)],
+)
+def test_id_is_found_by_the_value_that_a_read_returns(kind: Any, stored: Any) -> None:
+    things = holding(create_model("Thing", id=kind, hits=(int, 0)), {"_id": stored})
+    thing = things.find_one({})
+    filter = {"id": thing.id}
+    assert things.update_one(filter, {"$inc": {"hits": 1}}, upsert=True).matched_count == 1
+    assert [things.find_one(filter).hits, *(one.hits for one in things.find(filter))] == [1, 1]
+    assert things.delete_one(filter).deleted_count == 1
+    assert things.find_one(filter) is None
+    assert things.insert_one(thing).inserted_id == thing.id
+
+
+def test_hit_by_a_usual_id_needs_as_many_requests_as_with_a_text() -> None:
+    def requests(kind: Any) -> int:
+        shop = Shop()
+        things = holding(create_model("Thing", id=kind, hits=(int, 0)), {"_id": "a/b"}, shop=shop)
+        for _ in range(3):
+            before = shop.memory.requests
+            assert things.find_one({"id": kind("a/b")})
+            assert things.update_one({"id": kind("a/b")}, {"$inc": {"hits": 1}}).modified_count == 1
+        return shop.memory.requests - before
+
+    assert requests(Path) == requests(str)
 
 
 class Page(BaseModel):
     url: HttpUrl
 
 
-def examined(cursor: Any) -> int:
-    return cursor.explain()["executionStats"]["totalDocsExamined"]
+def validated(pages: Any, monkeypatch: pytest.MonkeyPatch, url: str) -> int:
+    """Count the documents of which the explanation of a query builds a model."""
+    mapping, loaded = pages._declared.mapping, []
+    with monkeypatch.context() as patch:
+        patch.setattr(mapping, "load", lambda one, load=mapping.load: loaded.append(one["_id"]) or load(one))
+        assert pages.find({"url": url}).explain()["executionStats"]["totalDocsExamined"] <= 2
+    return len(set(loaded))
 
 
-@pytest.mark.parametrize("text", ["https://b.com", "https://user@b.com/"])  # a read keeps the second
-def test_index_still_serves_beside_an_unusual_text(text: str) -> None:
-    pages = holding(Page, *({"url": f"https://a.com/{n}"} for n in range(100)), indexes=["url"])
-    assert examined(pages.find({"url": "https://a.com/7"})) == 1
-    pages.raw.insert_one({"url": text})
-    assert examined(pages.find({"url": "https://a.com/7"})) <= 2
-    assert examined(pages.find({"url": text})) <= 2
+def test_index_still_serves_beside_an_unusual_text(monkeypatch: pytest.MonkeyPatch) -> None:
+    usual, unusual = "https://user@a.com/7", "https://b.com"
+    pages = holding(Page, *({"url": f"https://user@a.com/{n}"} for n in range(100)), indexes=["url"])
+    assert validated(pages, monkeypatch, usual) == 0
+    pages.raw.insert_one({"url": unusual})
+    assert [validated(pages, monkeypatch, one) for one in (usual, unusual)] == [1, 1]
     migrate(pages)
-    assert examined(pages.find(sort="url", limit=1)) <= 2
+    assert validated(pages, monkeypatch, unusual) == 0
 
 
 def test_many_changed_texts_are_found() -> None:

@@ -123,3 +123,22 @@ def test_filters_count_equal_items_of_a_set_once(
     tags = things.raw.find_one()["tags"]
     assert len(tags) == 2
     assert migrated in (None, tags)
+
+
+def numbered(items: list[Any]) -> list[Any]:
+    ordered = sorted(items, key=lambda one: one.key)
+    return [one.model_copy(update={"place": at, "rank": at}) for at, one in enumerate(ordered)]
+
+
+@pytest.mark.parametrize("has_notes", [False, True])
+def test_validator_that_sorts_and_numbers_the_items_moves_no_field(has_notes: bool) -> None:
+    item: Any = create_model("Item", key=str, place=int, rank=int)
+    items = [
+        {"key": key, "place": at, "rank": at} | ({"note": key} if has_notes else {}) for at, key in enumerate("ba")
+    ]
+    things = holding(create_model("Whole", items=Annotated[list[item], AfterValidator(numbered)]), {"items": items})
+    if has_notes:
+        with pytest.raises(zkv.DocumentError, match="cannot be matched"):
+            things.replace_one({}, things.find_one())
+    else:
+        assert things.replace_one({}, things.find_one()).modified_count == 1

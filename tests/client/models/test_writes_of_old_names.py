@@ -1,5 +1,6 @@
 """An older release changes a renamed field in a document that a newer release has inserted."""
 
+from enum import StrEnum
 from typing import Any, Literal
 
 import pytest
@@ -212,3 +213,22 @@ def test_rename_does_not_concern_the_documents_of_other_models(
     assert old.update_one({"_id": 2}, {"$set": {path: "d"}}).modified_count == 1
     with pytest.raises(zkv.DocumentError, match="renamed"):
         old.update_one({"_id": 1}, {"$set": {path: "d"}})
+
+
+class Open(StrEnum):
+    A = "a"
+
+    @classmethod
+    def _missing_(cls, value: object) -> "Open":
+        return cls.A
+
+
+@pytest.mark.parametrize(("tag", "change"), [(Literal["a"], {"tag": "a"}), (Open, {})])
+def test_rename_concerns_each_object_that_the_new_model_reads_after_the_write(tag: Any, change: Any) -> None:
+    shop, town = Shop(), Field(validation_alias=AliasChoices("town", "city"))
+    model: Any = create_model("New", tag=tag, town=(str, town))
+    database(shop).collection("things", model).insert_one(model(tag="a", town="Paris"))
+    old = database(shop).collection("things", create_model("Old", tag=str, city=(str | None, None)))
+    old.update_one({}, {"$set": {"tag": "other"}})
+    with pytest.raises(zkv.DocumentError, match="renamed"):
+        old.update_one({}, {"$set": {"city": "Rome", **change}})

@@ -4,12 +4,11 @@ A set or a validator can reorder or drop items, and a read converts their types 
 alone, and compared with the shown ones. All values here are BSON.
 """
 
-import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from zkv.client.models.building import build, by_pydantic
+from zkv.client.models.building import by_either_library
 from zkv.client.models.shapes import Shape, fields_in
 from zkv.client.models.values import Values
 from zkv.documents.values import MISSING, sort_key
@@ -32,9 +31,8 @@ def aligned(values: Values, stored: list[Any], shown: list[Any], shape: Shape) -
     read = _read_alone(values, stored, shape)
     if {dict, list}.isdisjoint(map(type, stored)):
         return Alignment(stored if _contains(read, shown) else shown)
-    places = _nearest(read, shown, _differences)
-    is_exact = all(at is not None and not _differences(read[at], one) for at, one in zip(places, shown, strict=True))
-    is_sure = is_exact or places == _nearest(stored, shown, _differences_within_types)
+    places = _nearest(read, shown)
+    is_sure = all(at is not None and _is_only_match(read, at, one) for at, one in zip(places, shown, strict=True))
     return Alignment([MISSING if at is None else stored[at] for at in places], is_sure)
 
 
@@ -58,7 +56,7 @@ def _read_alone(values: Values, stored: Any, shape: Shape) -> Any:
     if not shape.allows(type(stored)) and not shape.allows(object):
         for kind, _ in shape.options:
             with suppress(Exception):  # any error of a validator
-                return values.store(_built(kind, values.load(stored, shape)), shape, "an item")
+                return values.store(by_either_library(kind, values.load(stored, shape)), shape, "an item")
     return stored
 
 
@@ -68,46 +66,41 @@ def _read_object(values: Values, stored: dict[str, Any], shape: Shape) -> Any:
     fields = [one for one in fields_in(kind) if not one.is_constant and not one.is_required]
     generated = {one.stored for one in fields if stored.keys().isdisjoint(one.names)}
     with suppress(Exception):  # any error of a validator
-        read = values.store(_built(kind, values.load_fields(stored, kind)), shape, "an item")
+        read = values.store(by_either_library(kind, values.load_fields(stored, kind)), shape, "an item")
         return {name: one for name, one in read.items() if name not in generated}
     return stored
 
 
-def _built(kind: Any, plain: Any) -> Any:
-    """An enclosing pydantic model accepts more types than msgspec does."""
-    try:
-        return build(kind, plain)
-    except ValueError:
-        if "pydantic" not in sys.modules:
-            raise
-    return by_pydantic(kind, plain)
-
-
-def _nearest(stored: Sequence[Any], shown: Sequence[Any], distance: Callable[[Any, Any], int]) -> list[int | None]:
+def _nearest(stored: Sequence[Any], shown: Sequence[Any]) -> list[int | None]:
     """Give each shown item the position of the first remaining stored item that differs least."""
     left = list(range(len(stored)))
     places: list[int | None] = []
     for item in shown:
         distances = []
         for at in left:
-            distances.append(distance(stored[at], item))
+            distances.append(len(set(_differences(stored[at], item))))
             if not distances[-1]:
                 break
         places.append(left.pop(distances.index(min(distances))) if left else None)
     return places
 
 
-def _differences(read: Any, shown: Any) -> int:
-    """Count the different values under the names that both versions have."""
+def _is_only_match(read: Sequence[Any], at: int, shown: Any) -> bool:
+    """Whether the item at this position equals the shown one, or each other item differs there too, and elsewhere.
+
+    A validator that sorts and numbers the items makes each one resemble two stored ones.
+    """
+    own = set(_differences(read[at], shown))
+    return not own or all(own < set(_differences(one, shown)) for one in read if one != read[at])
+
+
+def _differences(read: Any, shown: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
+    """Yield the paths of the different values, under the names that both versions have."""
     if isinstance(read, dict) and isinstance(shown, dict):
-        return sum(_differences(read[name], shown[name]) for name in read.keys() & shown.keys())
-    if isinstance(read, list) and isinstance(shown, list) and len(read) == len(shown):
-        return sum(map(_differences, read, shown))
-    return sort_key(read) != sort_key(shown)
-
-
-def _differences_within_types(stored: Any, shown: Any) -> int:
-    """Count the scalars that both versions have in the same type, but with different values."""
-    if isinstance(stored, dict) and isinstance(shown, dict):
-        return sum(_differences_within_types(stored[name], shown[name]) for name in stored.keys() & shown.keys())
-    return type(stored) is type(shown) and not isinstance(stored, list) and sort_key(stored) != sort_key(shown)
+        for name in read.keys() & shown.keys():
+            yield from _differences(read[name], shown[name], (*path, name))
+    elif isinstance(read, list) and isinstance(shown, list) and len(read) == len(shown):
+        for at, one in enumerate(read):
+            yield from _differences(one, shown[at], (*path, at))
+    elif sort_key(read) != sort_key(shown):
+        yield path

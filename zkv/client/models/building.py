@@ -1,5 +1,6 @@
 """Builds and validates a model from plain values. pydantic does that for its classes, and msgspec for all others."""
 
+import sys
 from collections.abc import Callable
 from functools import lru_cache
 from importlib import import_module
@@ -43,6 +44,16 @@ def by_pydantic(kind: Any, plain: Any) -> Any:
         return _adapter(kind).validate_python(plain, strict=False, by_name=True, by_alias=False)
     except import_module("pydantic").ValidationError as error:  # its text quotes the value, which can be private
         raise ValueError(str(validation_error(error))) from None
+
+
+def by_either_library(kind: Any, plain: Any) -> Any:
+    """Build a part of a model whose library is unknown. pydantic accepts more than msgspec does."""
+    try:
+        return build(kind, plain)
+    except ValueError:
+        if "pydantic" not in sys.modules:
+            raise
+    return by_pydantic(kind, plain)
 
 
 _validator: Final[Callable[[Any], Check | None]] = lru_cache(256)(validator_of)

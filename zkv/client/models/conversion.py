@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from zkv.client.models.alignment import aligned
 from zkv.client.models.building import build, by_pydantic
+from zkv.client.models.dict_keys import with_read_keys
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.old_names import with_field
 from zkv.client.models.shapes import Field, Refused, Shape, extra_of, fields_in, is_pydantic
@@ -84,6 +85,8 @@ class Conversion:
             if not shape.entries.options or all(one.stored in read for one in fields_in(kind)):  # else it is a dict
                 new = self._fields(stored, read, kind, fields_in(kind))
                 return {name: new[name] for name in read} if new.keys() == read.keys() else new
+        if stored.keys() != read.keys() and len(respelled := with_read_keys(shape, stored)) == len(stored):
+            stored = respelled
         if stored.keys() != read.keys():
             self._kept.add(place)
         return {name: self._value(one, read.get(name, MISSING), shape.entries, place) for name, one in stored.items()}

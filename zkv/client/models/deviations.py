@@ -9,6 +9,7 @@ from uuid import UUID
 
 from bson import Binary, Decimal128, Int64, ObjectId
 
+from zkv.client.models.dict_keys import changed_keys
 from zkv.client.models.form_checks import stored_types
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import (
@@ -18,6 +19,7 @@ from zkv.client.models.shapes import (
     extra_of,
     fields_in,
     has_hooks,
+    is_array,
     is_model,
     is_pydantic,
 )
@@ -38,6 +40,8 @@ _RANKS: Final[dict[type, int]] = {
     bool: BOOLEAN,
     datetime: DATE,
 }
+_ARRAY_DEPTH_MAX: Final = 8  # an alias can contain itself
+_NAMES: Final = {"$map": {"input": {"$objectToArray": "$$this"}, "in": "$$this.k"}}
 _FROM_TEXT: Final = (UUID, date, datetime, timedelta, Decimal, bytes)  # both libraries parse these
 _BY_PYDANTIC: Final[dict[type, tuple[int, ...]]] = {  # what it also accepts, by the stored class
     str: (BINARY,),
@@ -74,13 +78,17 @@ def deviations(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, ...]:
         return ()
     values = Values(mapping.times)
     of_missing = () if path == "_id" else _of_missing_field(base, steps, values)
-    of_parts = [base] if _indexed(shape).models and path != "_id" else []
-    if patterns := changed_texts(_indexed(shape)):
+    shapes = _indexed_shapes(shape)
+    of_parts = [base] if path != "_id" and any(one.models or _has_deep_values(one) for one in shapes) else []
+    if patterns := tuple(dict.fromkeys(pattern for one in shapes for pattern in changed_texts(one))):
         of_parts.append(base._replace(cause=Cause.SPELLING, values=patterns))
+    if dicts := tuple(one for one in _prefixes(path) if changed_keys(_indexed(_follow(mapping, one)[2]))):
+        of_parts.append(base._replace(cause=Cause.KEY, values=dicts))
     has_validator = any(step.field.converts or converts_objects(step.kind) for step in steps)
     if path != "_id" and (has_validator or any(map(converts_objects, _indexed(shape).models))):
         return (*of_missing, base._replace(cause=Cause.VALIDATOR, values=_kept_types(steps, values)), *of_parts)
-    return (*of_missing, *_of_types(base, steps, _indexed(shape), values), *of_parts)
+    of_types = dict.fromkeys(found for one in shapes for found in _of_types(base, steps, one, values))
+    return (*of_missing, *of_types, *of_parts)
 
 
 def selector(mapping: ModelMapping[Any], path: str, place: int) -> bytes:
@@ -140,6 +148,28 @@ def _indexed(shape: Shape) -> Shape:
     return shape.items if shape.items.options and len(shape.options) == 1 else shape
 
 
+def _indexed_shapes(shape: Shape) -> list[Shape]:
+    """List the shapes of the values that an index has. A union of an array and something else has two."""
+    return [shape, shape.items] if shape.items.options and len(shape.options) > 1 else [_indexed(shape)]
+
+
+def _has_deep_values(shape: Shape) -> bool:
+    """Whether an indexed dict or array has values that a read may convert. Texts and coordinates do not count."""
+    if any(kind not in (str, object) for kind, _ in shape.entries.options):
+        return True
+    inner = shape.items
+    for _ in range(_ARRAY_DEPTH_MAX):
+        if any(kind not in (str, object, int, float) and not is_array(kind) for kind, _ in inner.options):
+            return True
+        inner = inner.items
+    return False
+
+
+def _prefixes(path: str) -> list[str]:
+    names = path.split(".")
+    return [".".join(names[:end]) for end in range(1, len(names) + 1)]
+
+
 def _of_texts(mapping: ModelMapping[Any], fields: Sequence[Field], prefix: str) -> Iterator[Deviation]:
     """Yield the deviations of the fields that can hold text, at any depth."""
     for path in dict.fromkeys(prefix + field.stored for field in fields):
@@ -192,7 +222,7 @@ def _of_types(base: Deviation, steps: Sequence[_Step], shape: Shape, values: Val
     ranks = {STRING for kind, _ in shape.options if kind in _FROM_TEXT}
     ranks.update(rank for kind in own if is_lax for rank in _BY_PYDANTIC.get(kind, ()))
     if is_lax and any(kind is time or is_address(kind) for kind, _ in shape.options):
-        ranks.update((NUMBER, BINARY))
+        ranks.add(NUMBER)
     if base.path == "_id":  # see `Form.other_ids`
         ranks.discard(BINARY)
     if own and steps[-1].field.converts:
@@ -221,12 +251,15 @@ def _tests(mapping: ModelMapping[Any], deviation: Deviation) -> Iterator[Documen
         yield from ({path: test} for test in NO_UUID_TESTS)
     elif cause is Cause.SPELLING:
         yield from ({path: {"$regex": pattern}} for pattern in deviation.values)
+    elif cause is Cause.KEY:
+        yield from (_has_changed_key(mapping, one) for one in deviation.values)
     elif cause is Cause.TYPE:
         yield {path: {"$type": [TYPE_NAMES[rank] for rank in deviation.values]}}
     elif cause is Cause.ROUNDING:
         yield {path: {"$type": "double" if deviation.values[0] is Decimal else "decimal"}}
     elif cause is Cause.NESTED:
-        yield from _nested_tests(mapping, path, _indexed(shape), steps)
+        for one in _indexed_shapes(shape):
+            yield from _nested_tests(mapping, path, one, steps)
     else:
         names = cause is Cause.NAME and bool(deviation.values)
         for step in steps:
@@ -236,8 +269,7 @@ def _tests(mapping: ModelMapping[Any], deviation: Deviation) -> Iterator[Documen
 
 def _validator_tests(mapping: ModelMapping[Any], names: list[str], steps: Sequence[_Step]) -> Iterator[Document]:
     values = Values(mapping.times)
-    for end in range(1, len(names) + 1):
-        path = ".".join(names[:end])
+    for path in _prefixes(".".join(names)):
         shape = _follow(mapping, path)[2]
         own, of_items = stored_types(shape, values), stored_types(shape.items, values)
         if own and of_items is not None:
@@ -260,28 +292,46 @@ def _nested_tests(mapping: ModelMapping[Any], path: str, shape: Shape, steps: Se
     if _has_unreachable_models(shape, steps):
         yield {path: {"$type": "object"}}
         return
-    yield _has_other_names(path, shape)
+    if _has_deep_values(shape):
+        yield {path: {"$type": "object" if shape.entries.options else "array"}}
+    if shape.models:
+        yield _has_other_names(mapping, path, shape)
     for name in dict.fromkeys(field.stored for kind in shape.models for field in fields_in(kind)):
         for inner in deviations(mapping, f"{path}.{name}"):
             if inner.cause not in (Cause.DEFAULT, Cause.NAME):
                 yield from _tests(mapping, inner)
 
 
-def _has_other_names(path: str, shape: Shape) -> Document:
-    """Build the filter for an object at the path that does not have exactly the fields of a model, in their order."""
-    parts = [name for name in path.split(".") if not name.isdecimal()]
+def _has_object(mapping: ModelMapping[Any], path: str, condition: Document) -> Document:
+    """Build the filter for an object at the path that meets a condition on `_NAMES`."""
+    parts = []
+    for prefix in _prefixes(path):
+        parent, _, name = prefix.rpartition(".")
+        if not (name.isdecimal() and _follow(mapping, parent)[2].items.options):
+            parts.append(name)
     found: Any = ["$" + ".".join(parts)]
     for _ in parts:  # each can be an array
         items = {"$cond": [{"$isArray": "$$this"}, "$$this", ["$$this"]]}
         found = {"$reduce": {"input": found, "initialValue": [], "in": {"$concatArrays": ["$$value", items]}}}
-    names = {"$map": {"input": {"$objectToArray": "$$this"}, "in": "$$this.k"}}
+    meets = {"$cond": [{"$eq": [{"$type": "$$this"}, "object"]}, condition, False]}
+    return {"$expr": {"$anyElementTrue": [{"$map": {"input": found, "in": meets}}]}}
+
+
+def _has_changed_key(mapping: ModelMapping[Any], path: str) -> Document:
+    """Build the filter for a dict at the path with a key that a read may change."""
+    patterns = changed_keys(_indexed(_follow(mapping, path)[2]))
+    matches = {"$or": [{"$regexMatch": {"input": "$$this", "regex": {"$literal": one}}} for one in patterns]}
+    return _has_object(mapping, path, {"$anyElementTrue": [{"$map": {"input": _NAMES, "in": matches}}]})
+
+
+def _has_other_names(mapping: ModelMapping[Any], path: str, shape: Shape) -> Document:
+    """Build the filter for an object at the path that does not have exactly the fields of a model, in their order."""
     differences = []
     for kind in shape.models:
         own = [one.stored for one in fields_in(kind)]
-        declared = {"$slice": [names, len(own)]} if extra_of(kind) == "allow" else names
+        declared = {"$slice": [_NAMES, len(own)]} if extra_of(kind) == "allow" else _NAMES
         differences.append({"$not": {"$eq" if is_model(kind) else "$setIsSubset": [declared, {"$literal": own}]}})
-    differs = {"$cond": [{"$eq": [{"$type": "$$this"}, "object"]}, {"$and": differences}, False]}
-    return {"$expr": {"$anyElementTrue": [{"$map": {"input": found, "in": differs}}]}}
+    return _has_object(mapping, path, {"$and": differences})
 
 
 def _missing(step: _Step, parents: Sequence[str], prefix: str, *, has_other_name: bool) -> Document:

@@ -30,6 +30,7 @@ from zkv.documents.store.catalogue.forms import Cause, Deviation
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import Collection, Index, Rename, TextReader
 from zkv.documents.updates.update import Targets, Update
+from zkv.documents.values.order import NUMBER
 from zkv.errors import CodecError
 
 M = TypeVar("M")
@@ -174,9 +175,10 @@ class ModelForm(Generic[M]):
         return self.text_field("_id") is not None
 
     @cached_property
-    def respells_ids(self) -> bool:
-        """Whether the model can read a text in `_id` as another text."""
-        return any(one.cause is Cause.SPELLING for one in self.deviations("_id"))
+    def ids_need_plan(self) -> bool:
+        """Whether the model can read a text in `_id` as another text, or a number as a value of another type."""
+        found = self.deviations("_id")
+        return any(one.cause is Cause.SPELLING or (one.cause is Cause.TYPE and NUMBER in one.values) for one in found)
 
 
 class ModelLens(FieldChecks):

@@ -6,7 +6,7 @@ A test takes the values of a whole page at once, so its time in Python does not 
 import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from datetime import date, datetime, time, timedelta
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import cached_property
@@ -19,9 +19,9 @@ from uuid import UUID
 from bson import Binary, Decimal128, Int64, ObjectId
 from bson.binary import UUID_SUBTYPE
 
-from zkv.client.models.building import STORED_AS_TEXT
+from zkv.client.models.dict_keys import changed_keys, read_key
 from zkv.client.models.shapes import ANY, Field, Shape, fields_in, has_hooks, is_array, is_model
-from zkv.client.models.text_forms import changed_texts
+from zkv.client.models.text_forms import changed_texts, is_stored_as_text
 from zkv.client.models.values import Values
 from zkv.documents.values import MISSING, sort_key
 
@@ -30,7 +30,6 @@ _STORED_TYPES: Final[dict[type, tuple[type, ...]]] = {
     **{kind: (kind,) for kind in (str, bool, bytes, ObjectId)},
     **dict.fromkeys((date, datetime), (datetime,)),
     **dict.fromkeys((float, timedelta), (float, int, Int64)),
-    **dict.fromkeys((time, *STORED_AS_TEXT), (str,)),
     int: (int, Int64),
     Decimal: (Decimal128,),
     UUID: (Binary,),
@@ -49,6 +48,8 @@ def stored_types(shape: Shape, values: Values) -> set[type] | None:
             found.add(list)
         elif kind in _STORED_TYPES:
             found.update(_STORED_TYPES[kind])
+        elif is_stored_as_text(kind):
+            found.add(str)
         else:
             return None
     return found | {NoneType} if shape.allows_none else found
@@ -63,6 +64,7 @@ class FormCheck:
         self._is_free = types is None
         self._types = (types or set()) | ({type(MISSING)} if may_lack else set())
         self._changed_texts = [re.compile(one).search for one in changed_texts(shape)]
+        self._changed_keys = [re.compile(one).search for one in changed_keys(shape)]
         self._scalars = self._types - {list, dict, Binary, *([str] if self._changed_texts else [])}
         self._objects: dict[Any, FieldChecks] = {}
 
@@ -95,6 +97,9 @@ class FormCheck:
     def _has_changed_text(self, stored: list[str]) -> bool:
         return any(any(map(search, stored)) for search in self._changed_texts)
 
+    def _has_changed_key(self, keys: set[str]) -> bool:
+        return any(read_key(self._shape, key) != key for search in self._changed_keys for key in filter(search, keys))
+
     def _pass_as_arrays(self, stored: list[Any]) -> bool:
         if not self._items.passes(list(chain.from_iterable(stored))):
             return False
@@ -102,6 +107,8 @@ class FormCheck:
 
     def _pass_as_objects(self, stored: list[Any]) -> bool:
         if not self._shape.models:
+            if self._changed_keys and self._has_changed_key(set(chain.from_iterable(stored))):
+                return False
             return self._entries.passes(list(chain.from_iterable(map(dict.values, stored))))
         for kind, alike in self._by_model(stored):
             fields = fields_in(kind)

@@ -8,7 +8,7 @@ from uuid import UUID, uuid4
 
 from bson import Binary, ObjectId
 
-from zkv.client.models.building import build
+from zkv.client.models.building import build, by_either_library
 from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_root_model
 from zkv.client.models.undeclared import declared_fields
 from zkv.client.models.values import StoredSet, Times, Values
@@ -148,7 +148,7 @@ class ModelMapping(Generic[M]):
             loaded = Values(self.times).load(stored, shape)
             if loaded is None or (isinstance(loaded, dict) and issubclass(shape.only, dict)):
                 return loaded
-            return loaded if isinstance(loaded, shape.only) else build(shape.only, loaded)
+            return loaded if isinstance(loaded, shape.only) else by_either_library(shape.only, loaded)
 
     def read_id(self, stored: Any, effect: Effect = "none") -> Any:
         """Return an `_id` as the model has it."""

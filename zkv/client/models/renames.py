@@ -112,13 +112,13 @@ class Renames(NamedTuple):
         paths |= {first for kind, path, first in self.records if kind == _SAME and path in paths}
         return Renames(self.records, [one for one in paths if any(path.startswith(one) for _, path, _ in self.records)])
 
-    def of_object(self, stored: Document) -> "Renames":
-        """Leave out the paths at which no recorded model can read this object."""
+    def of_object(self, *versions: Document) -> "Renames":
+        """Leave out the paths at which no recorded model can read any of these versions of the object."""
         unfit: set[str] = set()
         fit: set[str] = set()
         for kind, path, signature in self.records:
             if kind == _READER and path in self.paths:
-                (fit if Signature(*json.loads(signature)).fits(stored) else unfit).add(path)
+                (fit if any(map(Signature(*json.loads(signature)).fits, versions)) else unfit).add(path)
         return Renames(self.records, [one for one in self.paths if one in fit or one not in unfit])
 
     def old_names(self, new: str) -> list[str]:

@@ -105,6 +105,11 @@ class Shape:
         return Shape(*found)
 
     @cached_property
+    def keys(self) -> "Shape":
+        """The shape of the keys of a dict, if its annotation has one."""
+        return Shape(*(found[0] for kind, found in self.options if _extends(kind, Mapping) and found))
+
+    @cached_property
     def allows_none(self) -> bool:
         """Whether None is an alternative."""
         kinds = [kind for annotation in self.annotations for kind, _ in _options(annotation)]
@@ -237,7 +242,9 @@ def _pydantic_field(kind: Any, name: str, info: Any) -> Field:
     has_default = not info.is_required() and not info.default_factory_takes_validated_data
     default = partial(info.get_default, call_default_factory=True) if has_default else None
     is_constant = has_default and (info.default_factory is None or factories.is_constant(info.default_factory))
-    field = Field(name, info.serialization_alias or name, name, Shape(info.annotation), default, is_constant)
+    is_ordered = any(getattr(one, "union_mode", "") == "left_to_right" for one in info.metadata)
+    shape = Shape(*get_args(info.annotation)) if is_ordered else Shape(info.annotation)  # see `text_forms`
+    field = Field(name, info.serialization_alias or name, name, shape, default, is_constant)
     taken = {"_id", *(one.serialization_alias or own for own, one in kind.__pydantic_fields__.items())}
     taken |= kind.__pydantic_fields__.keys() - {name}
     aliases = getattr(info.validation_alias, "choices", [info.validation_alias])
@@ -283,6 +290,8 @@ def _options(annotation: Any) -> Iterator[tuple[Any, tuple[Any, ...]]]:
         yield from fields_in(kind)[0].shape.options
     elif _extends(kind, tuple) and hasattr(kind, "_fields"):
         yield kind, tuple(get_type_hints(kind).values())
+    elif getattr(kind, "__module__", "") == "pydantic.types" and kind.__name__ == "Secret" and arguments:
+        yield from _options(arguments[0])
     elif getattr(kind, "__module__", "") == "pydantic.types":
         yield _MARKERS.get(kind.__name__, kind), arguments
     elif kind is None:

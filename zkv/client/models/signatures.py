@@ -32,5 +32,11 @@ def _tags(field: Field) -> list[str]:
     """List the texts that a field accepts, if it is a literal or an enum."""
     if field.converts or not all(kind is Literal or isinstance(kind, type(Enum)) for kind, _ in field.shape.options):
         return []
+    if any(_reads_any_value(kind) for kind, _ in field.shape.options if kind is not Literal):
+        return []
     values = [one.value if isinstance(one, Enum) else one for one in field.shape.choices]
     return [one for one in values if isinstance(one, str)]
+
+
+def _reads_any_value(enum: Any) -> bool:
+    return any("_missing_" in vars(one) for one in enum.__mro__ if one is not Enum)

@@ -1,8 +1,8 @@
 """Describes the texts that a read changes although their class is stored as text, as "10:00" becomes "10:00:00".
 
 Each class has regular expressions. Every valid text that a read changes matches one of them, and hardly any other does.
-They become the filter of a guard index, which all writers test. So they use no lookaround that can need many steps, and
-they read the same in PCRE and in Python.
+They become the filter of a guard index, which all writers test. So they read the same in PCRE and in Python, and are
+never refused as too costly. One that `documents.regex` takes for slow requires a rare character, which it seeks first.
 """
 
 from collections.abc import Iterator
@@ -11,14 +11,19 @@ from ipaddress import IPv4Interface, IPv4Network, IPv6Address, IPv6Interface, IP
 from pathlib import PurePath, PureWindowsPath
 from typing import Any, Final, Literal
 
+from zkv.client.models.building import STORED_AS_TEXT
 from zkv.client.models.shapes import Shape, is_url
 
+ALL_TEXTS: Final = ("",)
 _TIME: Final = (
     r"^[0-9]{2}:[0-9]{2}(?:[^:]|$)",  # no seconds
     r"^[0-9][0-9:.+-]*(?:[^0-9:.+-]|[+-][0-9]{2}(?:[^:]|$)|-00:00|\.(?:[0-9]{0,5}(?:[^0-9]|$)|[0-9]{7}|0{6}))",
 )
 _PATH: Final = (r"^$|//|(?:^|/)\./|/\.$|[^/]/$",)
-_WINDOWS_PATH: Final = (r"^$|/|^\\\\|[^\\]\\\\|(?:^|[\\:])\.\\|[\\:]\.$|\\$",)
+_WINDOWS_PATH: Final = (
+    r"^$|/|[^\\]\\\\|(?:^|[\\:])\.\\|[\\:]\.$|\\$",
+    r"^\\\\(?:[\\?.]|[^\\]{0,255}(?:\\[^\\]*)?$)",
+)
 _NETWORK: Final = (r"^[0-9A-Fa-f]*[.:][^/]*$", r"/(?:0[0-9]|[0-9]{1,3}\.)")  # no length of the prefix, or a mask
 _MAPPED_IS_DOTTED: Final = "." in str(IPv6Address("::ffff:1.2.3.4"))  # it is from Python 3.13 on
 _IPV6: Final = (
@@ -30,22 +35,38 @@ _IPV6: Final = (
         else [r":[0-9]{1,3}\."]
     ),
 )
-_URL_PARTS: Final = ("host", "port", "path")  # a class such as RedisDsn adds its defaults for these
+_HOST: Final = r"^[^/]{2,16}[/\\]{2}"
 _WEB: Final = "^(?:https?|wss?|ftp):"
+_OTHER_IPV4: Final = r"(?:(?:[0-9]{1,3}(?:\.[0-9]{1,3}){0,2}|[0-9.]{0,18}[0-9]{4})[:/]|(?:[0-9.]{0,14}\.)?0[0-9x])"
 _URL: Final = (
     r'[^!-~]|["<>\\`]|/(?:\.|%2[Ee]){1,2}(?:[/?#]|$)',  # escaped characters, and the segments "." and ".."
-    r"^[^?#]*[{}^|]",
-    r"\?[^']*'",
+    r"^(?:[^?#]*[{}^]|file:[^|]*\|)",
+    r"[?#][^']*'",
     r"^(?:[^:]*[A-Z]|[a-z0-9+.-]{16}|file:(?:/{0,2}(?:[^/]|$)|////))",
-    r"^[a-z0-9+.-]{1,15}://[^/]*(?:[@\[]|:(?:[/?#0]|$))",  # a user, IPv6, or an empty or padded port
-    _WEB + r"(?:/?(?:[^/]|$)|///|//[^/]*(?:[A-Z%?#]|:(?:21|80|443)/|[0-9]\.[:/]|$))",  # the host, or no path
-    _WEB + r"//(?:(?:[0-9]{1,10}\.){0,2}[0-9]{1,10}[:/]|(?:[0-9]{1,3}\.){0,3}0[0-9x])",  # another notation of IPv4
+    _HOST + r"(?::?@|[^/]*(?::@|@(?:[/?#]|$)|:(?:[/?#]|$)|:0[0-9]))",  # an empty part, or a padded port
+    _HOST + r"[^/]*(?:[;=|\[\]^{}@]|:[^/:@]*:)[^/]*@",  # escaped characters in a user or password
+    _HOST + r"[^/]*\[(?:[^/]*(?:[A-F.]|:0[0-9a-f]|:0:0|:0::|::0)|0|(?:[^:/]*:){7})",  # as in `_IPV6`
+    _WEB + r"(?:/?(?:[^/]|$)|///|//[^/]*(?:[?#]|:(?:21|80|443)/|[0-9]\.[:/]|$))",  # a default port, or no path
+    _WEB + r"//[^/]*[A-Z%][^/@]{0,255}/",  # in the host
+    _WEB + "//" + _OTHER_IPV4,
+    _HOST + "[^/]*@" + _OTHER_IPV4,
 )
+_LACKS: Final = {  # a class such as RedisDsn adds its default for each of these parts
+    "host": r"^[^/]*(?:$|/[^/]|/$|//(?:[/?#]|$))",
+    "port": _HOST + r"(?:[^/]*@)?(?:[^/:@]{0,255}|\[[^/\]]{0,45}\])(?:[/?#]|$)",
+    "path": _HOST + r"[^/]*(?:[?#]|/?$|/[?#])",
+}
 _MAILBOXES: Final = (
     "info|marketing|sales|support|abuse|noc|security|postmaster|hostmaster|usenet|news|webmaster|www|uucp|ftp"
 )
+# Lower-case Latin, Greek and Cyrillic, and the plain letters of Hebrew, Arabic, Japanese, Chinese and Korean.
+_KEPT_LETTERS: Final = (
+    "\u00df-\u00f6\u00f8-\u00ff\u0105\u0107\u010d\u0119\u011b\u011f\u0131\u0142\u0144\u0151\u0159\u015b\u015f\u0161"
+    "\u017a\u017c\u017e\u03ac-\u03ce\u0430-\u045f\u05d0-\u05ea\u0621-\u064a\u3041-\u3096\u30a1-\u30fc\u4e00-\u9fff"
+    "\uac00-\ud7a3"
+)
 _EMAIL: Final = (
-    '[^!-~ß-öø-ÿа-яё\u4e00-\u9fff]|["<]|xn--',
+    f'[^!-~{_KEPT_LETTERS}]|["<]|xn--',
     r"^[^@]{1,254}@[^A-Z]*[A-Z]",
     rf"^(?=[a-z]{{0,9}}[A-Z])(?i:{_MAILBOXES})@",  # the names of RFC 2142 become lower case
 )
@@ -72,13 +93,18 @@ def changed_texts(shape: Shape) -> tuple[str, ...]:
     return tuple(dict.fromkeys(pattern for kind in _readers(shape) for pattern in _of_class(kind)))
 
 
-def is_address(kind: Any) -> bool:
+def is_stored_as_text(kind: Any) -> bool:
+    """Whether values of this class are stored as their text."""
+    return issubclass(kind, (time, *STORED_AS_TEXT)) or is_url(kind) or _name_in_pydantic(kind) in _BY_NAME_IN_PYDANTIC
+
+
+def is_address(kind: type) -> bool:
     """Whether this is a class of IP addresses or networks."""
     return kind.__module__ == "ipaddress" or kind.__name__.startswith("IPvAny")
 
 
 def _readers(shape: Shape) -> Iterator[Any]:
-    """Yield the classes that a text can become. A union with `str` keeps each text as it is."""
+    """Yield the classes that a text can become. An annotation that also allows `str` keeps each text."""
     for one in map(Shape, shape.annotations):
         if not one.allows(str) and not one.allows(object):
             yield from (kind for kind, _ in one.options if kind is not Literal)
@@ -86,8 +112,13 @@ def _readers(shape: Shape) -> Iterator[Any]:
 
 def _of_class(kind: Any) -> tuple[str, ...]:
     if is_url(kind):
-        defaults = [getattr(getattr(kind, "_constraints", None), f"default_{one}", None) for one in _URL_PARTS]
-        return ("",) if any(defaults) or hasattr(kind, "hosts") else _URL  # "" matches all texts
-    if kind.__module__ == "pydantic.networks":
-        return _BY_NAME_IN_PYDANTIC.get(kind.__name__, ())
+        constraints = getattr(kind, "_constraints", None)
+        lacks = [pattern for part, pattern in _LACKS.items() if getattr(constraints, f"default_{part}", None)]
+        return (*_URL, *lacks, *([_HOST + "[^/]*,"] if hasattr(kind, "hosts") else []))
+    if name := _name_in_pydantic(kind):
+        return _BY_NAME_IN_PYDANTIC.get(name, ())
     return next((patterns for base, patterns in _BY_CLASS.items() if issubclass(kind, base)), ())
+
+
+def _name_in_pydantic(kind: Any) -> str:
+    return str(kind.__name__) if kind.__module__ == "pydantic.networks" else ""

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from zkv.client.models.alignment import aligned
 from zkv.client.models.building import build
+from zkv.client.models.dict_keys import with_read_keys
 from zkv.client.models.old_names import held_names, with_field, without_copies
 from zkv.client.models.renames import Renames, require_noticed
 from zkv.client.models.shapes import Field, Refused, Shape, extra_of, fields_in, has_hooks
@@ -77,7 +78,7 @@ class Merge:
         if written is SAVED and has_hooks(kind):  # a validator can read an old name, which would undo the write
             others = {name: one for name, one in others.items() if not _changes_model(read, new, {name: one})}
         merged = {name: one for name, one in stored.items() if name in names or name in others}
-        renames = self._renames.of_object(stored) if self._renames.records else self._renames
+        renames = self._renames.of_object(stored, stored | new) if self._renames.records else self._renames
         for field in fields:
             part = _part(written, field.stored)
             if part is not None and renames.records and not _admits(renames, versions, field.stored, names, written):
@@ -102,7 +103,7 @@ class Merge:
         if not all(isinstance(one, dict) for one in (stored, shown, new)) or shape.allows(object):
             return new
         if not shape.models:
-            return self._entries(stored, shown, new, shape.entries, written)
+            return self._entries(_by_shown_keys(stored, shown, shape), shown, new, shape.entries, written)
         kind = self._values.model_of(new, shape)
         may_be_dict = shape.entries.options and len(shape.options) > len(shape.models)
         is_free = may_be_dict and not {one.stored for one in fields_in(kind)} <= new.keys() & shown.keys()
@@ -201,6 +202,16 @@ class Merge:
             parts = [(one, *known[name]) for name, one in stored.items() if name in known]
             names = stored.keys() - known.keys()
         return names.union(*(self._undeclared(*part) for part in parts))
+
+
+def _by_shown_keys(stored: Document, shown: Document, shape: Shape) -> Document:
+    """Return a stored dict under the keys that the write has seen. Raises Refused if it has seen two as one."""
+    if stored.keys() == shown.keys():
+        return stored
+    read = with_read_keys(shape, stored)
+    if len(read) < len(stored):
+        raise Refused("a dict has two keys that the model reads as one", "remove one in a migration, or through `raw`")
+    return read
 
 
 def _admits(renames: Renames, versions: Sequence[Document], name: str, own: set[str], written: Any) -> bool:

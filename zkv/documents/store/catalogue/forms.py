@@ -42,6 +42,7 @@ class Cause(Enum):
     VALIDATOR = 6  # a validator can make any value of a missing field or another type; if only of that, the own classes
     NO_UUID = 7  # text or other binary data stands for a UUID
     SPELLING = 8  # a text can stand for another text; regular expressions of which each such text matches one
+    KEY = 9  # the key of a dict can stand for another key; the paths of such dicts, at or above this path
 
 
 class Deviation(NamedTuple):
@@ -139,8 +140,8 @@ class Form(Protocol):
         ...
 
     @property
-    def respells_ids(self) -> bool:
-        """Whether the caller can see a text in `_id` as another text. Even a query by one `_id` then needs a plan."""
+    def ids_need_plan(self) -> bool:
+        """Whether an `_id` has stored forms that no `TextSearch` finds cheaply. A miss by `_id` then needs a plan."""
         ...
 
     def other_ids(self, id: Any) -> Sequence[str]:

@@ -41,7 +41,7 @@ from zkv.documents.text.search import search_of
 from zkv.documents.values import encode_key, order, sort_key
 
 _OF_MISSING: Final = (Cause.DEFAULT, Cause.NAME)
-_WITHOUT_RANGE: Final = (Cause.NESTED, Cause.VALIDATOR)
+_WITHOUT_RANGE: Final = (Cause.NESTED, Cause.VALIDATOR, Cause.KEY)
 _WITHOUT_OWN_RANGE: Final = (*_WITHOUT_RANGE, Cause.SPELLING)  # only a guard index shows these
 _AFTER: Final = b"\xff"  # more than any byte that follows an encoded value in a key
 _TYPE_RANGES: Final = {  # by the first rank, the last rank, and whether the index is descending

@@ -85,6 +85,8 @@ class FormMatches(Matches):
     @property
     def _wants_any_of_id(self) -> bool:
         """Whether the query names one `_id`, and a match in any of its spellings answers it."""
+        if self._form.ids_need_plan:
+            return False
         return self._wants_one and not self._query.sort and self._query.only_id is not None
 
     def _searching_after_miss(self, collection: Collection, steps: Steps[T]) -> Steps[T]:
@@ -229,7 +231,7 @@ class FormMatches(Matches):
                 self._present += yield from self._spellings(collection, risks, deviation)
                 self._absent = [*self._absent, deviation]
             else:
-                if deviation.path == "_id":
+                if deviation.path == "_id" and not self._form.ids_need_plan:
                     yield from self._search_ids(collection, list(named_ids(self._planned_spec)))
                 self._present.append(deviation)
 

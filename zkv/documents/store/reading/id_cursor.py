@@ -18,6 +18,7 @@ from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, FindCursor, Projection
+from zkv.documents.store.reading.form_matches import matches_of
 from zkv.documents.store.reading.intercepted_requests import with_answers
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection, read_checked
@@ -75,10 +76,13 @@ class IdCursor:
             self._rest = None if is_unique else cursor
             return (yield from cursor.next_batch(count, byte_limit))
         found = yield from (self._read_placed(opened) if opened.collection.placement else self._read_row(opened))
-        if not found and (form := self._state.form) is not None and form.reads_text_ids:
-            ids = [required_id(self._query.filter)]
-            others = yield from with_text_id(form, opened.collection, ids, self._state.run_all)
-            found = self._limited(others)
+        if not found and (form := self._state.form) is not None:
+            if form.ids_need_plan:
+                cursor = FindCursor(matches_of(self._state, self._namespace, self._query), self._project)
+                return (yield from cursor.next_batch(count, byte_limit))
+            if form.reads_text_ids:
+                ids = [required_id(self._query.filter)]
+                found = self._limited((yield from with_text_id(form, opened.collection, ids, self._state.run_all)))
         if self._project is None or not found:
             return found
         if self._state.reads is not None:

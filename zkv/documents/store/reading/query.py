@@ -48,7 +48,7 @@ class Query(NamedTuple):
     def only_id(self) -> bytes | None:
         """The encoded `_id` if the query needs no plan because it reads only that document, and otherwise None."""
         is_direct = self.collation is None and (not self.hint or is_id_hint(self.hint))
-        return single_id(self.filter) if is_direct and not (self.form and self.form.respells_ids) else None
+        return single_id(self.filter) if is_direct else None
 
     def compile_filter(self) -> Filter:
         """Compile the filter with the query's variables and collation. Raises DocumentError if it is invalid."""

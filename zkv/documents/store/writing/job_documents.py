@@ -76,6 +76,11 @@ class DocumentsById:
         self._stored = {one.encoded_id: one for one in found}
         self._form, self._others = query.form, [one for one in found if one.encoded_id != job.target]
 
+    @property
+    def needs_plan(self) -> bool:
+        """Whether a job for which `run` has returned None after `read` needs a query in place of `search`."""
+        return self._form is not None and self._form.ids_need_plan
+
     def search(self, job: Job) -> Steps[None]:
         """Read the documents with any text for the `_id`, after `run` has returned None for the job that has read."""
         assert self._form is not None
@@ -91,6 +96,8 @@ class DocumentsById:
         stored = self._stored.get(job.target) if last is None else stored_after(last)
         matches = filter_beside_id(query)
         found = stored if stored is not None and (matches is EVERYTHING or is_match(stored, matches)) else None
+        if found is None and query.form is not None and query.form.ids_need_plan:
+            return None
         if found is None and query.form is not None and query.form.reads_text_ids:
             if query.form is not self._form or (self._others and self._changes):
                 return None

@@ -194,6 +194,8 @@ class _Runner:
         state, first = self._state, jobs[0]
         cached = self._from_cache(collection, jobs) if first.shape is None else None
         outcomes, changes = cached or (yield from self._from_shards(collection, jobs))
+        if outcomes[0] is NEEDS_QUERY:
+            return outcomes
         try:
             yield from _commit(state, collection, jobs, outcomes, changes)
         except Contended:
@@ -248,6 +250,8 @@ class _Runner:
             yield from documents.read(jobs[0])
             if (computed := self._compute(jobs, documents))[0]:
                 return computed
+            if documents.needs_plan:
+                return [NEEDS_QUERY], []
             yield from documents.search(jobs[0])
             return self._compute(jobs, documents)
         outcomes: list[Outcome]

@@ -29,7 +29,8 @@ def modify(
     stores the outcome. Raises DocumentError if the statement fails.
     """
     encoded = modification.query.only_id
-    sorts_twins = state.form is not None and modification.query.sort and state.form.reads_text_ids
+    form = state.form
+    sorts_twins = form is not None and modification.query.sort and (form.reads_text_ids or form.ids_need_plan)
     if encoded is not None and not sorts_twins:
         if state.reads is not None:
             state.reads.add_id(namespace)
@@ -59,7 +60,7 @@ def _try_alone(state: StoreState, namespace: Namespace, job: Job) -> Steps[Answe
         if not (is_cached := documents.take_cached([job])):
             yield from documents.read(job)
         try:
-            if (result := documents.run(job)) is None and not is_cached:
+            if (result := documents.run(job)) is None and not is_cached and not documents.needs_plan:
                 yield from documents.search(job)
                 result = documents.run(job)
             answer, change = result or (None, None)

@@ -58,5 +58,6 @@ def test_benchmark_runs(name: str, tmp_path: Path) -> None:
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     missed = re.findall(r"MISSED +(.*)", done.stdout)
     assert "Traceback" not in done.stderr, done.stderr
-    assert [target for target in missed if not (ignored and re.search(ignored, target))] == []
+    relevant = [target for target in missed if not (ignored and re.search(ignored, target))]
+    assert relevant == [], done.stdout + done.stderr
     assert done.returncode == bool(missed), done.stdout + done.stderr

@@ -13,7 +13,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from random import Random
@@ -35,6 +35,7 @@ _LARGE = {b"large%d" % number: Random(number).randbytes(3_000_000) for number in
 _FIELDS = {b"%d" % number: value_of(number, 100) for number in range(3_000)}
 _FAULT_S = 2
 _ATTEMPTS = 10
+_REPLACE = ("--replace", "--yes")
 
 
 def _batch(number: int) -> dict[bytes, bytes]:
@@ -127,6 +128,18 @@ def _succeeds(cluster: Cluster, *words: object) -> bool:
     return subprocess.run(command_line(cluster, *words, "--timeout", 120), check=False).returncode == 0
 
 
+def _restores(cluster: Cluster, backup: Path, options: Sequence[str]) -> bool:
+    """Whether the restore succeeds. A full disk beside a lagging node can stop it, and it is then repeated."""
+    for _ in range(_ATTEMPTS):
+        words = command_line(cluster, "restore", backup, *options, "--timeout", 120)
+        ended = subprocess.run(words, stderr=subprocess.PIPE, text=True, check=False)
+        print(ended.stderr, end="", flush=True)
+        if ended.returncode == 0 or "disk full" not in ended.stderr:
+            return ended.returncode == 0
+        options = _REPLACE
+    return False
+
+
 def _verifies(cluster: Cluster) -> bool:
     """Whether `zkv verify` passes. It is repeated, because its reads can find a flipped bit, which begins a repair."""
     for _ in range(_ATTEMPTS):
@@ -157,8 +170,7 @@ def run_round(backup: Path, mb: int, seed: int) -> dict[str, bool]:
         Cluster(options=engines, places=places) as cluster,
         cluster.client(timeout_s=120) as client,
     ):
-        staged = [] if seed % 2 else ["--replace", "--yes"]
-        check("restore", _NODES[:3], lambda: _succeeds(cluster, "restore", backup, *staged))
+        check("restore", _NODES[:3], lambda: _restores(cluster, backup, () if seed % 2 else _REPLACE))
         cluster.start("node4")
         check("join", _NODES, lambda: wait_for_join(cluster, client, 0.5))
     return results

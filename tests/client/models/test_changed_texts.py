@@ -3,6 +3,7 @@
 import random
 import re
 from datetime import date, datetime, time
+from decimal import Decimal
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6Interface, IPv6Network
 from pathlib import Path, PureWindowsPath
 from typing import Annotated, Any, Literal
@@ -24,11 +25,13 @@ from pydantic import (
 )
 
 import zkv
-from tests.client.models.memory_database import holding, migrate
+from tests.client.models.memory_database import database, holding, migrate
 from tests.documents.store.shop import Shop
 from zkv.client.models.building import build, by_pydantic
+from zkv.client.models.dict_keys import changed_keys, read_key
 from zkv.client.models.shapes import Shape
 from zkv.client.models.text_forms import changed_texts
+from zkv.core.client.request import READ, SCAN
 from zkv.documents.regex.pattern import compile_pattern
 from zkv.documents.store.layout.collection import Namespace
 
@@ -40,6 +43,7 @@ URLS = [
     "https://Key:P%40w@a.com:81/a|b",
     "http://[2001:db8::1]:81/",
     "http://u@[1:0:3::8]/",
+    "http://a.com:443/#it's",
 ]
 URL_PARTS = [
     *"/.:?#@%\\ '\"<`{^|[]Aa0é\t",
@@ -78,7 +82,7 @@ USUAL = {  # texts that a read keeps, and parts from which others are drawn
         [*URLS, "s3://Bucket/a", "ssh://git@a.com/b", "mailto:a@b.com", "file:///a/b", "ftp://a/", "x://a:1?b"],
         URL_PARTS,
     ),
-    PostgresDsn: (["postgres://u:p@a:5432/b", "postgresql://a/b?c=d"], [*URL_PARTS, ","]),
+    PostgresDsn: (["postgres://u:p@a:5432/b", "postgresql+asyncpg://a/b?c=d"], [*URL_PARTS, ","]),
     RedisDsn: (["redis://:p@a:6379/0", "redis://[::1]:1/2"], URL_PARTS),
     IPv4Address: (["10.0.0.1"], IP_PARTS),
     IPv4Network: (["10.0.0.0/8", "0.0.0.0/0", "10.0.0.1/32"], IP_PARTS),
@@ -99,6 +103,14 @@ USUAL = {  # texts that a read keeps, and parts from which others are drawn
         ],
         [*'AIa .<>"@éÉßς\u0301。', "xn--mnchen-3ya.", "Ada <"],
     ),
+}
+KEYS = {
+    int: (["7", "-10", "0"], [*"0-+_. e"]),
+    UUID: ([str(UUID(int=0xAB))], [*"-A{}", "urn:uuid:"]),
+    date: (["2026-07-01"], [*"0-T ", " 00:00"]),
+    datetime: (["2026-07-01 10:00:00", "2026-07-01 10:00:00.120000+02:00"], [*"0:.,TZ+-_ ", ":00"]),
+    Decimal: (["1.50", "-0.001", "10"], [*"0.-+_eE ", "00000"]),
+    bool: (["True", "False"], [*"tTfFRA01y"]),
 }
 CHANGED = [  # a class, a stored text, and two usual texts between which it is read
     (time, "10:00", "09:00:00", "10:00:01"),
@@ -130,7 +142,7 @@ def is_matched(kind: Any, text: str) -> bool:
 
 
 def drawn_texts(kind: Any, count: int) -> set[str]:
-    draw, (usual, parts), texts = random.Random(1), USUAL[kind], set()
+    draw, (usual, parts), texts = random.Random(1), (USUAL | KEYS)[kind], set()
     for _ in range(count):
         text = draw.choice(usual)
         for _ in range(draw.randint(1, 3)):
@@ -154,6 +166,14 @@ def test_each_text_that_a_read_changes_is_matched(kind: Any, count: int) -> None
             if is_changed and not is_matched(kind, text):
                 missed.append(text)
     assert missed == []
+
+
+@pytest.mark.parametrize("kind", KEYS)
+def test_each_key_that_a_read_changes_is_matched(kind: Any) -> None:
+    shape = Shape(dict[kind, str])
+    suspect = re.compile("|".join(changed_keys(shape))).search
+    assert list(filter(suspect, KEYS[kind][0])) == []
+    assert [key for key in drawn_texts(kind, 2_000) if not suspect(key) and read_key(shape, key) != key] == []
 
 
 @pytest.mark.slow
@@ -275,6 +295,28 @@ def test_hit_by_a_usual_id_needs_as_many_requests_as_with_a_text() -> None:
     assert requests(Path) == requests(str)
 
 
+def test_upsert_by_id_outlasts_a_rival_that_inserts_and_deletes() -> None:
+    shop, model, id = Shop(), create_model("Thing", id=Path, hits=(int, 0)), Path("a")
+    things, rival = holding(model, {"_id": "b"}, shop=shop), database(shop).things
+    things.find_one({"id": id})  # builds the guard index
+    write, rounds = shop.memory.on_rows, [5]
+
+    def beside_rival(request: Any) -> Any:
+        if request.kind in (READ, SCAN) or not rounds[0]:
+            return write(request)
+        shop.memory.on_rows, rounds[0] = write, rounds[0] - 1
+        rival.insert_one({"_id": "a"})
+        try:
+            return write(request)
+        finally:
+            rival.delete_one({"_id": "a"})
+            shop.memory.on_rows = beside_rival
+
+    shop.memory.on_rows = beside_rival
+    assert things.update_one({"id": id}, {"$inc": {"hits": 1}}, upsert=True).upserted_id == id
+    assert rounds == [0]
+
+
 class Page(BaseModel):
     url: HttpUrl
 
@@ -296,6 +338,14 @@ def test_index_still_serves_beside_an_unusual_text(monkeypatch: pytest.MonkeyPat
     assert [validated(pages, monkeypatch, one) for one in (usual, unusual)] == [1, 1]
     migrate(pages)
     assert validated(pages, monkeypatch, unusual) == 0
+
+
+@pytest.mark.parametrize(
+    ("kind", "other", "value"), [(UUID | list[UUID], [UUID(int=1)], UUID(int=2)), (str | dict[str, int], {"a": 1}, "b")]
+)
+def test_index_serves_a_scalar_of_a_union(kind: Any, other: Any, value: Any) -> None:
+    things = holding(create_model("Thing", value=kind), *[{"value": other}] * 20, {"value": value}, indexes=["value"])
+    assert things.find({"value": value}).explain()["executionStats"]["totalDocsExamined"] == 1
 
 
 def test_many_changed_texts_are_found() -> None:

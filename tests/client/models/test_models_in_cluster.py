@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 from uuid import UUID
 
@@ -17,6 +18,7 @@ import zkv
 from tests.client.models.memory_database import migrate
 from tests.client.models.orders import DOCUMENT, ORDERS, VALUES
 from zkv.cli.cluster.status import load_whole_state
+from zkv.documents.store.layout.collection import Namespace
 from zkv.monitoring.problems import warnings
 from zkv.testing.cluster import Cluster
 
@@ -149,6 +151,16 @@ def test_transactions_get_a_guard_index_without_a_conflict(app: zkv.App) -> None
     app.transact(rename)
     app.transact(rename)
     assert indexes == [1, 2]
+
+
+def test_handle_that_ends_with_its_transaction_passes_on_a_missing_guard_index(cluster: Cluster) -> None:
+    model: Any = create_model("File", id=Path)
+    with cluster.client(timeout_s=60) as client:
+        database = client.documents("drive")
+        database.files.insert_one({"_id": "a"})
+        for _ in range(2):
+            assert database.transact(lambda one: one.collection("files", model).find_one({"id": Path("b")})) is None
+        assert len(database._scope.client_store().cached(Namespace("drive", "files")).indexes) == 1
 
 
 def test_a_transaction_repairs_duplicates(app: zkv.App) -> None:

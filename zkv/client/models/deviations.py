@@ -177,7 +177,7 @@ def _of_texts(mapping: ModelMapping[Any], fields: Sequence[Field], prefix: str) 
         inner = _indexed(shape)
         own = stored_types(inner, Values(mapping.times))
         if own is None or own & {str, dict, list}:
-            yield from (one for one in deviations(mapping, path) if one.cause is not Cause.NESTED)
+            yield from (one for one in deviations(mapping, path) if one.cause not in (Cause.NESTED, Cause.KEY))
         if _has_unreachable_models(inner, steps):
             yield base
         else:

@@ -2,7 +2,8 @@
 
 from collections.abc import Mapping
 from contextlib import suppress
-from datetime import date
+from datetime import date, datetime
+from decimal import Decimal
 from enum import Enum
 from types import GenericAlias
 from typing import Any, Final, Literal
@@ -10,12 +11,15 @@ from uuid import UUID
 
 from zkv.client.models.building import by_either_library
 from zkv.client.models.shapes import Shape
-from zkv.client.models.text_forms import ALL_TEXTS, changed_texts, is_stored_as_text
+from zkv.client.models.text_forms import ALL_TEXTS, TIME_TEXTS, changed_texts, is_stored_as_text
 
 _CHANGED: Final[dict[type, tuple[str, ...]]] = {  # as in `text_forms`
-    int: (r"[^0-9-]|^0[0-9]|^-0",),
+    int: (r"[^0-9-]|^0.|^-0",),
     UUID: (r"[^0-9a-f-]|^[^-]{9}",),
     date: (r"^(?:.{11}|[0-9]*$|-)|[^0-9-]",),
+    datetime: (r"[^0-9 :.+-]|^[^ ]*$", *(one.replace("^", "^.{10} ", 1) for one in TIME_TEXTS)),
+    Decimal: (r"[^0-9.-]|^-?(?:0[0-9]|\.|0\.0{6})|\.$|^-0$",),
+    bool: (r"^(?:[^TF]|.$|.{1,4}[A-Z])",),
 }
 
 

@@ -54,6 +54,8 @@ class Declaration(Generic[M]):
         self.namespace = namespace
         self.mapping = ModelMapping(model, times, str(namespace))
         self.form = ModelForm(self.mapping)
+        if scope.buffer is not None:
+            scope.client_store().take_postponed(namespace, self.form)
         self.duplicates = TextDuplicates(self.form)
         self.indexes = DeclaredIndexes(self.mapping, indexes)
         self.raw_types = PythonTypes(CodecOptions(uuid_representation=STANDARD, tz_aware=times != "naive"))

@@ -10,12 +10,13 @@ from datetime import time
 from ipaddress import IPv4Interface, IPv4Network, IPv6Address, IPv6Interface, IPv6Network
 from pathlib import PurePath, PureWindowsPath
 from typing import Any, Final, Literal
+from unicodedata import is_normalized
 
 from zkv.client.models.building import STORED_AS_TEXT
 from zkv.client.models.shapes import Shape, is_url
 
 ALL_TEXTS: Final = ("",)
-_TIME: Final = (
+TIME_TEXTS: Final = (
     r"^[0-9]{2}:[0-9]{2}(?:[^:]|$)",  # no seconds
     r"^[0-9][0-9:.+-]*(?:[^0-9:.+-]|[+-][0-9]{2}(?:[^:]|$)|-00:00|\.(?:[0-9]{0,5}(?:[^0-9]|$)|[0-9]{7}|0{6}))",
 )
@@ -35,18 +36,19 @@ _IPV6: Final = (
         else [r":[0-9]{1,3}\."]
     ),
 )
-_HOST: Final = r"^[^/]{2,16}[/\\]{2}"
+_HOST: Final = r"^[^/]{2,32}[/\\]{2}"
 _WEB: Final = "^(?:https?|wss?|ftp):"
 _OTHER_IPV4: Final = r"(?:(?:[0-9]{1,3}(?:\.[0-9]{1,3}){0,2}|[0-9.]{0,18}[0-9]{4})[:/]|(?:[0-9.]{0,14}\.)?0[0-9x])"
 _URL: Final = (
     r'[^!-~]|["<>\\`]|/(?:\.|%2[Ee]){1,2}(?:[/?#]|$)',  # escaped characters, and the segments "." and ".."
     r"^(?:[^?#]*[{}^]|file:[^|]*\|)",
-    r"[?#][^']*'",
-    r"^(?:[^:]*[A-Z]|[a-z0-9+.-]{16}|file:(?:/{0,2}(?:[^/]|$)|////))",
+    r"^[^?#]*[?\\][^'#]*'",
+    r"^(?:[^:]*[A-Z]|[a-z0-9+.-]{32}|file:(?:/{0,2}(?:[^/]|$)|////))",
     _HOST + r"(?::?@|[^/]*(?::@|@(?:[/?#]|$)|:(?:[/?#]|$)|:0[0-9]))",  # an empty part, or a padded port
     _HOST + r"[^/]*(?:[;=|\[\]^{}@]|:[^/:@]*:)[^/]*@",  # escaped characters in a user or password
     _HOST + r"[^/]*\[(?:[^/]*(?:[A-F.]|:0[0-9a-f]|:0:0|:0::|::0)|0|(?:[^:/]*:){7})",  # as in `_IPV6`
-    _WEB + r"(?:/?(?:[^/]|$)|///|//[^/]*(?:[?#]|:(?:21|80|443)/|[0-9]\.[:/]|$))",  # a default port, or no path
+    _WEB + r"(?:/?(?:[^/]|$)|///|//[^/]*(?:[?#]|[0-9]\.[:/]|$))",  # no path
+    r"^(?:(?:http|ws)://[^/]*:80|(?:https|wss)://[^/]*:443|ftp://[^/]*:21)/",
     _WEB + r"//[^/]*[A-Z%][^/@]{0,255}/",  # in the host
     _WEB + "//" + _OTHER_IPV4,
     _HOST + "[^/]*@" + _OTHER_IPV4,
@@ -60,10 +62,9 @@ _MAILBOXES: Final = (
     "info|marketing|sales|support|abuse|noc|security|postmaster|hostmaster|usenet|news|webmaster|www|uucp|ftp"
 )
 # Lower-case Latin, Greek and Cyrillic, and the plain letters of Hebrew, Arabic, Japanese, Chinese and Korean.
-_KEPT_LETTERS: Final = (
-    "\u00df-\u00f6\u00f8-\u00ff\u0105\u0107\u010d\u0119\u011b\u011f\u0131\u0142\u0144\u0151\u0159\u015b\u015f\u0161"
-    "\u017a\u017c\u017e\u03ac-\u03ce\u0430-\u045f\u05d0-\u05ea\u0621-\u064a\u3041-\u3096\u30a1-\u30fc\u4e00-\u9fff"
-    "\uac00-\ud7a3"
+_LATIN: Final = [*map(chr, range(0xDF, 0x1F0)), *map(chr, range(0x219, 0x21C)), *map(chr, range(0x1EA1, 0x1EFA))]
+_KEPT_LETTERS: Final = "".join(one for one in _LATIN if one.islower() and is_normalized("NFKC", one)) + (
+    "\u03ac-\u03ce\u0430-\u045f\u05d0-\u05ea\u0621-\u064a\u3041-\u3096\u30a1-\u30fc\u4e00-\u9fff\uac00-\ud7a3"
 )
 _EMAIL: Final = (
     f'[^!-~{_KEPT_LETTERS}]|["<]|xn--',
@@ -71,7 +72,7 @@ _EMAIL: Final = (
     rf"^(?=[a-z]{{0,9}}[A-Z])(?i:{_MAILBOXES})@",  # the names of RFC 2142 become lower case
 )
 _BY_CLASS: Final[dict[type, tuple[str, ...]]] = {  # a subclass stands before its base
-    time: _TIME,
+    time: TIME_TEXTS,
     PureWindowsPath: _WINDOWS_PATH,
     PurePath: _PATH,
     IPv4Interface: _NETWORK,

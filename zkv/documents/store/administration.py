@@ -136,6 +136,11 @@ class Administration:
         """Return the object whose steps build the new ones among the indexes that a model declares."""
         return declarations.Declarations(self._writing(namespace), namespace, specs)
 
+    def take_postponed(self, namespace: Namespace, form: Form) -> None:
+        """Give a new form the guard indexes that transactions have lacked, whose own forms can have ended with them."""
+        if (known := self._state.declarations.get(namespace)) is not None:
+            form.postponed, known.postponed = known.postponed, {}
+
     def build_postponed(self, namespace: Namespace, form: Form) -> Steps[None]:
         """Build the guard indexes that transactions in this form have lacked."""
         return guard_builds.build_postponed(self._state, namespace, form)

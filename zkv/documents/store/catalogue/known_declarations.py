@@ -51,6 +51,7 @@ class KnownDeclarations:
     reported: set[bytes] = field(default_factory=set)
     without_text: frozenset[str] = frozenset()  # the paths at which the last search has found no text
     text_search_due_ms: dict[str, int] = field(default_factory=dict)  # by path
+    postponed: dict[tuple[bytes, str], Index] = field(default_factory=dict)  # a copy of `Form.postponed`
 
     def note_drop(self, fingerprints: set[bytes]) -> None:
         """Let the next write build these indexes again, if it declares them. Reads leave them absent."""

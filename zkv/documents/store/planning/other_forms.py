@@ -41,6 +41,7 @@ from zkv.documents.text.search import search_of
 from zkv.documents.values import encode_key, order, sort_key
 
 _OF_MISSING: Final = (Cause.DEFAULT, Cause.NAME)
+_BY_FILTER: Final = (Cause.DEFAULT, Cause.NESTED)  # some filters exclude these
 _WITHOUT_RANGE: Final = (Cause.NESTED, Cause.VALIDATOR, Cause.KEY)
 _WITHOUT_OWN_RANGE: Final = (*_WITHOUT_RANGE, Cause.SPELLING)  # only a guard index shows these
 _AFTER: Final = b"\xff"  # more than any byte that follows an encoded value in a key
@@ -200,7 +201,13 @@ class Risks:
             self.guards.append(guard)
 
     def _at(self, path: str) -> list[Deviation]:
-        return [one for one in self._form.deviations(path) if one.cause is not Cause.DEFAULT or self._can_match(one)]
+        return [one for one in self._form.deviations(path) if one.cause not in _BY_FILTER or self._matters(one)]
+
+    def _matters(self, deviation: Deviation) -> bool:
+        if deviation.cause is Cause.DEFAULT:
+            return self._can_match(deviation)
+        values = [] if deviation.path in self._ordered else _points(self._intervals(deviation.path))
+        return not values or any(isinstance(one, Mapping | list) for one in values)  # no scalar equals an object
 
     def _can_match(self, default: Deviation) -> bool:
         """Whether the filter may accept the default, or its ranges include the entries of a missing field."""

@@ -213,7 +213,7 @@ class FormMatches(Matches):
         state, form, key = self._state, self._form, (collection.id, index.name)
         if key not in form.unbuildable:
             if state.is_at_one_moment:
-                form.postponed[key] = index
+                form.postponed[key] = state.known_declarations(collection).postponed[key] = index
             elif (yield from state.build_guard_index(state, self._namespace, index)):
                 return
             else:

@@ -207,7 +207,7 @@ class _Runner:
                 raise
             raise self._with_fewer(1) from None  # the first job may add no data
         except Refused as refused:
-            if first.shape is None and refused.key and holds_id(refused.key):
+            if refused.key and holds_id(refused.key) and first.names_one_id:
                 raise Interfered from None  # another client has inserted it
             if len(outcomes) > 1 or (cached and not refused.key):
                 raise self._with_fewer(len(outcomes) // 2) from None

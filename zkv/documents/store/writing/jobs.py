@@ -61,6 +61,11 @@ class Job:
         self.sharing: Sharing | None = None
         self.is_taken = self.has_left = False
 
+    @property
+    def names_one_id(self) -> bool:
+        """Whether the filter requires one `_id`. Such a job has a `shape` only after a NEEDS_QUERY."""
+        return self.shape is None or self.modification.query.only_id is not None
+
     def take(self) -> bool:
         """Set `is_taken` and return it. It stays False if the caller has left the queue or passed its time limit."""
         self.is_taken = True  # first, because a thread that leaves sets `has_left` and then reads this

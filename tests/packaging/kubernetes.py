@@ -162,7 +162,7 @@ class Kubernetes:
         """As updates of a Parallel StatefulSet and disruption budgets, which ignore `minReadySeconds`."""
 
         def is_available(name: str) -> bool:
-            assert self.problems == []
+            assert self.problems == [], self.problems
             return self.pods[name].is_ready
 
         wait_until(lambda: all(map(is_available, names)), f"{names} are available", within_s=WITHIN_S)

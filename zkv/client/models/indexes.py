@@ -9,7 +9,7 @@ import msgspec
 
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.queries import Translation
-from zkv.documents.methods import SortSpec, index_spec, sort_fields
+from zkv.documents.methods import IndexKeys, index_spec, sort_fields
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import NOT_NULL, Collection
 from zkv.errors import InvalidRequest
@@ -18,7 +18,7 @@ from zkv.errors import InvalidRequest
 class Index:
     """An index of a typed collection, with the arguments of `create_index`: `Index("email", unique=True)`."""
 
-    def __init__(self, keys: SortSpec, **options: Any) -> None:
+    def __init__(self, keys: IndexKeys, **options: Any) -> None:
         self.keys = keys
         self.options = options
 

@@ -7,7 +7,7 @@ from typing import Any, Final
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import ANY, Refused, Shape, fields_in
 from zkv.client.models.values import StoredSet, Values, WrittenValues, parsed
-from zkv.documents.methods import SortSpec, Spec, sort_fields
+from zkv.documents.methods import IndexKeys, Spec, sort_fields
 from zkv.documents.store.layout.bson_codec import Document
 
 _LOGICAL: Final = ("$and", "$or", "$nor")
@@ -53,7 +53,7 @@ class Translation:
             self._mapping.paths[path] = ".".join(names), shape
         return ".".join(names), shape
 
-    def order(self, sort: SortSpec | None, inside: Shape | None = None) -> dict[str, Any]:
+    def order(self, sort: IndexKeys | None, inside: Shape | None = None) -> dict[str, Any]:
         """Translate a sort order or the key of an index."""
         stored: Document = {}
         for path, direction in sort_fields(sort).items():

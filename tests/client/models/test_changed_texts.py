@@ -229,6 +229,8 @@ def test_text_within_a_field_is_found(path: str, has_index: bool) -> None:
         (dict[int, str], {"007": "a"}, {7: "a"}),
         (list[tuple[time, time]], [["10:00", "11:00"]], (time(10), time(11))),
         (Annotated[HttpUrl | str, Field(union_mode="left_to_right")], "https://a.com", HttpUrl("https://a.com")),
+        (Annotated[UUID | str, Field(union_mode="left_to_right")], UUID(int=7).hex, UUID(int=7)),
+        (Annotated[int | str, Field(union_mode="left_to_right")], "007", 7),
         (Secret[date], "2026-07-01", date(2026, 7, 1)),
     ],
 )

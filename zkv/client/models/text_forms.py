@@ -6,11 +6,13 @@ never refused as too costly. One that `documents.regex` takes for slow requires 
 """
 
 from collections.abc import Iterator
-from datetime import time
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
 from ipaddress import IPv4Interface, IPv4Network, IPv6Address, IPv6Interface, IPv6Network
 from pathlib import PurePath, PureWindowsPath
 from typing import Any, Final, Literal
 from unicodedata import is_normalized
+from uuid import UUID
 
 from zkv.client.models.building import STORED_AS_TEXT
 from zkv.client.models.shapes import Shape, is_url
@@ -81,6 +83,13 @@ _BY_CLASS: Final[dict[type, tuple[str, ...]]] = {  # a subclass stands before it
     IPv6Network: _IPV6 + _NETWORK,
     IPv6Address: _IPV6,
 }
+_PARSED: Final[dict[type, str]] = {  # the texts that become another type, if its annotation stands beside one of `str`
+    **dict.fromkeys((int, date, datetime), r"^[^A-Za-z0-9]*[0-9]"),
+    **dict.fromkeys((float, Decimal), r"^[^A-Za-z0-9]*(?:[0-9]|(?i:inf|s?nan))"),
+    UUID: r"^(?:urn:uuid:|\{)?[0-9A-Fa-f-]{32}",
+    timedelta: r"^[+-]?[0-9Pp]",
+    bool: r"^(?i:[01tfyn]|on|off|no|yes|true|false)$",
+}
 _BY_NAME_IN_PYDANTIC: Final = {
     "EmailStr": _EMAIL,
     "IPvAnyAddress": _IPV6,
@@ -91,7 +100,10 @@ _BY_NAME_IN_PYDANTIC: Final = {
 
 def changed_texts(shape: Shape) -> tuple[str, ...]:
     """List the regular expressions for the texts that a read of this shape can change."""
-    return tuple(dict.fromkeys(pattern for kind in _readers(shape) for pattern in _of_class(kind)))
+    patterns = [pattern for kind in _readers(shape) for pattern in _of_class(kind)]
+    if shape.allows(str):  # so the type of a stored text does not show that it is converted
+        patterns += [_PARSED[kind] for kind in _readers(shape) if kind in _PARSED]
+    return tuple(dict.fromkeys(patterns))
 
 
 def is_stored_as_text(kind: Any) -> bool:

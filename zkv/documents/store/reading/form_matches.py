@@ -251,10 +251,8 @@ class FormMatches(Matches):
 
     def _require_no_miss(self, collection: Collection, search: Risks, deviation: Deviation) -> Steps[None]:
         """Read the documents with the deviation. Raises DocumentError if one matches only as it is read."""
-        scan, as_stored = (
-            self._scan_of(collection, [search], deviation),
-            self._query._replace(form=None).compile_filter(),
-        )
+        scan = self._scan_of(collection, [search], deviation)
+        as_stored = self._query._replace(form=None).compile_filter()
         while not scan.is_finished:
             for document in filter(self.filter.matches, self._deviating((yield from scan.next_page()), deviation)):
                 if self._search is None or not as_stored.matches(document):  # no filter tests the distance

@@ -72,6 +72,16 @@ def test_leader_has_missed_a_step_of_the_clocks(calm: CalmCluster, monkeypatch: 
     assert ids_from(calm, time) == [1]
 
 
+def test_stream_of_a_late_shard_reports_its_drop(calm: CalmCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    keep_changes(calm)
+    opened = calm.watch("orders", startAtOperationTime=step_clocks(calm, monkeypatch, OF_GATEWAY))
+    calm.command(drop="orders")
+    monkeypatch.undo()
+    calm.pass_s(3)
+    with pytest.raises(InvariantViolation, match="was dropped or renamed around that time"):
+        calm.changed_ids(opened)
+
+
 def test_write_commits_after_an_outage(calm: CalmCluster) -> None:
     keep_changes(calm)
     hosts = [one.node.host for one in calm.cluster.nodes]

@@ -141,7 +141,7 @@ def _seek_name(state: StoreState, scope: Scope, time: int, present: Collection |
     """Seek in the collection that had the watched name at this time, or else in the whole table.
 
     Until the time has come, any collection can get the name. If the whole table refuses the time, it has come in
-    another shard. The collection's shards then lag, and the start waits for them.
+    another shard. The collection's shards then lag, and the start waits for them, unless it can begin before their lag.
     """
     if present is not None:
         last = earliest_meant(time) - 1
@@ -151,6 +151,8 @@ def _seek_name(state: StoreState, scope: Scope, time: int, present: Collection |
             if token := (yield from _seek(scope, b"", time)):
                 return token
             if table.is_timed:
+                if token := (yield from _seek_before_lag(state, scope, time, present)):
+                    return token
                 yield from _is_resolved(state, present.id, last, inf)
         present = yield from state.catalogue.current(Namespace(*scope))
     if present is not None and (token := (yield from _seek_collection(state, scope, present.id, time, present))):
@@ -159,6 +161,15 @@ def _seek_name(state: StoreState, scope: Scope, time: int, present: Collection |
         if token := (yield from _seek_collection(state, scope, key[-COLLECTION_ID_BYTES:], time, None)):
             return token
     return (yield from _seek(scope, b"", time))
+
+
+def _seek_before_lag(state: StoreState, scope: Scope, time: int, present: Collection) -> Steps[ResumeToken | None]:
+    """Return a token only if it lies at the resolved time of late shards. The stream then has each further drop."""
+    token = yield from _seek_collection(state, scope, present.id, time, present)
+    if token is None or token.time >= earliest_meant(time):
+        return None
+    now = yield from state.catalogue.current(Namespace(*scope))  # it shows the drops and renames before the token
+    return token if now is not None and (now.id, now.versions) == (present.id, present.versions) else None
 
 
 def _is_resolved(state: StoreState, prefix: bytes, time: int, wait_ms: float) -> Steps[bool]:

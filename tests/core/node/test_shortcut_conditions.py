@@ -11,7 +11,7 @@ from tests.core.node.single_turns import READ, TrioIo, at_rest, put, settled
 from tests.core.node.three_nodes import CLIENT, CLUSTER, RIGHT, SHARD, Trio
 from zkv import limits
 from zkv.core.node.large_rows import LARGE_ROW_BYTES
-from zkv.core.protocol.frames import Forward, PeerFrame, PeerMessage, RequestFrame
+from zkv.core.protocol.frames import Forward, PeerFrame, PeerMessage, RequestFrame, TimedRequestFrame
 from zkv.core.protocol.messages import DropShard, Hello
 from zkv.core.protocol.transaction_status import TransactionStatus
 from zkv.core.protocol.versions import PROTOCOL_VERSION
@@ -68,6 +68,12 @@ def read_of_backlogged_client() -> str:
     return leader.turn(READ)
 
 
+def read_after_a_time(time: int) -> str:
+    _, leader, _, _ = settled()
+    leader.deliver(TimedRequestFrame(CLUSTER, 1, (READ,), time=time))
+    return leader.turn()
+
+
 def read_of_watched_shard() -> str:
     trio = Trio(gather_ms=10)
     trio.answer(trio.leader(), ReadChanges(7, SHARD, 1, 60_000, b"", b"", b"", b"", 60_000))
@@ -108,6 +114,7 @@ READS: dict[str, Callable[[], str]] = {
     "at a follower": lambda: settled()[2].turn(READ),
     "no lease": lambda: settled(lease_reads=False)[1].turn(READ),
     "backlogged client": read_of_backlogged_client,
+    "time that the node has not reached": lambda: read_after_a_time(1 << 62),
     "guarded shard": read_of_watched_shard,
     "row with a TTL": lambda: leader_after(PutWithTtl(b"a", b"1", 9_000)).turn(READ),
     "TTL in an old record": read_with_an_old_record,
@@ -121,6 +128,10 @@ READS: dict[str, Callable[[], str]] = {
 @pytest.mark.parametrize("case", READS)
 def test_read_takes_no_shortcut(case: str) -> None:
     assert READS[case]() != "shortcut"
+
+
+def test_read_after_a_time_that_the_node_has_reached_takes_a_shortcut() -> None:
+    assert read_after_a_time(0) == "shortcut"
 
 
 def test_read_of_a_plain_row_takes_a_shortcut_beside_rows_with_a_ttl() -> None:

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from tests.sim.traces import traces_in_another_process
+from zkv.documents.store.document_snapshot import DocumentSnapshot
 from zkv.documents.store.transactions.repetitions import RepeatedAttempt
 from zkv.documents.store.writing.reservation_after_conflicts import Contention
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
@@ -30,7 +31,7 @@ def test_load_passes_while_gateways_are_killed(load: str) -> None:
 @pytest.mark.parametrize(
     ("load", "paths"),
     [
-        ("mongo bank", [(RepeatedAttempt, "before_commit"), (RepeatedAttempt, "_from_snapshot")]),
+        ("mongo bank", [(RepeatedAttempt, "before_commit"), (DocumentSnapshot, "within")]),
         ("mongo appends", [(Contention, "_answer")]),
         ("redis bank", [(ClusterRows, "reserve")]),
     ],

@@ -66,8 +66,8 @@ def test_writes_with_a_ttl_split_a_redis_database_until_each_node_leads(cluster:
 
         def is_spread() -> bool:
             pipeline = gateway.pipeline(transaction=False)
-            for number in islice(numbers, 100):
-                pipeline.set(f"session{number}", "data", ex=600)
+            for number in islice(numbers, 100):  # with one hash tag, a split does not make the pipeline dearer
+                pipeline.set(f"{{user{number // 100}}}session{number}", "data", ex=600)
             assert all(pipeline.execute())
             return len({leader.node for info in shards(client, "redis-0") if (leader := info.leader_member())}) == 3
 

@@ -25,7 +25,12 @@ def cluster() -> Iterator[Cluster]:
 
 def status_after_signal(storage: MockS3, number: int, *words: str) -> int:
     """The command must end long before the deadline of the request."""
-    with subprocess.Popen([sys.executable, "-m", "zkv", *words], stderr=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen(
+        [sys.executable, "-m", "zkv", *words],
+        stderr=subprocess.PIPE,
+        text=True,
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # a background job inherits that it is ignored
+    ) as process:
         try:
             assert storage.has_lost.wait(60)
             process.send_signal(number)

@@ -115,7 +115,7 @@ def test_transaction_moves_money_once(address: str) -> None:
                 future.result()
         assert [account["money"] for account in bank.accounts.find()] == [8, 12]
         assert sorted(bank.events.distinct("left")) == list(range(8, 20))
-        with pytest.raises(DocumentError, match="within it"):
+        with pytest.raises(DocumentError, match="cannot be nested"):
             bank.transact(lambda outer: outer.transact(move))
 
 

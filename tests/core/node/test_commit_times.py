@@ -91,6 +91,7 @@ def test_write_is_later_than_a_far_time_that_only_another_node_knows(is_forwarde
     assert shard.send(group, time=seen, to=to)[0].times[1] > seen
 
 
+@pytest.mark.interpreted  # a compiled node calls PeerClocks.receive directly
 @pytest.mark.parametrize("answers", ["coordinator", "peers"])
 def test_far_time_is_not_ignored_while_an_answer_is_missing(monkeypatch, answers):
     shard, group, far = Timed(), write(1, Put(b"a", b"")), time_at(WALL_MS + 600_000)

@@ -138,22 +138,10 @@ def _watched_key(scope: Scope) -> bytes:
 
 
 def _seek_name(state: StoreState, scope: Scope, time: int, present: Collection | None) -> Steps[ResumeToken | None]:
-    """Seek in the collection that had the watched name at this time, or else in the whole table.
-
-    Until the time has come, any collection can get the name. If the whole table refuses the time, it has come in
-    another shard. The collection's shards then lag, and the start waits for them, unless it can begin before their lag.
-    """
+    """Seek in the collection that had the watched name at this time, or else in the whole table."""
     if present is not None:
-        last = earliest_meant(time) - 1
-        if not (yield from _is_resolved(state, present.id, last, _RESOLVE_MS)):
-            table = feed_after(b"", None)
-            yield table.start_request()  # all shards keep their changes from now on
-            if token := (yield from _seek(scope, b"", time)):
-                return token
-            if table.is_timed:
-                if token := (yield from _seek_before_lag(state, scope, time, present)):
-                    return token
-                yield from _is_resolved(state, present.id, last, inf)
+        if token := (yield from _seek_unless_resolved(state, scope, time, present)):
+            return token
         present = yield from state.catalogue.current(Namespace(*scope))
     if present is not None and (token := (yield from _seek_collection(state, scope, present.id, time, present))):
         return token
@@ -161,6 +149,26 @@ def _seek_name(state: StoreState, scope: Scope, time: int, present: Collection |
         if token := (yield from _seek_collection(state, scope, key[-COLLECTION_ID_BYTES:], time, None)):
             return token
     return (yield from _seek(scope, b"", time))
+
+
+def _seek_unless_resolved(state: StoreState, scope: Scope, time: int, present: Collection) -> Steps[ResumeToken | None]:
+    """Return None once the collection's shards have resolved the time, or a token that does not need that.
+
+    Until the time has come, any collection can get the name. If the whole table refuses the time, it has come in
+    another shard. The collection's shards then lag, and the start waits for them, unless it can begin before their lag.
+    """
+    last = earliest_meant(time) - 1
+    if (yield from _is_resolved(state, present.id, last, _RESOLVE_MS)):
+        return None
+    table = feed_after(b"", None)
+    yield table.start_request()  # all shards keep their changes from now on
+    if token := (yield from _seek(scope, b"", time)):
+        return token
+    if table.is_timed:
+        if token := (yield from _seek_before_lag(state, scope, time, present)):
+            return token
+        yield from _is_resolved(state, present.id, last, inf)
+    return None
 
 
 def _seek_before_lag(state: StoreState, scope: Scope, time: int, present: Collection) -> Steps[ResumeToken | None]:

@@ -11,7 +11,8 @@ import json
 import sys
 import tarfile
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -285,13 +286,19 @@ def read_format_6(clients: Clients) -> dict[str, object]:
     }
 
 
-def fill(cluster: Cluster, clients: Clients) -> str:
+def fill_format_3(clients: Clients) -> str:
     """Returns the cursor of a changefeed."""
     cursor = fill_tables(clients.native)
     for database in clients.databases:
         fill_redis(database)
     clients.databases[0].script_load(DOUBLE)
     fill_documents(clients.mongo)
+    return cursor
+
+
+def fill(cluster: Cluster, clients: Clients) -> str:
+    """Returns the cursor of a changefeed."""
+    cursor = fill_format_3(clients)
     fill_tables_of_format_4(cluster, clients.native)
     fill_redis_of_format_4(clients.databases[0])
     fill_documents_of_format_4(clients.mongo)
@@ -301,15 +308,38 @@ def fill(cluster: Cluster, clients: Clients) -> str:
     return cursor
 
 
-def make(archive: Path, home: Path) -> None:
-    key, points = home / "backup.key", home / "points"
+def write_key(home: Path) -> Path:
+    key = home / "backup.key"
     key.write_text(hashlib.sha256(PASSWORD.encode()).hexdigest())
     key.chmod(0o600)
-    points.mkdir()
+    return key
+
+
+@contextmanager
+def archived_cluster(home: Path) -> Iterator[Cluster]:
+    """A new cluster with a user, and a directory for its points. At the end, most of its processes are killed."""
+    (home / "points").mkdir()
     with Cluster(nodes=3, data=home / "data", secure=True) as cluster:
         command(cluster, "role", "grant", "all", "admin", "*")
         command(cluster, "user", "add", "ada", "--role", "all", stdin=PASSWORD + "\n")
-        with Follower(cluster, str(points), "--keys", str(cluster.keys)) as follower:
+        yield cluster
+        cluster.terminate("node1")
+        for name in ("node2", "node3", "coordinator"):
+            cluster.kill(name)
+
+
+def pack(archive: Path, home: Path, expected: dict[str, object]) -> None:
+    (home / "expected.json").write_text(json.dumps(expected, indent=1))
+    for log in [*(home / "data").glob("*.log"), *home.rglob("LOG*")]:
+        log.unlink()
+    with tarfile.open(archive, "w:xz") as file:
+        file.add(home, ".")
+
+
+def make(archive: Path, home: Path) -> None:
+    key = write_key(home)
+    with archived_cluster(home) as cluster:
+        with Follower(cluster, str(home / "points"), "--keys", str(cluster.keys)) as follower:
             with connected(cluster) as clients:
                 expected = {
                     "cursor": fill(cluster, clients),
@@ -319,14 +349,7 @@ def make(archive: Path, home: Path) -> None:
             cluster.terminate("gateway1")
             follower.point_after_now()
         command(cluster, "backup", str(home / "backup.zkv"), "--encryption-key", str(key))
-        cluster.terminate("node1")
-        for name in ("node2", "node3", "coordinator"):
-            cluster.kill(name)
-    (home / "expected.json").write_text(json.dumps(expected, indent=1))
-    for log in [*(home / "data").glob("*.log"), *home.rglob("LOG*")]:
-        log.unlink()
-    with tarfile.open(archive, "w:xz") as file:
-        file.add(home, ".")
+    pack(archive, home, expected)
 
 
 if __name__ == "__main__":

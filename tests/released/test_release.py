@@ -1,7 +1,7 @@
 """Programs, commands and data of all releases keep working.
 
-The releases are 0.1.0 (commit 04d6348), 0.2.0 (2a8a7f40), 0.3.0 (31edf707), 0.4.0 (80474712), 0.5.0 (14ad43c0) and
-0.6.0 (ac9e15df).
+The releases are 0.1.0 (commit 04d6348), 0.2.0 (2a8a7f40), 0.3.0 (31edf707), 0.4.0 (80474712), 0.5.0 (14ad43c0),
+0.6.0 (ac9e15df) and 0.7.0 (8f9f7bff).
 """
 
 import hashlib
@@ -10,12 +10,17 @@ import subprocess
 import sys
 import tarfile
 from pathlib import Path
+from typing import Any
 
+import bson
 import pytest
+from pymongo import MongoClient
 from redis import Redis
 
+from tests.released import stored_library
 from tests.released.clients import command, connected
 from tests.released.stored import AFTER_THE_CURSOR, describe, redis_keys
+from tests.released.stored_app import TUNED, shown
 from tests.released.surface import missing, surface
 from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
@@ -27,6 +32,7 @@ ARCHIVES = {
     5: "format5-80474712.tar.xz",
     6: "format6-14ad43c0.tar.xz",
     7: "format7-ac9e15df.tar.xz",
+    8: "format8-8f9f7bff.tar.xz",
 }
 
 pytestmark = pytest.mark.cluster
@@ -37,7 +43,7 @@ def extract(name: str, directory: Path) -> None:
         archive.extractall(directory, filter="data")
 
 
-@pytest.mark.parametrize("commit", ["04d6348", "2a8a7f40", "31edf707", "80474712", "14ad43c0", "ac9e15df"])
+@pytest.mark.parametrize("commit", ["04d6348", "2a8a7f40", "31edf707", "80474712", "14ad43c0", "ac9e15df", "8f9f7bff"])
 def test_no_released_name_argument_command_or_option_is_missing(commit: str) -> None:
     released = json.loads((HERE / f"surface-{commit}.json").read_text())
     assert list(missing(released, surface())) == []
@@ -117,6 +123,53 @@ def test_backup_of_a_release_is_restored_whole(
         command(cluster, "restore", *arguments)
         with connected(cluster) as clients:
             assert describe(cluster, clients, data_format) == expected["found"]
+
+
+def require_stored_events(mongo: MongoClient, stream: dict[str, Any]) -> None:
+    """A stream from the token, or from the first event's time, has the stored events, and then a new commit."""
+    events = stream["events"]
+    token, first_time = bson.decode(bytes.fromhex(stream["token"])), bson.Timestamp(*events[0][-2:])
+    mongo.library.log.insert_one({"_id": "end"})
+    for start in ({"resume_after": token}, {"start_at_operation_time": first_time}):
+        with mongo.library.watch(**start) as changes:
+            *seen, last = [stored_library.event_of(next(changes)) for _ in range(len(events) + 1)]
+        assert (seen, last[2]) == (events, "end")
+        assert last[-2:] > events[-1][-2:]
+
+
+def test_data_of_format_8_opens_whole(tmp_path: Path) -> None:
+    extract(ARCHIVES[8], tmp_path)
+    expected, location = json.loads((tmp_path / "expected.json").read_text()), tmp_path / "location"
+    assert stored_library.owners(location) == expected["location"]
+    with Cluster(nodes=3, data=tmp_path / "data", secure=True) as cluster, connected(cluster) as clients:
+        assert shown(cluster, "tune")["history_bytes"] == stored_library.HISTORY
+        require_stored_events(clients.mongo, expected["stream"])
+        assert stored_library.describe(cluster, clients) == expected["found"]
+        changes = clients.native.watch("feed/", table="shop", after=expected["cursor"], timeout_s=20)
+        assert next(changes).value == AFTER_THE_CURSOR
+        assert formats(cluster) == {FORMAT}
+        command(cluster, "backup", f"{location}/", "--encryption-key", str(tmp_path / "backup.key"), "--keep", "1")
+    assert stored_library.owners(location) == expected["location"][::-1], "the owner prunes only its own backup"
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("source", ["encrypted", "continuous"])
+def test_backup_of_format_8_is_restored_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str) -> None:
+    extract(ARCHIVES[8], tmp_path)
+    expected = json.loads((tmp_path / "expected.json").read_text())
+    (owner, _), _ = expected["location"]
+    monkeypatch.chdir(tmp_path)
+    with Cluster(nodes=3, secure=True) as cluster:
+        if source == "encrypted":
+            restore = ("restore", "location/", "--encryption-key", "backup.key", "--settings")
+            with pytest.raises(AssertionError, match="--cluster"):  # the location has backups of two clusters
+                command(cluster, *restore)
+            command(cluster, *restore, "--cluster", owner)
+        else:
+            command(cluster, "restore", "points/", "--to", "latest", "--settings")
+        assert (TUNED | {"history_bytes": stored_library.HISTORY}).items() <= shown(cluster, "tune").items()
+        with connected(cluster) as clients:
+            assert stored_library.describe(cluster, clients) == expected["found"]
 
 
 def change_collections(database: Redis) -> list[tuple[bytes, object, bool]]:

@@ -19,8 +19,8 @@ from tests.cluster.waits import wait_until
 from zkv.testing import Cluster
 from zkv.testing.cluster import coordinator_names
 
-RELEASES = {"0.5.0": "14ad43c0", "0.6.0": "ac9e15df"}  # those whose code the tests run
-LAST_RELEASE = RELEASES["0.6.0"]
+RELEASES = {"0.5.0": "14ad43c0", "0.6.0": "ac9e15df", "0.7.0": "8f9f7bff"}  # those whose code the tests run
+LAST_RELEASE = RELEASES["0.7.0"]
 ROOT = Path(__file__).parents[2]
 RUN_RELEASE = "import sys; sys.path.insert(0, sys.argv.pop(1)); from zkv.__main__ import main; main()"
 GATEWAYS = ("gateway1", "gateway2")

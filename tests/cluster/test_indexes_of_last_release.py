@@ -1,4 +1,4 @@
-"""One program with an optional unique field runs on this library and on that of release 0.6.0."""
+"""One program with an optional unique field runs on this library and on that of the last release."""
 
 import subprocess
 import sys
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.released_cluster import RELEASES, ROOT, extract_release
+from tests.cluster.released_cluster import LAST_RELEASE, ROOT, extract_release
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -48,7 +48,7 @@ run(visits._scope.ask, visits._scope.store().modify_collection(visits._declared.
 
 
 def test_both_libraries_keep_an_index_that_allows_many_nones(tmp_path: Path) -> None:
-    old = extract_release(RELEASES["0.6.0"], tmp_path)
+    old = extract_release(LAST_RELEASE, tmp_path)
     with Cluster(nodes=1) as cluster:
         for turn, code in enumerate((ROOT, old, ROOT, old), 1):
             subprocess.run([sys.executable, "-c", PROGRAM, cluster.address, str(turn)], cwd=code, check=True)
@@ -85,7 +85,7 @@ for hidden in (True, False):
 
 
 def test_the_old_library_finds_its_own_kind_of_index_until_a_second_none(tmp_path: Path) -> None:
-    old = extract_release(RELEASES["0.6.0"], tmp_path)
+    old = extract_release(LAST_RELEASE, tmp_path)
     with Cluster(nodes=1) as cluster:
         for code in (ROOT, old):
             subprocess.run([sys.executable, "-c", WITH_ONE_NONE, cluster.address], cwd=code, check=True)

@@ -65,7 +65,7 @@ def reminder(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> str:
 def _older_in_refusal(finish: list[str], capsys: pytest.CaptureFixture[str]) -> int:
     """Return how many older processes the command names. It knows a gateway only from its first report on."""
     assert run(finish) != 0
-    return capsys.readouterr().err.count("(0.6.0)")
+    return capsys.readouterr().err.count("(0.7.0)")
 
 
 def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster, capsys: pytest.CaptureFixture[str]) -> None:
@@ -74,7 +74,7 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster, capsys: p
         database = stack.enter_context(redis.from_url(cluster.redis_url))
         counts = stack.enter_context(pymongo.MongoClient(cluster.mongo_uri)).shop.counts
         counts.insert_one({"_id": 1, "count": 0})
-        assert database.info()["zkv_version"] == "0.6.0"
+        assert database.info()["zkv_version"] == "0.7.0"
         transfers = Load(lambda: client.transact(transfer))
         stack.callback(transfers.stop)
         running = {name: gateway_load(cluster, name, stack) for name in GATEWAYS}
@@ -94,7 +94,7 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster, capsys: p
             client.drop_table("scratch")
             for load in (transfers, *loads):
                 load.wait_for_progress()
-            wait_until(lambda left=older - 1: reminder(cluster, capsys).count("(0.6.0)") == left, "it has reported")
+            wait_until(lambda left=older - 1: reminder(cluster, capsys).count("(0.7.0)") == left, "it has reported")
         assert (run(finish), reminder(cluster, capsys)) == (0, "")
         for load in (transfers, *loads):
             load.stop()

@@ -96,7 +96,7 @@ if TYPE_CHECKING:
     from zkv.documents.methods import DeleteResult, InsertManyResult, InsertOneResult, UpdateResult
     from zkv.testing.local_node import LocalClient, start_local
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 
 __all__ = [
     "AccessDeniedError",

@@ -80,7 +80,7 @@ def test_older_processes_are_named(scene: Scene) -> None:
     ids=["node", "coordinators", "gateways"],
 )
 def test_unknown_release_is_refused(scene: Scene, change: Callable[[Scene], None], reason: str) -> None:
-    scene.fake.state.protocol = 7  # as the last release has recorded it
+    scene.fake.state.protocol = 8  # as the last release has recorded it
     change(scene)
     code, output = scene.run("upgrade", "finish")
     assert (code, reason in output) == (options.UNAVAILABLE, True)

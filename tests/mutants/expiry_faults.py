@@ -20,15 +20,6 @@ FAULTS = (
         tests=("tests/core/node/test_clock_in_batch.py",),
     ),
     Mutant(
-        "a batch has a clock beside a member of protocol 6",
-        "16",
-        "that member cannot apply its log",
-        (Edit(_CLOCKS, " and all_members_know(CLOCK_IN_BATCH, replica, self._protocol_of)", ""),),
-        seeds=0,
-        tests=("tests/core/node/test_clock_in_batch.py",),
-        why="all simulated nodes run this code",
-    ),
-    Mutant(
         "renewal leaves the expiry time of a lock",
         "34",
         "a client gets a lock that its holder has renewed",

@@ -121,9 +121,9 @@ def test_older_coordinator_cannot_join_an_upgraded_group() -> None:
     group.cluster.network.connect("older", lambda arrival: None)
     group.client.send_admin(add_coordinator(info.name, info.address, info.publish), 20_000, group.results.append)
     group.wait_until(lambda: info.name in core.state.coordinators)
-    for protocol, learners in ((6, []), (7, [info.name])):
+    for protocol, learners in ((7, []), (8, [info.name])):
         core.receive(b"x", CoordinatorHello(info.name, 7, protocol, info, ReplicaId(0), (info,)))
-        is_logged = any("refused coordinator older: it speaks protocol 6" in line for line in core.events())
+        is_logged = any("refused coordinator older: it speaks protocol 7" in line for line in core.events())
         group.run_for(500)
         assert [member.node for member in core.hosted.replica.membership.learners] == learners
         assert is_logged == (not learners)

@@ -86,11 +86,11 @@ def set_format(path: Path, number: object, **more: object) -> None:
     ("number", "words"),
     [
         (
-            9,
-            "is of format 9, written by a newer zkv; this version reads up to 8.*the version that wrote it",
+            10,
+            "is of format 10, written by a newer zkv; this version reads up to 9.*the version that wrote it",
         ),
-        (10, "is of format 10, written by a newer zkv"),
-        (0, "is of format 0; this version of zkv reads 1 to 8.*a version in between.*rejoins"),
+        (11, "is of format 11, written by a newer zkv"),
+        (0, "is of format 0; this version of zkv reads 1 to 9.*a version in between.*rejoins"),
         ("two", "cannot be read"),
     ],
 )

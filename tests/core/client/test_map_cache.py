@@ -236,7 +236,7 @@ def test_request_to_incompatible_peer_fails_at_once(
     cluster.silent.add("n1:1")
     call = cluster.ask(asked())
     cluster.run(for_ms=5)
-    cluster.reply("n1:1", Welcome(0, 10, 77, "n1", "node", 1))
+    cluster.reply("n1:1", Welcome(0, 11, 77, "n1", "node", 1))
     cluster.run(call, for_ms=10)
     assert isinstance(call.outcome, errors.ProtocolError)
     assert call.outcome.effect == "none"
@@ -245,8 +245,8 @@ def test_request_to_incompatible_peer_fails_at_once(
 @pytest.mark.parametrize(
     ("welcome", "said"),
     [
-        (Welcome(0, 10, 77, "n1", "node", 1), "n1:1 speaks protocol 10, this client 8: more than one version apart"),
-        (Welcome(0, 10, 0, "c", "coordinator", 1), "n1:1 speaks protocol 10, this client 8"),
+        (Welcome(0, 11, 77, "n1", "node", 1), "n1:1 speaks protocol 11, this client 9: more than one version apart"),
+        (Welcome(0, 11, 0, "c", "coordinator", 1), "n1:1 speaks protocol 11, this client 9"),
     ],
 )
 def test_incompatible_peer_is_named_in_protocol_error(welcome: Welcome, said: str) -> None:
@@ -269,7 +269,7 @@ def test_node_one_version_ahead_gets_requests(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("protocol", "id_of_cluster"), [(10, 77), (8, 99)], ids=["too far ahead", "of another cluster"]
+    ("protocol", "id_of_cluster"), [(11, 77), (9, 99)], ids=["too far ahead", "of another cluster"]
 )
 def test_incompatible_node_gets_no_requests(cluster: FakeCluster, protocol: int, id_of_cluster: int) -> None:
     cluster.reply("n1:1", Welcome(0, protocol, id_of_cluster, "n1", "node", 1))

@@ -1,4 +1,4 @@
-"""The rate limit of a user in the access policy, also beside processes of protocol 6."""
+"""The rate limit of a user in the access policy."""
 
 from tests.core.coordinator.fake_cluster import FakeCluster
 from tests.core.coordinator.users import change, cluster
@@ -31,10 +31,3 @@ def test_clients_and_nodes_get_the_limit(cluster: FakeCluster) -> None:
     *_, answer = change(cluster, ANN, LIMIT, a.RatesPolicyRequest(4))
     assert answer.policy.users[0].rate == Rate(5)
     assert cluster.orders_to("a", a.PolicyAnswer)[-1].policy.users[0].rate == Rate(5)
-
-
-def test_a_coordinator_that_may_be_of_protocol_6_prevents_limits(cluster: FakeCluster) -> None:
-    cluster.coordinator.requests.cluster_protocol.stated = lambda: {"coordinator c2": 0}
-    cluster.state.protocol = 6
-    _, refused = change(cluster, ANN, LIMIT)
-    assert "upgrade all coordinators and nodes first" in str(refused)

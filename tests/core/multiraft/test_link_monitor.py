@@ -22,7 +22,7 @@ class Pair:
         receiver = B if sender == A else A
         watch = self.watches[sender]
         frame = PeerFrame(
-            1, sender, 1, () if empty else SOMETHING, kind, self.now_ms, watch.echo_timestamps(receiver), 8
+            1, sender, 1, () if empty else SOMETHING, kind, self.now_ms, watch.echo_timestamps(receiver), 9
         )
         watch.sent(receiver, kind, self.now_ms, empty=empty)
         if (sender, kind) not in self.cut:
@@ -106,24 +106,24 @@ def test_returned_timestamp_that_was_never_sent_is_ignored() -> None:
     pair = Pair()
     pair.cut.add((A, RAFT_LINK))
     pair.send(A)
-    pair.watches[A].received(PeerFrame(1, B, 1, (), RAFT_LINK, 5, (pair.now_ms + 50_000, 0), 8), pair.now_ms)
+    pair.watches[A].received(PeerFrame(1, B, 1, (), RAFT_LINK, 5, (pair.now_ms + 50_000, 0), 9), pair.now_ms)
     assert pair.pass_time(SILENT_MS)[A] == {RAFT_LINK}
 
 
 def test_peer_two_versions_ahead_is_refused() -> None:
     watch = LinkMonitor()
-    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=9), 1_000)
+    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=10), 1_000)
     assert watch.drain_events() == []
     for _ in range(2):
-        assert not watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=10), 2_000)
+        assert not watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=11), 2_000)
     assert watch.received_since(1_500) == [], "an incompatible peer counts as silent"
     assert watch.drain_events() == [
-        "refused node b: it speaks protocol 10, this node 8: more than one version apart they do not work together, "
+        "refused node b: it speaks protocol 11, this node 9: more than one version apart they do not work together, "
         "so upgrade one version at a time"
     ]
     assert watch.drain_events() == []
-    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=7), 3_000)
-    assert watch.drain_events() == ["node b now speaks protocol 7, which is compatible"]
+    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=8), 3_000)
+    assert watch.drain_events() == ["node b now speaks protocol 8, which is compatible"]
     assert watch.received_since(1_500) == [B]
 
 
@@ -163,5 +163,5 @@ def test_far_link_is_not_silent_after_its_last_frame_was_acknowledged() -> None:
     for sent_ms in (10, 20, 30):
         watch.sent(B, RAFT_LINK, sent_ms, empty=sent_ms == 30)
     for sent_ms in (10, 20):
-        watch.received(PeerFrame(1, B, 1, (), echoed_ms=(sent_ms, 0), protocol=7), sent_ms + 150)
+        watch.received(PeerFrame(1, B, 1, (), echoed_ms=(sent_ms, 0), protocol=8), sent_ms + 150)
     assert watch.silent(10_000) == []

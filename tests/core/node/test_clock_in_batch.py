@@ -1,4 +1,4 @@
-"""The entry of the writes carries the shard clock, if all members can read it (rule 34)."""
+"""The entry of the writes carries the shard clock (rule 34)."""
 
 import pytest
 
@@ -6,27 +6,24 @@ from tests.core.node.requests import results
 from tests.core.node.shard_clocks import batch
 from tests.core.node.single_turns import settled
 from tests.core.node.three_nodes import NAMES, SHARD, Trio
-from zkv.core.raft.messages import Entry, EntryKind, Member
+from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Put, Written
 from zkv.core.shard.entry_reads import keys_read
 from zkv.core.shard.expiry.records import Expire
 from zkv.core.shard.key_layout import expiry_of
 from zkv.core.shard.records import ClockedBatch, encode, expire_of
-from zkv.ids import NodeId, ReplicaId
 
 ONE_ENTRY = [(EntryKind.BATCH, True)]
-TWO_ENTRIES = [(EntryKind.EXPIRE, True), (EntryKind.BATCH, False)]
 
 
 def hosted(trio: Trio, name: str):
     return trio.machines[name].node.host.hosted[SHARD]
 
 
-def with_running_clock(follower_protocol: int = 7) -> tuple[Trio, str]:
+def with_running_clock() -> tuple[Trio, str]:
     trio = Trio()
     leader = trio.leader()
-    trio.machines[trio.others(leader)[0]].protocol = follower_protocol
     trio.pass_ms(300)
     trio.answer(leader, batch(1, PutWithTtl(b"long", b"", 60_000)))
     trio.pass_ms(500)
@@ -43,19 +40,8 @@ def entries_of_write(trio: Trio, leader: str, operation: Put | PutWithTtl) -> li
 
 
 @pytest.mark.parametrize("operation", [Put(b"k", b""), PutWithTtl(b"k", b"", 5_000)])
-@pytest.mark.parametrize(("protocol", "entries"), [(7, ONE_ENTRY), (6, TWO_ENTRIES)])
-def test_entries_of_a_write(operation: Put | PutWithTtl, protocol: int, entries: list[tuple[int, bool]]) -> None:
-    assert entries_of_write(*with_running_clock(protocol), operation) == entries
-
-
-@pytest.mark.parametrize("is_applied", [False, True])
-def test_clock_has_its_own_entry_beside_an_unknown_learner(is_applied: bool) -> None:
-    trio, leader = with_running_clock()
-    replica = trio.machines[leader].node.host.activate(hosted(trio, leader))
-    assert replica.propose_membership("learn", Member(ReplicaId(14), NodeId("n4"), 1), 1) is None
-    if is_applied:
-        trio.run(lambda: bool(replica.membership.learners))
-    assert entries_of_write(trio, leader, Put(b"k", b"")) == TWO_ENTRIES
+def test_entries_of_a_write(operation: Put | PutWithTtl) -> None:
+    assert entries_of_write(*with_running_clock(), operation) == ONE_ENTRY
 
 
 def test_ttl_counts_from_the_clock_of_its_entry_on_all_replicas_and_after_a_restart() -> None:

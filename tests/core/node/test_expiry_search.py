@@ -97,11 +97,12 @@ def test_wait_ends_on_time_and_not_at_a_renewal(condition: CheckVersion | CheckR
 def test_stored_old_records_expire_and_move_into_the_rows(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def propose_as_release_2(clocks, hosted, machine, clock_ms, groups):
-        return clocks._host.activate(hosted).propose(EntryKind.ADVANCE_CLOCK, encode(AdvanceClock(clock_ms)))
+    def propose_as_release_2(clocks, hosted, machine, clock_ms, writes):
+        replica = clocks._host.activate(hosted)
+        entry = replica.propose(EntryKind.ADVANCE_CLOCK, encode(AdvanceClock(clock_ms)))
+        return entry if writes is None else replica.propose(EntryKind.BATCH, clocks.times.payload(machine, writes))
 
     monkeypatch.setattr(shard_clocks.ShardClocks, "_propose", propose_as_release_2)
-    monkeypatch.setattr(shard_clocks, "all_members_know", lambda *_: False)
     trio = Trio()
     leader = trio.leader()
     old = trio.others(leader)[0]

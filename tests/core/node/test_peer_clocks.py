@@ -55,14 +55,3 @@ def test_restarted_leader_has_the_time_of_day(host, errors_s):
     shard.answer(first, write(1, Put(b"a", b"")))
     time = shard.machines[first].node.host.hosted[SHARD].machine.times.last
     assert abs(wall_ms_at(time) - OFFSET_MS - shard.now_ms) < 1_000
-
-
-def test_node_of_the_previous_protocol_is_not_asked():
-    shard = Watched("")
-    name = shard.others(shard.leader())[0]
-    shard.restart(name, 0)
-    clock = shard.machines[name].node.clock
-    for protocol in (7, 8):
-        clock.protocol_of = lambda _, protocol=protocol: protocol
-        shard.pass_ms(500)
-        assert bool(clock.wall_ms) == (protocol == 8)

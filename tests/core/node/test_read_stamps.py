@@ -13,10 +13,9 @@ from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import as_part
 from zkv import limits
 from zkv.core.node.transactions.read_stamps import stamped_page, stamped_reservation, stamped_values
-from zkv.core.protocol.features import READ_STAMPS
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard.atomic_batch import AtomicOperation, DeleteOnward, PutWithTtl
-from zkv.core.shard.commands import Delete, Page, Put, Values, Written
+from zkv.core.shard.commands import Delete, Page, Put, Written
 from zkv.core.shard.grants.reservations import EndReservation, Reserved
 from zkv.core.shard.key_layout import unpack_row
 from zkv.core.shard.request_groups import Group
@@ -171,20 +170,6 @@ def test_check_gets_versions_without_values(shard: Shard) -> None:
     version = unpack_row(shard.ask(read(b"a")).rows[0]).version
     assert unpack_row(shard.ask(replace(read(b"a"), has_values=False)).rows[0]) == (version, b"")
     assert shard.ask(replace(scan(b"a"), has_values=False)).rows == ((b"a", version, b""),)
-
-
-@pytest.mark.parametrize(("form", "ordinary"), [(read, Values), (scan, Page), (unreserved, Reserved)])
-@pytest.mark.parametrize("protocol", [READ_STAMPS.since - 1, READ_STAMPS.since])
-def test_follower_forwards_the_form_that_the_leader_knows(
-    shard: Shard, form: Form, ordinary: type, protocol: int
-) -> None:
-    trio, leader = shard.trio, shard.trio.leader()
-    trio.machines[leader].protocol = protocol
-    shard.write(Put(b"z", b""))
-    (reply,) = trio.answer(trio.others(leader)[0], form(b"k1"))
-    assert isinstance(reply, ordinary)
-    assert reply.rows
-    assert (type(reply) is ordinary) == (protocol < READ_STAMPS.since)
 
 
 def test_no_stamp_is_given_between_an_applied_deletion_and_the_end_of_its_turn(shard: Shard) -> None:

@@ -74,7 +74,7 @@ def test_pin_of_another_state_is_not_read() -> None:
     assert trio.keys_after(b"") is None
 
 
-@pytest.mark.parametrize(("protocol", "kind"), [(6, Rejected), (7, StatePinned)])
+@pytest.mark.parametrize(("protocol", "kind"), [(7, Rejected), (8, StatePinned)])
 def test_request_is_not_forwarded_to_an_older_node(protocol: int, kind: type) -> None:
     trio = Paused()
     trio.machines[trio.follower].protocol = protocol

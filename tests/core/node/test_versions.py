@@ -36,7 +36,7 @@ def test_coordinator_one_version_apart_is_accepted(ahead: int, stopped: bool) ->
     node.from_coordinator(m.Registered(77, node.follower.map.snapshot(), PROTOCOL_VERSION + ahead))
     assert node.registration.registered is not stopped
     assert node.turn().stop == (
-        "it speaks protocol 10, this node 8: more than one version apart they do not work together, so upgrade one "
+        "it speaks protocol 11, this node 9: more than one version apart they do not work together, so upgrade one "
         "version at a time"
         if stopped
         else ""

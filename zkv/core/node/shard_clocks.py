@@ -13,8 +13,6 @@ from zkv.core.node.expiry.expiry_search import ExpirySearch
 from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
 from zkv.core.node.refusals import reject_reason
 from zkv.core.node.times.leader_times import LeaderTimes
-from zkv.core.node.write_admission import ProtocolOf, all_members_know
-from zkv.core.protocol.features import CLOCK_IN_BATCH
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
@@ -69,7 +67,6 @@ class ShardClocks:
         host: MultiRaft[ShardStateMachine],
         reply: Callable[[ReplyRoute, GroupReply], None],
         paused: Container[ShardId],
-        protocol_of: ProtocolOf,
         times: LeaderTimes,
     ) -> None:
         """The clocks of `paused` shards do not move."""
@@ -77,7 +74,6 @@ class ShardClocks:
         self._setting_ttls: set[ShardId] = set()  # shards with a write of this turn that gives a row a TTL
         self._host = host
         self._reply = reply
-        self._protocol_of = protocol_of
         self.paused = paused
         self.times = times
         self._readings: dict[ShardId, ClockReading] = {}
@@ -131,8 +127,7 @@ class ShardClocks:
     def propose_writes(self, hosted: Hosted, machine: ShardStateMachine, writes: list[PendingWrite]) -> Entry | None:
         """Propose a batch of writes, with the present clock if a row may still expire or the writes set a TTL.
 
-        If a member may not know such an entry, the clock gets an entry of its own first. Return None if the replica
-        refuses the writes, or if they set a TTL and the clock cannot advance now.
+        Return None if the replica refuses the writes, or if they set a TTL and the clock cannot advance now.
         """
         replica = self._host.activate(hosted)
         if not machine.expirations.is_running and hosted.shard not in self._setting_ttls:
@@ -142,12 +137,10 @@ class ShardClocks:
                 return None
             return replica.propose(EntryKind.BATCH, self.times.payload(machine, writes))
         clock_ms = self._next_clock_ms(hosted, machine)
-        if clock_ms is not None and all_members_know(CLOCK_IN_BATCH, replica, self._protocol_of):
-            entry = self._log_clock(hosted, machine, clock_ms, writes)
-        elif clock_ms is None or self._log_clock(hosted, machine, clock_ms) is not None:
+        if clock_ms is None:
             entry = replica.propose(EntryKind.BATCH, self.times.payload(machine, writes))
         else:
-            return None
+            entry = self._log_clock(hosted, machine, clock_ms, writes)
         if entry is not None:
             self._setting_ttls.discard(hosted.shard)
             self._check_after(hosted, entry.index, entry.term)

@@ -1,17 +1,17 @@
 """The table of features that depend on the versions of other processes, and the texts of their refusals.
 
-A process of this release works with peers of protocol 7 (release 0.6.0) to 9.
+A process of this release works with peers of protocol 8 (release 0.7.0) to 10.
 
 A comparison with OLDEST_PROTOCOL detects a process whose version is unknown (0), or that is refused. A refused process
-of protocol 6 can still get log entries from a leader of protocol 7. So entries that it cannot read wait until each
-version is known. Only such features of protocol 7 are listed.
+of protocol 7 can still get log entries from a leader of protocol 8. So entries that it cannot read wait until each
+version is known. Only such features of protocol 8 are listed.
 
 Stored data is independent of this table: log entries, rows and backups of all earlier releases stay readable.
 """
 
 from typing import Final, NamedTuple
 
-OLDEST_PROTOCOL: Final = 7  # that `versions.is_compatible` accepts
+OLDEST_PROTOCOL: Final = 8  # that `versions.is_compatible` accepts
 
 
 class Feature(NamedTuple):
@@ -21,9 +21,7 @@ class Feature(NamedTuple):
     text: str
 
 
-CLOCK_IN_BATCH: Final = Feature(7, "the shard clock in the log entry of the writes")
 SNAPSHOT_BLOCKS: Final = Feature(8, "the rows of a snapshot as blocks")
-USER_RATES: Final = Feature(7, "the rate limit of a user")
 READ_STAMPS: Final = Feature(8, "a reply that says since when its rows are unchanged")
 AWAITED_FEEDS: Final = Feature(8, "a changefeed that begins after the committed transactions")
 BACKUP_FAILURES: Final = Feature(8, "the record of a failed backup")

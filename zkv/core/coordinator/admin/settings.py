@@ -47,7 +47,7 @@ class SettingRequests(PendingRequests[SetSettings]):
             setting = SETTINGS.get(name)
             if setting is None:
                 return f"the coordinator knows no setting {name!r}"
-            if setting.since > max(self._state.protocol, OLDEST_PROTOCOL):
+            if setting.since > max(self._state.protocol, OLDEST_PROTOCOL - 1):  # a refused member can get the entry
                 return f"{setting.text} needs protocol {setting.since}: upgrade all coordinators and nodes first"
             if reason := setting.reject_reason(value):
                 return reason

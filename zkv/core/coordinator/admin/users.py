@@ -28,7 +28,6 @@ from zkv.core.protocol.access_messages import (
     RemoveUser,
     RetirePassword,
 )
-from zkv.core.protocol.features import USER_RATES
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
@@ -94,7 +93,7 @@ class UserRequests(PendingRequests[PolicyChange]):
         if isinstance(request, AddPassword | RetirePassword):
             return _password_reject_reason(find_user(policy, request.name), request)
         if isinstance(request, LimitUser):
-            return self._limit_reject_reason(policy, request)
+            return "" if find_user(policy, request.name) else f"there is no user {request.name}"
         if not isinstance(request, PutUser):
             return ""
         user = find_user(policy, request.name)
@@ -106,11 +105,6 @@ class UserRequests(PendingRequests[PolicyChange]):
         if missing:
             return f"there is no role {missing[0]}: create it with `zkv role grant {missing[0]} read TABLE`"
         return ""
-
-    def _limit_reject_reason(self, policy: AccessPolicy, request: LimitUser) -> str:
-        if self._state.protocol < USER_RATES.since and (request.requests_per_s or request.bytes_per_s):
-            return f"{USER_RATES.text} needs protocol {USER_RATES.since}: upgrade all coordinators and nodes first"
-        return "" if find_user(policy, request.name) else f"there is no user {request.name}"
 
 
 def _with_limit(user: AnyUser, request: LimitUser) -> AnyUser:

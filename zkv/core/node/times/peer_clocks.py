@@ -9,7 +9,6 @@ from typing import Final, NamedTuple
 from zkv.core.cluster_clock import TOLERANCE_S, Reading
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.times.node_clock import NodeClock
-from zkv.core.protocol.features import COMMIT_TIMES
 from zkv.core.protocol.frames import PeerClock
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.map_follower import MapFollower
@@ -79,9 +78,9 @@ class PeerClocks:
         return all(self._answered.get(node, 0) > time.question for node in self._peers())
 
     def _peers(self) -> list[NodeId]:
-        """Return the other nodes, except those that could not decode a question."""
+        """Return the other nodes."""
         nodes = [] if self._follower.map is None else list(self._follower.map.nodes)
-        return [one for one in nodes if one != self._me and not 0 < self._clock.protocol_of(one) < COMMIT_TIMES.since]
+        return [one for one in nodes if one != self._me]
 
     def _ask(self) -> None:
         self._asked += 1

@@ -94,15 +94,6 @@ FAULTS = (
     ),
     _tested("hot read confirms changed rows", _OF_ATTEMPTS, _CHECKS, "self.rows.items() <= versions.items()", "True"),
     Mutant(
-        "stamped read is forwarded to an older leader",
-        "88",
-        "the leader refuses the whole frame",
-        (Edit("zkv/core/node/request_service.py", "in_form_for(self._protocol_of(leader), group)", "group"),),
-        seeds=0,
-        tests=(_OF_NODE,),
-        why="all simulated nodes have the same protocol",
-    ),
-    Mutant(
         "unreserved rows need no right",
         "88",
         "the user of one app reads the documents of another",

@@ -141,7 +141,7 @@ class App:
     def pause(self, queue: str) -> None:
         """Keep all workers from claiming the jobs in a queue of tasks, such as "default". Running jobs finish.
 
-        Raises InvalidRequest for an unknown queue, and NotPossible while it has a worker whose zkv knows no pause.
+        Raises InvalidRequest for an unknown queue.
         """
         runners.run(self._connection.ask, set_paused(self._tasks, queue, is_paused=True))
 

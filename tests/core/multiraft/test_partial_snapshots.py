@@ -174,15 +174,6 @@ def chunks_in(machine: Machine) -> list[SnapshotChunk | SnapshotBlock]:
     return [one for one in messages if isinstance(one, SnapshotChunk | SnapshotBlock)]
 
 
-@pytest.mark.parametrize("protocol", [7, 8])
-def test_only_a_node_of_protocol_8_gets_blocks(broken: Broken, protocol: int) -> None:
-    for machine in broken.machines.values():
-        machine.node.snapshot_streams._protocol_of = lambda node: protocol
-    broken.said.clear()
-    broken.run(lambda: broken.member.node.host.hosted[SHARD].installing, step_ms=1)
-    assert isinstance(broken.sent(SnapshotChunk | SnapshotBlock)[-3], SnapshotBlock) == (protocol == 8)
-
-
 def test_partial_snapshot_is_deleted_with_its_replica(broken: Broken) -> None:
     space = broken.member.node.host.lifecycle.partial_snapshots.space_of(broken.replica)
     for other in broken.others(broken.receiver):

@@ -94,10 +94,9 @@ def test_pauses_share_an_allowance_and_never_join_across_periods():
         ([((1, 1), b"a"), ((2, 1), b"b")], True),
         ([((1, 1), b"a"), ((2, 1), b"c")], False),
         ([((1, 1), b"a"), ((2, 2), b"b")], False),
-        ([((1, 1), b"c"), (None, b"c"), ((2, 1), b"c")], True),
         ([((1, 2), b"c")], True),
     ],
-    ids=["confirmed", "moved", "split", "old node", "one shard"],
+    ids=["confirmed", "moved", "split", "one shard"],
 )
 def test_last_round(replies, is_last):
     rounds = StartRounds(0)

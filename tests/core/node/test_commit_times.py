@@ -16,6 +16,7 @@ from zkv.core.node.times.peer_clocks import PeerClocks
 from zkv.core.protocol.access_messages import UserRequest
 from zkv.core.protocol.frames import TimedRequestFrame
 from zkv.core.protocol.messages import HeartbeatAck, PromoteReplica
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.changefeed.messages import Changes
 from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
 from zkv.core.shard.commands import MAJORITY, Put, PutIf, Reason, Written
@@ -31,12 +32,11 @@ TRANSACTION = TransactionId(bytes(5) + b"aclient id!", 100)
 class Timed(Trio):
     """A shard whose leader's time of day is ten seconds ahead of that of its followers."""
 
-    def __init__(self, table=DOCUMENTS, protocol=8):
+    def __init__(self, table=DOCUMENTS, protocol=PROTOCOL_VERSION):
         self.table = table
         super().__init__()
-        for machine in self.machines.values():
-            machine.protocol = protocol
         self.name = self.leader()
+        self.machines[self.others(self.name)[0]].protocol = protocol
         self.node = self.machines[self.name].node
         for name, machine in self.machines.items():
             machine.node.from_coordinator(HeartbeatAck(0, True, WALL_MS - 10_000 * (name != self.name)))
@@ -140,7 +140,9 @@ def test_older_client_gets_the_older_reply_and_its_write_has_a_time():
 
 @pytest.mark.parametrize("options", [{"table": "default"}, {"protocol": 7}])
 def test_other_tables_and_shards_with_older_members_have_no_times(options):
-    assert set(map(type, Timed(**options).send(write(1, Put(b"a", b"")), poll()))) == {Written, Changes}
+    shard = Timed(**options)
+    shard.pass_ms(300)
+    assert set(map(type, shard.send(write(1, Put(b"a", b"")), poll()))) == {Written, Changes}
 
 
 def test_resolved_time_holds_under_the_next_leader():

@@ -10,12 +10,11 @@ from tests.core.shard.shards import ALICE, Shard
 from zkv import limits
 from zkv.core.access.rules import Right
 from zkv.core.node.grants.changed_keys import changed_by_groups
-from zkv.core.protocol.earlier_forms import in_form_for
 from zkv.core.protocol.required_rights import right_for
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard import records
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckVersion, PutBlock
-from zkv.core.shard.block_puts import DamagedBlock, with_valid_blocks
+from zkv.core.shard.block_puts import DamagedBlock, with_valid_blocks, without_blocks
 from zkv.core.shard.blocks import pack_block
 from zkv.core.shard.commands import Failed, Put
 from zkv.core.shard.key_layout import SPACE_BYTES, unpack_row_with_ttl
@@ -60,7 +59,7 @@ def test_each_replica_stores_a_repeated_block_once_with_new_versions_and_ttls() 
     trio.watch = lambda name, turn: noted.extend([name] * len(turn.effects.blocks))
     group = batch(1, EXPIRING)
     (last,) = results(trio.answer(trio.leader(), group)[0])
-    for repeated in (group, in_form_for(7, group)):
+    for repeated in (group, without_blocks(group)):
         assert list(results(trio.answer(trio.leader(), repeated)[0])) == [last]
     rows = stored(trio)
     assert rows == {b"a": ((last - 1, b"value"), None), b"b": ((last, b"value"), pytest.approx(60_000, abs=5_000))}
@@ -82,10 +81,6 @@ def test_no_older_node_gets_a_block() -> None:
     trio.machines[trio.others(trio.leader())[0]].protocol = 7
     trio.pass_ms(1_000, 25)
     assert type(results(trio.answer(trio.leader(), batch(1, GOOD))[0])[0]) is Failed
-    assert [type(in_form_for(protocol, batch(1, GOOD)).operations[0]) for protocol in (7, 8)] == [
-        CheckVersion,
-        PutBlock,
-    ]
 
 
 @pytest.mark.parametrize(("key", "kind"), [(hash_partition(b"a"), PutBlock), (b"\0\0a", CheckVersion)])

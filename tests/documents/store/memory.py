@@ -103,7 +103,7 @@ class MemoryStore:
         self.version = 0
         self.requests = 0
         self.deletions = RecentDeletions(1, 0)
-        self.gives_stamps = True  # a node of protocol 7 does not
+        self.gives_stamps = True  # a leader cannot always give one
         self.is_timed = True  # commits get times, as they do once all nodes speak protocol 8
         self.times = MemoryTimes()
         self.seen = self.times.seen

@@ -7,8 +7,8 @@ from tests.core.client.queue_site import Site
 from tests.documents.store.application import Application
 from tests.documents.store.two_moments import PAIRS, check_attempts
 from zkv.core.client.request import CommitRequest
+from zkv.core.client.transactions.read_moment import Replies
 from zkv.core.client.transactions.reservation import ReserveCall
-from zkv.core.protocol.features import Feature
 
 
 @pytest.fixture(scope="module")
@@ -22,7 +22,8 @@ def test_no_attempt_sees_two_moments(
     site: Site, names: tuple[str, str], has_stamps: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if not has_stamps:
-        monkeypatch.setattr("zkv.core.protocol.earlier_forms.READ_STAMPS", Feature(99, ""))
+        add = Replies._add
+        monkeypatch.setattr(Replies, "_add", lambda replies, _, *more, **named: add(replies, None, *more, **named))
     app = Application(site)
     check_attempts(app.transact, app.shop.users, names)
 

@@ -22,7 +22,6 @@ from zkv.core.protocol.access_messages import (
     PolicyRequest,
     RatesPolicyRequest,
 )
-from zkv.core.protocol.backups import FAILED, RecordBackup
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
 from zkv.core.protocol.settings import SETTINGS, SetSettings
@@ -456,8 +455,6 @@ def _feature_of(command: AdminCommand) -> features.Feature | None:
     """Return the newest feature that the command needs of its coordinator, if any."""
     if isinstance(command, SetSettings):
         return max([SETTINGS[name].feature for name in command.settings], default=None)
-    if isinstance(command, RecordBackup) and command.kind == FAILED:
-        return features.BACKUP_FAILURES
     return None
 
 

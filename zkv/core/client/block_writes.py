@@ -3,12 +3,11 @@
 from bisect import bisect_left
 from collections.abc import Sequence
 from operator import lt
-from typing import ClassVar, Final, Protocol
+from typing import Final, Protocol
 
 from zkv import limits
 from zkv.core.client import operations as ops
 from zkv.core.client.request import WRITE, AtomicRequest, Request
-from zkv.core.protocol.features import RESTORED_BLOCKS
 from zkv.core.shard.atomic_batch import PutBlock, block_bytes
 from zkv.core.shard.blocks import pack_block
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES
@@ -33,7 +32,6 @@ class BlockRequest(AtomicRequest[bool]):
     """Stores `rows` as one block. After the result False, none is stored, and the caller sends `ordinary_puts`."""
 
     __slots__ = ("rows",)
-    protocol: ClassVar[int] = RESTORED_BLOCKS.since
 
     def __init__(self, table: str, keys: list[bytes], rows: Sequence[RestoredRow]) -> None:
         ttls_ms = tuple([row.ttl_ms for row in rows])

@@ -34,7 +34,7 @@ LEASE: Final = b"/lease"
 READY: Final = b"ready/"
 TIMED: Final = b"timed/"
 # The row of a paused queue of tasks precedes the delayed jobs, and a worker reads it before its first claim. Its value
-# is no record. So a worker of release 0.6.0, which knows no pause, exits there.
+# is no record.
 PAUSE: Final = TIMED + bytes(12) + b"-paused"
 PAUSED: Final = b"paused"
 VERSION: Final = b"version"

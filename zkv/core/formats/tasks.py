@@ -84,7 +84,7 @@ class Window(msgspec.Struct, frozen=True, array_like=True):
 class Worker(msgspec.Struct, frozen=True, array_like=True):
     """A worker of the queue. `schedules` has the digest of each schedule in its code.
 
-    `tags` has the TAG of each of its tasks. It is None for a worker of release 0.6.0, or with very many tasks.
+    `tags` has the TAG of each of its tasks. It is None for a worker with very many tasks.
     """
 
     host: str
@@ -93,7 +93,7 @@ class Worker(msgspec.Struct, frozen=True, array_like=True):
     started_ms: int
     schedules: list[str]
     tags: bytes | None = None
-    obeys_pause: bool = False
+    obeys_pause: bool = False  # release 0.7.0 pauses no queue beside a worker without it
     limits: str = ""  # a digest of the names of its tasks without limits
 
     def may_have(self, tag: str) -> bool:

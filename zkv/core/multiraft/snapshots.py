@@ -13,7 +13,6 @@ from zkv.core.multiraft.damaged_replicas import create_skipped_child
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.multiraft.replica_lifecycle import FIRST
 from zkv.core.multiraft.turn_state import M
-from zkv.core.protocol.features import SNAPSHOT_BLOCKS
 from zkv.core.raft.membership import find
 from zkv.core.raft.messages import Member
 from zkv.core.raft.ready import EntryId
@@ -57,17 +56,15 @@ class SnapshotStreams(Generic[M]):
     exactly the applied entries. All outgoing streams share the rate limit `pace`.
     """
 
-    def __init__(
-        self, host: MultiRaft[M], size_of: Callable[[ShardId], int], protocol_of: Callable[[NodeId], int] = lambda _: 0
-    ) -> None:
-        """`size_of`: the bytes of a shard; -1: unknown. `protocol_of`: the protocol of a node; 0: unknown."""
+    def __init__(self, host: MultiRaft[M], size_of: Callable[[ShardId], int], *, sends_blocks: bool = False) -> None:
+        """`size_of`: the bytes of a shard; -1: unknown. Only nodes send rows as blocks."""
         self.pace = RateLimiter(turn_bytes=limits.SNAPSHOT_TURN_BYTES)
         self._engine_backlogged = False  # received chunks get no credit until the backlog is flushed
         self._lacks_space: bool = False  # offers and chunks are dropped; their sender repeats them (rule 6)
         self.worked = False  # chunks were sent or received since the process last reset this
         self._host = host
         self._size_of = size_of
-        self._protocol_of = protocol_of
+        self._sends_blocks = sends_blocks
         self._catching_up: dict[_Pair, tuple[LocalReplica[M], int]] = {}  # after a snapshot; the log is kept until then
         self._requested: dict[_Pair, tuple[LocalReplica[M], Member]] = {}
         self._outgoing: dict[int, tuple[LocalReplica[M], Member, SnapshotSender]] = {}
@@ -215,7 +212,7 @@ class SnapshotStreams(Generic[M]):
                 if known is None:
                     return
                 hosted, member, stream = known
-                stream.sends_blocks = self._protocol_of(member.node) >= SNAPSHOT_BLOCKS.since
+                stream.sends_blocks = self._sends_blocks
                 for chunk in stream.receive(message):
                     self._bulk(member, chunk)
                 self._finish_outgoing(message.stream, hosted, member, stream)
@@ -375,7 +372,7 @@ class SnapshotStreams(Generic[M]):
         return block is not None
 
     def _write_chunk(self, incoming: SnapshotReceiver, chunk: SnapshotChunk) -> bool:
-        """Do the same for a chunk. Its new users' rows go to files too, because protocol 7 has no blocks."""
+        """Do the same for a chunk. Its new users' rows go to files too."""
         replaces, effects = not incoming.has_compared_all, self._host.effects
         changes = incoming.receive(chunk, self._host.rows)
         if changes is None:

@@ -21,9 +21,6 @@ class Feature(NamedTuple):
     text: str
 
 
-SNAPSHOT_BLOCKS: Final = Feature(8, "the rows of a snapshot as blocks")
-READ_STAMPS: Final = Feature(8, "a reply that says since when its rows are unchanged")
-AWAITED_FEEDS: Final = Feature(8, "a changefeed that begins after the committed transactions")
 BACKUP_FAILURES: Final = Feature(8, "the record of a failed backup")
 RESTORED_BLOCKS: Final = Feature(8, "a block of restored rows")
 COMMIT_TIMES: Final = Feature(8, "the times of commits")

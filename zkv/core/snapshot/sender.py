@@ -78,7 +78,7 @@ class SnapshotSender:
         self.began_ms = now_ms
         self.state = SenderState.STREAMING
         self.installed = False
-        self.sends_blocks = False  # set by the owner once the member has stated a protocol with blocks
+        self.sends_blocks = False  # set by the owner
         self.chunks_credited = 0
         self.bytes_credited = 0
         self.bytes_kept = 0  # part of `bytes_credited` that the member already had

@@ -1,21 +1,17 @@
 """Lists of jobs, changes of many jobs, and pauses."""
 
-import msgspec
 import pytest
 
 from tests.core.client.tasks.task_site import DONE, TaskSite
-from zkv.core.client import operations as ops
 from zkv.core.client.queues.endings import Ending, Way
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.request import AtomicRequest
-from zkv.core.client.steps import result_of
 from zkv.core.client.tasks import bulk
 from zkv.core.client.tasks.listing import STATES, JobFilter, ListedJob, list_jobs
 from zkv.core.client.tasks.options import task_options
 from zkv.core.client.tasks.pauses import pause, resume
 from zkv.core.client.transactions.transaction import TransactionBuffer
-from zkv.core.formats import tasks
-from zkv.errors import Conflict, NotPossible
+from zkv.errors import Conflict
 from zkv.monitoring.queues import read_status
 
 MAIL = task_options("mail", backoff_s=1_000)
@@ -147,14 +143,6 @@ def test_workers_rest_until_the_pause_ends(site: TaskSite) -> None:
     assert {job.id for job in listed(site, state="queued")} == set(ids)
     site.do(resume(rows_of(site)))
     site.await_runs(3, within_ms=900)
-
-
-def test_pause_is_refused_beside_a_worker_that_would_ignore_it(site: TaskSite) -> None:
-    rows = rows_of(site)
-    worker = msgspec.msgpack.encode(["web1", 42, 8, 0, []])
-    site.do(result_of(ops.put(rows.key(tasks.WORKER, "0" * 16), worker, table=rows.table)))
-    with pytest.raises(NotPossible, match="web1:42"):
-        site.do(pause(rows))
 
 
 def test_concurrent_calls_in_a_transaction_start_a_job_once(site: TaskSite) -> None:

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import ClassVar, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from zkv import limits
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
@@ -11,7 +11,6 @@ from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes, plain_bytes
 from zkv.core.client.request import LINEARIZABLE, WATCH, AtomicRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanWindow, bounds
-from zkv.core.protocol.features import AWAITED_FEEDS
 from zkv.core.shard.changefeed.records import position_after
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue, size_of
 from zkv.core.shardmap.messages import Partitioner
@@ -246,6 +245,7 @@ class Changefeed:
             self.ranges.insert(place + 1, key_range.cut(page.end))
         self.table_id = page.table
         if self.rounds is not None:
+            assert page.begun_in is not None, "each shard answers BeginChanges with ChangesBegun"
             self.rounds.add(page.begun_in, page.position)
         key_range.is_timed, key_range.kept_after = page.is_timed, max(key_range.kept_after, page.kept_after)
         if page.changes:
@@ -299,17 +299,9 @@ class ChangesRequest(Request[ChangeBatch]):
         self.is_start = is_start
 
 
-class AwaitedStart(AtomicRequest[ChangePage]):
-    """The request that is sent as BeginChanges."""
-
-    __slots__ = ()
-    protocol: ClassVar[int] = AWAITED_FEEDS.since
-
-
 def page_request(table: str, window: ChangeWindow) -> AtomicRequest[ChangePage]:
     """The request for the next changes of one shard."""
-    kind = AtomicRequest if window.rounds is None else AwaitedStart
-    return kind(WATCH, table, LINEARIZABLE, (window,), _only, _REQUEST_BYTES, single=False)
+    return AtomicRequest(WATCH, table, LINEARIZABLE, (window,), _only, _REQUEST_BYTES, single=False)
 
 
 def _only(results: Sequence[object], reply: ReplyInfo) -> object:

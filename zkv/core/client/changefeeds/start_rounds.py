@@ -20,22 +20,18 @@ class StartRounds:
         self.earlier: dict[ShardVersion, bytes] = {}
         self.pause_ms = 0
         self._replies: list[tuple[ShardVersion, bytes]] = []
-        self._has_old_node = False
         self._began_ms = now_ms
         self._shortest_ms = START_PAUSE_MS_MAX
         self._margin_ms = _FIRST_MARGIN_MS
 
-    def add(self, shard: ShardVersion | None, position: bytes) -> None:
-        """Record a reply. `shard` is None if it came from or through a node of protocol 7, which confirms nothing."""
-        if shard is None:
-            self._has_old_node = True
-        else:
-            self._replies.append((shard, position))
+    def add(self, shard: ShardVersion, position: bytes) -> None:
+        """Record a reply."""
+        self._replies.append((shard, position))
 
     @property
     def is_last(self) -> bool:
         """After all replies of a round: whether the feed begins at their positions."""
-        if self._has_old_node or len(self._replies) == 1:
+        if len(self._replies) == 1:
             return True
         return all(self.earlier.get(shard) == position for shard, position in self._replies)
 

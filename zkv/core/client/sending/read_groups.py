@@ -2,7 +2,6 @@
 
 from zkv.core.client.request import ONLY_KEYS, STAMPED, WITH_TTL, ReplyInfo
 from zkv.core.client.scan import ScanWindow, bounds, rows_asked
-from zkv.core.protocol.earlier_forms import in_form_for
 from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.shard.commands import GetWithTtl, Page, ReadGroup, ScanGroup, Values
 from zkv.core.shard.garbage_scan import ScanGarbage
@@ -20,7 +19,7 @@ Head = tuple[int, ShardId, int, int, bool]  # id, shard, range_version, budget_m
 def read_group(head: Head, keys: tuple[bytes, ...], level: int, protocol: int) -> Group:
     """Return the request group that reads these keys, for a node of this protocol. It does not fill the cache."""
     if level & STAMPED:
-        return in_form_for(protocol, StampedRead(*head, keys, level == STAMPED))
+        return StampedRead(*head, keys, level == STAMPED)
     if level == ONLY_KEYS and protocol >= OLDEST_PROTOCOL:
         return ReadKeys(*head, keys)
     return GetWithTtl(*head, keys) if level & WITH_TTL else ReadGroup(*head, keys)
@@ -31,11 +30,11 @@ def scan_group(head: Head, window: ScanWindow, partitioner: Partitioner, level: 
     low, high = bounds(window, partitioner)
     rows = (low, high, window.prefix, rows_asked(window, partitioner), window.reverse)
     if level & STAMPED:
-        return in_form_for(protocol, StampedScan(*head, *rows, level == STAMPED))
+        return StampedScan(*head, *rows, level == STAMPED)
     if window.only_keys and protocol >= OLDEST_PROTOCOL:
         return ScanKeys(*head, *rows, window.enough)
     if window.task_tag:
-        return in_form_for(protocol, ScanJobs(*head, *rows, window.task_tag))
+        return ScanJobs(*head, *rows, window.task_tag)
     if window.garbage_at_ms:
         return ScanGarbage(*head, *rows, window.garbage_at_ms)
     return (CountKeys if window.is_count else ScanGroup)(*head, *rows)

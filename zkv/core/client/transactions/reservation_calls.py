@@ -158,8 +158,7 @@ class ReservationCalls:
         self._last_id += 1
         if (comparison := self.ages.comparison(self._last_id, info, now_ms)) is not None:
             self._outbox.add_group(target, comparison, GROUP_BYTES)
-        protocol = self._endpoints.by_address[target.address].protocol
-        for group, size in wanted.groups(self._last_id + 1, budget_ms, protocol):
+        for group, size in wanted.groups(self._last_id + 1, budget_ms):
             self._outbox.add_group(target, group, size)
             self._sent[group.id] = _Sent(call, wanted, target)
             self._last_id = group.id

@@ -7,7 +7,6 @@ from zkv.core.client.endpoints import Endpoints, RequestTarget
 from zkv.core.client.retry_policy import ATTEMPT_MS
 from zkv.core.client.transactions.reservation import ReserveCall, Rows
 from zkv.core.link_waits import stretched_ms
-from zkv.core.protocol.earlier_forms import in_form_for
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -72,7 +71,7 @@ class Wanted:
         self.unreserved: list[bytes] = []
         self.ranges: list[tuple[bytes, bytes]] = []
 
-    def groups(self, first_id: int, budget_ms: int, protocol: int) -> list[tuple[Group, int]]:
+    def groups(self, first_id: int, budget_ms: int) -> list[tuple[Group, int]]:
         """Return the request groups with their sizes, and note that the shard may have the reservation from now on."""
         holding, info = self.request.holding, self.info
         holding.shards[info.shard] = info
@@ -88,7 +87,7 @@ class Wanted:
                 group = Reserve(*head, tuple(read), tuple(written), ranges)
             else:
                 group = StampedReserve(*head, tuple(read), tuple(written), ranges, unreserved, is_only_shard)
-            groups.append((in_form_for(protocol, group), size))
+            groups.append((group, size))
             ranges = unreserved = ()
         return groups
 

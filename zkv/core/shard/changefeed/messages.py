@@ -69,7 +69,7 @@ class Changes(Message, tag=6, frozen=True, gc=False):
 
 
 class ChangesBegun(Changes, tag=59, frozen=True, gc=False):
-    """The reply to BeginChanges. It shows that no node on the way has needed the earlier form. Protocol version 8."""
+    """The reply to BeginChanges. Protocol version 8."""
 
 
 class CausedChanges(Changes, tag=41, frozen=True, gc=False):

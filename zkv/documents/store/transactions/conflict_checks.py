@@ -166,7 +166,7 @@ class Reads:
     def _move_forward(self, moment: ReadMoment, replies: Replies) -> Steps[None]:
         """Find a moment after these replies at which all reads hold. Raises Conflict if one no longer does."""
         searches_again = False
-        gets_stamps = bool(replies.spans) or not replies.unstamped  # nodes of protocol 7 give none
+        gets_stamps = bool(replies.spans) or not replies.unstamped
         for _ in range(_ROUNDS_MAX if gets_stamps else 0):
             moment.move_past(replies)
             replies = Replies()

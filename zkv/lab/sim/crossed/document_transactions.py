@@ -112,7 +112,7 @@ class _Transactions(Load):
         return collection.prefixes[0]
 
     def _ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> Awaitable[T]:
-        """Send a request. In some runs, replies lose their stamps, as if they came from older nodes."""
+        """Send a request. In some runs, replies lose their stamps, as if their leaders could give none."""
         is_read = isinstance(request, KeyRequest) and request.kind in (READ, SCAN) and request.level & STAMPED
         if isinstance(request, KeyRequest) and is_read and self.rng.random() < self._unstamped_share:
             convert = request.convert

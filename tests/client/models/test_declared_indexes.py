@@ -1,6 +1,7 @@
 """The declared indexes of an older and a newer release on one collection."""
 
 from functools import partial
+from itertools import count
 from typing import Any
 
 import pytest
@@ -8,7 +9,7 @@ import pytest
 import zkv
 from tests.client.models.indexed_users import User, migrate, process
 from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.stepping import at_each_step, expire_leases
+from tests.documents.store.stepping import at_each_step, expire_leases, run_interrupted
 from zkv import Index
 
 UNIQUE = Index("email", unique=True)
@@ -31,6 +32,21 @@ def test_only_ensure_indexes_undoes_the_drop_by_another_process(shop: Shop, capl
     users.delete_many({})
     users.ensure_indexes()
     assert "email_1" in users.raw.index_information()
+
+
+@pytest.mark.parametrize("is_same_client", [False, True])
+def test_concurrent_first_writes_log_no_warning(is_same_client: bool, caplog: pytest.LogCaptureFixture) -> None:
+    for answers in count(1):
+        shop = Shop()
+        users = process(shop, UNIQUE, "phone")
+        other = users if is_same_client else process(shop, UNIQUE, "phone")
+        if not run_interrupted(
+            shop, partial(users.insert_one, User("a")), answers, partial(other.insert_one, User("b"))
+        ):
+            break
+        assert users.distinct("email") == ["a", "b"]
+    assert answers > 10
+    assert not caplog.records
 
 
 def test_a_paused_process_does_not_undo_a_migration() -> None:
@@ -108,8 +124,8 @@ def test_an_optional_unique_field_allows_many_nones(shop: Shop, options: dict[st
     users.insert_many([User("a"), User("b"), User("c", "1")])
     with pytest.raises(zkv.DocumentError, match="E11000"):
         users.update_one({"email": "a"}, {"$set": {"phone": "1"}})
-    for condition, count in (("1", 1), (None, 2), ({"$in": ["1", "2"]}, 1), ({"$in": ["1", None]}, 3)):
-        assert users.count_documents({"phone": condition}) == count
+    for condition, expected in (("1", 1), (None, 2), ({"$in": ["1", "2"]}, 1), ({"$in": ["1", None]}, 3)):
+        assert users.count_documents({"phone": condition}) == expected
     assert users.count_documents({"phone": {"$ne": "1"}}) == len(users.find().sort("phone").to_list()) - 1 == 2
     store = shop.client.with_collation(options.get("collation", {"locale": "simple"}))
     assert "phone_1" in str(shop.run(store.explain(USERS, {"find": "users", "filter": {"phone": "1"}})))

@@ -85,6 +85,24 @@ def at_each_step(
         yield shop, running
 
 
+def run_interrupted(shop: Shop, call: Callable[[], object], answers: int, other: Callable[[], object]) -> bool:
+    """Run a blocking call, and all of `other` before the call sees that many answers. False: it needed fewer."""
+    ask, asked = shop.memory.ask, count(1)
+
+    def interrupted(request: Any) -> Any:
+        try:
+            return ask(request)
+        finally:
+            if next(asked) == answers:
+                expire_leases(shop)
+                other()
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(shop.memory, "ask", interrupted)
+        call()
+    return next(asked) > answers
+
+
 def all_of(found: Steps[Cursor], batch: int = 100) -> Steps[list[dict[str, Any]]]:
     """The documents of a cursor."""
     return (yield from rest_of((yield from found), batch))

@@ -112,7 +112,7 @@ class IndexUpkeep:
                 raise
             tried |= missing
         else:
-            self._warn(collection)
+            yield from self._warn(collection)
             self._indexes.readable = collection
 
     def _prepare_and_write(self, write: Callable[[], Steps[T]]) -> Steps[T]:
@@ -120,9 +120,10 @@ class IndexUpkeep:
         try:
             if collection is None or self._has_work(collection):
                 collection = yield from self._build()
+            else:
+                yield from self._warn(collection)
         except ZkvError as error:
             raise error.with_effect("none") from error.__cause__  # the write has not begun
-        self._warn(collection)
         blocking = [one for one in self._declarations.compare(collection) if one.blocks]
         if blocking:
             self._repair = Repair(self._store, self._namespace, self._refusal(collection, blocking[0]))
@@ -139,14 +140,14 @@ class IndexUpkeep:
         finally:
             if self._is_in_transaction:
                 self._store.forget(self._namespace)
-        self._warn(collection)
+        yield from self._warn(collection)
         return collection
 
     def _outside(self, steps: Steps[T]) -> Steps[T]:
         return outside_transaction(steps) if self._is_in_transaction else steps
 
-    def _warn(self, collection: Collection) -> None:
-        for one in self._declarations.new_differences(collection):
+    def _warn(self, collection: Collection) -> Steps[None]:
+        for one in (yield from self._outside(self._declarations.new_differences(collection))):
             log.warning(
                 "the %s %s of %s is absent or differs from its declaration; if this code is current, run `zkv migrate`",
                 "unique index" if one.definition.is_unique else "index",

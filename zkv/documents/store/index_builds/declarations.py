@@ -90,10 +90,19 @@ class Declarations:
             known.compared[self._key] = collection, records, found
         return found
 
-    def new_differences(self, collection: Collection) -> list[Declared]:
-        """Return the indexes that are not exactly as declared. A client gets each of them once."""
+    def new_differences(self, collection: Collection) -> Steps[list[Declared]]:
+        """Return the indexes that are not exactly as declared. A client gets each of them once.
+
+        A record can be newer than the state, and then its index only seems absent. So an outdated state has no result.
+        """
         reported = self.known(collection).reported
         found = [one for one in self.compare(collection) if not one.is_exact and one.fingerprint not in reported]
+        if not found:
+            return []
+        current = yield from self._state.catalogue.current(self._namespace)
+        if current is None or (current.id, current.versions) != (collection.id, collection.versions):
+            return []
+        found = [one for one in found if one.fingerprint not in reported]  # a concurrent call may have been first
         reported.update(one.fingerprint for one in found)
         return found
 

@@ -10,6 +10,11 @@ import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
+if "_pytest" in sys.modules:
+    from zkv.testing.plain_imports import PlainImports
+
+    sys.meta_path.insert(0, PlainImports())
+
 from zkv.errors import (
     AccessDeniedError,
     ClusterReplaced,

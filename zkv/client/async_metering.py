@@ -4,6 +4,8 @@ The code between two requests of an operation runs in a greenlet. When the meter
 the greenlet switches back to the loop. Paused computations continue one at a time, with several passes of the loop
 between them. So other clients wait no longer when many computations are paused. Only `run_long` and `run_in` use
 threads. The simulator runs this code unchanged.
+
+Operations reuse greenlets. So each step gives its greenlet the context variables of its own operation.
 """
 
 import asyncio
@@ -11,6 +13,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
 from contextlib import suppress
+from contextvars import copy_context
 from typing import Any, Final, TypeVar
 from weakref import WeakKeyDictionary
 
@@ -88,6 +91,7 @@ class _LoopMeter(Meter):
     def __init__(self, steps: Steps[Any], check: Callable[[], object]) -> None:
         self._steps = steps
         self._check = check
+        self._variables = copy_context()
         self.clock = machine.monotonic_s
 
     def run_slice(self) -> bool:
@@ -99,6 +103,7 @@ class _LoopMeter(Meter):
         worker, self._worker = self._worker, None
         if worker is None:
             worker = idle.pop() if idle else _new_worker()
+            worker.gr_context = self._variables
         if worker.parent is not getcurrent():
             worker.parent = getcurrent()
         self.steps, self.end_s = limits.SLICE_STEPS, self.clock() + limits.SLICE_S
@@ -106,6 +111,7 @@ class _LoopMeter(Meter):
         if self._worker is not None:
             self.slices += 1
             return False
+        worker.gr_context = None
         if not idle:
             idle.append(worker)
         if self.error is not None:
@@ -142,7 +148,8 @@ class _LoopMeter(Meter):
             self.request, self.value = None, end.value
         except ZkvError as error:  # any other ends the greenlet, and `switch` raises it
             self.error = error
-        CURRENT.reset(token)
+        finally:
+            CURRENT.reset(token)
 
     def pause(self) -> None:
         """In the greenlet: switch to the event loop until the next time slice begins.

@@ -47,6 +47,7 @@ class Meter:
     writes_for_others = False  # other callers need the outcome of the present request
     has_reservation = False  # a commit of another caller would wait for the keys of the present attempt
     can_block = False  # the operation has its own thread, which `block` stops
+    has_asked_model = False  # users' code has decided what a filter or sort sees of a document
     is_evaluating = False
     used = 0  # bytes, by the evaluation in progress
     grown = 0  # bytes that the operation has added to the count of the process

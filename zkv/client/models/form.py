@@ -24,6 +24,7 @@ from zkv.client.models.undeclared import MOVED, RESIZED, SAVED, Merge
 from zkv.client.models.values import Values
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import CURRENT
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths, filter_paths
 from zkv.documents.store.catalogue.forms import Cause, Deviation
@@ -192,7 +193,9 @@ class ModelLens(FieldChecks):
 
     def shown(self, document: Any) -> Any:
         """Return the document with the values that the model reads at the paths."""
-        fields = [one for one in self.failing(document) if not self._is_generated(one, document)]
+        if failing := self.failing(document):
+            CURRENT.get().has_asked_model = True
+        fields = [one for one in failing if not self._is_generated(one, document)]
         read = self._read(document, fields) if fields else None
         return document | read if read else document
 

@@ -9,7 +9,7 @@ from zkv.documents.collation.scopes import run_in
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import EVERYTHING, Filter, is_plain
-from zkv.documents.store.catalogue.forms import Form, encoded_other_ids, required_id
+from zkv.documents.store.catalogue.forms import encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.placement import named_bucket
@@ -33,15 +33,15 @@ Result = tuple[Answer, Change | None]
 class DocumentsById:
     """The documents of jobs that name an `_id`."""
 
-    __slots__ = ("_changes", "_collection", "_form", "_has_searched", "_others", "_state", "_stored")
+    __slots__ = ("_changes", "_collection", "_has_searched", "_others", "_reader", "_state", "_stored")
 
     def __init__(self, state: StoreState, collection: Collection) -> None:
         self._state = state
         self._collection = collection
         self._stored: dict[bytes, Stored] = {}
         self._changes: dict[bytes, Change] = {}
-        self._form: Form | None = None  # that of the job that has read
-        self._others: list[Stored] = []  # the documents whose `_id` is the wanted one only in that form
+        self._reader: Job | None = None  # the job that has read
+        self._others: list[Stored] = []  # the documents whose `_id` is the wanted one only in that job's form
         self._has_searched = False  # for all of them
 
     def take_cached(self, jobs: Sequence[Job]) -> bool:
@@ -74,18 +74,19 @@ class DocumentsById:
         if not found and others and not at_once:
             found = yield from read_documents(opened, others)
         self._stored = {one.encoded_id: one for one in found}
-        self._form, self._others = query.form, [one for one in found if one.encoded_id != job.target]
+        self._reader, self._others = job, [one for one in found if one.encoded_id != job.target]
 
     @property
     def needs_plan(self) -> bool:
         """Whether a job for which `run` has returned None after `read` needs a query in place of `search`."""
-        return self._form is not None and self._form.ids_need_plan
+        form = self._reader and self._reader.form
+        return form is not None and form.ids_need_plan
 
     def search(self, job: Job) -> Steps[None]:
         """Read the documents with any text for the `_id`, after `run` has returned None for the job that has read."""
-        assert self._form is not None
+        assert job.form is not None
         ids = [required_id(job.modification.query.filter)]
-        self._others = yield from with_text_id(self._form, self._collection, ids, self._state.run_all)
+        self._others = yield from with_text_id(job.form, self._collection, ids, self._state.run_all)
         self._has_searched = True
 
     def run(self, job: Job) -> Result | None:
@@ -99,7 +100,7 @@ class DocumentsById:
         if found is None and query.form is not None and query.form.ids_need_plan:
             return None
         if found is None and query.form is not None and query.form.reads_text_ids:
-            if query.form is not self._form or (self._others and self._changes):
+            if not self._has_read_for(job) or (self._others and self._changes):
                 return None
             found = next((one for one in self._others if is_match(one, matches)), None)
             if found is None and not self._has_searched:
@@ -114,6 +115,10 @@ class DocumentsById:
     def apply(self, change: Change) -> None:
         """Let the following jobs see a change."""
         self._changes[change.encoded_id] = change
+
+    def _has_read_for(self, job: Job) -> bool:
+        reader = self._reader
+        return reader is not None and job.form is reader.form and not job.may_see_otherwise(reader)
 
     def _likely_bucket(self, job: Job) -> int | None:
         collection = self._collection
@@ -135,6 +140,7 @@ class FirstMatches:
         self._is_widened = len(shapes) > 1
         query = widest(query, shapes) if self._is_widened else query
         self._matches = matches_of(state, namespace, query._replace(limit=len(jobs)))
+        self._searcher = jobs[0]
         self._state = state
         self._collection = collection
         self._found: list[Stored] = []
@@ -175,8 +181,12 @@ class FirstMatches:
     def _run(self, job: Job) -> Result | None:
         collation = self._matches.collation
         matches = self._query_of(job).compile_filter() if self._is_widened else self._matches.filter
-        found = next((one for one in each(self._found) if not self._is_widened or is_match(one, matches)), None)
-        if found is None and self._last is not None:
+        is_foreign = job.may_see_otherwise(self._searcher)  # then neither the order nor a lack of matches is certain
+        if is_foreign and job.modification.query.sort:
+            return None
+        needs_test = self._is_widened or is_foreign
+        found = next((one for one in each(self._found) if not needs_test or is_match(one, matches)), None)
+        if found is None and (self._last is not None or is_foreign):
             return None
         effect = run_in(collation, job.effect_on, self._state, found, matches)
         change = change_of(self._collection, effect, validates=job.validates)

@@ -5,7 +5,7 @@ Each change is a `Job`. Jobs share a commit in two cases:
 - They are consecutive statements of one command, as from pymongo's `bulk_write`: see `JobBatch`.
 - Several callers in this process name the same `_id`, or have queries of the same shape. Their jobs form a queue, and
   the caller of the first job also commits the jobs behind it. A job that computes for long leaves the queue, so that it
-  delays no other caller and runs under its own limits.
+  delays no other caller and runs under its own limits. Each job is computed with its own caller's context variables.
 
 With a placement, a job that is left alone can still join the writes of other documents: see `shared_commits`.
 
@@ -20,6 +20,7 @@ from itertools import takewhile
 from typing import Final
 
 from zkv.core.client.steps import Pause
+from zkv.documents.callers import call_for
 from zkv.documents.errors import FAILURES, LIMITS_OF_PYTHON, Changed, DocumentError, after_writes
 from zkv.documents.meter import CURRENT, NotBrief, can_pause, tick
 from zkv.documents.store.catalogue.catalogue import check
@@ -369,7 +370,7 @@ def _run_briefly(documents: Documents, job: Job, *, is_new_slice: bool = False) 
     meter = CURRENT.get()
     meter.is_brief = True
     try:
-        return documents.run(job)
+        return documents.run(job) if job.meter is meter else _run_for_other(documents, job)
     except NotBrief:
         if is_new_slice:
             raise
@@ -377,6 +378,16 @@ def _run_briefly(documents: Documents, job: Job, *, is_new_slice: bool = False) 
         meter.is_brief = False
     meter.pause()
     return _run_briefly(documents, job, is_new_slice=True)
+
+
+def _run_for_other(documents: Documents, job: Job) -> Result | None:
+    """Compute another caller's job. After an error that cannot be its outcome, that caller must compute it itself."""
+    try:
+        return call_for(job.variables, documents.run, job)
+    except Exception as error:  # the caller's model can raise any
+        if not isinstance(error, DocumentError | NewMultikey | NotBrief):
+            return None
+        raise
 
 
 def _fits(collection: Collection, first: Job, job: Job) -> bool:

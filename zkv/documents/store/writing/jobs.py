@@ -1,7 +1,9 @@
 """An update or delete of one document, in a form that another caller can compute and commit: see `job_queues`."""
 
+from contextvars import copy_context
 from typing import Final
 
+from zkv.documents.callers import have_same_variables
 from zkv.documents.meter import CURRENT
 from zkv.documents.query import Filter
 from zkv.documents.store.catalogue.state import StoreState
@@ -21,7 +23,8 @@ class Job:
     """An update or delete of one document. `target` is its encoded `_id`, or the name of the `shape` of its search.
 
     `outcome` is None until the job has ended, and then its answer or its error. `is_taken` is true while the attempt
-    of an earlier job can write it. `meter` is that of its own caller. `sharing` is only for a placement.
+    of an earlier job can write it. `meter` and the context `variables` are those of its own caller. `sharing` is only
+    for a placement.
     """
 
     __slots__ = (
@@ -37,6 +40,7 @@ class Job:
         "statement",
         "target",
         "validates",
+        "variables",
     )
 
     def __init__(
@@ -57,6 +61,7 @@ class Job:
         self.validates = state.validates
         self.form = state.form
         self.meter = CURRENT.get()
+        self.variables = copy_context()
         self.outcome: Answer | ZkvError | None = None
         self.sharing: Sharing | None = None
         self.is_taken = self.has_left = False
@@ -72,6 +77,10 @@ class Job:
         if self.has_left or (self.meter is not CURRENT.get() and self.meter.must_end()):
             self.is_taken = False
         return self.is_taken
+
+    def may_see_otherwise(self, searcher: "Job") -> bool:
+        """Whether the search of that job has asked the model, which can answer otherwise with this job's variables."""
+        return searcher.meter.has_asked_model and not have_same_variables(self.variables, searcher.variables)
 
     def answer(self) -> Answer | None:
         """Return the answer of the ended job, or raise its error. None means that the caller must run it as a query."""

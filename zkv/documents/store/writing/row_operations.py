@@ -10,6 +10,7 @@ from typing import NamedTuple
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.key_layout import Row
+from zkv.documents.callers import for_this_caller
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.forms import TextSearch
 from zkv.documents.store.catalogue.index_library_versions import OtherLibrary
@@ -97,7 +98,10 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool | Write
         change = _placed_change(collection, effect, encoded)
     else:
         change = _change_in(collection, collection.bucket(encoded), encoded, effect, [])
-    return change._replace(searches=searches) if searches else change
+    if not searches:
+        return change
+    # They ask the caller's model during the commit, which another caller can run.
+    return change._replace(searches=[one._replace(accepts=for_this_caller(one.accepts)) for one in searches])
 
 
 def _placed_change(collection: Collection, effect: Effect, encoded: bytes) -> Change:

@@ -1,9 +1,10 @@
 """How the jobs of tasks end. `run_jobs` makes the same attempts as a worker, in this process."""
 
 import asyncio
+import decimal
 import sys
 from contextlib import suppress
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from datetime import UTC, date, datetime
 from functools import wraps
 
@@ -207,6 +208,37 @@ def test_hook_wraps_each_job_in_its_own_context(app: zkv.App) -> None:
         task.enqueue(name)
     run_jobs(app)
     assert "".join(seen) == "-1f-2g-3g"
+
+
+@pytest.mark.parametrize("run", [run_jobs, lambda app: asyncio.run(run_jobs_async(app))])
+def test_job_sees_the_variables_of_its_module_but_not_of_a_test_or_another_job(app: zkv.App, run) -> None:
+    tenant, seen = ContextVar("tenant"), []
+
+    def set_variables(name: str, digits: int) -> None:
+        tenant.set(name)
+        decimal.getcontext().prec = digits
+
+    def program() -> None:
+        decimal.setcontext(decimal.Context())
+        set_variables("module", 10)
+
+        @app.task
+        def f() -> None:
+            seen.append((tenant.get(), decimal.getcontext().prec))
+            set_variables("job", 4)
+
+        @app.task
+        async def g() -> None:
+            f()
+
+        set_variables("test", 20)
+        for task in (f, g, g, f):
+            task.enqueue()
+        run(app)
+        assert (tenant.get(), decimal.getcontext().prec) == ("test", 20)
+
+    copy_context().run(program)
+    assert seen == [("module", 10)] * 4
 
 
 def test_trace_continues_from_enqueue(app: zkv.App, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -45,9 +45,11 @@ class Registry:
 
     def add_all(self) -> None:
         """Register the tasks of the project. That includes those of other backends, which `using` can send here."""
+        variables = self.app._tasks.variables
         for task in _project_tasks():
             with suppress(InvalidTask):  # `using` refuses it too
                 self.add(task)
+        self.app._tasks.variables = variables  # a test calls this, and its jobs must not get the test's variables
 
     def app_task(self, task: Task) -> AppTask[[Call], Success]:
         """Return the app's task for a registered task."""

@@ -1,6 +1,7 @@
 """Runs the due jobs of an app in the process of a test, where its mocks and its debugger apply."""
 
 import asyncio
+from contextvars import Context
 from typing import Any, Final
 
 from zkv.client.app import App
@@ -24,12 +25,15 @@ def run_jobs(app: App | AsyncApp, *, raises: bool = True) -> int:
 
     That includes the jobs that they queue. A failed attempt counts as in a worker, and its error is then raised here,
     unless `raises` is False. Plain functions have no time limit. Dates follow the clock of this process.
+    A job does not see the caller's context variables, but those with which the app's last task or hook was declared.
     """
     jobs, ask = _DueJobs(app, raises=raises), app._tasks.blocking().ask
     loop = asyncio.Runner(loop_factory=asyncio.new_event_loop)
     try:
         while (attempt := run(ask, jobs.next_attempt())) is not None:
-            jobs.finish(attempt, loop.run(_in_own_task(attempt)) if jobs.is_async else attempt.run())
+            variables = app._tasks.variables.copy()
+            ending = loop.run(_in_own_task(attempt, variables)) if jobs.is_async else variables.run(attempt.run)
+            jobs.finish(attempt, ending)
     finally:
         loop.close()
         run(ask, jobs.dispatcher.close())
@@ -41,15 +45,19 @@ async def run_jobs_async(app: App | AsyncApp, *, raises: bool = True) -> int:
     jobs, ask = _DueJobs(app, raises=raises), app._tasks.aio().ask
     try:
         while (attempt := await run_async(ask, jobs.next_attempt())) is not None:
-            jobs.finish(attempt, await (_in_own_task(attempt) if jobs.is_async else asyncio.to_thread(attempt.run)))
+            variables = app._tasks.variables.copy()
+            ending = (
+                _in_own_task(attempt, variables) if jobs.is_async else asyncio.to_thread(variables.run, attempt.run)
+            )
+            jobs.finish(attempt, await ending)
     finally:
         await run_async(ask, jobs.dispatcher.close())
     return jobs.count
 
 
-async def _in_own_task(attempt: Attempt) -> Ending:
+async def _in_own_task(attempt: Attempt, variables: Context) -> Ending:
     async with asyncio.TaskGroup() as group:  # it passes on a cancellation of the caller, which the attempt catches
-        task = group.create_task(attempt.run_async())
+        task = group.create_task(attempt.run_async(), context=variables)
     return task.result()
 
 

@@ -15,6 +15,7 @@ from typing import Any, NoReturn
 
 from zkv.client import guards
 from zkv.client.tasks.definitions import wraps_coroutine
+from zkv.client.tasks.running_job import use_own_decimal_context
 from zkv.core.client.queues.endings import Ending, Way, error_text, require_has_run
 from zkv.worker.dropped_coroutines import ON_DROPPED
 from zkv.worker.log import log_failure
@@ -36,7 +37,7 @@ class Attempt(ABC):
     def run(self) -> Ending:
         """Run a plain function, with its own copy of the context variables."""
         context = copy_context()
-        context.run(ON_DROPPED.set, self._on_dropped)
+        context.run(self._set_variables)
         try:
             context.run(self._run)
         except BaseException as error:
@@ -45,7 +46,7 @@ class Attempt(ABC):
 
     async def run_async(self) -> Ending:
         """Run a coroutine. The caller gives it a task of its own, and thereby its own context variables."""
-        ON_DROPPED.set(self._on_dropped)
+        self._set_variables()
         try:
             await self._run_async()
         except BaseException as error:
@@ -78,6 +79,10 @@ class Attempt(ABC):
     @abstractmethod
     def _ending(self, error: BaseException | None) -> Ending:
         """Ask `ending_of` how the job ends."""
+
+    def _set_variables(self) -> None:
+        ON_DROPPED.set(self._on_dropped)
+        use_own_decimal_context()
 
     def _call(self, /, *args: Any, **kwargs: Any) -> Any:
         returned = self._function(*args, **kwargs)

@@ -3,6 +3,7 @@
 import inspect
 from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from contextvars import Context, copy_context
 from functools import cached_property
 from math import inf
 from typing import Any, TypeAlias, TypedDict
@@ -12,7 +13,7 @@ from zkv.client.app_connections import AppConnection, AsyncAppConnection
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.client import Client
 from zkv.client.queues import surroundings
-from zkv.client.tasks.running_job import RunningJob
+from zkv.client.tasks.running_job import RunningJob, use_own_decimal_context
 from zkv.client.tasks.signature import Call, TaskSignature
 from zkv.client.transaction import Transaction
 from zkv.core.client.durations import Duration, optional_seconds
@@ -46,6 +47,7 @@ class AppTasks:
     """The tasks and hooks of the app `name`.
 
     The app was made with `client`. `blocking` and `aio` return the connections of its two forms.
+    `variables` are the context variables at the last declaration. In a test, they stand for those after the imports.
     """
 
     def __init__(
@@ -61,6 +63,7 @@ class AppTasks:
         self.aio = aio
         self.by_name: dict[str, TaskDefinition] = {}
         self.hooks: list[Callable[[RunningJob], Any]] = []
+        self.variables = Context()
 
     def add(self, function: Callable[..., Any], arguments: TaskArguments) -> "TaskDefinition":
         """Register a task, or replace one that a notebook's cell defines again. Raises InvalidRequest."""
@@ -69,6 +72,7 @@ class AppTasks:
         if known is not None and not is_defined_again(known.function, function):
             raise InvalidRequest(f"app {self.name} has a task {task.name} already", advice="give one of them a `name`")
         self.by_name[task.name] = task
+        self._note_variables()
         return task
 
     def add_hook(self, hook: Callable[[RunningJob], Any]) -> None:
@@ -76,6 +80,11 @@ class AppTasks:
         if not callable(hook) or wraps_coroutine(hook) or inspect.isasyncgenfunction(inspect.unwrap(hook)):
             raise InvalidRequest(f"{hook!r} cannot be an around_job hook", advice="use a plain `def` with one `yield`")
         self.hooks.append(contextmanager(hook) if inspect.isgeneratorfunction(hook) else hook)
+        self._note_variables()
+
+    def _note_variables(self) -> None:
+        self.variables = copy_context()
+        self.variables.run(use_own_decimal_context)
 
     def task_of(self, job_id: str) -> "TaskDefinition":
         """Return the task that a job's id names. Raises InvalidRequest if there is none."""

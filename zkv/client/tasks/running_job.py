@@ -1,5 +1,6 @@
 """What the code of a task, and the hooks around it, can know about the job that runs."""
 
+import decimal
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -37,6 +38,11 @@ class RunningJob:
 
 
 RUNNING: Final = ContextVar[RunningJob | None]("zkv.job", default=None)
+
+
+def use_own_decimal_context() -> None:
+    """Replace the decimal context by a copy. It is mutable, and all copies of the context variables share it."""
+    decimal.setcontext(decimal.getcontext().copy())
 
 
 def current_job() -> RunningJob:

@@ -46,21 +46,21 @@ def _write(
 class AsyncTypedCollection(TypedAttributes[AsyncAsk, M]):
     """A TypedCollection for asyncio."""
 
-    insert_one = _write(ModelMethods.insert_one)
-    insert_many = _write(ModelMethods.insert_many)
-    find_one = _awaited(ModelMethods.find_one)
+    insert_one = _write(ModelMethods[M].insert_one)
+    insert_many = _write(ModelMethods[M].insert_many)
+    find_one = _awaited(ModelMethods[M].find_one)
     find_one = _by_id_first(find_one)
-    update_one = _write(ModelMethods.update_one)
-    update_many = _write(ModelMethods.update_many)
-    replace_one = _write(ModelMethods.replace_one)
-    delete_one = _write(ModelMethods.delete_one)
-    delete_many = _write(ModelMethods.delete_many)
-    find_one_and_update = _write(ModelMethods.find_one_and_update)
-    find_one_and_delete = _write(ModelMethods.find_one_and_delete)
-    count_documents = _awaited(ModelMethods.count_documents)
-    distinct = _awaited(ModelMethods.distinct)
-    ensure_indexes = _write(ModelMethods.ensure_indexes)
-    drop = _write(ModelMethods.drop)
+    update_one = _write(ModelMethods[M].update_one)
+    update_many = _write(ModelMethods[M].update_many)
+    replace_one = _write(ModelMethods[M].replace_one)
+    delete_one = _write(ModelMethods[M].delete_one)
+    delete_many = _write(ModelMethods[M].delete_many)
+    find_one_and_update = _write(ModelMethods[M].find_one_and_update)
+    find_one_and_delete = _write(ModelMethods[M].find_one_and_delete)
+    count_documents = _awaited(ModelMethods[M].count_documents)
+    distinct = _awaited(ModelMethods[M].distinct)
+    ensure_indexes = _write(ModelMethods[M].ensure_indexes)
+    drop = _write(ModelMethods[M].drop)
 
     @property
     def raw(self) -> AsyncCollection:

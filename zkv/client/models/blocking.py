@@ -33,21 +33,21 @@ class TypedCollection(TypedAttributes[Ask, M]):
     Filters, updates and sort orders have the names and values of the model. What does not fit it raises CodecError.
     """
 
-    insert_one = _blocking(ModelMethods.insert_one)
-    insert_many = _blocking(ModelMethods.insert_many)
-    find_one = _blocking(ModelMethods.find_one)
+    insert_one = _blocking(ModelMethods[M].insert_one)
+    insert_many = _blocking(ModelMethods[M].insert_many)
+    find_one = _blocking(ModelMethods[M].find_one)
     find_one = _by_id_first(find_one)
-    update_one = _blocking(ModelMethods.update_one)
-    update_many = _blocking(ModelMethods.update_many)
-    replace_one = _blocking(ModelMethods.replace_one)
-    delete_one = _blocking(ModelMethods.delete_one)
-    delete_many = _blocking(ModelMethods.delete_many)
-    find_one_and_update = _blocking(ModelMethods.find_one_and_update)
-    find_one_and_delete = _blocking(ModelMethods.find_one_and_delete)
-    count_documents = _blocking(ModelMethods.count_documents)
-    distinct = _blocking(ModelMethods.distinct)
-    ensure_indexes = _blocking(ModelMethods.ensure_indexes)
-    drop = _blocking(ModelMethods.drop)
+    update_one = _blocking(ModelMethods[M].update_one)
+    update_many = _blocking(ModelMethods[M].update_many)
+    replace_one = _blocking(ModelMethods[M].replace_one)
+    delete_one = _blocking(ModelMethods[M].delete_one)
+    delete_many = _blocking(ModelMethods[M].delete_many)
+    find_one_and_update = _blocking(ModelMethods[M].find_one_and_update)
+    find_one_and_delete = _blocking(ModelMethods[M].find_one_and_delete)
+    count_documents = _blocking(ModelMethods[M].count_documents)
+    distinct = _blocking(ModelMethods[M].distinct)
+    ensure_indexes = _blocking(ModelMethods[M].ensure_indexes)
+    drop = _blocking(ModelMethods[M].drop)
 
     @property
     def raw(self) -> Collection:

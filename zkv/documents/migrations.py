@@ -50,12 +50,16 @@ class Migration(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """A document after the named `migrations` and the change to its model's form, or why it stays as it is."""
+    """A document after the named `migrations` and the change to its model's form, or why it stays as it is.
+
+    `stored` is the document before these steps, if there were any.
+    """
 
     document: Document
     migrations: Sequence[str] = ()
     has_new_form: bool = False
     rejection: Rejected | None = None
+    stored: Document | None = None
 
 
 class _Rules:
@@ -91,11 +95,12 @@ class _Rules:
             has_new_form = has_new_form or encode(document) != encode(before)
             if self._first_match(document) is None:
                 break
-        if done or has_new_form:
-            check_depth(document)
-            require_size(encode(document))
-            require_valid(self._validation, stored, document)
-        return Outcome(document, [one.name for one in done], has_new_form)
+        if not done and not has_new_form:
+            return Outcome(document)
+        check_depth(document)
+        require_size(encode(document))
+        require_valid(self._validation, stored, document)
+        return Outcome(document, [one.name for one in done], has_new_form, stored=stored)
 
     def _first_match(self, document: Document) -> Migration | None:
         return next((migration for migration, matches in self._tests if matches(document)), None)

@@ -72,7 +72,8 @@ class _ProgressLines:
 
 def _print(report: MigrationReport) -> None:
     steps = "pending" if report.is_check else "done"
-    lists = {steps: report.steps, "needs --prune": report.undeclared, "kept": report.kept, "problem": report.problems}
+    lists = {steps: report.steps, "needs --prune": report.undeclared, "kept": report.kept}
+    lists |= {"warning": report.warnings, "problem": report.problems}
     for label, findings in lists.items():
         for finding in findings:
             print(f"{label}: {finding}")

@@ -16,6 +16,7 @@ class MigrationFinding:
     """One difference between the code and the cluster.
 
     - `kind`: "migration", "form", "index" or "schedule"; for a problem "failed", "invalid", "duplicates" or "jobs".
+      "weakened" is a problem or a warning about a unique rule or a search.
     - `subject`: the collection or task. `what`: the step or the problem.
     - `count` of the documents or jobs, and up to five of their ids as `examples`. `detail` is about the first.
     """
@@ -41,6 +42,7 @@ class MigrationReport:
     - `problems`: what needs a change of the code or the data.
     - `undeclared`: the indexes and schedules that `prune` would drop.
     - `kept`: the fields whose stored values stay although a validator changes them at a read.
+    - `warnings`: the unique rules and the searches that the steps turn off.
     """
 
     is_check: bool
@@ -48,6 +50,7 @@ class MigrationReport:
     problems: list[MigrationFinding] = field(default_factory=list)
     undeclared: list[MigrationFinding] = field(default_factory=list)
     kept: list[MigrationFinding] = field(default_factory=list)
+    warnings: list[MigrationFinding] = field(default_factory=list)
 
     @property
     def passed(self) -> bool:

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from zkv.client.migrations.declarations import Declarations, DeclaredCollection
 from zkv.client.migrations.forms import in_form, require_equal_names
+from zkv.client.migrations.lost_rules import ReleaseComparison, ended_rules
 from zkv.client.migrations.queues import migrate_queues
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
 from zkv.client.models.methods import Declaration
@@ -48,7 +49,7 @@ def migrate(
     ]
     for collection in collections:
         yield from collection.text_marks()  # from here on, an old model meets the values that replace its texts
-        yield from collection.documents(progress or (lambda *_: None))
+        yield from collection.documents(progress or (lambda *_: None), prune=prune)
     if not check:
         # Also if no document has changed: an earlier run may have been killed after its last one.
         yield from drop_results_of_app(tasks.name)
@@ -71,16 +72,15 @@ class _CollectionRun:
         self._declared = declared
         self._report = report
         self._kept: dict[bytes, set[str]] = {}  # for each `_id` of the page, the fields that `in_form` has kept
-        self._indexes = store.index_migration(
-            namespace, [spec for one in declared.models for spec in one.indexes.specs]
-        )
+        self._specs = [spec for one in declared.models for spec in one.indexes.specs]
+        self._indexes = store.index_migration(namespace, self._specs)
 
     def text_marks(self) -> Steps[None]:
         forms = [one.form for one in self._declared.models]
         if forms and not self._report.is_check:
             yield from self._store.renew_text_marks(self._namespace, partial(common_readers, forms))
 
-    def documents(self, progress: Progress) -> Steps[None]:
+    def documents(self, progress: Progress, *, prune: bool = False) -> Steps[None]:
         store, report = self._store, self._report
         existing: Sequence[DuplicateFinder] = ()
         new: Sequence[DuplicateFinder] = ()
@@ -91,12 +91,16 @@ class _CollectionRun:
             existing = yield from finders_of_existing(store, self._namespace)
             with suppress(DocumentError):  # `indexes` reports it
                 new = yield from self._indexes.duplicate_finders()
+        releases = yield from self._release_comparison(prune=prune)
+        weakened = report.problems if report.is_check else report.warnings  # the old release may have been stopped
         read, total = 0, (yield from store.count(self._namespace))
 
         def add_page(outcomes: Sequence[Outcome]) -> None:
             nonlocal read
             for outcome in each(outcomes):
                 self._count(outcome)
+                for finding in releases.differences(outcome):
+                    count_in(weakened, finding, [shown(outcome.document["_id"])])
                 for finder in (*existing, *new):
                     self._add_to(finder, outcome.document)
                 for reader, finder in of_ids.items():
@@ -119,6 +123,12 @@ class _CollectionRun:
             self._add_duplicates(existing, "existing unique index")
         self._add_duplicates([*new, *of_ids.values()], "unique index")
 
+    def _release_comparison(self, *, prune: bool) -> Steps[ReleaseComparison]:
+        with suppress(DocumentError):  # `indexes` reports it
+            before, after = yield from self._indexes.before_and_after(prune=prune and bool(self._declared.models))
+            return ReleaseComparison(self._name, before, after, self._specs)
+        return ReleaseComparison(self._name, (), (), ())
+
     def _in_form(self, models: Sequence[Declaration[Any]], document: Document) -> Document:
         kept = self._kept[encode({"": document["_id"]})] = set()
         return in_form(models, document, kept)
@@ -137,6 +147,7 @@ class _CollectionRun:
         report = self._report
         try:
             found = yield from self._indexes.differences()
+            before, after = yield from self._indexes.before_and_after(prune=prune)
             if not report.is_check:
                 yield from self._indexes.apply()
         except IsView:  # a model can read one, but it has no indexes
@@ -146,6 +157,7 @@ class _CollectionRun:
             report.problems.append(MigrationFinding("failed", self._name, what, detail=error.what))
             return
         report.steps += self._of_indexes("build", found.missing) + self._of_indexes("replace", found.changed)
+        report.warnings += ended_rules(self._name, before, after)
         yield from self._undeclared_indexes(found.undeclared, prune=prune)
         if not report.is_check:
             forms = [one.form for one in self._declared.models]

@@ -30,6 +30,7 @@ from zkv.documents.store.indexes.specs import is_related, numbered
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.writing.second_nulls import without_optional_nulls
 
 _MIGRATED: Final = b"migrated"  # the value of a record after a migration has found its index in the code
 
@@ -67,6 +68,20 @@ class IndexMigration:
         collection, wanted = yield from self._read()
         new = [index for index in wanted if index.is_unique and _source(collection, index) is None]
         return [DuplicateFinder(index, self._state.required_disk) for index in new]
+
+    def before_and_after(self, *, prune: bool) -> Steps[tuple[list[Index], list[Index]]]:
+        """Return the present indexes, with the rules that writes obey, and those after a migration that succeeds."""
+        collection, wanted = yield from self._read()
+        pruned = _undeclared(collection, wanted) if prune else []
+        if pruned:
+            kept = [one for one in (yield from self.unknown()) if one.is_unique]
+            pruned = [one for one in pruned if one not in kept]
+        before, after = [], list(wanted)
+        for index in collection.ready_indexes:
+            before.append((yield from without_optional_nulls(collection, index)))
+            if index not in pruned and not _competes(index, wanted):
+                after.append(before[-1])
+        return before, after
 
     def apply(self) -> Steps[None]:
         """Build the missing indexes, and replace the changed ones. If a build fails, all old indexes stay."""

@@ -192,7 +192,7 @@ def _unsupported(spec: Mapping[str, Any]) -> Iterator[str]:
 
 def _identity(index: Index) -> tuple[object, ...]:
     """The properties that identify an index. Two indexes of a collection cannot have the same identity."""
-    filter, collation = index.partial_filter and _conditions(index.partial_filter), index.declared_collation
+    filter, collation = index.partial_filter and conditions_of(index.partial_filter), index.declared_collation
     if index.kind == "text":
         return (index.kind,)  # a collection has at most one
     key = *index.key_pattern.items(), index.options.get("wildcardProjection")
@@ -205,18 +205,18 @@ def meaning(index: Index) -> tuple[object, ...]:
     flags = ("unique", "sparse", "hidden")
     others = {name: value for name, value in index.options.items() if name not in flags and value is not None}
     if index.partial_filter is not None:
-        others["partialFilterExpression"] = _conditions(index.partial_filter)
+        others["partialFilterExpression"] = conditions_of(index.partial_filter)
     return index.fields, index.is_unique, index.is_sparse, bool(index.options.get("hidden")), others
 
 
-def _conditions(spec: Mapping[str, Any]) -> frozenset[tuple[str, str, object]]:
+def conditions_of(spec: Mapping[str, Any]) -> frozenset[tuple[str, str, object]]:
     """The conditions of a partial filter that must all hold: path, operator and value."""
     found: set[tuple[str, str, object]] = set()
     for name, value in spec.items():
         if name == "$and":
-            found.update(*map(_conditions, value))
+            found.update(*map(conditions_of, value))
         elif name == "$or":
-            found.add(("", name, frozenset(map(_conditions, value))))
+            found.add(("", name, frozenset(map(conditions_of, value))))
         elif name != "$comment":
             operators = value if is_operators(value) else {"$eq": value}
             found.update((name, operator, encode_key(operand)) for operator, operand in operators.items())

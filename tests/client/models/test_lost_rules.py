@@ -1,0 +1,201 @@
+"""A migration names the unique rules and the searches that it turns off."""
+
+from dataclasses import dataclass, field, make_dataclass
+from typing import Any
+from uuid import UUID, uuid4
+
+import pytest
+
+import zkv
+from tests.client.models.memory_database import database
+from tests.documents.store.shop import USERS, Shop
+from zkv import Index
+from zkv.client.documents import _run
+from zkv.client.migrations.declarations import DeclaredCollection
+from zkv.client.migrations.functions import migration_of
+from zkv.client.migrations.report import MigrationReport
+from zkv.client.migrations.run import _CollectionRun
+
+EMAIL = str(UUID(int=7))
+ENGLISH = {"locale": "en", "strength": 2}
+TEXT = Index([("about", "text")])
+LIVE = {"deleted": False}
+ENDED_RULE = "the unique rule of the index rule ends or becomes weaker"
+OLD_DUPLICATES = "the unique index rule would accept duplicates from the old release"
+
+
+@dataclass
+class User:
+    id: int
+    email: str
+    about: str = "consulting services"
+
+
+@dataclass
+class Note:
+    text: str = "consulting"
+    language: str = "es"
+
+
+def user_with(name: str, kind: Any, default: Any) -> Any:
+    return make_dataclass("User", [(name, kind, default)], bases=(User,))
+
+
+def unique(*paths: str, name: str = "rule", **options: Any) -> Index:
+    return Index([(path, 1) for path in paths or ["email"]], unique=True, name=name, **options)
+
+
+def release(shop: Shop, model: Any, *indexes: Index) -> Any:
+    return database(shop).collection("users", model, indexes=indexes)
+
+
+def migrate(users: Any, *migrations: Any, check: bool = False, prune: bool = False) -> MigrationReport:
+    report, declared = MigrationReport(check), DeclaredCollection([users._declared], list(migrations))
+    run = _CollectionRun(users._scope.client_store(), USERS, declared, report)
+    _run(users._scope, run.documents(lambda *_: None, prune=prune))
+    _run(users._scope, run.indexes(prune=prune))
+    return report
+
+
+def deployed(*indexes: Index) -> Shop:
+    shop = Shop()
+    users = release(shop, User, *indexes)
+    users.insert_one(User(1, EMAIL))
+    migrate(users)
+    return shop
+
+
+def whats(findings: list[zkv.MigrationFinding]) -> list[str]:
+    return [one.what for one in findings]
+
+
+WEAKER = {
+    "ordinary": (unique(), User, [Index("email", name="rule")]),
+    "partial": (unique(), User, [unique(partialFilterExpression={"about": "a"})]),
+    "sparse": (unique("email", "about"), User, [unique("email", "about", sparse=True)]),
+    "a further field": (unique(), User, [unique("email", "about")]),
+    "no collation": (unique(collation=ENGLISH), User, [unique()]),
+    "another collation": (unique(collation=ENGLISH), User, [unique(collation={"locale": "en"})]),
+    "many Nones": (unique("about"), user_with("about", str | None, None), [unique("about")]),
+    "pruned": (unique(), User, []),
+}
+AS_STRONG = {
+    "unchanged": (unique(), User, [unique()]),
+    "renamed": (unique(), User, [unique(name="other")]),
+    "fewer fields": (unique("email", "about"), User, [unique()]),
+    "whole": (unique(partialFilterExpression={"about": "a"}), User, [unique()]),
+    "a first collation": (unique(), User, [unique(collation=ENGLISH)]),
+    "kept by another": (unique(), User, [unique("email", "about"), unique(name="other", collation=ENGLISH)]),
+    "never unique": (Index("email"), User, []),
+    "more texts": (TEXT, User, [Index([("about", "text"), ("email", "text")])]),
+}
+
+
+@pytest.mark.parametrize("name", [*WEAKER, *AS_STRONG])
+def test_a_weaker_unique_rule_is_a_warning(name: str) -> None:
+    old, model, new = (WEAKER | AS_STRONG)[name]
+    users = release(deployed(old), model, *new)
+    for check in (True, False):
+        report = migrate(users, check=check, prune=True)
+        assert (whats(report.warnings), report.problems) == ([ENDED_RULE] if name in WEAKER else [], [])
+    assert migrate(users, check=True, prune=True) == MigrationReport(True)
+
+
+def test_an_index_that_stays_causes_no_warning() -> None:
+    assert not migrate(release(deployed(unique(), TEXT), User)).warnings
+    shop = Shop()
+    users = release(shop, user_with("about", str | None, None), unique("about"))
+    users.ensure_indexes()  # the index is ordinary, and its record already allows many Nones
+    assert not migrate(users).warnings
+    assert not migrate(release(shop, User), prune=False).warnings
+    users.raw.create_index("email", unique=True)
+    assert not migrate(users, prune=True).warnings  # no migration knows it, so it is kept
+
+
+@pytest.mark.parametrize(
+    "new",
+    [[], [Index([("email", "text")])], [Index([("email", 1), ("about", "text")])]],
+    ids=["pruned", "other", "prefix"],
+)
+def test_a_narrower_search_is_a_warning(new: list[Index]) -> None:
+    report = migrate(release(deployed(TEXT), User, *new), prune=True)
+    assert whats(report.warnings) == ["the search of the index about_text ends or becomes narrower"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ([unique()], unique(partialFilterExpression=LIVE)),
+        ([unique()], unique("email", "deleted")),
+        ([unique(name="pruned")], unique("email", "deleted")),
+        ([], unique(partialFilterExpression=LIVE)),
+    ],
+)
+def test_a_rule_that_the_old_release_escapes_is_a_problem(old: list[Index], new: Index) -> None:
+    shop = deployed(*old)
+    users = release(shop, user_with("deleted", bool, False), new)
+    problems = migrate(users, check=True, prune=True).problems
+    assert [(one.kind, one.what, one.examples) for one in problems] == [("weakened", OLD_DUPLICATES, ["1"])]
+    report = migrate(users, prune=True)
+    assert report.passed
+    assert OLD_DUPLICATES in whats(report.warnings)
+    assert migrate(users, check=True).passed
+    release(shop, User, *old).insert_one(User(2, EMAIL))
+    assert users.count_documents({"email": EMAIL, **LIVE}) == 2
+
+
+def test_a_later_release_can_change_the_index() -> None:
+    shop, model = deployed(unique()), user_with("deleted", bool, False)
+    for index in (unique(), unique(partialFilterExpression=LIVE)):
+        assert not migrate(release(shop, model, index), check=True).problems
+        migrate(release(shop, model, index))
+    with pytest.raises(zkv.DocumentError, match="E11000"):
+        release(shop, model, unique()).insert_one(model(2, EMAIL))
+
+
+HARMLESS = {
+    "a filter by None": (user_with("gone", str | None, None), [unique(partialFilterExpression={"gone": None})]),
+    "the old index stays": (user_with("deleted", bool, False), [unique(name="live", partialFilterExpression=LIVE)]),
+    "another type": (user_with("email", UUID, field()), [unique()]),
+    "a generated key": (user_with("token", UUID | None, field(default_factory=uuid4)), [unique("token")]),
+    "a locale": (user_with("locale", str, "es"), [TEXT]),
+    "an unindexed language": (user_with("note", Note, field(default_factory=Note)), [TEXT]),
+    "another override": (user_with("language", str, "es"), [Index(TEXT.keys, language_override="stems")]),
+    "an intended language": (user_with("language", str, "es"), [Index(TEXT.keys, language_override="language")]),
+}
+
+
+@pytest.mark.parametrize("name", HARMLESS)
+def test_a_change_that_treats_both_releases_alike_is_no_problem(name: str) -> None:
+    model, indexes = HARMLESS[name]
+    report = migrate(release(deployed(unique(), TEXT), model, *indexes), check=True)
+    assert "form" in [one.kind for one in report.steps]
+    assert not report.problems
+
+
+@pytest.mark.parametrize(("old", "expected"), [(unique(), [OLD_DUPLICATES]), (None, [])])
+def test_a_function_may_move_documents_into_a_rule_unless_that_had_them(old: Any, expected: list[str]) -> None:
+    new = unique(partialFilterExpression={"about": "active"})
+    users = release(deployed(old or new), User, new)
+    filter = {"about": {"$ne": "active"}}
+    activate = migration_of(filter, lambda one: one.update(about="active"), users._scope.types, "exact")
+    assert whats(migrate(users, activate, check=True).problems) == expected
+
+
+@pytest.mark.parametrize(
+    ("model", "index"),
+    [
+        *[(user_with("language", str | None, value), TEXT) for value in ("es", "en", "pl", None)],
+        (user_with("note", Note, field(default_factory=Note)), Index([("note.text", "text")], name="about_text")),
+    ],
+)
+def test_a_new_field_named_language_is_a_problem(model: Any, index: Index) -> None:
+    problems = migrate(release(deployed(TEXT), model, index), check=True).problems
+    assert whats(problems) == ["the new field `language` chooses the language in the text index about_text"]
+
+
+def test_a_language_that_was_always_stored_is_no_problem() -> None:
+    shop, model = Shop(), user_with("language", str, "es")
+    release(shop, model, TEXT).insert_one(model(1, EMAIL))
+    newer = make_dataclass("User", [("age", int, 0)], bases=(model,))
+    assert not migrate(release(shop, newer, TEXT), check=True).problems

@@ -214,7 +214,7 @@ FAULTS = (
         "the rest of an interrupted transaction arrives in another order",
         (
             Edit(
-                _STORE + "change_streams/release_0_6/bucket_order.py",
+                _STORE + "change_streams/untimed/bucket_order.py",
                 "for commit in start.commits]",
                 "for commit in ()]",
             ),
@@ -227,7 +227,7 @@ FAULTS = (
         "stream reads ahead past a later gate",
         "65",
         "the events of two collections with one name are mixed",
-        (Edit(_STORE + "change_streams/release_0_6/order_across_buckets.py", "gate != self.until", "True"),),
+        (Edit(_STORE + "change_streams/untimed/order_across_buckets.py", "gate != self.until", "True"),),
         seeds=0,
         why="no load watches a database across renames",
         tests=("tests/documents/store/test_stream_order.py",),

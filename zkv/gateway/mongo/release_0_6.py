@@ -1,7 +1,7 @@
 """Gives replies the times of release 0.6.0, while a gateway or a node of that release runs.
 
 Such a node gives no commit times, and such a gateway cannot begin a stream at one. Both releases can begin at a stamp
-of a gateway's clock: see `change_streams.release_0_6.checkpoints` in the document store.
+of a gateway's clock: see `change_streams.untimed.checkpoints` in the document store.
 """
 
 from collections.abc import Iterable, Mapping
@@ -13,7 +13,7 @@ from zkv.core.client.request import Request
 from zkv.core.client.seen_time import SeenTime
 from zkv.core.client.steps import Steps
 from zkv.core.commit_times import EARLIEST, wall_ms_at
-from zkv.documents.store.change_streams.release_0_6.stamps import READ_BIT, tag_bits
+from zkv.documents.store.change_streams.untimed.stamps import READ_BIT, tag_bits
 from zkv.documents.store.changes.cluster_time import OF_READ, Clock, reading_time, timestamp_of
 from zkv.gateway.mongo.operation_time import CommandTime, ReplyTimes, causes_no_event, sent_time, time_fields
 from zkv.gateway.mongo.replica_set import ReplicaSet

@@ -5,5 +5,5 @@ resume token says. `merged_feed` puts the commits of all shards in the order of 
 their events the resume tokens. `row_events` turns the changed rows into events, and `event_fields` gives these
 MongoDB's fields. `rights_after_rename` keeps a rename from showing changes to a user without the right.
 
-The folder `release_0_6` reads the changes that have no commit time.
+The folder `untimed` reads the changes that have no commit time.
 """

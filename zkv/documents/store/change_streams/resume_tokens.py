@@ -32,7 +32,7 @@ class ResumeToken(NamedTuple):
     - `ending`: if only the `invalidate` event remains, its time and the stamp of the drop or rename.
     - `is_merged`: the fields above say everything. The others are then only for gateways of release 0.6.0.
 
-    The folder `release_0_6` writes and reads the other fields:
+    The folder `untimed` writes and reads the other fields:
 
     - `returned`: the cursor after the changes whose events were returned. If it is empty, that is `cursor`.
     - `key`, `part`: of the next change of `key`, the first `part` events were returned too.

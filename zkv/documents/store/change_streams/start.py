@@ -22,9 +22,9 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.merged_feed import lacks_times
 from zkv.documents.store.change_streams.opened_streams import resolved_before
 from zkv.documents.store.change_streams.options import Scope, history_lost
-from zkv.documents.store.change_streams.release_0_6.checkpoints import is_stamp, start_at_checkpoint, store_checkpoint
-from zkv.documents.store.change_streams.release_0_6.start_now import start_without_times
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
+from zkv.documents.store.change_streams.untimed.checkpoints import is_stamp, start_at_checkpoint, store_checkpoint
+from zkv.documents.store.change_streams.untimed.start_now import start_without_times
 from zkv.documents.store.changes.cluster_time import (
     OF_READ,
     earliest_meant,

@@ -26,8 +26,6 @@ from zkv.documents.store.change_streams.event_fields import (
 from zkv.documents.store.change_streams.last_names import LastNames
 from zkv.documents.store.change_streams.opened_streams import store_opening
 from zkv.documents.store.change_streams.options import FINAL, Scope, StreamOptions, history_lost
-from zkv.documents.store.change_streams.release_0_6.bucket_order import BucketOrder, can_merge
-from zkv.documents.store.change_streams.release_0_6.stamps import is_left_out, is_surely_stamp
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
 from zkv.documents.store.change_streams.rights_after_rename import ProvenNames
 from zkv.documents.store.change_streams.row_events import Event
@@ -39,6 +37,8 @@ from zkv.documents.store.change_streams.start import (
     unclear_name,
 )
 from zkv.documents.store.change_streams.time_order import TimeOrder
+from zkv.documents.store.change_streams.untimed.bucket_order import BucketOrder, can_merge
+from zkv.documents.store.change_streams.untimed.stamps import is_left_out, is_surely_stamp
 from zkv.documents.store.changes.cluster_time import reading_time, timestamp_of
 from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME, SHARD
 from zkv.documents.store.changes.reused_names import successor_of

@@ -12,9 +12,9 @@ from zkv.core.client.changefeeds.changefeed import Change
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.store.change_streams.merged_feed import MergedFeed
-from zkv.documents.store.change_streams.release_0_6.returned_rows import ReturnedRows
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
+from zkv.documents.store.change_streams.untimed.returned_rows import ReturnedRows
 from zkv.documents.store.changes.cluster_time import time_after
 from zkv.documents.store.changes.transaction_steps import in_order_of_steps
 from zkv.documents.store.layout import limits

@@ -5,7 +5,7 @@ The note of a drop or a rename only adds fields to the event that the following 
 that event from these rows alone.
 
 When a collection gets a name, each of its buckets gets a gate before the notes. Gates order the changes that have no
-commit times: see `change_streams.release_0_6`.
+commit times: see `change_streams.untimed`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

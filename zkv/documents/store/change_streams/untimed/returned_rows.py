@@ -11,9 +11,9 @@ from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
 from zkv.core.shard.changefeed.records import position_of
 from zkv.documents.store.change_streams.merged_feed import MergedFeed
-from zkv.documents.store.change_streams.release_0_6.progress import furthest
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event
+from zkv.documents.store.change_streams.untimed.progress import furthest
 from zkv.documents.store.changes.feed import position_at
 from zkv.documents.store.layout.keys import DESCRIPTION, INDEXES, SLASH
 

@@ -18,8 +18,8 @@ from collections.abc import Sequence
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.documents.meter import each
 from zkv.documents.store.catalogue.catalogue import read_rows
-from zkv.documents.store.change_streams.release_0_6.unordered_events import UnorderedEvents
 from zkv.documents.store.change_streams.row_events import Event
+from zkv.documents.store.change_streams.untimed.unordered_events import UnorderedEvents
 from zkv.documents.store.changes.collection_event_notes import Gate, stamp_in
 from zkv.documents.store.changes.feed import RowFeed, present_position
 from zkv.documents.store.changes.transaction_steps import step_in

@@ -5,14 +5,14 @@ from collections.abc import Sequence
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.change_streams.options import Scope
-from zkv.documents.store.change_streams.release_0_6.order_across_buckets import ChangeQueue, Detour, detours_at
-from zkv.documents.store.change_streams.release_0_6.own_feed import OwnFeed
-from zkv.documents.store.change_streams.release_0_6.progress import Progress
-from zkv.documents.store.change_streams.release_0_6.transaction_order import CommitDetour, Commits
-from zkv.documents.store.change_streams.release_0_6.unordered_events import UnorderedEvents
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import needed_changes
 from zkv.documents.store.change_streams.time_order import Receiver
+from zkv.documents.store.change_streams.untimed.order_across_buckets import ChangeQueue, Detour, detours_at
+from zkv.documents.store.change_streams.untimed.own_feed import OwnFeed
+from zkv.documents.store.change_streams.untimed.progress import Progress
+from zkv.documents.store.change_streams.untimed.transaction_order import CommitDetour, Commits
+from zkv.documents.store.change_streams.untimed.unordered_events import UnorderedEvents
 from zkv.documents.store.changes.collection_event_notes import gate_in
 from zkv.documents.store.changes.transaction_steps import Step, step_in
 from zkv.documents.store.layout import limits

@@ -19,10 +19,10 @@ from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.client.changefeeds.cursor import decode_cursor
 from zkv.core.shard.changefeed.records import position_of
 from zkv.documents.store.catalogue.catalogue import read_rows
-from zkv.documents.store.change_streams.release_0_6.order_across_buckets import ChangeQueue
-from zkv.documents.store.change_streams.release_0_6.own_feed import OwnFeed
-from zkv.documents.store.change_streams.release_0_6.progress import Progress
 from zkv.documents.store.change_streams.row_events import needed_changes
+from zkv.documents.store.change_streams.untimed.order_across_buckets import ChangeQueue
+from zkv.documents.store.change_streams.untimed.own_feed import OwnFeed
+from zkv.documents.store.change_streams.untimed.progress import Progress
 from zkv.documents.store.changes.collection_event_notes import Gate
 from zkv.documents.store.changes.feed import RowFeed, position_at, present_position
 from zkv.documents.store.changes.transaction_steps import Step, step_in

@@ -12,9 +12,9 @@ from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.documents.store.catalogue.catalogue import read_rows, rows_with_prefix
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.options import Scope
-from zkv.documents.store.change_streams.release_0_6.stamps import is_surely_stamp, tag_of
-from zkv.documents.store.change_streams.release_0_6.start_now import start_without_times
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
+from zkv.documents.store.change_streams.untimed.stamps import is_surely_stamp, tag_of
+from zkv.documents.store.change_streams.untimed.start_now import start_without_times
 from zkv.documents.store.changes.cluster_time import is_built
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import decode, encode

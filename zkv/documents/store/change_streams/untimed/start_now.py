@@ -12,9 +12,9 @@ from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.store.change_streams.options import Scope
-from zkv.documents.store.change_streams.release_0_6.progress import moved
-from zkv.documents.store.change_streams.release_0_6.whole_commits import SeenSteps
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
+from zkv.documents.store.change_streams.untimed.progress import moved
+from zkv.documents.store.change_streams.untimed.whole_commits import SeenSteps
 from zkv.documents.store.changes.feed import RowFeed, present_position
 from zkv.documents.store.changes.transaction_steps import step_in
 from zkv.documents.store.layout.keys import INDEXES, SLASH
